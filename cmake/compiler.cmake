@@ -63,6 +63,10 @@ if(RAFTD_HARDEN)
     endif()
     raftd_define(_FORTIFY_SOURCE=2)
 endif()
+set(RAFTD_SLOWER 1)  # tests may take so many times as long
+if(RAFTD_COVERAGE OR RAFTD_SANITIZE)
+    set(RAFTD_SLOWER 6)
+endif()
 if(RAFTD_COVERAGE)
     # Tools that read the counts find the sources by these paths. Threads count at once: gcovr refuses what got lost.
     raftd_compile(--coverage -fprofile-abs-path -fprofile-update=atomic)

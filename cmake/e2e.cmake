@@ -2,11 +2,17 @@
 if(NOT TARGET raftd OR NOT TARGET raftctl)
     return()
 endif()
+if(RAFTD_COVERAGE)
+    add_library(raftd_counted_exit OBJECT ${CMAKE_SOURCE_DIR}/tests/support/counted_exit.cpp)
+    target_link_libraries(raftd PRIVATE raftd_counted_exit)
+    target_link_options(raftd_counted_exit INTERFACE LINKER:--wrap=_exit)
+endif()
+math(EXPR timeout "300 * ${RAFTD_SLOWER}")
 file(GLOB scripts CONFIGURE_DEPENDS ${CMAKE_SOURCE_DIR}/tests/e2e/*_test.py)
 foreach(script ${scripts})
     get_filename_component(name ${script} NAME_WE)
     string(REGEX REPLACE "_test$" "" name ${name})
     add_test(NAME e2e.${name} COMMAND ${Python3_EXECUTABLE} ${script})
-    set_tests_properties(e2e.${name} PROPERTIES LABELS e2e RUN_SERIAL ON TIMEOUT 300
+    set_tests_properties(e2e.${name} PROPERTIES LABELS e2e RUN_SERIAL ON TIMEOUT ${timeout}
         ENVIRONMENT "RAFTD_BUILD=${CMAKE_BINARY_DIR};PYTHONDONTWRITEBYTECODE=1")
 endforeach()

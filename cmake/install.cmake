@@ -73,14 +73,20 @@ endforeach()
 install(DIRECTORY examples DESTINATION ${CMAKE_INSTALL_DOCDIR})
 
 # Installed into a folder of its own, then the examples are built against that and nothing else.
-if(RAFTD_TESTS AND NOT RAFTD_SANITIZE AND NOT RAFTD_COVERAGE)
+if(RAFTD_TESTS)
+    set(instrumented)  # a program needs the run-time library of what the libraries were built with
+    if(RAFTD_SANITIZE)
+        set(instrumented "-DCMAKE_CXX_FLAGS=-fsanitize=${RAFTD_SANITIZE} -fno-sanitize-recover=all")
+    elseif(RAFTD_COVERAGE)
+        set(instrumented -DCMAKE_EXE_LINKER_FLAGS=--coverage)
+    endif()
     set(prefix ${CMAKE_BINARY_DIR}/installed)
     add_test(NAME install.tree
         COMMAND ${CMAKE_COMMAND} --install ${CMAKE_BINARY_DIR} --prefix ${prefix})
     add_test(NAME install.examples
         COMMAND ${CMAKE_CTEST_COMMAND} --build-and-test ${CMAKE_SOURCE_DIR}/examples ${CMAKE_BINARY_DIR}/examples
             --build-generator Ninja --build-noclean --build-options -DCMAKE_PREFIX_PATH=${prefix}
-            -DCMAKE_BUILD_TYPE=Debug -DCMAKE_CXX_COMPILER=${CMAKE_CXX_COMPILER}
+            -DCMAKE_BUILD_TYPE=Debug -DCMAKE_CXX_COMPILER=${CMAKE_CXX_COMPILER} ${instrumented}
             "-DCMAKE_CXX_COMPILER_LAUNCHER=${CMAKE_CXX_COMPILER_LAUNCHER}"
             --test-command ${CMAKE_BINARY_DIR}/examples/elect)
     set_tests_properties(install.tree PROPERTIES LABELS install FIXTURES_SETUP installed)
@@ -104,6 +110,4 @@ if(RAFTD_TESTS AND NOT RAFTD_SANITIZE AND NOT RAFTD_COVERAGE)
     if(TEST e2e.kv)
         set_tests_properties(e2e.kv e2e.chaos PROPERTIES FIXTURES_REQUIRED examples)
     endif()
-elseif(TEST e2e.kv)
-    set_tests_properties(e2e.kv e2e.chaos PROPERTIES DISABLED ON)  # NOT TESTED: these two (no examples are built)
 endif()

@@ -1,5 +1,6 @@
 # The simulator as a test: a short run of each profile.
 function(raftd_sim_test name label timeout)
+    math(EXPR timeout "${timeout} * ${RAFTD_SLOWER}")
     add_test(NAME sim.${name} COMMAND ${ARGN})
     set_tests_properties(sim.${name} PROPERTIES LABELS ${label} TIMEOUT ${timeout})
 endfunction()

@@ -5,6 +5,7 @@ import contextlib
 import json
 import os
 import pathlib
+import re
 import shutil
 import signal
 import subprocess
@@ -17,6 +18,9 @@ import unittest
 BUILD = pathlib.Path(os.environ.get("RAFTD_BUILD", pathlib.Path(__file__).resolve().parents[2] / "build-dev"))
 BASE_PORT = 10000 + os.getpid() % 100 * 200  # clients' ports are 100 above: two test programs don't race for them
 PATIENCE = 60  # seconds until a condition that must come true is taken for one that never will
+# Coverage counts are written, and leaks are looked for, only when a process ends by itself.
+STOP_GENTLY = bool(os.environ.get("RAFTD_STOP_GENTLY"))
+BUG = re.compile(r"^.*(: check failed: |Sanitizer: |: runtime error: )", re.M)
 
 ENVIRONMENT = {key: value for key, value in os.environ.items() if not key.startswith("RAFTCTL_")}
 ENVIRONMENT["PATH"] = f"{BUILD}:{ENVIRONMENT['PATH']}"
@@ -61,17 +65,29 @@ class Cluster:
         return self
 
     def __exit__(self, kind, error, trace):
+        pids = []
         for name in self.names:
-            with contextlib.suppress(ProcessLookupError, OSError, ValueError):
-                os.kill(self.pid(name), signal.SIGKILL)
+            with contextlib.suppress(OSError, ValueError, IndexError):
+                pids.append(self.pid(name))
         for note in self.folder.glob("n*/raftgate.pid"):
-            with contextlib.suppress(ProcessLookupError, OSError, ValueError):
-                os.kill(int(note.read_text()), signal.SIGKILL)
+            with contextlib.suppress(OSError, ValueError):
+                pids.append(int(note.read_text()))
+        end_all(pids)
+        bugs = list(self.bugs())
         if kind is not None:
             for log in sorted(self.folder.glob("n*/raftd.log")):
                 print(f"--- {log.parent.name}/raftd.log, its end ---", file=sys.stderr)
                 print("\n".join(log.read_text(errors="replace").splitlines()[-15:]), file=sys.stderr)
         shutil.rmtree(self.work, ignore_errors=True)
+        if bugs:
+            raise AssertionError("\n".join(bugs))
+
+    def bugs(self):
+        """Failed checks and reports of sanitizers. A cluster hides the death of a member, so no test would notice."""
+        for log in sorted(self.work.glob("*/*/raft*.log*")):
+            text = log.read_text(errors="replace") if log.is_file() else ""
+            if found := BUG.search(text):
+                yield f"{log.relative_to(self.work)}: {text[found.start():][:8000]}"
 
     def run(self, *arguments, **options):
         return raftctl(*arguments, cwd=self.folder, **options)
@@ -132,6 +148,22 @@ class Cluster:
         """[(lsn, text)] of a member, everything that is committed."""
         lines = self.run("tail", "-n", "all", "--node", name, "-o", "jsonl").stdout.splitlines()
         return [(record["lsn"], record["data"]) for record in map(json.loads, lines)]
+
+
+def end_all(pids):
+    """Ends what a test has left running."""
+    def send(number):
+        for pid in pids:
+            with contextlib.suppress(OSError):
+                os.kill(pid, number)
+
+    if STOP_GENTLY:
+        send(signal.SIGTERM)
+        send(signal.SIGCONT)
+        end = time.monotonic() + 10  # one whose disk hangs never stops
+        while any(map(running, pids)) and time.monotonic() < end:
+            time.sleep(0.02)
+    send(signal.SIGKILL)
 
 
 def running(pid):
