@@ -126,6 +126,8 @@ void Appender::finish(Pending& pending, Outcome outcome, Instant now) {
     if (pending.state == State::sent) --in_flight_;
     pending.state = State::done;
     pending.result.outcome = outcome;
+    if (outcome == Outcome::unknown && producer_.named())
+        doubts_.emplace(pending.result.ticket, Doubt{pending.sequence(), pending.batch.body_checksum()});
     bytes_ -= pending.batch.frame.size();
     pending.batch.frame = {};
     progress_ = now;

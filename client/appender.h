@@ -7,6 +7,7 @@
 #pragma once
 
 #include <deque>
+#include <map>
 
 #include "client/batch.h"
 #include "client/links.h"
@@ -46,6 +47,17 @@ public:
     size_t size() const { return window_.size(); }
     uint64_t bytes() const { return bytes_; }
     Unresolved unresolved() const;
+    /// A named producer gives the number of a batch that didn't land to the next one. So the number alone
+    /// doesn't tell what became of a batch that ended as unknown; this does.
+    struct Doubt {
+        uint64_t sequence, body_checksum;
+        std::optional<bool> landed{};  // known once this session has opened the producer again
+    };
+    /// nullptr: the producer has no name, or the batch with this ticket didn't end as unknown.
+    const Doubt* doubt(uint64_t ticket) const {
+        const auto found = doubts_.find(ticket);
+        return found == doubts_.end() ? nullptr : &found->second;
+    }
     uint32_t in_flight() const { return in_flight_; }
     /// Batches that were put off by a member and went back into the queue.
     uint64_t resent() const { return resent_; }
@@ -105,7 +117,8 @@ private:
     LeaderCall query_;  // of a fenced producer, batch by batch
     bool producer_wanted_ = false;
     bool had_unknown_ = false;
-    std::deque<Pending> window_;  // window_[i] has ticket first_ticket_ + i
+    std::map<uint64_t, Doubt> doubts_;  // by ticket
+    std::deque<Pending> window_;        // window_[i] has ticket first_ticket_ + i
     uint64_t first_ticket_ = 1;
     size_t next_ = 0;  // Invariant: all before are sent, put off or done; from here on queued or done
     uint64_t bytes_ = 0;

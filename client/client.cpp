@@ -127,6 +127,22 @@ uint64_t id_of(std::string_view text) {
 
 }  // namespace
 
+Result<Resolution> Client::resolve(const Appended& unknown, const std::function<bool()>& give_up) {
+    if (unknown.outcome != Outcome::unknown || unknown.producer == 0)
+        return error(Errc::bad_input, "only an unknown append that was sent by a producer can be resolved");
+    const Appender::Doubt* doubt = parts_->session.appends().doubt(unknown.ticket);
+    if (doubt == nullptr) return resolve(std::to_string(unknown.producer), unknown.sequence, give_up);
+    TRY(answer, parts_->ask(query_producer_request({}, unknown.producer, unknown.sequence), give_up));
+    const auto only = [&](Resolution::Fate fate) { return Resolution{fate, {}, 0, answer.producer}; };
+    const bool other_bytes = answer.sequence && answer.sequence->body_checksum != doubt->body_checksum;
+    if (doubt->landed == false || other_bytes) return only(Resolution::Fate::never);
+    if (answer.sequence) return judge(answer, unknown.sequence);
+    if (doubt->landed == true) return only(Resolution::Fate::committed);
+    // If the number is taken, it may have been by another process, and nothing is left to compare.
+    const Resolution found = judge(answer, unknown.sequence);
+    return found.fate == Resolution::Fate::committed ? only(Resolution::Fate::gone) : found;
+}
+
 Result<Resolution> Client::resolve(std::string_view producer, uint64_t sequence,
                                    const std::function<bool()>& give_up) {
     auto ask = [&](std::string request) { return parts_->ask(std::move(request), give_up); };

@@ -84,7 +84,12 @@ public:
     /// The last batches of the session's open producer, newest first, as far as the cluster remembers them.
     /// Waits at most the time-out, or until `give_up` says so. Errors: unavailable, unreachable.
     Result<std::vector<BatchFacts>> last_batches(const std::function<bool()>& give_up = {});
-    /// What became of a batch with an unknown outcome, by its producer and sequence. Digits are an id,
+    /// What became of an append of this client whose outcome is unknown. Ask before or after further appends.
+    /// Waits at most the time-out, or until `give_up` says so. Errors: unavailable, unreachable, bad_input
+    /// (it isn't unknown, or was sent without a producer).
+    Result<Resolution> resolve(const Appended& unknown, const std::function<bool()>& give_up = {});
+    /// The same for another process, by producer and sequence. A named producer that went on appending may
+    /// have given that sequence to a later batch; the answer is about that one then. Digits are an id,
     /// whatever names there are; all else is a name. An unnamed producer is opened again for that if need be,
     /// so that the answer is final: nothing of its process lands afterwards. Waits at most the time-out, or
     /// until `give_up` says so. Errors: unavailable, unreachable, not_found (there was never a producer of

@@ -116,7 +116,7 @@ struct Resolution {
         committed,  // `first` and `count`, unless forgotten (both 0)
         never,      // isn't in the log and never will be
         open,       // isn't in the log; may come as long as its sender is there
-        gone,       // the producer is forgotten: nothing more will land, what did isn't known any more
+        gone,       // it can't land any more, and the cluster has forgotten whether it did
     };
     Fate fate = Fate::open;
     Lsn first{};

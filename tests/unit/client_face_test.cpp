@@ -137,5 +137,59 @@ TEST_F(ClientFace, ConnectTellsWhoIsThere) {
     EXPECT_EQ(refused.error().code, Errc::unreachable);  // n1 might still be of that cluster
 }
 
+// A program that is told "committed" of a batch that never landed has lost it.
+struct ClientResolve : ClientFace {
+    using Fate = Resolution::Fate;
+    ClientResolve() { options.producer = "orders"; }
+
+    Appended unknown(Client& client, bool lands) {
+        EXPECT_EQ(client.append("first").outcome, Outcome::committed);
+        cluster.member(1).unknown_lands = lands;
+        cluster.member(1).script = {proto::AppendCode::unknown};
+        std::array<Appended, 1> done;
+        client.submit("tick");
+        while (!cluster.member(1).script.empty()) client.poll(done, microseconds(10));
+        for (uint64_t id : {1, 2, 3}) cluster.cut(id);
+        EXPECT_EQ(client.poll(done, seconds(600)), 1u);
+        for (uint64_t id : {1, 2, 3}) cluster.member(id).reach = fakes::FakeMember::Reach::up;
+        return done[0];
+    }
+    void forget_answers() { cluster.log().producers.begin()->second.answers.clear(); }
+};
+
+TEST_F(ClientResolve, TheNextBatchDoesNotPassForIt) {
+    Client client = open();
+    const Appended lost = unknown(client, false);
+    EXPECT_EQ(client.resolve(lost).value().fate, Fate::open);
+    const Appended next = client.append("tick");
+    EXPECT_EQ(next.sequence, lost.sequence);
+    EXPECT_EQ(client.resolve(lost).value().fate, Fate::never);
+    EXPECT_EQ(client.resolve(next).error().code, Errc::bad_input);
+}
+
+TEST_F(ClientResolve, NorDoesThatOfAnotherProcess) {
+    Client client = open();
+    const Appended lost = unknown(client, false);
+    EXPECT_EQ(open().append("tock").sequence, lost.sequence);
+    EXPECT_EQ(client.resolve(lost).value().fate, Fate::never);
+    forget_answers();
+    EXPECT_EQ(client.resolve(lost).value().fate, Fate::gone);
+}
+
+TEST_F(ClientResolve, OneThatLandedIsFound) {
+    Client client = open();
+    const Appended landed = unknown(client, true);
+    EXPECT_EQ(client.resolve(landed).value().first, Lsn{2});
+    EXPECT_EQ(client.append("tick").first, Lsn{3});
+    forget_answers();
+    EXPECT_EQ(client.resolve(landed).value().fate, Fate::committed);
+}
+
+TEST_F(ClientResolve, WithoutANameTheAnswerIsFinalAtOnce) {
+    options.producer.clear();
+    Client client = open();
+    EXPECT_EQ(client.resolve(unknown(client, false)).value().fate, Fate::never);
+}
+
 }  // namespace
 }  // namespace raftd::client
