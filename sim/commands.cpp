@@ -9,7 +9,7 @@
 
 #include "daemon/log/black_box.h"
 #include "sim/history/explain.h"
-#include "sim/trial.h"
+#include "sim/shrink.h"
 #include "view/picture/page.h"
 
 namespace raftd::sim {
@@ -18,7 +18,8 @@ namespace {
 
 constexpr const char* kHelp =
     "usage: raftsim [--seed N] [--seeds COUNT] [--profile P] [--nodes N] [--time SECONDS]\n"
-    "               [--html FILE] [--explain [--index N]] [--trace]\n"
+    "               [--html FILE] [--explain [--index N]] [--trace] [--shrink]\n"
+    "       raftsim --scenario FILE [--seeds COUNT] [--html FILE] [--explain] [--trace] [--shrink]\n"
     "       raftsim --replay FILE\n"
     "\n"
     "Runs whole clusters, real daemon and client code, in virtual time, under the faults drawn from each "
@@ -38,6 +39,8 @@ constexpr const char* kHelp =
     "  --explain         says what happened, a line an event; of a failed run, what led to it\n"
     "  --index N         with --explain: what became of this entry of the log, on each member\n"
     "  --trace           prints every event of a run\n"
+    "  --shrink          makes the run that fails as small as it can, and prints nothing but that scenario\n"
+    "  --scenario FILE   runs such a scenario; with --seeds, with so many timings\n"
     "  --replay FILE     runs the black box of a raftd whose internal check failed, to the same failure\n"
     "  --version, --help\n"
     "\n"
@@ -57,8 +60,9 @@ struct Command {
     uint64_t seeds = 1;
     bool twice = false, help = false, version = false;
     uint64_t changes_min = 0;
-    std::string replay, ledger, html;
-    bool explain = false;
+    std::string replay, ledger, html, scenario;
+    bool explain = false, shrink = false;
+    bool drawn = false;             // an option says what to draw
     std::optional<uint64_t> index;  // to be explained
 };
 
@@ -76,6 +80,8 @@ bool set_option(Command& command, std::string_view name, std::string_view value)
     if (name == "--ledger") return command.ledger = value, !value.empty();
     if (name == "--html") return command.html = value, !value.empty();
     if (name == "--replay") return command.replay = value, !value.empty();
+    if (name == "--scenario") return command.scenario = value, !value.empty();
+    command.drawn |= name == "--seed" || name == "--profile" || name == "--nodes" || name == "--time";
     if (name == "--profile") {
         auto profile = parse_profile(value);
         if (profile) command.trial.profile = *profile;
@@ -95,6 +101,23 @@ bool set_option(Command& command, std::string_view name, std::string_view value)
     return false;
 }
 
+bool wrong_usage(const std::string& what) {
+    std::fprintf(stderr, "raftsim: %s; see raftsim --help\n", what.c_str());
+    return false;
+}
+
+bool read_scenario(Command& command) {
+    if (command.drawn) return wrong_usage("a scenario has its own seed, profile, nodes and time");
+    std::ifstream file(command.scenario);
+    std::string text;
+    if (!std::getline(file, text, '\0')) return wrong_usage("can't read " + command.scenario);
+    Result<TrialOptions> read = parse_scenario(text);
+    if (!read) return wrong_usage(command.scenario + ": " + read.error().what);
+    read->trace = command.trial.trace;
+    command.trial = std::move(*read);
+    return true;
+}
+
 bool parse(int argc, char** argv, Command& command) {
     for (int i = 1; i < argc; ++i) {
         std::string_view name = argv[i];
@@ -106,22 +129,35 @@ bool parse(int argc, char** argv, Command& command) {
             command.trial.trace = true;
         else if (name == "--twice")
             command.twice = true;
+        else if (name == "--shrink")
+            command.shrink = true;
         else if (name == "--explain")
             command.explain = true;
-        else if (i + 1 >= argc || !set_option(command, name, argv[++i])) {
-            std::fprintf(stderr, "raftsim: don't understand %s; see raftsim --help\n", argv[i]);
-            return false;
-        }
+        else if (i + 1 >= argc || !set_option(command, name, argv[++i]))
+            return wrong_usage(std::string("don't understand ") + argv[i]);
     }
-    if (command.index && !command.explain) {
-        std::fprintf(stderr, "raftsim: --index belongs to --explain; see raftsim --help\n");
-        return false;
-    }
+    if (command.index && !command.explain) return wrong_usage("--index belongs to --explain");
+    if (!command.scenario.empty() && !read_scenario(command)) return false;
     command.trial.history = command.explain || !command.html.empty();
+    if (command.shrink && (command.trial.history || command.trial.trace))
+        return wrong_usage("--shrink prints a scenario; look at that with --scenario FILE");
     return true;
 }
 
+/// The run with this seed. Those of a scenario differ in their timing alone.
+TrialOptions options_of(const Command& command, uint64_t seed) {
+    TrialOptions options = command.trial;
+    if (options.schedule)
+        options.schedule->timing += seed - options.seed;
+    else
+        options.seed = seed;
+    return options;
+}
+
 std::string run_command_of(const Command& command, uint64_t seed) {
+    if (const uint64_t before = seed - command.trial.seed; !command.scenario.empty())
+        return "raftsim --scenario " + command.scenario +
+               (before == 0 ? "" : " --seeds " + std::to_string(before + 1));
     std::string text = "raftsim --seed " + std::to_string(seed) + " --profile " +
                        std::string(text_of(command.trial.profile));
     if (command.trial.members != 0) text += " --nodes " + std::to_string(command.trial.members);
@@ -200,8 +236,7 @@ struct Sum {
 };
 
 TrialResult run_one(const Command& command, uint64_t seed) {
-    TrialOptions options = command.trial;
-    options.seed = seed;
+    TrialOptions options = options_of(command, seed);
     TrialResult result = run_trial(options);
     if (result.ending != Ending::pass || (!command.twice && seed % 100 != 0)) return result;
     options.trace = options.history = false;
@@ -251,7 +286,7 @@ int run_seeds(const Command& command, double (*real_seconds)()) {
     double real = real_seconds() - begun;
     sum.print(real);
     if (!command.ledger.empty() && !add_to_ledger(command.ledger, sum.changes)) return 1;
-    bool as_drawn = command.trial.members == 0 && !command.trial.length;
+    bool as_drawn = command.trial.members == 0 && !command.trial.length && !command.trial.schedule;
     std::string missing = sum.reached.missing(command.trial.profile);
     if (command.seeds >= kBatchSeeds && as_drawn && !missing.empty()) {
         std::printf("never reached, though %llu seeds of this profile must: %s\n",
@@ -266,9 +301,27 @@ int run_seeds(const Command& command, double (*real_seconds)()) {
     return 0;
 }
 
-}  // namespace
-
-namespace {
+/// Exits as the run does: with 0 only when there is nothing to shrink.
+int shrink_first_failure(const Command& command) {
+    for (uint64_t i = 0; i < command.seeds; ++i) {
+        const uint64_t seed = command.trial.seed + i;
+        const TrialOptions options = options_of(command, seed);
+        TrialResult failed = run_trial(options);
+        if (failed.ending == Ending::pass) continue;
+        const size_t events = failed.schedule.events.size();
+        std::fprintf(stderr, "%s fails: %s\n", run_command_of(command, seed).c_str(), failed.text.c_str());
+        const SmallestRun small = shrink(options, std::move(failed));
+        std::fprintf(stderr, "%zu of %zu events are left after %llu runs\n",
+                     small.options.schedule->events.size(), events,
+                     static_cast<unsigned long long>(small.runs));
+        std::fputs(scenario_of(small.options, small.result.text).c_str(), stdout);
+        if (std::fflush(stdout) == 0) return static_cast<int>(small.result.ending);
+        std::fprintf(stderr, "raftsim: can't write the scenario\n");
+        return kNotWritten;
+    }
+    std::fprintf(stderr, "raftsim: no run fails, so there is nothing to shrink\n");
+    return 0;
+}
 
 int run_black_box(const std::string& path) {
     std::ifstream file(path, std::ios::binary);
@@ -298,6 +351,7 @@ int run_command(int argc, char** argv, double (*real_seconds)()) {
     if (command.help) return std::fputs(kHelp, stdout), 0;
     if (command.version) return std::printf("raftsim %s, revision %s\n", kVersion, kRevision), 0;
     if (!command.replay.empty()) return run_black_box(command.replay);
+    if (command.shrink) return shrink_first_failure(command);
     std::printf("seed=%llu revision=%s profile=%s\n", static_cast<unsigned long long>(command.trial.seed),
                 kRevision, std::string(text_of(command.trial.profile)).c_str());
     return run_seeds(command, real_seconds);

@@ -19,7 +19,9 @@ public:
     explicit Trial(const TrialOptions& options)
         : knobs_(Knobs::draw(options.seed, options.profile, options.members, options.length)),
           profile_(options.profile),
-          run_(options.seed) {
+          schedule_(options.schedule ? *options.schedule : Schedule::draw(knobs_, options.seed)),
+          run_(options.seed ^ schedule_.timing << 32) {
+        schedule_.restrict(knobs_);
         run_.trace.on = options.trace;
         if (options.history) run_.history = std::make_unique<History>();
         result.knobs = knobs_.text();
@@ -48,6 +50,8 @@ private:
 
     Knobs knobs_;
     Profile profile_;
+    Schedule schedule_;
+    Instant began_at_{};  // of the schedule
     Run run_;
     Kernel& kernel_ = run_.kernel;
     Reached& reached_ = run_.reached;
@@ -57,7 +61,7 @@ private:
     std::vector<std::unique_ptr<SimClient>> clients_;
     std::unique_ptr<Faults> faults_;
     std::unique_ptr<Churn> churn_;
-    std::unique_ptr<LogOperator> keeper_;  // of some runs
+    std::unique_ptr<LogOperator> keeper_;
     std::unique_ptr<Progress> progress_;
 };
 
@@ -89,7 +93,7 @@ void Trial::set_up() {
     }
     faults_ = std::make_unique<Faults>(run_, *cluster_, clients_, knobs_);
     churn_ = std::make_unique<Churn>(run_, *cluster_, clients_, *faults_, knobs_);
-    if (knobs_.keeping) keeper_ = std::make_unique<LogOperator>(run_, *cluster_, 198);
+    keeper_ = std::make_unique<LogOperator>(run_, *cluster_, 198);
     progress_ = std::make_unique<Progress>(run_, *cluster_, clients_, knobs_.rate_spread);
     for (uint32_t i = 1; i <= cluster_->count(); ++i)
         cluster_->start_in(i, Duration{static_cast<int64_t>(kernel_.random.below(500'000'000))});
@@ -109,11 +113,18 @@ void Trial::live_before() {
 
 void Trial::live_through_faults() {
     faults_->begin();
-    if (knobs_.churn) churn_->begin();
-    if (keeper_) keeper_->begin(knobs_.keeping_every);
     progress_->begin(!knobs_.network);  // with lost and late frames no time can be given
-    Instant end = kernel_.now() + knobs_.length;
-    kernel_.run_until(end);
+    began_at_ = kernel_.now();
+    for (Schedule::Event& event : schedule_.events) {
+        event.what.clear();
+        kernel_.run_until(began_at_ + event.at);
+        switch (event.group) {
+            case Schedule::Group::change: churn_->change(event); break;
+            case Schedule::Group::retention: keeper_->act(event); break;
+            default: faults_->cause(event);
+        }
+    }
+    kernel_.run_until(began_at_ + schedule_.end);
     progress_->end();
     if (profile_ != Profile::quiet && profile_ != Profile::speed) return;
     if (cluster_->truth().elections() > 2) stuck("more than two elections without any fault");
@@ -281,7 +292,7 @@ void Trial::run() {
     set_up();
     live_through_faults();
     churn_->end();
-    if (keeper_) keeper_->end();
+    keeper_->end();
     for (auto& client : clients_) client->set_appending(false);
     cluster_->comes_back = false;
     std::set<uint32_t> core = faults_->heal_core();
@@ -320,6 +331,12 @@ void Trial::run() {
 }
 
 void Trial::collect() {
+    const Duration lived = kernel_.now() - began_at_;
+    result.schedule = schedule_;
+    std::erase_if(result.schedule.events, [&](const Schedule::Event& event) { return event.at > lived; });
+    // With another timing, the same failure may come a little later.
+    result.schedule.end = std::min(schedule_.end, seconds(lived.ns / 1'000'000'000 + 2));
+    result.members = knobs_.cluster.members;
     result.hash = kernel_.hash();
     result.events = kernel_.events();
     result.virtual_time = kernel_.now() - Instant{1'000'000'000};

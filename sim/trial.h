@@ -7,7 +7,7 @@
 #include <string>
 
 #include "sim/actors/change.h"
-#include "sim/actors/knobs.h"
+#include "sim/actors/schedule.h"
 
 namespace raftd::sim {
 
@@ -17,7 +17,8 @@ struct TrialOptions {
     uint32_t members = 0;            // 0: drawn
     std::optional<Duration> length;  // of the phase with faults; else drawn
     bool trace = false;
-    bool history = false;  // keep what happened
+    bool history = false;                // keep what happened
+    std::optional<Schedule> schedule{};  // else drawn
 };
 
 struct TrialResult {
@@ -26,6 +27,8 @@ struct TrialResult {
     std::string knobs, dumps;
     uint64_t hash = 0, events = 0, elections = 0, committed = 0, acked = 0, restarts = 0;
     Duration virtual_time{};
+    uint32_t members = 0;  // at the start
+    Schedule schedule;     // as far as the run came
     Reached reached;
     NetTotals net;
     std::map<std::string, uint64_t> faults;

@@ -23,16 +23,17 @@ Churn::~Churn() {
     cluster_.truth().configs.on_made = nullptr;
 }
 
-void Churn::begin() {
+void Churn::change(Schedule::Event& event) {
     over_ = false;
-    for (uint64_t which = 0; which < operators_.size(); ++which) next(which);
-}
-
-void Churn::next(uint64_t which) {
-    const auto wait =
-        knobs_.change_every_min.ns +
-        static_cast<int64_t>(random_.below(static_cast<uint64_t>(knobs_.change_every_min.ns) * 2));
-    kernel_.schedule_in(Duration{wait}, actor_, change, which);
+    const auto free = std::ranges::find_if(operators_, [](const auto& one) { return !one->busy(); });
+    if (free == operators_.end()) return;
+    random_ = Random(~event.seed);  // the operator draws from the seed itself
+    (*free)->begin({.patience = seconds(static_cast<int64_t>(random_.between(4, 25))),
+                    .hasty = random_.chance(0.3),
+                    .event = &event});
+    if (random_.chance(0.1))
+        kernel_.schedule_in(Duration{static_cast<int64_t>(random_.below(2'000'000'000))}, actor_,
+                            restart_operator, static_cast<uint64_t>(free - operators_.begin()));
 }
 
 void Churn::end() {
@@ -78,27 +79,10 @@ void Churn::made(const ConfigEntry& entry) {
 }
 
 void Churn::fire(uint32_t kind, uint64_t data) {
-    if (kind == retire) {
-        if (!over_) cluster_.give_up(static_cast<uint32_t>(data));
-        return;
-    }
     if (over_) return;
-    Operator& it = *operators_[kind == change || kind == restart_operator ? data : 0];
-    switch (kind) {
-        case strike: return faults_.strike(static_cast<uint32_t>(data));
-        case restart_operator:
-            if (it.busy()) it.restart();
-            return;
-        default: break;
-    }
-    if (!it.busy()) {
-        it.begin({.patience = seconds(static_cast<int64_t>(random_.between(4, 25))),
-                  .hasty = random_.chance(0.3)});
-        if (random_.chance(0.1))
-            kernel_.schedule_in(Duration{static_cast<int64_t>(random_.below(2'000'000'000))}, actor_,
-                                restart_operator, data);
-    }
-    next(data);
+    if (kind == retire) return cluster_.give_up(static_cast<uint32_t>(data));
+    if (kind == strike) return faults_.strike(static_cast<uint32_t>(data));
+    if (operators_[data]->busy()) operators_[data]->restart();
 }
 
 void Churn::change_afresh(const std::set<uint32_t>& core) {

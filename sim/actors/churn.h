@@ -18,7 +18,8 @@ public:
           const Knobs& knobs);
     ~Churn() override;
 
-    void begin();
+    /// An operator who is free draws a change from the event's seed, and notes there what it is.
+    void change(Schedule::Event& event);
     /// No more changes are asked for.
     void end();
     /// A change that no fault is in the way of, with a majority of `core` members: removes some that are not
@@ -34,10 +35,9 @@ public:
 
 private:
     using End = ChangeTotals::End;
-    enum Kind : uint32_t { change, strike, retire, restart_operator };
+    enum Kind : uint32_t { strike, retire, restart_operator };
     void settled(const ConfigEntry& entry);
     void made(const ConfigEntry& entry);
-    void next(uint64_t which);
 
     Cluster& cluster_;
     std::vector<std::unique_ptr<SimClient>>& clients_;

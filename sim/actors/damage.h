@@ -12,8 +12,8 @@ namespace raftd::sim {
 
 class Damage {
 public:
-    Damage(Cluster& cluster, Reached& reached, uint64_t seed)
-        : cluster_(cluster), reached_(reached), random_(seed) {}
+    Damage(Cluster& cluster, Reached& reached, Random& random)
+        : cluster_(cluster), reached_(reached), random_(random) {}
 
     /// Something of it happens to some member, or nothing can now. Says what, and to whom.
     std::string strike(uint32_t& member);
@@ -31,7 +31,7 @@ private:
 
     Cluster& cluster_;
     Reached& reached_;
-    Random random_;
+    Random& random_;
     std::set<uint32_t> hit_;
     std::map<uint32_t, Image> images_;
 };

@@ -50,8 +50,7 @@ Faults::Faults(Run& run, Cluster& cluster, std::vector<std::unique_ptr<SimClient
       clients_(clients),
       knobs_(knobs),
       random_(run.kernel.random.next()),
-      calls_(Random(run.kernel.random).next() ^ 0x63616c6c73),
-      damage_(cluster, run.reached, random_.next()) {}
+      damage_(cluster, run.reached, random_) {}
 
 void Faults::begin() {
     if (knobs_.time)
@@ -59,26 +58,37 @@ void Faults::begin() {
             double place = static_cast<double>(random_.below(2001)) / 1000 - 1;
             cluster_.clock(i).set_rate(kernel_.now(), 1 + place * knobs_.rate_spread);
         }
-    if (knobs_.topology) next(topology, knobs_.topology_every);
-    if (knobs_.process) next(process, knobs_.process_every);
-    if (knobs_.disk) next(disk, knobs_.disk_every);
-    if (knobs_.time) next(time, knobs_.time_every);
-    if (knobs_.clients_move) next(client_move, knobs_.clients_every);
-    if (knobs_.damage) next(damage, knobs_.damage_every);
-    next(audit, knobs_.audit_every);
+    audit_later();
 }
 
-void Faults::next(Kind kind, Duration mean) {
-    kernel_.schedule_in(Duration{static_cast<int64_t>(random_.below(static_cast<uint64_t>(mean.ns) * 2) + 1)},
-                        actor_, kind, 0);
+void Faults::audit_later() {
+    const uint64_t wait = random_.below(static_cast<uint64_t>(knobs_.audit_every.ns) * 2) + 1;
+    kernel_.schedule_in(Duration{static_cast<int64_t>(wait)}, actor_, audit, 0);
+}
+
+void Faults::cause(Schedule::Event& event) {
+    using Group = Schedule::Group;
+    const Random outside = std::exchange(random_, Random(event.seed));
+    noted_.clear();
+    switch (event.group) {
+        case Group::topology: change_topology(); break;
+        case Group::process: hit_process(); break;
+        case Group::disk: hit_disk(); break;
+        case Group::clock: hit_time(); break;
+        case Group::client: hit_client(); break;
+        case Group::damage: damage_disk(); break;
+        default: UNREACHABLE();
+    }
+    event.what = noted_;
+    random_ = outside;
 }
 
 void Faults::note(std::string_view what, uint32_t member) {
     ++totals_[std::string(what)];
     if (history_ != nullptr) tell(what, member);
-    if (trace_.on)
-        trace_.line(kernel_.now(), "!",
-                    std::string(what) + (member == 0 ? "" : " n" + std::to_string(member)));
+    const std::string text = std::string(what) + (member == 0 ? "" : " n" + std::to_string(member));
+    noted_ += (noted_.empty() ? "" : ", ") + text;
+    if (trace_.on) trace_.line(kernel_.now(), "!", text);
 }
 
 void Faults::tell(std::string_view what, uint32_t member) {
@@ -116,13 +126,7 @@ void Faults::fire(uint32_t kind, uint64_t data) {
     }
     if (over_) return;
     switch (kind) {
-        case topology: change_topology(), next(topology, knobs_.topology_every); break;
-        case process: hit_process(), next(process, knobs_.process_every); break;
-        case disk: hit_disk(), next(disk, knobs_.disk_every); break;
-        case time: hit_time(), next(time, knobs_.time_every); break;
-        case client_move: hit_client(), next(client_move, knobs_.clients_every); break;
-        case audit: cluster_.audit_perhaps(any_member(), 1), next(audit, knobs_.audit_every); break;
-        case damage: damage_disk(), next(damage, knobs_.damage_every); break;
+        case audit: cluster_.audit_perhaps(any_member(), 1), audit_later(); break;
         case go_on: cluster_.pause(member, false); break;
         case relieve: relieve_disk(member); break;
         default: UNREACHABLE();
@@ -264,7 +268,7 @@ void Faults::hit_disk() {
     uint32_t member = any_member();
     DiskModel& model = cluster_.disk(member);
     SimStorage& storage = cluster_.storage(member);
-    if (calls_.chance(0.2)) return fail_calls(member);
+    if (random_.chance(0.2)) return fail_calls(member);
     switch (random_.below(5)) {
         case 0:
             note("disk_slow", member);
@@ -301,8 +305,8 @@ void Faults::hit_disk() {
 /// can't be removed stays until the next start, so removing works.
 void Faults::fail_calls(uint32_t member) {
     static constexpr std::string_view kFiles[] = {"/boots", "/wal/", "/state-", "/manifest-", "/snapshot/"};
-    const std::string_view which = kFiles[calls_.below(std::size(kFiles))];
-    const bool once = calls_.chance(0.5);
+    const std::string_view which = kFiles[random_.below(std::size(kFiles))];
+    const bool once = random_.chance(0.5);
     SimStorage& storage = cluster_.storage(member);
     note("calls_fail", member);
     cluster_.expect_sync_failure(member);

@@ -1,4 +1,4 @@
-// What goes wrong in a run: draws faults of each group that is on, at its rate, and undoes them. At the end
+// What goes wrong in a run: carries out the faults of its schedule, and undoes them. At the end
 // heals a core of members and leaves the others broken for good.
 #pragma once
 
@@ -7,7 +7,7 @@
 #include <string>
 
 #include "sim/actors/damage.h"
-#include "sim/actors/knobs.h"
+#include "sim/actors/schedule.h"
 
 namespace raftd::sim {
 
@@ -16,6 +16,8 @@ public:
     Faults(Run& run, Cluster& cluster, std::vector<std::unique_ptr<SimClient>>& clients, const Knobs& knobs);
 
     void begin();
+    /// Draws a fault of the event's group from its seed, and notes there what it was.
+    void cause(Schedule::Event& event);
     /// This member goes down, in one of the ways that there are, and comes back.
     void strike(uint32_t member);
     /// No more faults. A random majority is intact again and connected; the others stay broken. Returns the
@@ -27,19 +29,8 @@ public:
     const std::map<std::string, uint64_t>& totals() const { return totals_; }
 
 private:
-    enum Kind : uint32_t {
-        topology,
-        process,
-        disk,
-        time,
-        client_move,
-        audit,
-        go_on,
-        relieve,
-        client_back,
-        damage
-    };
-    void next(Kind kind, Duration mean);
+    enum Kind : uint32_t { audit, go_on, relieve, client_back };
+    void audit_later();
     void note(std::string_view what, uint32_t member);
     void tell(std::string_view what, uint32_t member);
     Duration some_time();
@@ -64,8 +55,8 @@ private:
     std::vector<std::unique_ptr<SimClient>>& clients_;
     const Knobs& knobs_;
     Random random_;
-    Random calls_;  // of its own: the other faults of a seed stay the same
     Damage damage_;
+    std::string noted_;  // since the last event began
     bool over_ = false;
     DiskModel good_disk_;
     std::map<std::string, uint64_t> totals_;

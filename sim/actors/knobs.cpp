@@ -99,8 +99,9 @@ void draw_churn(Random& random, Knobs& knobs) {
     knobs.operators = random.chance(0.3) ? 2 : 1;
     knobs.strike_chance = random.chance(0.3) ? 0 : draw_chance(random, 0.4);
     knobs.change_every_min = draw_time(random, milliseconds(1200), milliseconds(2500));
+    Random each(random.next());
     for (uint32_t i = 0; i < knobs.cluster.members; ++i)
-        knobs.cluster.priorities.push_back(static_cast<uint8_t>(random.chance(0.2) ? 1 : 0));
+        knobs.cluster.priorities.push_back(static_cast<uint8_t>(each.chance(0.2) ? 1 : 0));
 }
 
 /// From a generator of its own: what the others draw stays as it is.
@@ -166,7 +167,8 @@ Knobs Knobs::draw(uint64_t seed, Profile profile, uint32_t members, std::optiona
     Random random(seed * 0x2545f4914f6cdd1du + 7);
     Knobs knobs;
     static constexpr uint32_t kCounts[] = {3, 3, 3, 5, 5, 2, 4, 1};
-    knobs.cluster.members = members != 0 ? members : kCounts[random.below(std::size(kCounts))];
+    const uint32_t drawn = kCounts[random.below(std::size(kCounts))];  // always: the rest stays the same
+    knobs.cluster.members = members != 0 ? members : drawn;
     if (profile == Profile::speed) {
         knobs.cluster.members = members != 0 ? members : 5;
         knobs.load.appends_per_second = 10;

@@ -13,15 +13,17 @@ constexpr size_t kHoldsMost = 3;
 }  // namespace
 
 LogOperator::LogOperator(Run& run, Cluster& cluster, uint32_t host)
-    : RunActor(run),
-      cluster_(cluster),
-      random_(run.kernel.random.next()),
-      call_(run.kernel, run.network, host) {}
+    : RunActor(run), cluster_(cluster), call_(run.kernel, run.network, host) {}
 
-void LogOperator::begin(Duration every) {
-    over_ = false;
-    every_ = every;
-    next_at_ = kernel_.now() + every;
+/// Each time as a new process.
+void LogOperator::act(Schedule::Event& event) {
+    if (phase_ != Phase::idle) return;
+    event_ = &event;
+    random_ = Random(event.seed);
+    call_.begin(cluster_.settled_addresses());
+    pb::Request request;
+    request.mutable_retention();
+    ask(Phase::look, std::move(request));
     if (!std::exchange(ticking_, true)) kernel_.schedule_in(kKeeperLook, actor_, 0, 0);
 }
 
@@ -32,11 +34,9 @@ void LogOperator::fire(uint32_t, uint64_t) {
         call_.begin({});
         return;
     }
-    if (phase_ == Phase::idle) {
-        if (kernel_.now() >= next_at_) start();
-    } else if (kernel_.now() >= give_up_at_) {
+    if (kernel_.now() >= give_up_at_) {
         done();
-    } else if (!call_.asking()) {
+    } else if (phase_ != Phase::idle && !call_.asking()) {
         if (auto answer = call_.take()) took(*answer);
     }
     kernel_.schedule_in(kKeeperLook, actor_, 0, 0);
@@ -46,22 +46,15 @@ void LogOperator::done() {
     phase_ = Phase::idle;
     fetch_.reset();
     tar_.reset();
-    next_at_ = kernel_.now() + every_ / 2 +
-               Duration{static_cast<int64_t>(random_.below(static_cast<uint64_t>(every_.ns)))};
 }
 
 void LogOperator::ask(Phase phase, pb::Request request) {
+    static constexpr const char* kWhat[] = {"",           "look",     "trim",   "policy", "hold",
+                                            "checkpoint", "snapshot", "backup", "backup"};
+    event_->what = kWhat[static_cast<size_t>(phase)];
     phase_ = phase;
     give_up_at_ = kernel_.now() + kKeeperPatience;
     call_.ask(std::move(request));
-}
-
-/// Each time as a new process.
-void LogOperator::start() {
-    call_.begin(cluster_.settled_addresses());
-    pb::Request request;
-    request.mutable_retention();
-    ask(Phase::look, std::move(request));
 }
 
 /// P5, P7: records that were promised to a reader stay.

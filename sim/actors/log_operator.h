@@ -10,6 +10,7 @@
 
 #include "sim/actors/cluster.h"
 #include "sim/actors/control_call.h"
+#include "sim/actors/schedule.h"
 #include "sim/actors/tar_in_memory.h"
 
 namespace raftd::sim {
@@ -18,8 +19,8 @@ class LogOperator : public RunActor {
 public:
     LogOperator(Run& run, Cluster& cluster, uint32_t host);
 
-    /// Does something about once in `every`, until end().
-    void begin(Duration every);
+    /// Unless it is busy, draws something to do from the event's seed, and notes there what it is.
+    void act(Schedule::Event& event);
     void end() { over_ = true; }
 
     void fire(uint32_t kind, uint64_t data) override;
@@ -27,7 +28,6 @@ public:
 private:
     enum class Phase : uint8_t { idle, look, trim, policy, hold, upload, cut, save, part };
 
-    void start();
     void took(const pb::Answer& answer);
     void choose(const pb::Retained& now);
     void ask(Phase phase, pb::Request request);
@@ -43,12 +43,12 @@ private:
     void done();
 
     Cluster& cluster_;
-    Random random_;
+    Random random_{0};
     ControlCall call_;
-    Duration every_{};
-    bool over_ = true, ticking_ = false;
+    Schedule::Event* event_ = nullptr;
+    bool over_ = false, ticking_ = false;
     Phase phase_ = Phase::idle;
-    Instant next_at_{}, give_up_at_{};
+    Instant give_up_at_{};
 
     std::map<std::string, uint64_t> held_;  // LSNs of holds that are there for certain
     uint64_t names_ = 0;                    // of cursors so far: one that has gone never comes back

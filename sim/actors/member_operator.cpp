@@ -31,6 +31,7 @@ std::string Operator::text() const {
 void Operator::begin(const Order& order) {
     CHECK(!busy());
     order_ = order;
+    if (order.event != nullptr) random_ = Random(order.event->seed);
     plan_.reset();
     stage_ = 0;
     behind_.clear();
@@ -58,6 +59,7 @@ void Operator::fire(uint32_t, uint64_t) {
         return;
     }
     step();
+    if (order_.event != nullptr && plan_) order_.event->what = text();
     kernel_.schedule_in(kLook, actor_, 0, 0);
 }
 

@@ -9,6 +9,7 @@
 #include "sim/actors/change.h"
 #include "sim/actors/cluster.h"
 #include "sim/actors/control_call.h"
+#include "sim/actors/schedule.h"
 
 namespace raftd::sim {
 
@@ -22,6 +23,7 @@ public:
         Duration patience = seconds(20);   // without anything moving
         bool hasty = false;                // asks although another change is under way
         uint32_t transfer_to = 0;          // instead of a kind
+        Schedule::Event* event = nullptr;  // has the seed, and is told what was drawn
     };
     /// Requires: not busy.
     void begin(const Order& order);

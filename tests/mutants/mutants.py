@@ -20,6 +20,7 @@ import pathlib
 import re
 import shlex
 import shutil
+import statistics
 import subprocess
 import sys
 import tempfile
@@ -29,6 +30,9 @@ import time
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 CHANGED_MAX = 10  # of files that were changed: a commit that moves everything isn't held up
 LONGEST = 240  # seconds; a test that takes longer isn't the quickest
+# Where --shrink looks for a failure, unless the mutant names a batch of the simulator itself.
+BATCH = "raftsim --profile swarm --seeds 40"
+SIMULATED = ("raft/", "wal/", "snapshot/", "daemon/", "client/")
 
 
 class Wrong(Exception):
@@ -177,6 +181,57 @@ class Runs:
         return (False, f"no end after {LONGEST} s") if ended is None else (ended[0] != 0, "")
 
 
+def smallest(build, mutant, into):
+    """Writes the smallest scenario in which the simulator notices the mutant. Returns its number of events, or None,
+    and what there is to say."""
+    scenario = into / f"{mutant.name}.txt"
+    with tempfile.TemporaryDirectory(prefix="raftd-mutant-") as temporary:
+        folder = pathlib.Path(temporary)
+        if not build.link("raftsim", *build.compiled(mutant, folder), folder):
+            return None, "it is no part of the simulator"
+
+        def raftsim(place, *arguments):
+            return subprocess.run([place / "raftsim", *arguments], capture_output=True, text=True, errors="replace",
+                                  timeout=3 * LONGEST, check=False)
+
+        batch = mutant.test if mutant.test.startswith("raftsim ") else BATCH
+        try:
+            done = raftsim(folder, "--shrink", *batch.split()[1:])
+        except subprocess.TimeoutExpired:
+            return None, "the simulator doesn't end"
+        if not done.stdout:
+            return None, "no run fails" if done.returncode == 0 else "the simulator crashes"
+        scenario.write_text(done.stdout)
+        if raftsim(folder, "--scenario", scenario).returncode != done.returncode:
+            raise Wrong(f"{scenario} doesn't repeat the failure")
+        if raftsim(build.folder, "--scenario", scenario).returncode != 0:
+            raise Wrong(f"{scenario} fails without the mutant, too")
+    return done.stdout.count("\nat "), done.stderr.splitlines()[-1]
+
+
+def shrink(build, mutants):
+    into = build.folder / "shrunk"
+    into.mkdir(exist_ok=True)
+    sizes, wrongs = [], []
+
+    def look(mutant):
+        try:
+            return smallest(build, mutant, into)
+        except Wrong as wrong:
+            wrongs.append(wrong)
+            return None, f"WRONG: {wrong}"
+
+    mutants = [mutant for mutant in mutants if mutant.file.startswith(SIMULATED)]
+    with concurrent.futures.ThreadPoolExecutor(os.cpu_count()) as pool:
+        for mutant, (events, said) in zip(mutants, pool.map(look, mutants)):
+            print(f"{mutant.file}  {mutant.name}: {said}", flush=True)
+            sizes += [] if events is None else [events]
+    if sizes:
+        print(f"{len(sizes)} scenarios in {into}: the median has {statistics.median(sizes):g} events, "
+              f"the largest {max(sizes)}")
+    return 1 if wrongs or not sizes else 0
+
+
 def programs_of(mutants):
     found = set()
     for mutant in mutants:
@@ -210,17 +265,20 @@ def main():
     parser.add_argument("--build")
     parser.add_argument("--always", action="store_true")
     parser.add_argument("--list", action="store_true")
+    parser.add_argument("--shrink", action="store_true")
     parser.add_argument("--programs", action="store_true")
     parser.add_argument("pattern", nargs="?", default="")
     options = parser.parse_args()
     mutants = chosen(options)
     if options.programs:
-        print(*programs_of(mutants))
+        print(*(["raftsim"] if options.shrink else programs_of(mutants)))
     if options.list:
         for mutant in mutants:
             print(f"{mutant.file}: {mutant.name}: {mutant.why}\n    {mutant.test}")
     if not options.build:
         return 0
+    if options.shrink:
+        return shrink(Build(options.build), mutants)
     runs, begun, missed, skipped = Runs(Build(options.build)), time.monotonic(), 0, 0
 
     def look(mutant):
