@@ -414,6 +414,12 @@ void Compaction::installed(const snapshot::SnapshotManifest& manifest) {
             saved->reset();
         }
     if (!target_) target_ = std::exchange(next_, std::nullopt);  // the log went on meanwhile
+    if (newest_) {  // the installer names them too, but only if it can list the folder
+        superseded_.push_back(newest_->state.name);
+        superseded_.push_back(newest_name_);
+        made_.insert(made_.end(), newest_->archives.begin(), newest_->archives.end());
+    }
+    for (const snapshot::ArchiveInfo& archive : made_) superseded_.push_back(archive.name());
     if (maker_) superseded_.push_back(snapshot::ArchiveWriter::kPartialName);
     made_.clear();
     maker_.reset();

@@ -39,8 +39,7 @@ public:
     /// While held nothing new is begun, and another part may rename CURRENT.
     void hold(bool held) { hold_ = held; }
     bool held() const { return hold_ && !under_way_; }
-    /// A snapshot that another member took is in force. The caller names the files of the one before, by
-    /// came_back(). Requires: held.
+    /// A snapshot that another member took is in force. Requires: held.
     void installed(const snapshot::SnapshotManifest& manifest);
     /// The file of one of its archives was replaced: the same content, maybe packed differently.
     void repaired(const snapshot::ArchiveInfo& archive);

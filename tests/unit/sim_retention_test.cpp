@@ -166,7 +166,13 @@ TEST_F(InstallTest, OldArchivesGoWithTheSnapshotThatNamedThem) {
     ASSERT_FALSE(ask(trim_request(raw(state(leader()).point().lsn_next) - 1)).error);
     until([&] { return archives(leader()).front().before.index > last; });
     cluster.start(member);
+    // Even if the folder can't be looked through for what is left, once the new snapshot is in force.
+    cluster.storage(member).fault = [renamed = false](uint64_t, const DiskCall& call) mutable {
+        renamed |= call.op == DiskOp::rename && call.path.find("/CURRENT") != std::string_view::npos;
+        return Verdict{call.op == DiskOp::list && std::exchange(renamed, false) ? EIO : 0};
+    };
     until([&] { return archives(member).front().before.index > last; });
+    cluster.storage(member).fault = nullptr;
     EXPECT_EQ(reached[Reach::snapshot_installed], 1u);
     run_for(seconds(2));
     int error = 0;
