@@ -28,8 +28,10 @@ bool Appender::answer(const io::Frame& frame, Instant now) {
 /// last number will never be in the log, and get new numbers. Those at or below it are sent once more, for
 /// their answer.
 void Appender::settle(Instant now) {
-    for (auto& [ticket, doubt] : doubts_)
-        if (!doubt.landed) doubt.landed = doubt.sequence <= producer_.facts().last;
+    for (auto& [ticket, doubt] : doubts_) {
+        const bool taken = doubt.sequence <= producer_.facts().last;
+        if (!doubt.landed && !(taken && producer_.disputed())) doubt.landed = taken;
+    }
     for (Pending& pending : window_) {
         if (pending.state != State::queued || pending.sequence() == 0) continue;
         pending.maybe = pending.sequence() <= producer_.facts().last;

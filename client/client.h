@@ -85,6 +85,7 @@ public:
     /// Waits at most the time-out, or until `give_up` says so. Errors: unavailable, unreachable.
     Result<std::vector<BatchFacts>> last_batches(const std::function<bool()>& give_up = {});
     /// What became of an append of this client whose outcome is unknown. Ask before or after further appends.
+    /// One of a named producer that hasn't landed is `open` until the next append or open_producer().
     /// Waits at most the time-out, or until `give_up` says so. Errors: unavailable, unreachable, bad_input
     /// (it isn't unknown, or was sent without a producer).
     Result<Resolution> resolve(const Appended& unknown, const std::function<bool()>& give_up = {});

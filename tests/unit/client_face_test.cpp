@@ -161,6 +161,8 @@ TEST_F(ClientResolve, TheNextBatchDoesNotPassForIt) {
     Client client = open();
     const Appended lost = unknown(client, false);
     EXPECT_EQ(client.resolve(lost).value().fate, Fate::open);
+    ASSERT_TRUE(client.open_producer(seconds(10)));
+    EXPECT_EQ(client.resolve(lost).value().fate, Fate::never);
     const Appended next = client.append("tick");
     EXPECT_EQ(next.sequence, lost.sequence);
     EXPECT_EQ(client.resolve(lost).value().fate, Fate::never);
@@ -173,6 +175,9 @@ TEST_F(ClientResolve, NorDoesThatOfAnotherProcess) {
     EXPECT_EQ(open().append("tock").sequence, lost.sequence);
     EXPECT_EQ(client.resolve(lost).value().fate, Fate::never);
     forget_answers();
+    EXPECT_EQ(client.resolve(lost).value().fate, Fate::gone);
+    cluster.member(1).opens_unknown = true;  // so it takes the other's opening for its own, and goes on
+    EXPECT_EQ(client.append("more").outcome, Outcome::committed);
     EXPECT_EQ(client.resolve(lost).value().fate, Fate::gone);
 }
 
