@@ -55,8 +55,9 @@ target_link_libraries(test_crash PRIVATE raftd_cli raftd_sim leveldb::leveldb GT
 raftd_as_test(test_crash BUSY)
 add_test(NAME unit.crash COMMAND test_crash --disks-min 2000 --gtest_brief=1 --gtest_filter=-*Slow*)
 set_tests_properties(unit.crash PROPERTIES LABELS unit)
+math(EXPR timeout "600 * ${RAFTD_SLOWER}")
 add_test(NAME sim.crash COMMAND test_crash --disks 3000 --disks-min 20000 --gtest_brief=1)
-set_tests_properties(sim.crash PROPERTIES LABELS sim-long)
+set_tests_properties(sim.crash PROPERTIES LABELS sim-long TIMEOUT ${timeout})
 # tests/flips: single bits of a data directory rot.
 file(GLOB sources CONFIGURE_DEPENDS ${CMAKE_SOURCE_DIR}/tests/flips/*.cpp)
 list(APPEND sources ${CMAKE_SOURCE_DIR}/tests/support/sim_env.cpp)
@@ -67,7 +68,7 @@ raftd_as_test(test_flips BUSY)
 add_test(NAME unit.flips COMMAND test_flips --gtest_brief=1)
 set_tests_properties(unit.flips PROPERTIES LABELS unit)
 add_test(NAME sim.flips COMMAND test_flips --gtest_brief=1 --gtest_filter=*RandomBits*)
-set_tests_properties(sim.flips PROPERTIES LABELS sim-long ENVIRONMENT RAFTD_FLIPS=10000)
+set_tests_properties(sim.flips PROPERTIES LABELS sim-long TIMEOUT ${timeout} ENVIRONMENT RAFTD_FLIPS=10000)
 
 # tests/disk_calls: the real disk held against the simulated one, and faults at its Nth call, through a preloaded
 # library. A sanitizer wants to be the first library itself: NOT TESTED there.

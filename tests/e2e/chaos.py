@@ -75,7 +75,7 @@ class World(Cluster):
             with contextlib.suppress(OSError):
                 server.process.kill()
         self.names = HOSTS
-        if self.keep and (kind is not None or self.truth.silence > LONG):
+        if self.keep and (kind is not None or self.truth.silence > LONG or any(self.bugs())):
             for log in self.folder.glob("n*/raftd.log*"):
                 (self.keep / log.parent.name).mkdir(parents=True, exist_ok=True)
                 shutil.copy(log, self.keep / log.parent.name)
