@@ -44,6 +44,17 @@ constexpr const char* kHelp =
     "  --replay FILE     runs the black box of a raftd whose internal check failed, to the same failure\n"
     "  --version, --help\n"
     "\n"
+    "The lines of a scenario:\n"
+    "  seed N, profile P, nodes N, time SECONDS\n"
+    "                    as the options of the run that it was cut from: they decide settings and load\n"
+    "  clients N         at most so many of those, 1 to 4\n"
+    "  timing N          decides delays and time-outs\n"
+    "  without WHAT...   network (late and lost frames), drift (of clocks), strikes (crashes in changes),\n"
+    "                    restore (the start from a backup)\n"
+    "  at SECONDS GROUP SEED\n"
+    "                    an event of topology, process, disk, clock, client, damage, change or retention\n"
+    "  end SECONDS       from here on, the cluster heals\n"
+    "\n"
     "A batch of 200 seeds or more, with nothing else drawn by hand, must also have met each situation that "
     "its\n"
     "profile is there for.\n"
@@ -110,7 +121,7 @@ bool read_scenario(Command& command) {
     if (command.drawn) return wrong_usage("a scenario has its own seed, profile, nodes and time");
     std::ifstream file(command.scenario);
     std::string text;
-    if (!std::getline(file, text, '\0')) return wrong_usage("can't read " + command.scenario);
+    if (!std::getline(file, text, '\0')) return wrong_usage(command.scenario + " is empty or can't be read");
     Result<TrialOptions> read = parse_scenario(text);
     if (!read) return wrong_usage(command.scenario + ": " + read.error().what);
     read->trace = command.trial.trace;
@@ -141,6 +152,8 @@ bool parse(int argc, char** argv, Command& command) {
     command.trial.history = command.explain || !command.html.empty();
     if (command.shrink && (command.trial.history || command.trial.trace))
         return wrong_usage("--shrink prints a scenario; look at that with --scenario FILE");
+    if (command.shrink && (command.twice || command.changes_min != 0 || !command.ledger.empty()))
+        return wrong_usage("--shrink doesn't go with --twice, --changes-min or --ledger");
     return true;
 }
 
@@ -155,9 +168,7 @@ TrialOptions options_of(const Command& command, uint64_t seed) {
 }
 
 std::string run_command_of(const Command& command, uint64_t seed) {
-    if (const uint64_t before = seed - command.trial.seed; !command.scenario.empty())
-        return "raftsim --scenario " + command.scenario +
-               (before == 0 ? "" : " --seeds " + std::to_string(before + 1));
+    if (!command.scenario.empty()) return "raftsim --scenario " + command.scenario;
     std::string text = "raftsim --seed " + std::to_string(seed) + " --profile " +
                        std::string(text_of(command.trial.profile));
     if (command.trial.members != 0) text += " --nodes " + std::to_string(command.trial.members);
@@ -276,10 +287,14 @@ int run_seeds(const Command& command, double (*real_seconds)()) {
                             static_cast<unsigned long long>(result.committed));
             continue;
         }
-        std::printf("seed %llu failed after %.6f s: %s\nknobs: %s\n", static_cast<unsigned long long>(seed),
-                    static_cast<double>(result.virtual_time.ns) / 1e9, result.text.c_str(),
-                    result.knobs.c_str());
+        const TrialOptions options = options_of(command, seed);
+        std::printf(
+            "seed %llu failed after %.6f s: %s\nknobs: %s\n", static_cast<unsigned long long>(options.seed),
+            static_cast<double>(result.virtual_time.ns) / 1e9, result.text.c_str(), result.knobs.c_str());
         if (!result.dumps.empty()) std::printf("%s", result.dumps.c_str());
+        if (options.schedule && i > 0)
+            std::printf("to repeat it, write `timing %llu` into the scenario\n",
+                        static_cast<unsigned long long>(options.schedule->timing));
         std::printf("%s --trace\n", run_command_of(command, seed).c_str());
         return static_cast<int>(result.ending);
     }

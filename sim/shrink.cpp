@@ -10,12 +10,18 @@ namespace {
 constexpr uint64_t kShrinkEventsMax = 10'000'000;  // of the kernel, in all runs: half a minute
 constexpr uint64_t kTimingsMax = 9;
 
+bool is_place_in_code(const std::string& word) {
+    return word.find(".cpp:") != std::string::npos || word.find(".h:") != std::string::npos;
+}
+
 /// The first line without the words that have a digit: members, indexes and files differ between runs.
+/// The place of a failed check stays.
 std::string words_of_failure(const TrialResult& result) {
     std::istringstream line(result.text.substr(0, result.text.find('\n')));
     std::string words = std::to_string(static_cast<int>(result.ending));
     for (std::string word; line >> word;)
-        if (word.find_first_of("0123456789") == std::string::npos) words += " " + word;
+        if (word.find_first_of("0123456789") == std::string::npos || is_place_in_code(word))
+            words += " " + word;
     return words;
 }
 
@@ -159,7 +165,7 @@ bool read_scenario_line(const std::string& key, std::istream& words, TrialOption
     if (key == "seed") return static_cast<bool>(words >> options.seed);
     if (key == "timing") return static_cast<bool>(words >> schedule.timing);
     if (key == "nodes") return words >> options.members && options.members >= 1 && options.members <= 9;
-    if (key == "clients") return words >> schedule.clients && schedule.clients >= 1;
+    if (key == "clients") return words >> schedule.clients && schedule.clients >= 1 && schedule.clients <= 4;
     if (key == "time") return read_seconds(words, options.length.emplace());
     if (key == "end") return read_seconds(words, schedule.end);
     if (key == "at") return read_event(words, schedule);

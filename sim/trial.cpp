@@ -126,7 +126,7 @@ void Trial::live_through_faults() {
     }
     kernel_.run_until(began_at_ + schedule_.end);
     progress_->end();
-    if (profile_ != Profile::quiet && profile_ != Profile::speed) return;
+    if (!schedule_.events.empty() || (profile_ != Profile::quiet && profile_ != Profile::speed)) return;
     if (cluster_->truth().elections() > 2) stuck("more than two elections without any fault");
     if (ledger_->records_acked() == 0) stuck("nothing was appended without any fault");
     if (reached_[Reach::append_unknown] != 0)

@@ -69,7 +69,7 @@ void Faults::audit_later() {
 void Faults::cause(Schedule::Event& event) {
     using Group = Schedule::Group;
     const Random outside = std::exchange(random_, Random(event.seed));
-    noted_.clear();
+    event_ = &event;
     switch (event.group) {
         case Group::topology: change_topology(); break;
         case Group::process: hit_process(); break;
@@ -79,7 +79,7 @@ void Faults::cause(Schedule::Event& event) {
         case Group::damage: damage_disk(); break;
         default: UNREACHABLE();
     }
-    event.what = noted_;
+    event_ = nullptr;
     random_ = outside;
 }
 
@@ -87,7 +87,7 @@ void Faults::note(std::string_view what, uint32_t member) {
     ++totals_[std::string(what)];
     if (history_ != nullptr) tell(what, member);
     const std::string text = std::string(what) + (member == 0 ? "" : " n" + std::to_string(member));
-    noted_ += (noted_.empty() ? "" : ", ") + text;
+    if (event_ != nullptr) event_->what += (event_->what.empty() ? "" : ", ") + text;
     if (trace_.on) trace_.line(kernel_.now(), "!", text);
 }
 

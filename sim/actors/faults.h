@@ -56,7 +56,7 @@ private:
     const Knobs& knobs_;
     Random random_;
     Damage damage_;
-    std::string noted_;  // since the last event began
+    Schedule::Event* event_ = nullptr;  // being carried out
     bool over_ = false;
     DiskModel good_disk_;
     std::map<std::string, uint64_t> totals_;
