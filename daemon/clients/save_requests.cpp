@@ -46,7 +46,8 @@ struct Saves::Job {
             got = files.read(file, ask.offset, into.writable());
             files.close(file);
         }
-        if (got.error != 0) error = raftd::error(Errc::io, path + ": " + std::strerror(got.error));
+        const Errc code = got.error == ENOENT ? Errc::damaged : Errc::io;  // a pinned file must be there
+        if (got.error != 0) error = raftd::error(code, path + ": " + std::strerror(got.error));
         if (got.error == 0 && got.bytes != into.size())
             error = raftd::error(Errc::damaged, path + " is shorter than the snapshot says");
         if (error || !check) return;

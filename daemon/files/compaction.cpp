@@ -96,6 +96,7 @@ Compaction::Compaction(Context& context, Replica& replica, wal::Wal& wal, LogRea
       newest_(context.dir.current.snapshot),
       newest_name_(context.dir.current.name),
       pin_(pin) {
+    reader_.is_kept = [this](const std::string& name) { return keeps(name); };
     if (newest_) reader_.set_archives(newest_->archives);
     if (newest_) released_ = was_released(*newest_);
     if (newest_) note_state(newest_->at.index, newest_->state);
@@ -107,6 +108,10 @@ LogPoint Compaction::begin() const {
 }
 
 LogPoint Compaction::archived_upto() const { return made_.empty() ? begin() : made_.back().end; }
+
+bool Compaction::keeps(const std::string& name) const {
+    return newest_ && newest_->needs(name) && std::ranges::count(going_, name) == 0;
+}
 
 void Compaction::end_turn() {
     take_saved();
@@ -325,12 +330,14 @@ snapshot::SnapshotManifest Compaction::manifest() const {
 
 void Compaction::submit(std::unique_ptr<Job> job) {
     under_way_ = true;
+    going_ = job->superseded;
     context_.world.worker.submit(io::Lane::compact, std::move(job),
                                  [this](std::unique_ptr<Job> done) { ran(*done); });
 }
 
 void Compaction::ran(Job& job) {
     under_way_ = false;
+    going_.clear();
     if (job.sweeps) return;
     if (job.manifest)
         committed(job);

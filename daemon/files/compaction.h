@@ -34,6 +34,9 @@ public:
 
     /// The snapshot in force; nothing: the genesis.
     const std::optional<snapshot::SnapshotManifest>& newest() const { return newest_; }
+    /// The snapshot in force needs this file, and nothing is about to remove it. If it is missing, that is
+    /// damage.
+    bool keeps(const std::string& name) const;
     /// The last tries failed: why. Empty: all is well.
     const std::string& trouble() const { return trouble_; }
     /// While held nothing new is begun, and another part may rename CURRENT.
@@ -122,6 +125,7 @@ private:
     std::vector<snapshot::ArchiveInfo> made_;     // after those of the newest snapshot
     std::unique_ptr<Maker> maker_;                // nothing: with a job, or not begun
     std::vector<std::string> superseded_;         // files that no manifest in force names
+    std::vector<std::string> going_;              // files that the job under way removes
     std::vector<std::string> came_back_;          // files that may be such ones: sweep() looks
     std::map<uint64_t, Pinned> pinned_;           // by holder
     std::vector<snapshot::ArchiveInfo> resized_;  // repaired since the manifest under way was made

@@ -157,6 +157,10 @@ void FileServer::note_given(const Job& job) {
 }
 
 void FileServer::file_read(Job& job) {
+    const std::string name(name_in(job.ask));
+    const bool gone = static_cast<proto::FileCode>(job.part.code) == proto::FileCode::gone;
+    const bool repairable = snapshot::is_archive_name(name) || snapshot::is_state_file_name(name);
+    if (gone && repairable && compaction_.keeps(name)) job.damaged = name;
     if (!job.damaged.empty()) reader_.damaged_files().insert(job.damaged);
     auto found = fetchers_.find(job.conn);
     if (found == fetchers_.end()) return;  // hung up meanwhile
@@ -164,7 +168,7 @@ void FileServer::file_read(Job& job) {
     if (job.check) found->second.check = std::move(job.check);
     job.part.request = job.ask.request;
     job.part.offset = job.ask.offset;
-    if (!name_in(job.ask).empty()) context_.counters.files_sent_bytes += job.bytes;
+    if (!name.empty()) context_.counters.files_sent_bytes += job.bytes;
     note_given(job);
     answer(job.conn, job.part, job.into.part(0, job.bytes));
     read_next(job.conn, found->second);

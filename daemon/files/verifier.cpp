@@ -184,9 +184,7 @@ void Verifier::read_archive() {
 void Verifier::archive_read(ArchiveJob& job) {
     report_.entries += job.entries;
     paced(job.bytes);
-    const auto* named = snapshot::find_archive(reader_.archives(), job.archive.first());
-    const bool in_force = named != nullptr && *named == job.archive;
-    if (job.error && !(job.gone && !in_force))  // else it was trimmed meanwhile
+    if (job.error && (!job.gone || compaction_.keeps(job.archive.name())))  // else it was trimmed meanwhile
         damaged({"snapshot/" + job.archive.name(), job.error->what, job.at.index + 1, {}, job.at.lsn_next});
     if (!job.whole && !job.error) return;
     ++report_.archives;
@@ -304,8 +302,7 @@ void Verifier::read_state() {
 }
 
 void Verifier::state_read(StateJob& job) {
-    const auto& newest = compaction_.newest();
-    if (job.error && newest && newest->state.name != job.info.name) return;  // a newer one took its place
+    if (job.error && !compaction_.keeps(job.info.name)) return;  // a newer one takes its place
     if (job.error)
         damaged({"snapshot/" + job.info.name, job.error->what, {}, {}, {}});
     else

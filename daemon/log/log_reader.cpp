@@ -117,6 +117,8 @@ void LogReader::archive_read(const ArchiveJob& job, Pending pending) {
     wal::ReadResult result;
     if (!job.run_read) {
         result.code = code_of(job.run_read.error());
+        if (result.code == wal::ReadCode::gone && is_kept(job.archive.name()))
+            result.code = wal::ReadCode::damaged;
         if (result.code == wal::ReadCode::damaged) damaged_files_.insert(job.archive.name());
         result.what = job.run_read.error().what;
     } else if (job.run_read->bytes_needed != 0) {

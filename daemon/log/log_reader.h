@@ -50,6 +50,8 @@ public:
     void set_archives(std::vector<snapshot::ArchiveInfo> archives);
     const std::vector<snapshot::ArchiveInfo>& archives() const { return archives_; }
     uint64_t archive_bytes() const { return archive_bytes_; }  // of their files
+    /// Tells an archive that is lost from one that was trimmed. Compaction sets it.
+    std::function<bool(const std::string& name)> is_kept;
 
 private:
     struct ArchiveJob;

@@ -117,5 +117,104 @@ TEST(SimRepair, ADamagedArchiveIsNotGivenToAnother) {
     world.expect_all_whole();
 }
 
+/// Somebody has made room on the leader's disk. Only archives have the older entries.
+struct LostArchive : testing::Test {
+    Rotting world{[] {
+        ClusterOptions options = options_for(true);
+        options.wal_keep_bytes = 0;
+        return options;
+    }()};
+    const uint32_t member = world.leader();
+    SimStorage& disk = world.cluster.storage(member);
+
+    const std::vector<snapshot::ArchiveInfo>& archives() {
+        return world.cluster.node(member)->snapshot()->archives;
+    }
+    std::string path(size_t place) { return "/data/snapshot/" + archives().at(place).name(); }
+    void lose(size_t place) {
+        world.cluster.expect_damage(member);
+        ASSERT_EQ(SimFiles(disk).remove(path(place)).error, 0);
+    }
+    pb::Answer asked(const pb::Request& request) {
+        const uint32_t stream = world.talker.ask(request);
+        world.until([&] { return world.talker.heard.answers.contains(stream); });
+        return world.talker.heard.answers[stream];
+    }
+    pb::Chain::Has chain_in(size_t place) {
+        pb::Request request;
+        request.mutable_chain()->set_index(raw(archives().at(place).first()));
+        return asked(request).chain().has();
+    }
+    void expect_repaired() {
+        world.run_for(seconds(5));
+        ASSERT_EQ(world.cluster.node(member)->repaired().files, 1u);
+        world.expect_all_whole();
+    }
+};
+
+TEST_F(LostArchive, IsFetchedAgainWhenAReaderMissesIt) {
+    lose(1);
+    world.writer->read_all(Cluster::name_of(member));
+    expect_repaired();
+}
+
+TEST_F(LostArchive, IsFetchedAgainWhenAMemberMissesIt) {
+    const uint32_t behind = world.follower();
+    world.stop(behind);
+    world.run_for(seconds(10));
+    lose(archives().size() - 3);
+    world.cluster.start(behind);
+    expect_repaired();
+}
+
+TEST_F(LostArchive, IsFetchedAgainWhenABackupMissesIt) {
+    lose(1);
+    world.talker.be_client_of(Cluster::name_of(member));
+    pb::Request request;
+    request.mutable_begin_save()->set_index_min(1);
+    const auto begun = asked(request).save_begun();
+    request.mutable_read_save()->set_id(begun.id());
+    request.mutable_read_save()->set_bytes_max(512u << 10);
+    for (uint32_t file = 1; !asked(request).has_error(); ++file) request.mutable_read_save()->set_file(file);
+    expect_repaired();
+}
+
+TEST_F(LostArchive, IsFetchedOnceMoreWhenItCantBePutInPlace) {
+    lose(1);
+    bool failed = false;
+    disk.fault = [&](uint64_t, const DiskCall& call) {
+        const bool it = call.op == DiskOp::rename && call.path.ends_with(".part");
+        return Verdict{it && !std::exchange(failed, true) ? EIO : 0};
+    };
+    world.begin_verify(member);
+    expect_repaired();
+    EXPECT_TRUE(failed);
+    disk.fault = nullptr;
+}
+
+// It is whole by all its checksums, and has other entries.
+TEST_F(LostArchive, IsNotReplacedByAnotherOneUnderItsName) {
+    lose(1);
+    SimFiles files(disk);
+    std::string other;
+    ASSERT_EQ(io::read_file(files, path(2), 1u << 20, other).error, 0);
+    ASSERT_EQ(io::write_file_atomically(files, "/data/snapshot", archives()[1].name(), as_bytes(other)).error,
+              0);
+    world.talker.be_client_of(Cluster::name_of(member));
+    EXPECT_EQ(chain_in(1), pb::Chain::DAMAGED);
+    expect_repaired();
+}
+
+TEST_F(LostArchive, IsNotOneThatCantBeOpenedJustNow) {
+    disk.fault = [busy = path(1)](uint64_t, const DiskCall& call) {
+        return Verdict{call.op == DiskOp::open && call.path == busy ? EMFILE : 0};
+    };
+    world.talker.be_client_of(Cluster::name_of(member));
+    EXPECT_EQ(chain_in(1), pb::Chain::UNREADABLE);
+    disk.fault = nullptr;
+    EXPECT_EQ(chain_in(1), pb::Chain::YES);
+    EXPECT_FALSE(world.has_alarm(member, "damaged"));
+}
+
 }  // namespace
 }  // namespace raftd::sim
