@@ -268,11 +268,6 @@ bool Peers::linked(NodeId id) const {
     return peer != nullptr && peer->linked;
 }
 
-uint64_t Peers::queued_bytes(NodeId id) const {
-    const Peer* peer = find(id);
-    return peer != nullptr && peer->linked ? context_.world.network.queued_bytes(peer->conn) : 0;
-}
-
 const std::optional<proto::Trailer>& Peers::trailer(NodeId id) const {
     static const std::optional<proto::Trailer> kNone;
     const Peer* peer = find(id);

@@ -78,7 +78,6 @@ public:
     bool linked(NodeId peer) const;
     /// All that are linked, members or let in, and whose address is known.
     std::vector<NodeId> sources() const;
-    uint64_t queued_bytes(NodeId peer) const;
     const std::optional<proto::Trailer>& trailer(NodeId peer) const;
     /// The newest feature level that the peer supports; nothing while it isn't linked.
     std::optional<uint32_t> features(NodeId peer) const;

@@ -160,6 +160,20 @@ class Programs(unittest.TestCase):
         for line in (["tail", "--version"], ["-q", "-V"], ["append", "x", "-V"]):
             self.assertEqual(raftctl(*line).stdout, version)
 
+    def test_the_daemon_and_the_simulator_say_what_is_wrong_with_their_arguments(self):
+        for line, code, words in (
+                ("raftd", 2, "--config FILE is missing"),
+                ("raftd --conf=x", 2, "unknown argument --conf\n"),
+                ("raftd --config", 2, "--config needs a value"),
+                ("raftd --config=x --log-format=xml", 2, "text or json, not xml"),
+                ("raftsim --scenario /dev/null", 64, "is empty"),
+                ("raftsim --scenario x --seed 3", 64, "has its own seed"),
+                ("raftsim --shrink --trace", 64, "--scenario FILE"),
+                ("raftsim --shrink --profile quiet --time 5", 0, "nothing to shrink")):
+            done = subprocess.run(line.split(), env=ENVIRONMENT, text=True, capture_output=True, check=False)
+            self.assertEqual((done.returncode, done.stdout), (code, ""), line)
+            self.assertIn(words, done.stderr)
+
     def test_help_all_has_the_parts_of_commands(self):
         text = raftctl("help", "all").stdout
         for group in ("member", "fault", "debug", "snapshot", "cursor", "checkpoint", "tls", "config"):

@@ -67,6 +67,12 @@ TEST_F(FileServerTest, GivesNothingElse) {
     }
 }
 
+TEST_F(FileServerTest, HangsUpOnWhatIsNoQuestion) {
+    stage.deliver(
+        conn, proto::make_frame(proto::FrameType::file_ask, 0, as_bytes(std::string_view("short..."))), true);
+    EXPECT_TRUE(stage.until([&] { return stage.closed.contains(conn); }));
+}
+
 /// n1 wants a snapshot of the leader, member 2, whose log begins after n1's end.
 struct FileFetchTest : testing::Test {
     using Lie = std::function<void(proto::FilePart& part)>;

@@ -208,6 +208,18 @@ TEST_F(PlainPeers, WhoAnswersWithAnotherIncarnationIsRefused) {
     expect_others_stay();
 }
 
+// Two addresses were swapped. Taken for member 2, member 3 would count twice.
+TEST_F(PlainPeers, WhoAnswersAtTheAddressOfAnotherIsRefused) {
+    stage.dialed.clear();
+    stage.hang_up(stage.peer(2));
+    ASSERT_TRUE(stage.until([&] { return !stage.dialed.empty(); }));
+    Stage::Peer third = stage.peer(3);
+    stage.take_dial(third, stage.dialed.front().conn);
+    ASSERT_TRUE(stage.until([&] { return stage.closed.contains(third.conn); }));
+    stage.run_for(milliseconds(5));
+    EXPECT_EQ(as_no(stage.others.back().payload().view()).code(), pb::HelloNo::OTHER_NODE);
+}
+
 // Restored from another backup under the same cluster id: its entries have the same places, and other bytes.
 TEST_F(PlainPeers, AMemberThatBeganWithOtherDataIsRefused) {
     Stage::Peer it = second();

@@ -354,5 +354,25 @@ TEST(SimRepair, WithoutRoomARepairWaits) {
     world.expect_all_whole();
 }
 
+TEST(SimRepair, ARepairThatTheDiskRefusesIsTriedAgain) {
+    Rotting world;
+    const uint32_t member = world.follower();
+    world.hurt(member, world.places(member).at(7));
+    world.writer->set_appending(false);
+    world.run_for(seconds(2));
+    int refused = 0;
+    world.cluster.storage(member).fault = [&](uint64_t, const DiskCall& call) {
+        const bool it = call.makes && call.path.starts_with("/data/wal/") && refused < 2;
+        refused += it;
+        return Verdict{it ? ENOSPC : 0};
+    };
+    world.begin_verify(member);
+    world.until([&] { return world.cluster.node(member)->repaired().holes == 1; });
+    EXPECT_EQ(refused, 2);
+    world.cluster.storage(member).fault = nullptr;
+    world.writer->set_appending(true);
+    world.expect_all_whole();
+}
+
 }  // namespace
 }  // namespace raftd::sim
