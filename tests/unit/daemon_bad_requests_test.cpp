@@ -75,6 +75,22 @@ TEST_F(BadRequests, ForMembers) {
     request = stage.members_wanted({1, 2, 3}, {});
     request.mutable_change_members()->mutable_target(1)->mutable_incarnation()->set_low(7);
     expect_refused(Errc::conflict, "another data directory");
+    request.mutable_change_members()->mutable_target(0)->set_priority(256);
+    expect_refused(Errc::bad_input, "a priority is 0 to 255");
+}
+
+TEST_F(BadRequests, ThatCantBeReadEndTheConnection) {
+    using enum proto::FrameType;
+    for (const proto::FrameType type : {append, tail_open, tail_credit, proto::FrameType::request, answer}) {
+        const Slice frame = proto::make_message_frame(type, 1, as_bytes(std::string_view("\xff\xff")));
+        for (const io::ConnId conn :
+             {stage.dial_client(), stage.arrive_client()}) {  // after a greeting, and for one
+            stage.deliver(conn, frame, false);
+            stage.run_for(milliseconds(5));
+            EXPECT_TRUE(stage.closed.contains(conn)) << static_cast<int>(type);
+        }
+    }
+    EXPECT_EQ(stage.appended(Draft::of({"still works"})).code, proto::AppendCode::committed);
 }
 
 }  // namespace

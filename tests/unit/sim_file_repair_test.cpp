@@ -148,6 +148,9 @@ struct LostArchive : testing::Test {
     void expect_repaired() {
         world.run_for(seconds(5));
         ASSERT_EQ(world.cluster.node(member)->repaired().files, 1u);
+        SimFiles files(disk);
+        for (size_t i = 0; i < archives().size(); ++i)
+            EXPECT_TRUE(snapshot::ArchiveReader::open(files, path(i)));
         world.expect_all_whole();
     }
 };
