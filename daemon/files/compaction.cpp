@@ -109,10 +109,6 @@ LogPoint Compaction::begin() const {
 
 LogPoint Compaction::archived_upto() const { return made_.empty() ? begin() : made_.back().end; }
 
-bool Compaction::keeps(const std::string& name) const {
-    return newest_ && newest_->needs(name) && std::ranges::count(going_, name) == 0;
-}
-
 void Compaction::end_turn() {
     take_saved();
     if (sweep_due_) sweep();

@@ -7,6 +7,7 @@
 // was begun. Loop thread only. Read next: snapshot/snapshot_dir.h.
 #pragma once
 
+#include <algorithm>
 #include <map>
 #include <memory>
 #include <optional>
@@ -36,7 +37,9 @@ public:
     const std::optional<snapshot::SnapshotManifest>& newest() const { return newest_; }
     /// The snapshot in force needs this file, and nothing is about to remove it. If it is missing, that is
     /// damage.
-    bool keeps(const std::string& name) const;
+    bool keeps(const std::string& name) const {
+        return newest_ && newest_->needs(name) && std::ranges::count(going_, name) == 0;
+    }
     /// The last tries failed: why. Empty: all is well.
     const std::string& trouble() const { return trouble_; }
     /// While held nothing new is begun, and another part may rename CURRENT.
