@@ -11,6 +11,7 @@ from browser import PROGRAM, Browser
 from cluster import BUILD, ENVIRONMENT, Cluster, main
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
+DRAWN = "new Promise((drawn) => requestAnimationFrame(() => requestAnimationFrame(drawn)))"
 LIST = "[...document.querySelectorAll('#story li')].map((one) => one.textContent)"
 OLDER = "<!doctype html> of last week"
 EVENT = "document.getElementById('event').textContent"
@@ -50,7 +51,7 @@ class Picture(unittest.TestCase):
         for _ in range(12):
             browser.press("+", text="+")
         browser.wait("!document.getElementById('shown').textContent.includes('zoom in')", "messages in the picture")
-        browser.run("new Promise((drawn) => requestAnimationFrame(() => requestAnimationFrame(drawn)))")
+        browser.run(DRAWN)
         x, y = browser.run("""(() => {
             const middle = ([x0, y0, x1, y1]) => [(x0 + x1) / 2, (y0 + y1) / 2];
             const one = spots.find((one) => one.line && one.item.took > 0 && spot(...middle(one.line)) === one.item);
@@ -71,6 +72,7 @@ class Picture(unittest.TestCase):
         browser = self.browser
         browser.run("""[...document.querySelectorAll('#story button')]
             .find((one) => one.textContent.includes(' leads term 2')).click()""")
+        browser.run(DRAWN)
         terms = browser.wait("[...document.querySelectorAll('#logs i')].map((one) => one.textContent).join('')", "logs")
         self.assertRegex(terms, "^1+2?1")
 

@@ -121,6 +121,16 @@ TEST_F(ProducersTest, TheLongestIdleMakesRoomByTheLogsTime) {
     EXPECT_EQ(answered(query("busy", 0, 0)).last_sequence(), 1u);
 }
 
+// Their retries would be refused, and what became of their batches would stay unknown (H9).
+TEST_F(ProducersTest, AJumpOfTheLeadersClockMakesNobodyIdle) {
+    stage.options.state_limits.producers_max = 1;
+    stage.options.state_limits.producer_idle_ms = 600'000;
+    lead();
+    append(answered(open("job")), 1);
+    stage.clock.set_wall(stage.kernel.now(), 3'600'000);
+    EXPECT_EQ(refused(open("other")), Errc::unavailable);
+}
+
 // A retry under the old id is refused, and under the name all of it is still counted.
 TEST_F(ProducersTest, WhoComesBackUnderItsNameGoesOnWhereItWas) {
     stage.options.state_limits.producers_max = 1;
