@@ -12,6 +12,12 @@ constexpr uint64_t kHalfBytesMax = 8u << 20;
 
 }  // namespace
 
+BlackBox::BlackBox(bool on) : on_(on) {
+    // A half that grew would be copied while appends wait. The event that fills it may reach beyond its end.
+    if (!on) return;
+    for (Half* half : {&older_, &newer_}) half->items.reserve(kHalfBytesMax + kHalfBytesMax / 8);
+}
+
 void BlackBox::make_room(const raft::Core& core) {
     if (!newer_.state.empty() && newer_.count < kHalfItemsMax && newer_.items.size() < kHalfBytesMax) return;
     std::swap(older_, newer_);

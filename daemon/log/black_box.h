@@ -14,7 +14,7 @@ namespace raftd::daemon {
 
 class BlackBox {
 public:
-    explicit BlackBox(bool on) : on_(on) {}
+    explicit BlackBox(bool on);
 
     /// Before the core takes the event. `core`: as it is before.
     void stepping(const raft::Core& core, const raft::Event& event);
