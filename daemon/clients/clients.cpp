@@ -104,7 +104,7 @@ void Clients::pace(ClientConn& conn) {
     const uint64_t max = context_.options.settings.limits.append_queue_bytes_max;
     const uint64_t left = max - std::min(max, context_.admitted_bytes);
     const uint64_t bytes_max = std::min(left, kAppendedBytesMax);
-    const int64_t part = conn.paused ? 2 : 1;  // once it has paused, until half of it is done
+    const uint32_t part = conn.paused ? 2 : 1;  // once it has paused, until half of it is done
     const bool pause = conn.asked >= kAskedMax / part || conn.in_flight_bytes > bytes_max / part;
     if (pause == conn.paused) return;
     conn.paused = pause;
@@ -151,7 +151,7 @@ void Clients::add_alarms(std::vector<std::string>& alarms) const {
     const int64_t now_s = context_.world.clock.wall_ms() / 1000;
     for (const auto& [name, shown] : shown_) {
         const bool gate = std::ranges::any_of(  // of a member, which has an alarm for it
-            context_.members, [&name](const auto& member) { return member.second.name == name; });
+            context_.members, [&of = name](const auto& member) { return member.second.name == of; });
         if (!gate && shown.ends_s - now_s < kWarnedFor && is_remembered(name, shown))
             alarms.push_back("client_certificate_ends client=" + name);
     }

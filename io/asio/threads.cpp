@@ -18,7 +18,7 @@ namespace {
 
 constexpr int64_t kFreeBytesEveryNs = 1'000'000'000;
 void note_free_bytes(ThreadStats& stats, int descriptor, int64_t now_ns) {
-    if (now_ns - stats.free_bytes_at_ns < kFreeBytesEveryNs) return;
+    if (now_ns - stats.free_bytes_at_ns.load() < kFreeBytesEveryNs) return;
     stats.room.look(descriptor);
     stats.free_bytes_at_ns = now_ns;
 }

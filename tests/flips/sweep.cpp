@@ -16,7 +16,7 @@ Came expected(Verdict::Kind kind) {
 
 uint64_t class_of(const Bit& bit, const Verdict& verdict) {
     const uint64_t place = checksum(as_bytes(bit.path), bit.byte / kClassBytes);
-    return checksum(as_bytes(verdict.text), place + verdict.kind);
+    return checksum(as_bytes(verdict.text), place + uint64_t{verdict.kind});
 }
 
 }  // namespace

@@ -67,7 +67,8 @@ bool reads(const Call& call, const GroupPlace& place) {
 
 // A block outside the hole can't be read while the file is rewritten, but can later: it is still there.
 TEST_F(WalRepair, ABlockThatCantBeReadForAWhileIsNotLost) {
-    const auto [lost, other] = two_of_one();
+    GroupPlace lost, other;
+    std::tie(lost, other) = two_of_one();
     for (const bool only_the_copy : {false, true}) {
         SCOPED_TRACE(only_the_copy);
         Damaged damaged;
@@ -78,7 +79,7 @@ TEST_F(WalRepair, ABlockThatCantBeReadForAWhileIsNotLost) {
         ASSERT_EQ(damaged.holes, 1u);
         uint64_t refused = 0;
         bool copying = !only_the_copy;
-        rig.storage.fault = [&, other = other](uint64_t, const Call& call) {
+        rig.storage.fault = [&](uint64_t, const Call& call) {
             copying |= call.path.ends_with(".repair");
             const bool hit = copying && reads(call, other);
             refused += hit;
@@ -98,14 +99,15 @@ TEST_F(WalRepair, ABlockThatCantBeReadForAWhileIsNotLost) {
 
 // A block outside the hole can't be read at all: that is damage to be repaired like the other.
 TEST_F(WalRepair, ABlockThatCantBeReadBecomesAHoleOfItsOwn) {
-    const auto [lost, other] = two_of_one();
+    GroupPlace lost, other;
+    std::tie(lost, other) = two_of_one();
     Damaged damaged;
     ASSERT_TRUE(damaged.open(
         made_, [&](sim::SimStorage& storage) { lose(storage, lost), lose_footer(storage, lost.path); }));
     WalRig& rig = damaged.rig;
     ASSERT_EQ(damaged.holes, 1u);
     bool bad = true;
-    rig.storage.fault = [&, other = other](uint64_t, const Call& call) {
+    rig.storage.fault = [&](uint64_t, const Call& call) {
         bad &= call.op != DiskOp::rename;  // the new file has other blocks
         return bad && reads(call, other) ? Verdict{EIO} : Verdict{};
     };
@@ -152,7 +154,8 @@ TEST_F(WalRepair, ABlockWithoutEntriesThatCantBeReadIsPassedOver) {
 
 // P5: nobody knows what the disk has behind a failed sync, or a failed rename; nothing is tried again.
 TEST_F(WalRepair, AFailedSyncOrRenameOfTheNewFileEndsTheProcess) {
-    const auto [lost, other] = two_of_one();
+    GroupPlace lost, other;
+    std::tie(lost, other) = two_of_one();
     for (const DiskOp op : {DiskOp::sync, DiskOp::rename, DiskOp::sync_dir}) {
         SCOPED_TRACE(sim::text_of(op));
         Damaged damaged;
@@ -176,7 +179,8 @@ TEST_F(WalRepair, AFailedSyncOrRenameOfTheNewFileEndsTheProcess) {
 
 // No room: nothing is begun, and what is there stays as it is.
 TEST_F(WalRepair, WithoutRoomBesideTheReserveNothingIsBegun) {
-    const auto [lost, other] = two_of_one();
+    GroupPlace lost, other;
+    std::tie(lost, other) = two_of_one();
     Damaged damaged;
     made_.options.disk_free_reserve = 1 << 20;
     ASSERT_TRUE(damaged.open(
@@ -203,7 +207,8 @@ TEST_F(WalRepair, WithoutRoomBesideTheReserveNothingIsBegun) {
 
 // The room goes while the new file is written: it is removed, the old one stays.
 TEST_F(WalRepair, AFullDiskLeavesNoHalfMadeFile) {
-    const auto [lost, other] = two_of_one();
+    GroupPlace lost, other;
+    std::tie(lost, other) = two_of_one();
     uint64_t refusals = 0;
     for (uint64_t n = 1;; ++n) {
         SCOPED_TRACE(n);
@@ -268,7 +273,8 @@ TEST_F(WalRepair, ARepairOfTheActiveSegmentDoesntHoldUpWritesForLackOfANextOne) 
 
 // Damage that came after the segment was last read is met by the repair, and isn't forgotten.
 TEST_F(WalRepair, OtherDamageThatARepairMeetsIsLearned) {
-    const auto [lost, other] = two_of_one();
+    GroupPlace lost, other;
+    std::tie(lost, other) = two_of_one();
     Damaged damaged;
     ASSERT_TRUE(damaged.open(
         made_, [&](sim::SimStorage& storage) { lose(storage, lost), lose_footer(storage, lost.path); }));
@@ -276,9 +282,8 @@ TEST_F(WalRepair, OtherDamageThatARepairMeetsIsLearned) {
     ASSERT_EQ(damaged.holes, 1u);
     lose(rig.storage, other);
     ASSERT_TRUE(repair_one(rig, rig.wal->holes().front()));
-    const bool known =
-        std::any_of(rig.wal->holes().begin(), rig.wal->holes().end(),
-                    [&, other = other](const Hole& hole) { return hole.from.index + 1 == other.first; });
+    const bool known = std::any_of(rig.wal->holes().begin(), rig.wal->holes().end(),
+                                   [&](const Hole& hole) { return hole.from.index + 1 == other.first; });
     EXPECT_TRUE(known);
     for (const Hole& hole : rig.wal->holes())
         EXPECT_TRUE(hole.what.starts_with(lost.path + " at ")) << hole.what;
@@ -318,7 +323,8 @@ TEST_F(WalRepair, AHoleThatGrewIsRepairedInParts) {
 
 // Two holes of one segment, of which one is repaired: the other is found again by a start.
 TEST_F(WalRepair, OneOfTwoHolesIsRepaired) {
-    const auto [lost, other] = two_of_one();
+    GroupPlace lost, other;
+    std::tie(lost, other) = two_of_one();
     for (const size_t repaired : {size_t{0}, size_t{1}}) {
         Damaged damaged;
         ASSERT_TRUE(damaged.open(made_, [&](sim::SimStorage& storage) {
