@@ -195,8 +195,9 @@ void Appender::receive(io::ConnId conn, ByteView payload, Instant now) {
         proto::AppendDoneItem item;
         std::memcpy(&item, payload.data() + sizeof done + i * sizeof item, sizeof item);
         Pending* pending = find(item.stream);
-        if (pending != nullptr && pending->state == State::sent)
-            take_item(*pending, item, NodeId{done.leader}, now);
+        if (pending == nullptr || pending->state != State::sent) continue;
+        if (i == 0) pending->result.at_leader = Duration{static_cast<int64_t>(done.held_ns & INT64_MAX)};
+        take_item(*pending, item, NodeId{done.leader}, now);
     }
 }
 

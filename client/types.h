@@ -81,6 +81,9 @@ struct Appended {
     Lsn first{};
     Term term{};
     uint64_t timestamp_ms = 0;
+    /// committed: how long the leader had it. That is told only for the first of the batches that are
+    /// answered together; 0 for the others.
+    Duration at_leader{};
     bool repeated = false;  // committed: an attempt before had landed already
     uint64_t producer = 0;  // by which it was sent; 0: without
     uint64_t sequence = 0;

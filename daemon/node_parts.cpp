@@ -30,7 +30,11 @@ void Node::Parts::bulk_frame(NodeId peer, const io::Frame& frame) {
 
 void Node::Parts::deliver(Peers::Incoming& incoming) {
     const bool agrees = !incoming.message.trailer || after_trailer(incoming.from, incoming.message);
-    if (!agrees && std::holds_alternative<raft::msg::AppendOk>(incoming.message.message)) return;
+    if (const auto* ok = std::get_if<raft::msg::AppendOk>(&incoming.message.message)) {
+        if (!agrees) return;
+        const Duration held = microseconds(incoming.message.trailer->held_us);
+        follower_times.acknowledged(incoming.from, ok->match, held, context.now);
+    }
     if (std::holds_alternative<raft::msg::Append>(incoming.message.message))
         pump.append_from(incoming.from, std::move(incoming.message));
     else
@@ -124,6 +128,7 @@ void Node::Parts::take_members() {
     take_addresses(context.members, context.addresses);
     context.config_index = now.index;
     peers.follow_members();
+    follower_times.keep(context.members);
     clients.greet_again(replica.core().leader());
     context.log(LogLevel::info, "configuration")("index", raw(now.index))("joint", now.membership.joint())(
         "members", now.infos.size());

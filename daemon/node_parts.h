@@ -35,7 +35,8 @@ struct Node::Parts {
     Producers producers{context, replica, applier.state(), clients, pending};
     Appends appends{context, replica, *wal, peers, clients, producers};
     Tails tails{context, replica, reader, clients, applier.state()};
-    Pump pump{context, replica, *wal, reader, applier, peers, chains, appends, tails, health};
+    FollowerTimes follower_times;
+    Pump pump{context, replica, *wal, reader, applier, peers, chains, appends, tails, health, follower_times};
     MemberChanges changes{context, replica, peers, clients};
     Installer installer{context, replica, peers, applier, compaction, chains};
     Repair repair{context, replica, *wal, reader, peers, compaction};
@@ -49,7 +50,7 @@ struct Node::Parts {
     Saves saves{context, clients, applier.state(), compaction, reader};
     FaultRequests faults{context, replica, peers, clients};
     Admin admin{context, replica,    *wal,      peers, clients, reader,
-                applier, compaction, installer, disk,  appends};
+                applier, compaction, installer, disk,  appends, follower_times};
     Requests requests{
         context,
         replica,

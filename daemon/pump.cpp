@@ -35,7 +35,8 @@ LogPoint point_of(const wal::ReadResult& result) {
 }  // namespace
 
 Pump::Pump(Context& context, Replica& replica, wal::Wal& wal, LogReader& reader, Applier& applier,
-           Peers& peers, ChainWatch& chains, Appends& appends, Tails& tails, Health& health)
+           Peers& peers, ChainWatch& chains, Appends& appends, Tails& tails, Health& health,
+           FollowerTimes& times)
     : context_(context),
       replica_(replica),
       wal_(wal),
@@ -45,7 +46,8 @@ Pump::Pump(Context& context, Replica& replica, wal::Wal& wal, LogReader& reader,
       chains_(chains),
       appends_(appends),
       tails_(tails),
-      health_(health) {
+      health_(health),
+      times_(times) {
     context.committed = wal.base();
 }
 
@@ -120,7 +122,7 @@ void Pump::send(const raft::Send& send) {
 void Pump::park(const raft::Send& send) {
     auto later = [](WriteId after, const Parked& parked) { return after < parked.after; };
     auto at = std::upper_bound(parked_.begin(), parked_.end(), send.after, later);
-    parked_.insert(at, {send.after, send.to, replica_.core().term(), send.message});
+    parked_.insert(at, {send.after, send.to, replica_.core().term(), send.message, context_.now});
 }
 
 void Pump::durable(WriteId id) {
@@ -140,23 +142,27 @@ void Pump::durable(WriteId id) {
                 auto* newer = std::get_if<msg::AppendOk>(&other.message);
                 if (newer == nullptr || other.to != parked.to || other.term != term) continue;
                 const auto& older = std::get<msg::AppendOk>(parked.message);
+                if (older.match >= newer->match) other.since = parked.since;
                 newer->match = std::max(newer->match, older.match);
                 newer->round = std::max(newer->round, older.round);
                 superseded = true;
                 break;
             }
         }
-        if (!superseded) send_now(parked.to, parked.message);
+        if (!superseded) send_now(parked.to, parked.message, context_.now - parked.since);
     }
 }
 
-void Pump::send_now(NodeId to, const msg::Any& message) {
+void Pump::send_now(NodeId to, const msg::Any& message, Duration held) {
     if (const auto* append = std::get_if<msg::Append>(&message)) return send_append(to, *append);
-    peers_.send(to, encode_peer(message, 0, 0, health_.trailer()));
+    proto::Trailer trailer = health_.trailer();
+    trailer.held_us = static_cast<uint32_t>(std::min<int64_t>(held.ns / 1000, UINT32_MAX));
+    peers_.send(to, encode_peer(message, 0, 0, trailer));
 }
 
 void Pump::send_append(NodeId to, const msg::Append& append) {
     if (append.last <= append.prev.index) return peers_.send(to, encode_peer(append, 0, 0, {}));
+    times_.sent(to, append.last, context_.now);
     Index first = append.prev.index + 1;
     auto count = static_cast<uint32_t>(append.last - append.prev.index);
     slices_.clear();
@@ -294,6 +300,7 @@ void Pump::advance_commit(Index commit) {
 }
 
 void Pump::role_changed(const raft::Output::RoleChange& role) {
+    times_.forget_sent();
     if (role.leading) ++context_.counters.elections;
     auto found = context_.members.find(role.leader);
     context_.log(LogLevel::info, role.leading ? "became_leader" : "following")("term", raw(role.term))(

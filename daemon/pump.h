@@ -12,6 +12,7 @@
 #include "daemon/health.h"
 #include "daemon/log/apply.h"
 #include "daemon/log/log_reader.h"
+#include "daemon/peers/follower_times.h"
 #include "daemon/peers/peers.h"
 
 namespace raftd::daemon {
@@ -19,7 +20,7 @@ namespace raftd::daemon {
 class Pump {
 public:
     Pump(Context& context, Replica& replica, wal::Wal& wal, LogReader& reader, Applier& applier, Peers& peers,
-         ChainWatch& chains, Appends& appends, Tails& tails, Health& health);
+         ChainWatch& chains, Appends& appends, Tails& tails, Health& health, FollowerTimes& times);
 
     /// Carries out all that the core asks for. Call once a turn, after every ready event has been stepped.
     void turn();
@@ -43,6 +44,7 @@ private:
         NodeId to;
         Term term;
         raft::msg::Any message;
+        Instant since;
     };
     struct FetchedRun {
         NodeId to;
@@ -55,7 +57,7 @@ private:
     void write(const raft::Output::Write& write);
     void send(const raft::Send& send);
     void park(const raft::Send& send);
-    void send_now(NodeId to, const raft::msg::Any& message);
+    void send_now(NodeId to, const raft::msg::Any& message, Duration held = {});
     void send_append(NodeId to, const raft::msg::Append& append);
     bool fetch(const raft::Output::Fetch& fetch);
     void fetched(uint64_t id, NodeId to, Term term, const wal::ReadResult& result);
@@ -77,6 +79,7 @@ private:
     Appends& appends_;
     Tails& tails_;
     Health& health_;
+    FollowerTimes& times_;
 
     raft::Output output_;
     std::optional<raft::Output::TransferEnd> transfer_end_;

@@ -58,8 +58,8 @@ static_assert(sizeof(Append) == 112);
 struct AppendDone {
     uint32_t size;
     uint32_t count;
-    uint64_t leader;  // node id believed to lead; 0: not known
-    uint64_t reserved;
+    uint64_t leader;   // node id believed to lead; 0: not known
+    uint64_t held_ns;  // how long the first item's batch was here until it was committed; 0: not told
 };
 struct AppendDoneItem {
     uint32_t stream;

@@ -14,9 +14,9 @@ struct Trailer {
     uint64_t boot;         // number of its present start
     uint64_t chain_index;  // its log's chain at this index
     uint64_t chain;
-    uint64_t disk_room;  // bytes that are free above its disk_free_min
-    uint32_t flags;      // kTrailer...
-    uint32_t reserved;
+    uint64_t disk_room;         // bytes that are free above its disk_free_min
+    uint32_t flags;             // kTrailer...
+    uint32_t held_us;           // of AppendOk: how long it waited for the sync of its newest entry
     uint64_t archive_end = 0;   // its newest archive ends with this entry; 0: none did since its start
     uint64_t state_digest = 0;  // of the replicated state there; 0: not known
 };

@@ -7,10 +7,9 @@
 
 #include "base/histogram.h"
 #include "base/random.h"
-#include "cli/cluster/ask.h"
+#include "cli/cluster/append_times.h"
 #include "cli/cluster/connect.h"
 #include "cli/cluster/consent.h"
-#include "cli/cluster/view.h"
 #include "cli/text/flags.h"
 #include "conf/units.h"
 
@@ -67,6 +66,7 @@ private:
 
 struct Tally {
     Histogram<6> latency;
+    Histogram<3> outside;  // of some appends: their latency without the time at the leader
     uint64_t committed = 0, refused = 0, unknown = 0;
     Duration time{}, cpu{};
     Duration silence{};  // longest time without an acknowledgement
@@ -143,6 +143,7 @@ private:
             if (one.outcome != client::Outcome::committed || at < counted_from_) continue;
             ++tally_.committed;
             tally_.latency.add(now - at);
+            if (one.at_leader > Duration{}) tally_.outside.add(now - at - one.at_leader);
             tally_.silence = std::max(tally_.silence, now - last_answer_);
             last_answer_ = now;
         }
@@ -160,87 +161,7 @@ private:
     Instant due_{}, counted_from_{}, last_answer_{};
 };
 
-/// What the members themselves say of the time between two questions: whose disk is slow.
-class MemberTimes {
-public:
-    struct Member {
-        std::string name, client;
-        pb::Times before;
-        Histogram<3> commits, waits, syncs;
-    };
-
-    explicit MemberTimes(const LocatedCluster& found) {
-        for (const MemberView& member : observe(found, kTimesTimeout).members)
-            if (member.status) members_.push_back({member.name, member.client, {}, {}, {}, {}});
-        ask([](Member& member, const pb::Times& now) { member.before = now; });
-    }
-    const std::vector<Member>& take() {
-        ask([](Member& member, const pb::Times& now) {
-            add(member.commits, member.before.commits(), now.commits());
-            add(member.waits, member.before.log_waits(), now.log_waits());
-            add(member.syncs, member.before.log_syncs(), now.log_syncs());
-        });
-        return members_;
-    }
-
-private:
-    static constexpr Duration kTimesTimeout = seconds(1);
-    using Counts = google::protobuf::RepeatedField<uint64_t>;
-
-    static void add(Histogram<3>& to, const Counts& before, const Counts& now) {
-        for (int i = 0; i < now.size(); ++i) {
-            const uint64_t old = i < before.size() ? before[i] : 0;
-            to.add_bucket(static_cast<size_t>(i), now[i] - std::min(now[i], old));  // less after a restart
-        }
-    }
-    template <class Take>
-    void ask(Take take) {
-        std::vector<std::string> endpoints;
-        for (const Member& member : members_) endpoints.push_back(member.client);
-        pb::Request request;
-        request.mutable_times();
-        const std::vector<MemberAnswer> answers = ask_each(endpoints, request, kTimesTimeout);
-        for (size_t i = 0; i < answers.size(); ++i)
-            if (answers[i].answer && answers[i].answer->has_times())
-                take(members_[i], answers[i].answer->times());
-    }
-
-    std::vector<Member> members_;
-};
-
 double ms(Duration duration) { return static_cast<double>(duration.ns) / 1e6; }
-
-using Column = std::pair<const char*, Histogram<3> MemberTimes::Member::*>;
-constexpr Column kColumns[] = {{"commit", &MemberTimes::Member::commits},
-                               {"queue", &MemberTimes::Member::waits},
-                               {"sync", &MemberTimes::Member::syncs}};
-
-Json json_of(const std::vector<MemberTimes::Member>& members) {
-    Json list = Json::array();
-    for (const MemberTimes::Member& member : members) {
-        Json one = Json::object().add("name", member.name);
-        for (const auto& [name, times] : kColumns)
-            for (const auto& [suffix, part] : {std::pair{"_p50_ms", 0.5}, std::pair{"_p99_ms", 0.99}})
-                one.add(std::string(name) + suffix, (member.*times).count() == 0
-                                                        ? std::nullopt
-                                                        : std::optional(ms((member.*times).quantile(part))));
-        list.add(one);
-    }
-    return list;
-}
-
-std::string text_of(const std::vector<MemberTimes::Member>& members) {
-    std::vector<std::vector<std::string>> rows{
-        {"MEMBER", "COMMIT P50", "P99", "QUEUE P50", "P99", "SYNC P50", "P99"}};
-    for (const MemberTimes::Member& member : members) {
-        rows.push_back({member.name});
-        for (const auto& [name, times] : kColumns)
-            for (const double part : {0.5, 0.99})
-                rows.back().push_back(
-                    (member.*times).count() == 0 ? "-" : text_of_duration((member.*times).quantile(part)));
-    }
-    return table_text(rows, "lrrrrrr");
-}
 
 Json numbers_of(const Tally& tally, const BenchAppendOptions& options) {
     double time = std::max(seconds_of(tally.time), 1e-9), count = static_cast<double>(tally.committed);
@@ -307,12 +228,13 @@ Exit bench_append(const Context& context, const BenchAppendOptions& options) {
     auto connected = connect(context, session);
     if (!connected) return connected.error();
     if (auto ended = log_in_use(context, *connected, options.yes)) return *ended;
-    MemberTimes times(connected->found);
+    AppendTimes times(connected->found);
     Tally tally = AppendBench(connected->client, options).run();
     if (tally.failure) return fail_with_cluster(context, *connected, *tally.failure);
-    const auto& members = times.take();
-    Exit exit = show(context, text_of(tally, options) + text_of(members),
-                     numbers_of(tally, options).add("members", json_of(members)));
+    times.take(tally.outside);
+    Json numbers = numbers_of(tally, options);
+    times.add_to(numbers);
+    Exit exit = show(context, text_of(tally, options) + times.text(), numbers);
     if (interrupted()) return Exit::interrupted;
     return tally.committed == 0 ? Exit::unavailable : exit;
 }

@@ -73,7 +73,8 @@ std::vector<NamedCounter> named(const Counters& c, const wal::Counters& w) {
 
 Admin::Admin(Context& context, Replica& replica, const wal::Wal& wal, const Peers& peers, Clients& clients,
              const LogReader& reader, const Applier& applier, const Compaction& compaction,
-             const Installer& installer, const DiskWatch& disk, const Appends& appends)
+             const Installer& installer, const DiskWatch& disk, const Appends& appends,
+             const FollowerTimes& followers)
     : context_(context),
       replica_(replica),
       wal_(wal),
@@ -84,7 +85,8 @@ Admin::Admin(Context& context, Replica& replica, const wal::Wal& wal, const Peer
       compaction_(compaction),
       installer_(installer),
       disk_(disk),
-      appends_(appends) {}
+      appends_(appends),
+      followers_(followers) {}
 
 void Admin::status(const Requester& from, const pb::Request&) {
     pb::Answer said;
@@ -103,7 +105,14 @@ void Admin::times(const Requester& from, const pb::Request&) {
     pb::Times& to = *said.mutable_times();
     fill(*to.mutable_log_waits(), disk_.times().waits);
     fill(*to.mutable_log_syncs(), disk_.times().syncs);
-    fill(*to.mutable_commits(), appends_.times());
+    fill(*to.mutable_commits(), appends_.times().commits);
+    fill(*to.mutable_turns(), appends_.times().turns);
+    for (const auto& [id, times] : followers_.followers()) {
+        pb::Times::Follower& follower = *to.add_followers();
+        follower.set_id(raw(id));
+        fill(*follower.mutable_answers(), times.answers);
+        fill(*follower.mutable_trips(), times.trips);
+    }
     answer(clients_, from, said);
 }
 

@@ -7,6 +7,7 @@
 #include "daemon/files/snapshot_install.h"
 #include "daemon/log/apply.h"
 #include "daemon/log/disk_watch.h"
+#include "daemon/peers/follower_times.h"
 #include "daemon/peers/peers.h"
 
 namespace raftd::pb {
@@ -20,7 +21,8 @@ class Admin {
 public:
     Admin(Context& context, Replica& replica, const wal::Wal& wal, const Peers& peers, Clients& clients,
           const LogReader& reader, const Applier& applier, const Compaction& compaction,
-          const Installer& installer, const DiskWatch& disk, const Appends& appends);
+          const Installer& installer, const DiskWatch& disk, const Appends& appends,
+          const FollowerTimes& followers);
     void status(const Requester& from, const pb::Request& request);
     void times(const Requester& from, const pb::Request& request);
     void events(const Requester& from, const pb::Request& request);
@@ -44,6 +46,7 @@ private:
     const Installer& installer_;
     const DiskWatch& disk_;
     const Appends& appends_;
+    const FollowerTimes& followers_;
 };
 
 }  // namespace raftd::daemon

@@ -208,6 +208,7 @@ void Appends::place(ClientConn& conn, const io::Frame& frame, const proto::Appen
         placed = replica_.propose(context_.now, draft, body, time);
     }
     if (draft.producer != 0) producers_.placed(placed);
+    if (!first_placed_) first_placed_ = context_.now;
     ++context_.counters.appends;
     context_.counters.append_bytes += encoded_bytes(placed);
     wait(conn, {Index{placed.index}, conn.id, frame.stream, static_cast<uint32_t>(encoded_bytes(placed)),
@@ -245,6 +246,7 @@ void Appends::finish(const PendingAppend& pending, AppendCode code) {
     if (conn == nullptr) return;
     conn->in_flight_bytes -= pending.bytes;
     clients_.pace(*conn);
+    if (conn->done.empty() && code == AppendCode::committed) conn->first_held = context_.now - pending.taken;
     if (code == AppendCode::committed)
         answer(*conn, {pending.stream, pending.repeated ? AppendCode::repeated : code, pending.lsn_first,
                        pending.term, pending.timestamp_ms});
@@ -256,7 +258,7 @@ void Appends::committed(Index upto) {
     refusals_.committed(upto);
     while (!pending_.empty() && pending_.front().index <= upto) {
         CHECK_EQ(raw(replica_.core().term_at(pending_.front().index)), pending_.front().term);  // it is mine
-        if (!pending_.front().repeated) times_.add(context_.now - pending_.front().taken);
+        if (!pending_.front().repeated) times_.commits.add(context_.now - pending_.front().taken);
         finish(pending_.front(), AppendCode::committed);
         pending_.pop_front();
     }
@@ -277,6 +279,8 @@ void Appends::lost_leadership(Index index) {
 
 void Appends::flush(NodeId leader) {
     if (replica_.core().role() == raft::Role::leader) look_for_room();
+    if (const auto placed = std::exchange(first_placed_, std::nullopt))
+        times_.turns.add(context_.now - *placed);
     for (io::ConnId id : touched_) {
         ClientConn* conn = clients_.find(id);
         if (conn == nullptr || conn->done.empty()) continue;
@@ -284,7 +288,8 @@ void Appends::flush(NodeId leader) {
         auto size = static_cast<uint32_t>(sizeof(proto::AppendDone)) + items;
         Slice frame = Chunk::make(proto::kFrameHeaderBytes + size);
         std::byte* payload = frame.data() + proto::kFrameHeaderBytes;
-        proto::AppendDone fixed{size, static_cast<uint32_t>(conn->done.size()), raw(leader), 0};
+        const auto held_ns = static_cast<uint64_t>(std::exchange(conn->first_held, {}).ns);
+        proto::AppendDone fixed{size, static_cast<uint32_t>(conn->done.size()), raw(leader), held_ns};
         std::memcpy(payload, &fixed, sizeof fixed);
         std::memcpy(payload + sizeof fixed, conn->done.data(), items);
         auto header = proto::make_header(proto::FrameType::append_done, 0, {payload, size}, size);

@@ -37,8 +37,12 @@ public:
     /// Sends one answer frame to each connection that has answers.
     void flush(NodeId leader);
     bool idle() const { return pending_.empty(); }
-    /// Of all batches since the start: from taking one until it is committed.
-    const Histogram<3>& times() const { return times_; }
+    /// Since the start: from taking a batch until it is committed, and from taking the first one of a turn
+    /// until the turn's end, when all are written and sent.
+    struct Times {
+        Histogram<3> commits, turns;
+    };
+    const Times& times() const { return times_; }
     /// Why this leader takes no client's batch now, in one word; empty: it does, or doesn't lead.
     std::string_view refused_for() const;
 
@@ -77,7 +81,8 @@ private:
     Producers& producers_;
     Refusals refusals_;
     std::deque<PendingAppend> pending_;  // in order of index
-    Histogram<3> times_;
+    Times times_;
+    std::optional<Instant> first_placed_;                     // in this turn
     static constexpr uint64_t kRoomUnknown = UINT64_MAX - 1;  // enough for anything
     uint64_t majority_room_ = kRoomUnknown;                   // bytes, on the disks of a majority
     std::vector<io::ConnId> touched_;

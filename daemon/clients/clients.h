@@ -29,6 +29,7 @@ struct ClientConn {
     bool paused = false;  // reading: see Clients::pace()
     // Appends
     std::vector<proto::AppendDoneItem> done;  // answers of this turn
+    Duration first_held{};                    // how long the first of them took to be committed
     uint64_t in_flight_bytes = 0;             // admitted, not yet answered
     bool run_ended = true;  // a refusal ended the run: everything is refused until kAppendRun begins another
     // Tails

@@ -113,6 +113,15 @@ class Faults(unittest.TestCase):
         done = self.fault("timeout", one, check=7)
         self.assertIn("leads already", done.stderr)
 
+    def test_a_measurement_shows_whose_link_is_slow(self):
+        late = self.others[0]
+        self.fault("delay", late, "200ms", "--to", self.leader, "--for", "10m")
+        said = self.cluster.run("bench", "append", "--rate", 100, "--duration", "2s", "--warm-up", "0s", "-o", "json")
+        members = {member["name"]: member for member in json.loads(said.stdout)["members"]}
+        for step in ("follower", "network"):
+            self.assertGreaterEqual(members[late][f"{step}_p50_ms"], 199, members)
+            self.assertIsNotNone(members[self.others[1]][f"{step}_p50_ms"], members)
+
     def test_what_is_wrong_is_said(self):
         for words, code, says in ((("drop", self.leader), 2, "PERCENT"),
                                   (("drop", self.leader, 0), 2, "at most 100"),

@@ -305,7 +305,8 @@ class Said(unittest.TestCase):
             self.assertIn("append random records for good, after the ", cluster.run(*bench).stderr)
             done = cluster.run(*bench, "--yes")
             self.assertEqual(done.stderr, "")
-            self.assertRegex(done.stdout, r"(?m)^MEMBER  COMMIT P50 .*SYNC P50 .*\nn1( +[\d.]+ [mu]?s){6}$")
+            self.assertRegex(done.stdout, r"(?m)^client   p50 \d.*\nSTEP +n1 P50 +P99\nturn( +[\d.]+ .?s){2}$")
+            self.assertRegex(done.stdout, r"(?m)^network +- +-\ncommit( +[\d.]+ .?s){2}$")
             before = cluster.status()["commit_lsn"]
             code, seen = at_a_terminal(cluster.folder, "n", *bench)
             self.assertEqual((code, cluster.status()["commit_lsn"]), (1, before), seen)

@@ -69,6 +69,7 @@ struct Heard {
     std::map<uint32_t, proto::AppendDoneItem> done;
     std::map<uint32_t, uint64_t> leader;  // named beside the item
     std::vector<uint32_t> order;          // streams of `done`, as they came
+    Duration held{};                      // as the newest frame with items says
 
     /// False when the frame is none of these.
     bool take(uint16_t type, uint32_t stream, ByteView payload) {
@@ -79,6 +80,7 @@ struct Heard {
         if (type != static_cast<uint16_t>(proto::FrameType::append_done)) return false;
         proto::AppendDone fixed;
         if (!proto::read_fixed(payload, fixed)) return false;
+        held = Duration{static_cast<int64_t>(fixed.held_ns)};
         for (uint32_t i = 0; i < fixed.count; ++i) {
             proto::AppendDoneItem item;
             std::memcpy(&item, payload.data() + sizeof fixed + i * sizeof item, sizeof item);

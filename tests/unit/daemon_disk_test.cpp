@@ -239,13 +239,15 @@ TEST_F(DiskWatchTest, AStallSaysWhenItBeginsAndHowLongItWas) {
     EXPECT_GE(status().sync_max_ms(), 30'000);
 }
 
+/// In milliseconds, too large by an eighth at most.
+int64_t slowest(const google::protobuf::RepeatedField<uint64_t>& counts) {
+    Histogram<3> times;
+    for (int i = 0; i < counts.size(); ++i) times.add_bucket(static_cast<size_t>(i), counts[i]);
+    return times.max().ns / 1'000'000;
+}
+
 // Whose disk is slow shows only if the wait for an earlier write is told from a write's own sync.
 TEST_F(DiskWatchTest, AWriteWaitsForTheOneBeforeIt) {
-    const auto slowest = [](const google::protobuf::RepeatedField<uint64_t>& counts) {
-        Histogram<3> times;
-        for (int i = 0; i < counts.size(); ++i) times.add_bucket(static_cast<size_t>(i), counts[i]);
-        return times.max().ns / 1'000'000;
-    };
     stage.disk.hung_until = stage.kernel.now() + milliseconds(400);
     stage.append(Draft::of({"a"}));
     stage.run_for(milliseconds(300));
@@ -261,6 +263,40 @@ TEST_F(DiskWatchTest, AWriteWaitsForTheOneBeforeIt) {
     }
     EXPECT_LT(slowest(answer.times().commits()), 100) << "two others have it before this member does";
     EXPECT_GT(answer.times().commits_size(), 0);
+}
+
+// Both answer equally late. Only what they say of their disks tells the two troubles apart.
+TEST_F(DiskWatchTest, AFollowersSlowDiskIsToldFromASlowNetwork) {
+    for (uint64_t id : {2, 3}) stage.peer(id).acks_upto = stage.node().core().last();
+    const uint32_t stream = stage.append(Draft::of({"a"}));
+    stage.run_for(milliseconds(200));
+    stage.peer(2).adds.held_us = 190'000;
+    for (uint64_t id : {2, 3}) {
+        const raft::Core& core = stage.node().core();
+        stage.send_as(stage.peer(id), msg::AppendOk{core.term(), core.last(), 0, false});
+    }
+    pb::Request request;
+    request.mutable_times();
+    const pb::Times times = stage.asked(request).times();
+    ASSERT_EQ(times.followers_size(), 2);
+    for (const auto& follower : times.followers()) {
+        EXPECT_NEAR(slowest(follower.answers()), 212, 14) << follower.id();
+        EXPECT_NEAR(slowest(follower.trips()), follower.id() == 2 ? 10 : 212, 14) << follower.id();
+    }
+    ASSERT_TRUE(stage.until([&] { return stage.heard.done.contains(stream); }));
+    EXPECT_NEAR(stage.heard.held.ns / 1'000'000, 200, 2) << "the client is told, too";
+}
+
+// A heartbeat's answer waits for the same sync, and both leave as one. The entry has waited longer.
+TEST_F(FullFollowerTest, AnAcknowledgementSaysHowLongItWaitedForTheDisk) {
+    stage.start();
+    stage.run_for(milliseconds(100));
+    leader.log.append("a", leader.term);
+    stage.disk.hung_until = stage.kernel.now() + milliseconds(100);
+    leader.send(leader.log.last(), leader.log.last());
+    leader.send(leader.log.last() + 1, leader.log.last());
+    ASSERT_TRUE(stage.until([&] { return leader.acknowledged(leader.log.last()); }));
+    EXPECT_NEAR(leader.trailer->held_us / 1000, 105, 6);
 }
 
 // Status says the same as the answer to an append.
