@@ -2,7 +2,7 @@
 option(RAFTD_WERROR "Warnings are errors" OFF)
 option(RAFTD_DCHECK "Checks that cost linear time" OFF)
 option(RAFTD_HARDEN "Hardening that costs a few percent (releases)" OFF)
-option(RAFTD_COVERAGE "Count executed lines (gcov)" OFF)
+option(RAFTD_COVERAGE "Count the lines and branches that are taken (clang)" OFF)
 # Variables double the time that a build takes.
 set(RAFTD_DEBUG_INFO 1 CACHE STRING "Debug information, as in -gN: 1 has lines and calls, 2 has variables too")
 set(RAFTD_SANITIZE "" CACHE STRING "Sanitizers, as in -fsanitize=: address,undefined or thread")
@@ -68,9 +68,16 @@ if(RAFTD_COVERAGE OR RAFTD_SANITIZE)
     set(RAFTD_SLOWER 6)
 endif()
 if(RAFTD_COVERAGE)
-    # Tools that read the counts find the sources by these paths. Threads count at once: gcovr refuses what got lost.
-    raftd_compile(--coverage -fprofile-abs-path -fprofile-update=atomic)
-    add_link_options(--coverage)
+    # The counters lie in a mapped file (%c), so what a member did before kill -9 counts. All processes of a program
+    # share that file (%m). Only the product has counters: those of tests and libraries would cost most of the time.
+    set(counted base raft wal snapshot proto daemon io client gate conf view cli)
+    list(TRANSFORM counted REPLACE ".+" "src:${CMAKE_SOURCE_DIR}/\\0/*\n")
+    list(JOIN counted "" counted)
+    file(CONFIGURE OUTPUT counted.txt CONTENT "${counted}")
+    set(counting -fprofile-instr-generate=${CMAKE_BINARY_DIR}/counts/%c%m.profraw)
+    raftd_compile(${counting} -fcoverage-mapping -fprofile-list=${CMAKE_BINARY_DIR}/counted.txt -fprofile-update=atomic
+                  "SHELL:-mllvm -runtime-counter-relocation")
+    add_link_options(${counting})
 else()
     raftd_compile(-ffile-prefix-map=${CMAKE_SOURCE_DIR}/=)
 endif()

@@ -78,7 +78,7 @@ if(RAFTD_TESTS)
     if(RAFTD_SANITIZE)
         set(instrumented "-DCMAKE_CXX_FLAGS=-fsanitize=${RAFTD_SANITIZE} -fno-sanitize-recover=all")
     elseif(RAFTD_COVERAGE)
-        set(instrumented -DCMAKE_EXE_LINKER_FLAGS=--coverage)
+        set(instrumented -DCMAKE_EXE_LINKER_FLAGS=${counting})
     endif()
     set(prefix ${CMAKE_BINARY_DIR}/installed)
     add_test(NAME install.tree

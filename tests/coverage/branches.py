@@ -1,0 +1,182 @@
+"""Finds the branches that no test has taken in what llvm-cov exports, and reads the reasons for them.
+
+The files *.txt here hold the reasons, one file a folder. Blocks stand apart by empty lines:
+
+    daemon/pump.cpp
+    Pump::send_late: `core.term() != append.term` is never true        one or more, as scripts/coverage names them
+        Why no test takes them, and why the code stays all the same.    indented
+
+A branch is named by its function and its condition, so a reason stays with it when lines move. Only the outermost
+branch needs a reason, not those in the code behind it. A CHECK that fails isn't a branch. Run as a program, this checks
+that each reason still names something in its file (the test lint.reasons).
+"""
+
+import collections
+import dataclasses
+import functools
+import pathlib
+import re
+import subprocess
+import sys
+
+ROOT = pathlib.Path(__file__).resolve().parents[2]
+EXPLAINED = ("raft", "wal", "snapshot", "proto", "daemon")
+PRODUCT = (*EXPLAINED, "base", "io", "client", "gate", "conf", "view", "cli")
+QUOTED_MAX = 56  # characters of a condition: with its function it fits into a line
+# A branch has the number of times that it was true in the place of `count`, and one more field for false.
+Region = collections.namedtuple("Region", "begin end count false file expands kind")
+CODE, EXPANSION = 0, 1
+
+
+@dataclasses.dataclass(frozen=True, order=True)
+class Place:
+    file: str
+    line: int
+    what: str
+
+    @property
+    def key(self):
+        return self.file, self.what
+
+    def __str__(self):
+        return f"{self.file}:{self.line}: {self.what}"
+
+
+@functools.cache
+def of_product(path):
+    """Its name in the tree, or None if it is a test, a library's header or generated."""
+    name = path.removeprefix(f"{ROOT}/")
+    return name if name.split("/")[0] in PRODUCT else None
+
+
+@functools.cache
+def lines_of(file):
+    return (ROOT / file).read_bytes().split(b"\n")  # columns count bytes
+
+
+def text_between(file, begin, end):
+    lines = lines_of(file)[begin[0] - 1:end[0]]
+    lines[-1] = lines[-1][:end[1] - 1]
+    lines[0] = lines[0][begin[1] - 1:]
+    return " ".join(b" ".join(lines).decode().split())
+
+
+def quoted(text):
+    return f"`{text}`" if len(text) <= QUOTED_MAX else f"`{text[:QUOTED_MAX - 1].rstrip()}…`"
+
+
+def region_of(row):
+    false = row[5] if len(row) == 9 else None
+    return Region((row[0], row[1]), (row[2], row[3]), row[4], false, *row[-3:])
+
+
+def plain_names(symbols):
+    """Class::function, without namespaces and arguments. A file's own functions come with the file's name in front."""
+    names = subprocess.run(["c++filt", "--no-params"], input="\n".join(each.split(":")[-1] for each in symbols),
+                           capture_output=True, text=True, check=True).stdout.splitlines()
+    for name in names:
+        name, operator, sign = name.partition("::operator")
+        while (shorter := re.sub(r"<[^<>]*>|\[abi:\w+\]|\(anonymous namespace\)::", "", name)) != name:
+            name = shorter
+        parts = (name + operator + sign).split("::")
+        yield "::".join(parts[-2:] if len(parts) > 1 and parts[-2][:1].isupper() else parts[-1:])
+
+
+class Found:
+    """`ways`: for each way of each branch, whether it was taken. `untaken`: the outermost of those that weren't."""
+
+    def __init__(self, functions):
+        # Templates and inline functions are there many times, so all is added up by its place in the source.
+        self.bodies = collections.defaultdict(dict)  # file: {(begin, end): name}
+        self.runs = collections.defaultdict(collections.Counter)  # file: {(begin, end): how often that code ran}
+        self.branches = collections.defaultdict(lambda: [0, 0])  # (file, begin, end, is it in a macro): true, false
+        functions = [each for each in functions if of_product(each["filenames"][0])]
+        for function, name in zip(functions, plain_names(each["name"] for each in functions)):
+            self.add(function, name)
+        self.ways, untaken = {}, set()
+        for place, counts in self.branches.items():
+            untaken.update(self.judge(*place, counts))
+        untaken.update(self.never_called())
+        self.untaken = sorted(untaken)
+
+    def add(self, function, name):
+        file = of_product(function["filenames"][0])
+        regions = [region_of(row) for row in function["regions"]]
+        self.bodies[file].setdefault((regions[0].begin, regions[0].end), name)
+        for region in regions:
+            if region.file == 0 and region.kind == CODE:
+                self.runs[file][region.begin, region.end] += region.count
+        macros = {region.expands: region for region in regions if region.kind == EXPANSION}
+        for branch in map(region_of, function["branches"]):
+            at = branch
+            while at.file != 0:
+                at = macros[at.file]
+            counts = self.branches[file, at.begin, at.end, branch.begin if at is not branch else None]
+            counts[0] += branch.count
+            counts[1] += branch.false
+
+    def was_run(self, file, at, besides=None):
+        around = [span for span in self.runs[file] if span[0] <= at < span[1] and span != besides]
+        return not around or self.runs[file][max(around, key=lambda span: (span[0], -span[1][0], -span[1][1]))] > 0
+
+    def place(self, file, at, what):
+        outermost = min(span for span in self.bodies[file] if span[0] <= at < span[1])
+        return Place(file, at[0], f"{self.bodies[file][outermost]}: {what}")
+
+    def judge(self, file, begin, end, in_macro, counts):
+        text = text_between(file, begin, end)
+        before = text_between(file, (begin[0], 1), begin)
+        if in_macro and re.match(r"D?CHECK", text) or before.endswith("switch ("):
+            return  # a switch without a default names all values: the compiler sees to that
+        if counts == [0, 0] and self.was_run(file, begin):
+            return  # a constant, as in `while (true)`
+        ways = {"is never true": counts[0], "is never false": counts[1]}
+        if re.match(r"case\b|default\b", text):
+            ways = {"is never taken": counts[0]}
+        elif in_macro and text.startswith("TRY"):
+            text = text_between(file, begin, (begin[0], len(lines_of(file)[begin[0] - 1]) + 1)).rstrip(";")
+            ways = {"never fails": counts[0], "always fails": counts[1]}
+        elif text == ":":
+            text = before.rpartition("for (")[2]
+            text = f"for ({text} :"
+            ways = {"is always empty": counts[0], "never runs to its end": counts[1]}
+        for way, count in ways.items():
+            self.ways[file, begin, end, in_macro, way] = count > 0
+            if count == 0 and counts != [0, 0]:
+                yield self.place(file, begin, f"{quoted(text)} {way}")
+
+    def never_called(self):
+        for file, bodies in self.bodies.items():
+            for span in bodies:
+                if self.runs[file][span] > 0 or not self.was_run(file, span[0], besides=span):
+                    continue
+                inner = any(other[0] < span[0] < other[1] for other in bodies)
+                what = f"{quoted(text_between(file, *span))} is never called" if inner else "is never called"
+                yield self.place(file, span[0], what)
+
+
+def reasons():
+    """The keys of all places that have one."""
+    found = set()
+    for path in sorted(ROOT.glob("tests/coverage/*.txt")):
+        for block in re.split(r"\n\n+", path.read_text().strip()):
+            file, *lines = block.splitlines()
+            if not lines or lines[0].startswith(" ") or not lines[-1].startswith("    "):
+                sys.exit(f"coverage: {path.name}: a block is a file, branches, and an indented reason:\n{block}")
+            found |= {(file, line) for line in lines if not line.startswith(" ")}
+    return found
+
+
+def gone(file, what):
+    """Whether the file no longer has the function or the condition."""
+    if not (ROOT / file).is_file():
+        return True
+    source = " ".join((ROOT / file).read_text().split())
+    function, _, rest = what.partition(": ")
+    condition = re.search("`(.*?)…?`(?!.*`)", rest)
+    return function.split("::")[-1] not in source or bool(condition) and condition[1] not in source
+
+
+if __name__ == "__main__":
+    stale = [f"{file}: {what}" for file, what in sorted(reasons()) if gone(file, what)]
+    sys.exit("tests/coverage has reasons for code that is gone:\n" + "\n".join(stale) if stale else 0)
