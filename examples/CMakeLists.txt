@@ -26,6 +26,7 @@ target_link_libraries(kvd PRIVATE raftd::client CLI11::CLI11 nlohmann_json::nloh
 add_executable(kv kv/kv_main.cpp kv/ask.cpp)
 target_link_libraries(kv PRIVATE CLI11::CLI11 nlohmann_json::nlohmann_json)
 foreach(program kvd kv)
+    target_compile_features(${program} PRIVATE cxx_std_20)
     target_include_directories(${program} PRIVATE ${CMAKE_CURRENT_SOURCE_DIR})
     target_compile_options(${program} PRIVATE -Wall -Wextra -Wpedantic -Wshadow -Wconversion)
 endforeach()
