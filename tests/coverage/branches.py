@@ -134,7 +134,7 @@ class Found:
         if re.match(r"case\b|default\b", text):
             ways = {"is never taken": counts[0]}
         elif in_macro and text.startswith("TRY"):
-            text = text_between(file, begin, (begin[0], len(lines_of(file)[begin[0] - 1]) + 1)).rstrip(";")
+            text = text_between(file, begin, (begin[0], len(lines_of(file)[begin[0] - 1]) + 1)).partition(";")[0]
             ways = {"never fails": counts[0], "always fails": counts[1]}
         elif text == ":":
             text = before.rpartition("for (")[2]
