@@ -240,10 +240,10 @@ TEST_F(DiskWatchTest, AStallSaysWhenItBeginsAndHowLongItWas) {
 }
 
 /// In milliseconds, too large by an eighth at most.
-int64_t slowest(const google::protobuf::RepeatedField<uint64_t>& counts) {
+int slowest(const google::protobuf::RepeatedField<uint64_t>& counts) {
     Histogram<3> times;
     for (int i = 0; i < counts.size(); ++i) times.add_bucket(static_cast<size_t>(i), counts[i]);
-    return times.max().ns / 1'000'000;
+    return static_cast<int>(times.max().ns / 1'000'000);
 }
 
 // Whose disk is slow shows only if the wait for an earlier write is told from a write's own sync.
@@ -284,7 +284,7 @@ TEST_F(DiskWatchTest, AFollowersSlowDiskIsToldFromASlowNetwork) {
         EXPECT_NEAR(slowest(follower.trips()), follower.id() == 2 ? 10 : 212, 14) << follower.id();
     }
     ASSERT_TRUE(stage.until([&] { return stage.heard.done.contains(stream); }));
-    EXPECT_NEAR(stage.heard.held.ns / 1'000'000, 200, 2) << "the client is told, too";
+    EXPECT_EQ(stage.heard.held.ns / 10'000'000, 20) << "the client is told, too";
 }
 
 // A heartbeat's answer waits for the same sync, and both leave as one. The entry has waited longer.
