@@ -75,8 +75,8 @@ def plain_names(symbols):
     names = subprocess.run(["c++filt", "--no-params"], input="\n".join(each.split(":")[-1] for each in symbols),
                            capture_output=True, text=True, check=True).stdout.splitlines()
     for name in names:
-        name, operator, sign = name.partition("::operator")
-        while (shorter := re.sub(r"<[^<>]*>|\[abi:\w+\]|\(anonymous namespace\)::", "", name)) != name:
+        name, operator, sign = re.sub(r"\[abi:\w+\]", "", name).partition("::operator")
+        while (shorter := re.sub(r"<[^<>]*>|\(anonymous namespace\)::", "", name)) != name:
             name = shorter
         parts = (name + operator + sign).split("::")
         yield "::".join(parts[-2:] if len(parts) > 1 and parts[-2][:1].isupper() else parts[-1:])
