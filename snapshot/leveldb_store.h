@@ -19,7 +19,7 @@ public:
         : path_(std::move(path)), env_(env) {}
     /// Reads and verifies all there is.
     Result<std::unique_ptr<Store>> open() override;
-    /// Like open, but never makes one. Errors besides: not_found, conflict (open in another process).
+    /// Like open, but never makes one. Errors besides: not_found, io (also if another process has it open).
     Result<std::unique_ptr<Store>> open_existing();
     Result<void> remove() override;
 
