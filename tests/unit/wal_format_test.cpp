@@ -141,6 +141,41 @@ TEST(WalFormat, AGroupBelongsToItsSegmentPlaceAndSalt) {
     EXPECT_FALSE(is_group(view_of(group), kKey, 0x5000, into));
 }
 
+// A checksum doesn't make a size possible. A walk would never get past a group of no bytes.
+TEST(WalFormat, ImpossibleSizesAreRefused) {
+    SegmentHeader header = some_header(), header_read;
+    header.file_bytes = kFirstGroupAt - 1;
+    sign(header);
+    EXPECT_EQ(form_of_header(view_of(header), kKey.id, header_read), Form::bad);
+    for (const uint32_t bytes : {0u, 0x1001u}) {
+        GroupHeader group = some_group(), group_read;
+        group.group_bytes = bytes;
+        sign(group, kKey);
+        EXPECT_FALSE(is_group(view_of(group), kKey, 0x4000, group_read)) << bytes;
+    }
+}
+
+// The same for a footer: its counts decide how much memory is taken.
+TEST(WalFormat, AFooterMustBeOfItsSegmentAndHoldWhatItCounts) {
+    const std::vector<std::byte> good = encode_footer(kKey.id, kPoint, some_index());
+    const auto accepted = [&](auto change) {
+        std::vector<std::byte> bytes = good;
+        FooterHeader header;
+        std::memcpy(&header, bytes.data(), sizeof header);
+        change(header);
+        std::memcpy(bytes.data(), &header, sizeof header);
+        return decode_footer(bytes, kKey, {0x5000, bytes.size(), checksum(bytes, kKey.salt)}).has_value();
+    };
+    EXPECT_TRUE(accepted([](FooterHeader&) {}));
+    EXPECT_FALSE(accepted([](FooterHeader& header) { header.magic_version = kSealMagic; }));
+    EXPECT_FALSE(accepted([](FooterHeader& header) { ++header.segment_id; }));
+    for (const auto count :
+         {&FooterHeader::mark_count, &FooterHeader::run_count, &FooterHeader::config_count})
+        for (const uint32_t value : {0u, UINT32_MAX})
+            EXPECT_FALSE(accepted([&](FooterHeader& header) { header.*count = value; })) << value;
+    EXPECT_FALSE(decode_footer(good, kKey, {0, good.size(), checksum(good, kKey.salt)})) << "0 means none";
+}
+
 TEST(WalFormat, ZeroIsToldFromDamage) {
     const std::vector<std::byte> zeros(kBlockBytes);
     SegmentHeader header;
@@ -171,8 +206,8 @@ TEST(WalFormat, NamesAreSixteenHexDigits) {
     EXPECT_EQ(segment_name(0x1f), "000000000000001f.wal");
     EXPECT_EQ(segment_id_of("000000000000001f.wal"), 0x1fu);
     EXPECT_EQ(segment_id_of(segment_name(UINT64_MAX)), UINT64_MAX);
-    for (const char* bad :
-         {"", ".wal", "1f.wal", "000000000000001F.wal", "000000000000001f.wal.tmp", "000000000000001g.wal"})
+    for (const char* bad : {"", ".wal", "1f.wal", "000000000000001F.wal", "000000000000001f.wal.tmp",
+                            "000000000000001g.wal", "-00000000000001f.wal"})
         EXPECT_FALSE(segment_id_of(bad)) << bad;
 }
 
@@ -216,6 +251,7 @@ TEST(WalIndex, LaterSegmentsCutEarlierOnes) {
     EXPECT_EQ(segments[0].logical_end, at(60));
     EXPECT_EQ(segments[1].logical_end, at(80));  // nothing of it is in force
     EXPECT_FALSE(segments[1].holds(Index{81}));
+    EXPECT_FALSE(segments[1].holds(Index{80}));  // its base is an entry of another
     segments.erase(segments.begin());
     segments.push_back(segments.front());
     segments.back().base = at(60);

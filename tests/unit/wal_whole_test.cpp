@@ -1,6 +1,8 @@
 // Logs written from end to end and walked from end to end.
 #include "wal/offline.h"
 
+#include "sim/world/files.h"
+#include "tests/support/segment_bytes.h"
 #include "tests/support/wal_rig.h"
 
 namespace raftd::wal {
@@ -147,6 +149,121 @@ TEST(WholeLog, DamageIsNamedByFileAndPlace) {
     EXPECT_NE(some.error().what.find("0000000000000001.wal at byte"), std::string::npos) << some.error().what;
 }
 
+// A copy of the log must never end early, or begin late, without a word.
+TEST(WholeLog, AWalkSaysWhatItCannotGive) {
+    WalRig rig(4);
+    run_a_log(rig);
+    rig.storage.remove(segment_path(rig.options.dir, 1));
+    rig.options.base = rig.model.at(150);
+    sim::SimFiles files(rig.storage);
+    auto walk = LogWalk::open(files, rig.options);
+    ASSERT_TRUE(walk) << walk.error().what;
+    EXPECT_EQ(walk->files().segments.front().key.id, 2u);
+    const auto expect_error = [&](Index after, Errc code, const std::string& what) {
+        walk->seek(after);
+        const auto some = walk->next(kBlockBytes);
+        ASSERT_FALSE(some) << what;
+        EXPECT_EQ(some.error().code, code);
+        EXPECT_NE(some.error().what.find(what), std::string::npos) << some.error().what;
+    };
+    expect_error(Index{}, Errc::damaged, "d/wal: entry 1 is missing");
+    const Index last = rig.model.end().index;
+    walk->end_with(last + 1);
+    expect_error(last, Errc::damaged, "entry " + std::to_string(raw(last) + 1) + " is missing");
+    rig.storage.fault = [](uint64_t, const sim::DiskCall&) { return sim::Verdict{EMFILE}; };
+    expect_error(Index{150}, Errc::io, "can't open d/wal/");
+}
+
+enum class DiskTrouble { call_fails, write_is_short };
+/// Does `work` on copies of `disk`, each time with trouble for the next of its calls, but for reads. It has
+/// to say so. Once it is done without any, `check` gets what a power cut leaves.
+void trouble_each_call_on(const sim::SimStorage& disk, DiskTrouble trouble,
+                          const std::function<Result<void>(io::Files&)>& work,
+                          const std::function<void(io::Files&)>& check) {
+    const bool fails = trouble == DiskTrouble::call_fails;
+    for (uint64_t nth = 1;; ++nth) {
+        SCOPED_TRACE("call " + std::to_string(nth) + (fails ? " fails" : " is short"));
+        sim::SimStorage storage = disk;
+        uint64_t calls = 0;
+        storage.fault = [&](uint64_t, const sim::DiskCall& call) {
+            const bool counts = fails ? call.op != sim::DiskOp::read : call.op == sim::DiskOp::write;
+            if (!counts || ++calls != nth) return sim::Verdict{};
+            return fails ? sim::Verdict{EIO} : sim::Verdict{0, false, 20};
+        };
+        sim::SimFiles files(storage);
+        files.set_in_job(true);  // so that a failed sync returns
+        const Result<void> done = work(files);
+        EXPECT_EQ(files.open_count(), 0u);
+        ASSERT_EQ(done.has_value(), calls < nth);
+        if (!done) {
+            EXPECT_EQ(done.error().code, Errc::io) << done.error().what;
+            continue;
+        }
+        storage.fault = nullptr;
+        Random random(1);
+        storage.crash(random, sim::CrashPolicy::lose_all());
+        return check(files);
+    }
+}
+
+// A restore that overlooked a failure would hand over a member with a damaged log.
+TEST(WholeLog, MakingOneSaysWhenACallFails) {
+    for (const int count : {0, 12}) {
+        WalRig rig(7);
+        std::vector<std::byte> all;
+        LogPoint end;
+        for (int i = 0; i < count; ++i) {
+            const std::vector<std::byte> entry = rig.make_entry(end, Term{1}, 12'000);
+            all.insert(all.end(), entry.begin(), entry.end());
+        }
+        const auto make = [&](io::Files& files) -> Result<void> {
+            LogMaker maker(files, rig.options, {Term{1}, NodeId{}});
+            TRY_VOID(maker.append(all));
+            return maker.finish();
+        };
+        for (const DiskTrouble trouble : {DiskTrouble::call_fails, DiskTrouble::write_is_short})
+            trouble_each_call_on(rig.storage, trouble, make, [&](io::Files& files) {
+                auto walk = LogWalk::open(files, rig.options);
+                ASSERT_TRUE(walk) << walk.error().what;
+                EXPECT_EQ(walk->found().report.segments > 1, count != 0);
+                EXPECT_EQ(walk_all(*walk, kBlockBytes), all);
+            });
+    }
+}
+
+// The same for `raftctl init`.
+TEST(WholeLog, MakingTheFirstSegmentSaysWhenACallFails) {
+    WalRig rig(7);
+    const auto make = [&](io::Files& files) { return create_first(files, rig.options); };
+    trouble_each_call_on(rig.storage, DiskTrouble::call_fails, make,
+                         [&](io::Files& files) { EXPECT_TRUE(LogWalk::open(files, rig.options)); });
+}
+
+// Else a part of an entry would be dropped without a word.
+TEST(WholeLog, TakesWholeEntriesOnly) {
+    WalRig rig(7);
+    sim::SimFiles files(rig.storage);
+    LogPoint end;
+    const std::vector<std::byte> entry = rig.make_entry(end, Term{1}, 100);
+    LogMaker maker(files, rig.options, {});
+    const auto done = maker.append(ByteView(entry).first(entry.size() - 1));
+    ASSERT_FALSE(done);
+    EXPECT_EQ(done.error().code, Errc::bad_input);
+    ASSERT_TRUE(maker.append(entry));
+    EXPECT_EQ(maker.end(), end);
+}
+
+// An empty folder, such as a mount point, must not stand in the way.
+TEST(WholeLog, IsMadeInAFolderThatExists) {
+    WalRig rig(7);
+    rig.storage.make_dir(rig.options.dir);
+    sim::SimFiles files(rig.storage);
+    LogMaker maker(files, rig.options, {});
+    EXPECT_TRUE(maker.finish());
+    LogMaker second(files, rig.options, {});
+    EXPECT_FALSE(second.finish()) << "but never over a log";
+}
+
 TEST(WholeLog, IsNeverMadeOverAnother) {
     WalRig rig(5);
     rig.init();
@@ -179,6 +296,41 @@ TEST(WholeLog, AFooterIsMadeAgainFromGoodGroupsOnly) {
     EXPECT_NE(rebuilt(first, kFirstGroupAt + 9).find("at byte 8192"), std::string::npos);
     EXPECT_NE(rebuilt(active, 0).find("the segment isn't sealed"), std::string::npos) << active;
     EXPECT_NE(rebuilt(spare, 0).find("the segment's header is damaged"), std::string::npos) << spare;
+}
+
+// A new footer would stand on top of a group, or vouch for an end that the seal denies.
+TEST(WholeLog, NoFooterIsMadeWhereSealAndGroupsDisagree) {
+    WalRig made(6);
+    run_a_log(made);
+    const std::string path = segment_path(made.options.dir, 1);
+    for (const auto field : {&Seal::end_offset, &Seal::last_index}) {
+        sim::SimStorage storage = made.storage;
+        miswrite<Seal>(storage, 1, kSealAt, [&](Seal& seal) { --(seal.*field); });
+        const std::vector<std::byte> before = storage.visible_bytes(path);
+        sim::SimFiles files(storage);
+        const auto done = rebuild_footer(files, path);
+        ASSERT_FALSE(done);
+        EXPECT_NE(done.error().what.find("don't end where the seal says"), std::string::npos);
+        EXPECT_EQ(storage.visible_bytes(path), before);
+    }
+    made.storage.rename(path, "d/copy");
+    sim::SimFiles files(made.storage);
+    EXPECT_FALSE(rebuild_footer(files, "d/copy")) << "only its name says which segment it should be";
+}
+
+// `raftctl fsck --repair` would call a footer repaired that isn't on the disk.
+TEST(WholeLog, MakingAFooterSaysWhenACallFails) {
+    WalRig rig(6);
+    run_a_log(rig);
+    const std::string path = segment_path(rig.options.dir, 1);
+    ASSERT_TRUE(rig.storage.flip_bit(path, read_back<Seal>(rig.storage, 1, kSealAt).footer_offset + 30, 1));
+    const auto make = [&](io::Files& files) { return rebuild_footer(files, path); };
+    for (const DiskTrouble trouble : {DiskTrouble::call_fails, DiskTrouble::write_is_short})
+        trouble_each_call_on(rig.storage, trouble, make, [&](io::Files& files) {
+            const auto walk = LogWalk::open(files, rig.options);
+            ASSERT_TRUE(walk) << walk.error().what;
+            EXPECT_TRUE(walk->notes().empty());
+        });
 }
 
 }  // namespace
