@@ -63,6 +63,7 @@ public:
         SegmentHeader header;
         switch (form_of_header(window_.at(0, kBlockBytes), id_, header)) {
             case Form::zero:
+                if (window_.error() != 0) return finished();  // unread, not zero
                 dumped_.unused = true;
                 line("unused", 0)("id", id_)("file_bytes", window_.file_bytes());
                 return finished();
@@ -81,14 +82,14 @@ public:
         show_seal();
         show_groups(header);
         show_end();
-        if (window_.error() != 0)
-            damage(window_.error_offset(), Part::file,
-                   std::string("can't be read: ") + std::strerror(window_.error()));
         return finished();
     }
 
 private:
     Dumped finished() {
+        if (window_.error() != 0)
+            damage(window_.error_offset(), Part::file,
+                   std::string("can't be read: ") + std::strerror(window_.error()));
         if (form_ == DumpForm::none) dumped_.text.clear();
         return std::move(dumped_);
     }

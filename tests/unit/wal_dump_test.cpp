@@ -3,8 +3,10 @@
 #include <cerrno>
 
 #include "tests/support/group_places.h"
+#include "tests/support/segment_bytes.h"
 #include "tests/support/wal_rig.h"
 #include "wal/create.h"
+#include "wal/scan.h"
 
 namespace raftd::wal {
 namespace {
@@ -20,19 +22,6 @@ size_t lines_of(const std::string& text, const std::string& kind) {
     for (size_t at = 0; at < text.size(); at = text.find('\n', at) + 1)
         count += text.compare(at, kind.size(), kind) == 0;
     return count;
-}
-
-template <class T>
-T read_back(const sim::SimStorage& storage, uint64_t id, uint64_t at) {
-    T value;
-    std::memcpy(&value, storage.visible_bytes(segment_path("d/wal", id)).data() + at, sizeof value);
-    return value;
-}
-/// As a program with a mistake would have written it: the checksum is right.
-template <class T>
-void write_over(sim::SimStorage& storage, uint64_t id, uint64_t at, const T& value) {
-    storage.overwrite(segment_path("d/wal", id), at,
-                      {reinterpret_cast<const std::byte*>(&value), sizeof value});
 }
 
 /// Segment 1: three groups, sealed by a cut; segment 2: one group and its closing marker.
@@ -160,6 +149,70 @@ TEST(WalDump, NamesAPlaceThatCannotBeRead) {
     const Dumped dumped = dump(rig.storage, 1);
     EXPECT_GE(dumped.damages, 1u);
     EXPECT_NE(dumped.text.find("can't be read: Input/output error"), std::string::npos) << dumped.text;
+}
+
+// Nothing was read there, which is not the same as zeros: nobody may remove this file as an unused one.
+TEST(WalDump, AHeaderThatCannotBeReadIsDamage) {
+    WalRig rig;
+    fill_log(rig);
+    make_bad_sectors(rig.storage, 1, 0, 512);
+    const Dumped dumped = dump(rig.storage, 1);
+    EXPECT_FALSE(dumped.unused);
+    EXPECT_EQ(dumped.damages, 1u);
+    EXPECT_EQ(dumped.text, "damage at=0 what=\"can't be read: Input/output error\"\n");
+}
+
+// `raftctl fsck` calls the first harmless, and the second a loss.
+TEST(WalDump, TellsALostMarkerFromLostEntries) {
+    WalRig rig;
+    fill_log(rig);
+    ASSERT_TRUE(rig.start());
+    ASSERT_TRUE(rig.until_durable(rig.append(1)));
+    rig.kill();
+    for (const Part part : {Part::marker, Part::group}) {
+        sim::SimStorage storage = rig.storage;
+        storage.flip_bit(segment_path("d/wal", 2), kFirstGroupAt + (part == Part::marker ? kBlockBytes : 0),
+                         1);
+        const Dumped dumped = dump(storage, 2);
+        ASSERT_EQ(dumped.found.size(), 1u) << dumped.text;
+        EXPECT_EQ(dumped.found[0].part, part);
+    }
+}
+
+// A file that was used again has groups of its former segment, and a record may hold a copy of a group.
+TEST(WalDump, WithoutAHeaderItListsOnlyGroupsOfThisSegmentAndPlace) {
+    WalRig rig;
+    fill_log(rig);
+    rig.storage.flip_bit(segment_path("d/wal", 1), 9, 1);
+    auto group = read_back<GroupHeader>(rig.storage, 1, kFirstGroupAt);
+    write_over(rig.storage, 1, 10 * kBlockBytes, group);
+    group.segment_id = 7;
+    group.file_offset = 11 * kBlockBytes;
+    write_over(rig.storage, 1, group.file_offset, group);
+    sim::SimWorld world(rig.storage);
+    io::Files& files = world.machine().files();
+    OpenFile file(files, segment_path("d/wal", 1), io::OpenMode::read_write);
+    files.write(file.id(), rig.options.first_segment_bytes, as_bytes("less than a group's header"));
+    const auto dumped = dump_segment(files, segment_path("d/wal", 1), DumpForm::text);
+    ASSERT_TRUE(dumped);
+    EXPECT_EQ(lines_of(dumped->text, "group "), 3u) << dumped->text;
+}
+
+// People give it whatever file they have.
+TEST(WalDump, SaysWhatIsWrongWithAFileThatIsNoSegment) {
+    WalRig rig;
+    sim::SimWorld world(rig.storage);
+    io::Files& files = world.machine().files();
+    OpenFile file(files, "notes", io::OpenMode::create_new);
+    files.write(file.id(), 0, as_bytes("too short"));
+    const auto dumped = dump_segment(files, "notes", DumpForm::text);
+    ASSERT_TRUE(dumped);
+    ASSERT_EQ(dumped->found.size(), 1u);
+    EXPECT_EQ(dumped->found[0].part, Part::header);
+    const auto folder = dump_segment(files, "d", DumpForm::text);
+    ASSERT_FALSE(folder);
+    EXPECT_EQ(folder.error().code, Errc::io);
+    EXPECT_EQ(folder.error().what, "can't open d: Is a directory");
 }
 
 TEST(WalDump, ACopyMayHaveAnyName) {
