@@ -80,6 +80,8 @@ std::optional<Hole> GroupsWalk::hole_at(const GroupSeen& seen,
 
 void GroupsWalk::step_over(Hole hole, const std::optional<GroupHeader>& later) {
     found_.end = {hole.end_offset, later ? later->group_number - 1 : hole.group_number, hole.to};
+    // The lost groups took numbers. If the next one is a hole too, its repair must not get this one's again.
+    if (later) found_.hard.number = later->hard.number - 1;
     found_.index.cut_after(hole.from.index);  // entries before the first bad one of its group
     found_.index.note_gap(hole.from, hole.to);
     found_.holes.push_back(std::move(hole));
@@ -145,8 +147,8 @@ Result<bool> GroupsWalk::next(FileWindow& window) {
             return false;
         }
     }
-    // What can't be read isn't judged, unless it makes no difference.
-    if (unreadable != 0 && outcome != GroupOutcome::skip)
+    // What can't be read isn't judged, unless it makes no difference: after the end lies only the footer.
+    if (unreadable != 0 && outcome != GroupOutcome::skip && end != KnownEnd::here)
         return damaged_at(path_, unreadable_at, std::string("can't be read: ") + std::strerror(unreadable));
     return judge(outcome, seen, later);
 }
