@@ -42,8 +42,8 @@ public:
         // Nothing was changed so far: a refused directory stays as it was found.
         if (repair_ == Repair::yes) {
             TRY_VOID(finish_rolls());
+            TRY_VOID(remove_files());  // before the void ones: a spare among them must never come first
             TRY_VOID(remove_void());
-            TRY_VOID(remove_files());
             TRY_VOID(clean_end());
         }
         found_.active_index = std::move(indexes_.back());
@@ -138,12 +138,10 @@ Result<void> Recovery::look_at(FileFound& file) {
     file.header_form = form_of_header(window.at(0, kBlockBytes), file.id, file.header);
     const uint64_t salt = file.header_form == Form::good ? file.header.salt : 0;
     file.seal_form = form_of_seal(window.at(kSealAt, kBlockBytes), {file.id, salt}, file.seal);
-    if (file.header_form == Form::good) {
-        if (file.bytes < file.header.file_bytes)
-            return damaged_at(
-                file.path, file.bytes,
-                "the file is shorter than made (" + std::to_string(file.header.file_bytes) + " bytes)");
-    }
+    if (file.header_form == Form::good && file.bytes < file.header.file_bytes)
+        return damaged_at(
+            file.path, file.bytes,
+            "the file is shorter than made (" + std::to_string(file.header.file_bytes) + " bytes)");
     into_.report.bytes_read += window.bytes_read();
     if (window.error() != 0) return damaged_at(file.path, window.error_offset(), "can't be read");
     return {};
@@ -291,6 +289,7 @@ Result<RecoveredFiles> Recovery::begin_again() {
     OpenFile file(files_, path, io::OpenMode::create_new);
     if (!file) return io_error(path, "make", file.error());
     io::FileResult done = files_.fill_zeros(file.id(), 0, bytes);
+    if (done.error == 0) done = files_.sync(file.id());  // a good header vouches for the size and the seal
     if (done.error == 0) done = files_.write(file.id(), 0, block);
     if (done.error == 0) done = files_.sync(file.id());
     if (done.error == 0) done = files_.sync_dir(options_.dir);
@@ -398,14 +397,15 @@ Result<void> Recovery::check_base() const {
 Result<void> Recovery::gather_entries_in_force() {
     for (size_t i = 0; i < log_.size(); ++i) {
         const Segment& segment = found_.segments[i];
-        indexes_[i].end_at(segment.base, segment.logical_end);
-        for (const TermRun& run : indexes_[i].runs)
+        SegmentIndex in_force = indexes_[i];  // a copy: finish_rolls() makes the footer of the whole file
+        in_force.end_at(segment.base, segment.logical_end);
+        for (const TermRun& run : in_force.runs)
             if (into_.runs.empty() || into_.runs.back().term != run.term) into_.runs.push_back(run);
-        if (indexes_[i].configs.empty()) continue;
+        if (in_force.configs.empty()) continue;
         OpenFile opened(files_, log_[i]->path, io::OpenMode::read);
         if (!opened) return io_error(log_[i]->path, "open", opened.error());
         FileWindow window(files_, opened.id(), kConfigReadBytes);
-        for (const ConfigPlace& place : indexes_[i].configs) {
+        for (const ConfigPlace& place : in_force.configs) {
             EntryHeader header{};
             std::optional<ByteView> body = read_config(window, place, header);
             if (!body) return damaged_at(log_[i]->path, place.offset, "the membership entry here is damaged");

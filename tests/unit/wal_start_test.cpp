@@ -1,0 +1,235 @@
+// Starts that have something to put in order, and meet trouble themselves while they do.
+#include "sim/world/files.h"
+#include "tests/support/group_places.h"
+#include "tests/support/repair_rig.h"
+#include "tests/support/segment_bytes.h"
+#include "wal/dump.h"
+#include "wal/recovery.h"
+
+namespace raftd::wal {
+namespace {
+
+/// Segment 1 is sealed, and the entries of term 2 in it are cut off by segment 2. Segment 3 is the spare.
+void leave_a_cut(WalRig& rig) {
+    rig.init();
+    ASSERT_TRUE(rig.start()) << rig.why();
+    ASSERT_TRUE(rig.until_durable(rig.write(0, 4, {Term{1}, NodeId{1}})));
+    ASSERT_TRUE(rig.until_durable(rig.write(4, 3, {Term{2}, NodeId{1}})));
+    ASSERT_TRUE(rig.until_durable(rig.write(3, 2, {Term{3}, NodeId{2}})));
+    rig.until_quiet();
+    rig.crash(sim::CrashPolicy::keep_all());
+}
+void leave_half_a_roll(WalRig& rig) {
+    leave_a_cut(rig);
+    take_seal_back(rig.storage, 1);
+}
+void leave_a_torn_vote(WalRig& rig) {
+    leave_a_cut(rig);
+    ASSERT_TRUE(rig.start()) << rig.why();
+    const WriteId before = rig.model.acked;
+    ASSERT_TRUE(rig.until_durable(rig.write(5, 2, {Term{4}, NodeId{3}})));
+    rig.crash(sim::CrashPolicy::keep_all());
+    rig.model.acked = before;
+    const GroupPlace last = group_places(rig.storage).back();
+    ASSERT_TRUE(rig.storage.flip_bit(last.path, last.offset + kGroupHeaderBytes + 5, 1));
+}
+void leave_a_torn_spare(WalRig& rig) {
+    leave_a_cut(rig);
+    ASSERT_TRUE(rig.storage.flip_bit(segment_path("d/wal", 3), 9, 1));
+}
+void leave_an_installed_snapshot(WalRig& rig) {
+    leave_a_cut(rig);
+    rig.install(rig.snapshot_point(100, Term{3}));
+    // A removed file, whose blocks may show in a new one after a power cut.
+    sim::SimFiles files(rig.storage);
+    ASSERT_EQ(io::write_file_atomically(files, "d", "old", as_bytes(std::string(8192, 'x'))).error, 0);
+    ASSERT_EQ(files.remove("d/old").error, 0);
+    ASSERT_EQ(files.sync_dir("d").error, 0);
+}
+
+struct TroubledStart {
+    std::unique_ptr<WalRig> rig;
+    sim::DiskOp op{};  // of the call that met the trouble
+    uint64_t offset = 0;
+    std::optional<Error> refused;
+};
+/// Recovers each of these disks again and again, each time with `verdict` for the next one of its calls.
+void trouble_each_call_of_a_start(sim::Verdict verdict, const std::function<void(TroubledStart&)>& check) {
+    const std::pair<const char*, void (*)(WalRig&)> disks[] = {{"roll", leave_half_a_roll},
+                                                               {"vote", leave_a_torn_vote},
+                                                               {"spare", leave_a_torn_spare},
+                                                               {"snapshot", leave_an_installed_snapshot}};
+    for (const auto& disk : disks) {
+        WalRig made;
+        disk.second(made);
+        for (uint64_t nth = 1;; ++nth) {
+            TroubledStart start;
+            start.rig = made.copy();
+            uint64_t calls = 0;
+            start.rig->storage.fault = [&](uint64_t, const sim::DiskCall& call) {
+                if (++calls != nth) return sim::Verdict{};
+                start.op = call.op;
+                start.offset = call.offset;
+                return verdict;
+            };
+            sim::SimFiles files(start.rig->storage);
+            files.set_in_job(true);  // so that a failed sync returns
+            Recovered found;
+            if (auto done = recover(files, made.options, found); !done) start.refused = done.error();
+            start.rig->storage.fault = nullptr;
+            if (calls < nth) break;
+            SCOPED_TRACE(std::string(disk.first) + ", call " + std::to_string(nth) + ": " +
+                         text_of(start.op));
+            EXPECT_EQ(files.open_count(), 0u);
+            check(start);
+        }
+    }
+}
+/// The next start finds all that was promised, and so does the one after more work and a power cut.
+void expect_a_working_log(WalRig& rig) {
+    ASSERT_TRUE(rig.start()) << rig.why();
+    ASSERT_TRUE(rig.until_durable(rig.append(1)));
+    rig.crash(sim::CrashPolicy::lose_all());
+    ASSERT_TRUE(rig.start()) << rig.why();
+}
+
+// A start that overlooked a failure would go on from what isn't on the disk. It can do without the footer
+// only, and may read again.
+TEST(WalStart, SaysWhichCallFailedAndTheNextOneFinishes) {
+    trouble_each_call_of_a_start({EIO}, [](TroubledStart& start) {
+        const bool footer = start.op == sim::DiskOp::write &&
+                            start.offset == kFirstGroupAt + 2 * kBlockBytes &&
+                            read_back<Seal>(start.rig->storage, 1, kSealAt).footer_offset == 0;
+        if (start.op != sim::DiskOp::read) {
+            EXPECT_EQ(start.refused.has_value(), !footer);
+        }
+        if (start.op != sim::DiskOp::read && start.refused) {
+            EXPECT_EQ(start.refused->code, Errc::io);
+            EXPECT_NE(start.refused->what.find("d/wal"), std::string::npos) << start.refused->what;
+        }
+        expect_a_working_log(*start.rig);
+    });
+}
+
+// Every step of a start can be repeated: no order of them leaves files that the next one takes for damage.
+TEST(WalStart, APowerCutAtAnyCallLeavesALogThatStarts) {
+    Random random(1);
+    trouble_each_call_of_a_start({0, true}, [&](TroubledStart& start) {
+        for (int left = start.rig->storage.has_unsynced() ? 100 : 1; left > 0; --left) {
+            const auto rig = start.rig->copy();
+            rig->storage.crash(random, {0.5, 0.7, 0.5, 0.5, 0.5});
+            expect_a_working_log(*rig);
+        }
+    });
+}
+
+// Else `raftctl fsck` finds damage on a disk that has none. The footer tells of all entries in the file, also
+// of those that are cut off; and the seal names none of which only a part was written.
+TEST(WalStart, ARollThatItFinishesLeavesASegmentWithoutDamage) {
+    for (const bool room : {true, false}) {
+        WalRig rig;
+        leave_half_a_roll(rig);
+        rig.storage.fault = [room](uint64_t, const sim::DiskCall& call) {
+            const bool footer = call.op == sim::DiskOp::write && call.offset > kSealAt;
+            return sim::Verdict{0, false, footer && !room ? 20 : UINT64_MAX};
+        };
+        ASSERT_TRUE(rig.start()) << rig.why();
+        EXPECT_TRUE(rig.found.report.finished_roll);
+        rig.kill();
+        EXPECT_EQ(read_back<Seal>(rig.storage, 1, kSealAt).footer_offset != 0, room);
+        sim::SimFiles files(rig.storage);
+        const auto dumped = dump_segment(files, segment_path("d/wal", 1), DumpForm::text);
+        ASSERT_TRUE(dumped);
+        EXPECT_EQ(dumped->damages, 0u) << dumped->text;
+    }
+}
+
+// A file without a good header is removed only if it has no groups. What can't be read may be groups.
+TEST(WalStart, KeepsAFileWhoseGroupsCannotBeRead) {
+    WalRig rig;
+    leave_half_a_roll(rig);
+    ASSERT_TRUE(rig.storage.flip_bit(segment_path("d/wal", 2), 9, 1));
+    make_bad_sectors(rig.storage, 2, kFirstGroupAt, 2 * kBlockBytes);
+    const std::vector<std::string> before = rig.storage.paths();
+    EXPECT_FALSE(rig.start_unchecked());
+    EXPECT_EQ(rig.refused.code, Errc::damaged);
+    EXPECT_NE(rig.refused.what.find("2.wal at byte 12288: can't be read"), std::string::npos) << rig.why();
+    EXPECT_EQ(rig.storage.paths(), before);
+}
+
+// Neither block holds anything that isn't known from elsewhere, so neither may cost the member.
+TEST(WalStart, DoesWithoutAFooterOrAMarkerThatCannotBeRead) {
+    WalRig made;
+    leave_a_cut(made);
+    ASSERT_TRUE(made.start()) << made.why();
+    ASSERT_TRUE(made.until_durable(made.append(2)));  // after the closing marker
+    made.crash(sim::CrashPolicy::keep_all());
+    const uint64_t footer = read_back<Seal>(made.storage, 1, kSealAt).footer_offset;
+    const uint64_t marker = kFirstGroupAt + kBlockBytes;
+    ASSERT_EQ(read_back<GroupHeader>(made.storage, 2, marker).entry_count, 0u);
+    for (const uint64_t id : {1, 2}) {
+        const auto rig = made.copy();
+        make_bad_sectors(rig->storage, id, id == 1 ? footer : marker, 512);
+        ASSERT_TRUE(rig->start()) << rig->why();
+        EXPECT_EQ(rig->found.last, made.model.end());
+        rig->check_content();
+    }
+}
+
+/// Groups of four entries of term 2, and one of a single entry of term 3 after them.
+std::vector<GroupPlace> leave_groups_for_holes(WalRig& rig) {
+    rig.options.holes = true;
+    rig.init();
+    EXPECT_TRUE(rig.start()) << rig.why();
+    for (uint64_t i = 0; i < 5; ++i)
+        EXPECT_TRUE(rig.until_durable(rig.write(4 * i, 4, {Term{2}, NodeId{1}})));
+    EXPECT_TRUE(rig.until_durable(rig.write(20, 1, {Term{3}, NodeId{1}})));
+    rig.until_quiet();
+    rig.crash(sim::CrashPolicy::keep_all());
+    return group_places(rig.storage);
+}
+
+// The entries of a deposed leader may have a higher term than those that were committed in their place.
+TEST(WalStart, BeginsAgainAfterASnapshotOfAnOlderTermInAHole) {
+    WalRig rig;
+    const GroupPlace group = leave_groups_for_holes(rig).at(1);
+    ASSERT_TRUE(rig.storage.flip_bit(group.path, group.offset + 9, 1));
+    rig.install(rig.snapshot_point(6, Term{1}));
+    ASSERT_TRUE(rig.start_unchecked()) << rig.why();
+    EXPECT_TRUE(rig.found.report.began_again);
+    EXPECT_EQ(rig.found.last, rig.options.base);
+}
+
+// The group after a hole tells the term of its last entry: if that is its only one, nothing is guessed.
+TEST(WalStart, KnowsTheTermOfAHoleOfOneEntry) {
+    WalRig rig;
+    const GroupPlace group = leave_groups_for_holes(rig).back();
+    ASSERT_TRUE(rig.storage.flip_bit(group.path, group.offset + 9, 1));
+    ASSERT_TRUE(rig.start_with_holes()) << rig.why();
+    ASSERT_EQ(rig.wal->holes().size(), 1u);
+    EXPECT_TRUE(rig.wal->holes().front().terms_known());
+    EXPECT_EQ(rig.found.runs, (std::vector<TermRun>{{Term{2}, Index{1}}, {Term{3}, Index{21}}}));
+}
+
+// A hole is believed only if the numbers of the groups around it rise, so repairs must keep them rising.
+TEST(WalStart, FindsAHoleBetweenGroupsThatWereRepaired) {
+    WalRig rig;
+    const std::vector<GroupPlace> groups = leave_groups_for_holes(rig);
+    const auto hurt = [&](size_t i) {
+        rig.storage.flip_bit(groups[i].path, groups[i].offset + kGroupHeaderBytes + 5, 1);
+    };
+    for (size_t i = 1; i <= 3; ++i) hurt(i);
+    ASSERT_TRUE(rig.start_with_holes()) << rig.why();
+    ASSERT_EQ(rig.wal->holes().size(), 3u);
+    ASSERT_TRUE(repair_all(rig));
+    rig.crash();
+    hurt(2);
+    rig.storage.flip_bit(groups[2].path, read_back<Seal>(rig.storage, 1, kSealAt).footer_offset, 1);
+    ASSERT_TRUE(rig.start_with_holes()) << rig.why();
+    ASSERT_EQ(rig.wal->holes().size(), 1u);
+    ASSERT_TRUE(repair_all(rig));
+    rig.check_content();
+}
+
+}  // namespace
+}  // namespace raftd::wal
