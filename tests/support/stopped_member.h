@@ -14,7 +14,9 @@ struct StoppedMember {
     LogPoint at;                  // of the snapshot; else of the genesis
     std::vector<std::byte> tail;  // of the log, behind that
 
-    explicit StoppedMember(Log log, const std::vector<uint64_t>& members = {1, 2, 3, 8}) {
+    explicit StoppedMember(Log log, const std::vector<uint64_t>& members = {1, 2, 3, 8},
+                           SavedCluster archived_part = SavedCluster())
+        : cluster(std::move(archived_part)) {
         const LogPoint genesis = snapshot::genesis_point(cluster.genesis);
         at = log == Log::alone ? genesis : cluster.log.end;
         storage.make_dir("/old");

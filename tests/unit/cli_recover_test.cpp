@@ -89,6 +89,31 @@ TEST(Recover, CutAtEveryBatchKeepsAllUpToIt) {
     }
 }
 
+// A checkpoint keeps its archive after the records there were trimmed, until a later trim drops it too. A log
+// that ends before that trim would list the checkpoint and lack its bytes.
+TEST(Recover, IsNotCutOnceTheArchiveOfACheckpointIsGone) {
+    SavedCluster cluster(1);
+    const uint64_t first = raw(cluster.log.end.lsn_next);
+    cluster.take(cluster.log.put(first - 1, 1, 0, 1));
+    cluster.take(cluster.log.cut());
+    cluster.write_records(3, 0, 0);
+    cluster.take(cluster.log.trim(first));
+    cluster.take(cluster.log.cut());
+    const StoppedMember old(Log::behind_archives, {1, 2, 3}, std::move(cluster));
+    ASSERT_EQ(old.cluster.state.retained().checkpoints().size(), 1u);
+    for (const bool released : {false, true}) {
+        sim::SimStorage storage = old.storage;
+        sim::SimFiles files(storage);
+        snapshot::SnapshotManifest manifest = *snapshot::inspect(files, "/old/data").value().current.snapshot;
+        manifest.archives.erase(manifest.archives.begin(), manifest.archives.end() - (released ? 1 : 2));
+        manifest.revision = released;
+        ASSERT_EQ(manifest.begin().index < old.cluster.state.first_index(), !released);
+        ASSERT_TRUE(snapshot::put_in_force(files, "/old/data/snapshot", manifest));
+        auto made = recover(files, plan(1), "/old/data", RestoreUpto{RestoreUpto::By::lsn, first + 2});
+        EXPECT_EQ(made ? Errc::ok : made.error().code, released ? Errc::conflict : Errc::ok);
+    }
+}
+
 TEST(Recover, WhatWasRemovedFromItsClusterIsRefused) {
     StoppedMember old(Log::alone, {2, 3});
     sim::SimFiles files(old.storage);
