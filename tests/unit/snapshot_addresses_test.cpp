@@ -40,5 +40,17 @@ TEST(Addresses, CountUntilTheConfigurationSaysSomethingElse) {
     EXPECT_EQ(infos[NodeId{2}].peer, "h:5");
 }
 
+// Else a member whose port for clients was taken would try the same one again.
+TEST(Addresses, TheOneForClientsMovesByItself) {
+    MemberInfos infos = two();
+    const AddressHints hints{hint_for(infos[NodeId{2}], "h:2", "h:109")};
+    take_addresses(infos, hints);
+    EXPECT_EQ(infos[NodeId{2}].peer, "h:2");
+    EXPECT_EQ(infos[NodeId{2}].client, "h:109");
+    infos[NodeId{2}].client = "h:105";  // the cluster moved it somewhere else meanwhile
+    take_addresses(infos, hints);
+    EXPECT_EQ(infos[NodeId{2}].client, "h:105");
+}
+
 }  // namespace
 }  // namespace raftd::snapshot

@@ -152,6 +152,8 @@ TEST_F(Archive, IsKnownByItsName) {
     for (std::string_view other : {"1-20.zst", "manifest-7.json", "state-7", "CURRENT", "-1-2.zst", ""})
         EXPECT_FALSE(is_archive_name(other)) << other;
     EXPECT_FALSE(is_archive_name("1-20-" + hash + ".zst.tmp"));
+    EXPECT_FALSE(is_archive_name("1/20-" + hash + ".zst"));
+    EXPECT_FALSE(is_archive_name("1-20-/../" + hash.substr(4) + ".zst"));
     EXPECT_FALSE(is_archive_name("1--" + hash + ".zst"));
     EXPECT_FALSE(is_archive_name("1-20-" + hash + "a.zst"));
     EXPECT_FALSE(is_archive_name("../1-20-" + hash + ".zst"));
@@ -375,6 +377,69 @@ TEST_F(Archive, IsNamedOnlyWhenWhole) {
         EXPECT_EQ(files.exists("/s/" + name), done);
     }
     EXPECT_TRUE(verify_archive(files, "/s", name));
+}
+
+// A peer asks for files by name. The first number finds the archive, but the rest of the name must fit too.
+TEST_F(Archive, IsFoundOnlyByItsWholeName) {
+    const std::vector<ArchiveInfo> archives{write(small_log())};
+    EXPECT_EQ(find_archive(archives, archives[0].name()), archives.data());
+    EXPECT_EQ(find_archive(archives, "17-19-" + std::string(32, 'a') + ".zst"), nullptr);
+    EXPECT_EQ(find_archive(archives, "17/../../identity.toml"), nullptr);
+}
+
+TEST_F(Archive, UnderAnothersNameIsDamage) {
+    const ArchiveInfo info = write(small_log());
+    auto other = verify(files.content(path(info)), "17-19-" + std::string(32, 'a') + ".zst");
+    ASSERT_FALSE(other);
+    EXPECT_EQ(other.error().code, Errc::damaged);
+    EXPECT_TRUE(other.error().what.ends_with("it holds " + info.name())) << other.error().what;
+}
+
+// Whole blocks and the rest are written apart. One archive in 4,096 has no rest.
+TEST_F(Archive, MayEndExactlyWithABlock) {
+    Random random(1);
+    std::string record;
+    ArchiveInfo info;
+    for (uint64_t missing = 5000, tries = 0; missing != 0; ++tries) {
+        ASSERT_LT(tries, 50u);
+        while (missing-- > 0) record += static_cast<char>(random.next());
+        ArchiveLog log;
+        log.batch({record});
+        info = write(log);
+        missing = (io::kDirectAlign - info.file_bytes % io::kDirectAlign) % io::kDirectAlign;
+    }
+    EXPECT_EQ(files.content(path(info)).size(), info.file_bytes);
+    EXPECT_TRUE(verify_archive(files, "/s", info.name()));
+}
+
+// The last frame, which finish() packs, is the one that makes the writer empty its buffer.
+TEST_F(Archive, AFailedWriteOfTheLastFrameIsSaid) {
+    Random random(1);
+    ArchiveLog log;
+    for (size_t bytes : {900u << 10, 200u << 10}) {
+        std::string record(bytes, '\0');
+        for (char& byte : record) byte = static_cast<char>(random.next());
+        log.batch({record});
+    }
+    auto written = [&]() -> Result<ArchiveInfo> {
+        ArchiveWriter writer("/s", log.before, 1);
+        TRY_VOID(writer.add(files, log.view()));
+        return writer.finish(files);
+    };
+    EXPECT_GT(files.fail_each(written), 5u);
+}
+
+// It takes the unfinished frame and the running hash along.
+TEST_F(Archive, AWriterThatWasMovedGoesOn) {
+    const ArchiveLog log = small_log();
+    ArchiveWriter first("/s", log.before, 1), last("/elsewhere", {}, 1);
+    ASSERT_TRUE(first.add(files, log.view().first(log.ends[0])));
+    ArchiveWriter second(std::move(first));
+    last = std::move(second);
+    ASSERT_TRUE(last.add(files, log.view().subspan(log.ends[0])));
+    auto info = last.finish(files);
+    ASSERT_TRUE(info) << info.error().what;
+    EXPECT_EQ(*info, write(log));
 }
 
 }  // namespace

@@ -5,8 +5,8 @@
 #include <gtest/gtest.h>
 
 #include "tests/support/archive_log.h"
-#include "tests/support/memory_files.h"
 #include "tests/support/memory_store.h"
+#include "tests/support/short_files.h"
 
 namespace raftd::snapshot {
 namespace {
@@ -14,7 +14,7 @@ namespace {
 const std::string kFetched = "/s/file.0123456789abcdef.part";
 
 struct FetchedFiles : ::testing::Test {
-    fakes::MemoryFiles files;
+    fakes::ShortFiles files;
     FetchedFile::Wanted archive, state;
     std::string archive_bytes, state_bytes;
 
@@ -107,6 +107,26 @@ TEST_F(FetchedFiles, AnArchiveIsWhatItHolds) {
     wanted = archive;
     wanted.archive->end.term = wanted.archive->end.term + 1;
     EXPECT_EQ(take(archive_bytes, wanted), 0u) << "not the log that the manifest speaks of";
+    wanted = archive;
+    ++wanted.archive->content_bytes;
+    EXPECT_EQ(take(archive_bytes, wanted), 0u);
+    wanted = archive;
+    wanted.archive->hash.back() ^= 1;
+    EXPECT_EQ(take(archive_bytes, wanted), 0u) << "its name has only the first half of the hash";
+}
+
+// What an earlier try left is read and written once more. If that leaves out a byte, the byte isn't durable.
+TEST_F(FetchedFiles, ACallThatComesShortIsAFailure) {
+    archive.begun_before = true;
+    for (const auto& [countdown, number] :
+         {std::pair(&files.short_read_at, EIO), std::pair(&files.short_write_at, ENOSPC)}) {
+        fetched(archive_bytes);
+        *countdown = 1;
+        const Result<bool> done = FetchedFile(kFetched, archive).go_on(files);
+        ASSERT_FALSE(done);
+        EXPECT_EQ(done.error().what, kFetched + ": " + std::strerror(number));
+        EXPECT_FALSE(files.exists(kFetched));
+    }
 }
 
 }  // namespace

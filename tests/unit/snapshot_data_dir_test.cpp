@@ -405,5 +405,60 @@ TEST(DataDir, IsMadeOnlyForAMemberOfTheManifest) {
     EXPECT_FALSE(files.exists("/data"));
 }
 
+// The library would round such a number or cut it down, in a way that depends on the processor.
+TEST(Manifest, TakesOnlyWholeNumbersThatFit) {
+    const std::string key = "\"feature_level\":";
+    for (const char* number : {"-1", "1.5", "1e99", "4294967297", "\"1\""}) {
+        std::string text = encode_manifest(three_members());
+        auto parsed = parse_manifest(text.replace(text.find(key) + key.size(), 1, number));
+        ASSERT_FALSE(parsed) << number;
+        EXPECT_EQ(parsed.error().what, "manifest: not a number from 0 to 4294967295");
+    }
+}
+
+// A member that began to count its starts again would be taken for an old copy of itself, or hide that it is
+// one.
+TEST(DataDir, WithoutItsBootsIsDamaged) {
+    MemoryFiles files;
+    ASSERT_TRUE(create(files, "/data", three_members(), NodeId{1}));
+    files.put("/data/boots", std::string(files.content("/data/boots").size(), '\0'));
+    auto zeroed = open(files, "/data", 1);
+    files.remove("/data/boots");
+    auto missing = open(files, "/data", 1);
+    ASSERT_FALSE(zeroed || missing);
+    EXPECT_EQ(zeroed.error().code, Errc::damaged);
+    EXPECT_EQ(zeroed.error().what, "/data/boots at byte 0: neither of its copies has its checksum");
+    EXPECT_EQ(missing.error().code, Errc::damaged);
+    EXPECT_EQ(missing.error().what, "/data/boots is missing");
+}
+
+// Only a start can correct the byte. Whatever reads CURRENT later would find it damaged.
+TEST(DataDir, DoesntStartUntilCurrentIsPutRight) {
+    MemoryFiles files;
+    ASSERT_TRUE(create(files, "/data", three_members(), NodeId{1}));
+    files.put("/data/snapshot/CURRENT", files.content("/data/snapshot/CURRENT").replace(0, 1, "M"));
+    auto dir = prepare(files, "/data", 1);
+    ASSERT_TRUE(dir) << dir.error().what;
+    files.fails_at = 1;
+    auto begun = begin(files, *dir);
+    ASSERT_FALSE(begun);
+    EXPECT_TRUE(begun.error().what.starts_with("can't write /data/snapshot/CURRENT")) << begun.error().what;
+    ASSERT_TRUE(open(files, "/data", 1));
+    EXPECT_TRUE(read_current(files, "/data/snapshot"));
+}
+
+// Its own name is durable only when the folder above is synced, also if the path doesn't name that one.
+TEST(DataDir, IsSyncedIntoTheWorkingFolder) {
+    struct Watched final : MemoryFiles {
+        std::string synced_last;
+        io::FileResult sync_dir(std::string_view path) override {
+            synced_last = path;
+            return MemoryFiles::sync_dir(path);
+        }
+    } files;
+    ASSERT_TRUE(create(files, "data", three_members(), NodeId{1}));
+    EXPECT_EQ(files.synced_last, ".");
+}
+
 }  // namespace
 }  // namespace raftd::snapshot

@@ -2,9 +2,11 @@
 
 #include <gtest/gtest.h>
 
+#include <cstring>
 #include <fstream>
 
 #include "base/checksum.h"
+#include "snapshot/incoming.h"
 #include "tests/support/memory_files.h"
 #include "tests/support/memory_store.h"
 
@@ -87,6 +89,8 @@ TEST(SnapshotManifest, RefusesPartsThatContradictEachOther) {
     EXPECT_TRUE(refused([](auto& m) { m.archives.erase(m.archives.begin()), m.archives[0].end.chain++; }));
     EXPECT_TRUE(refused([](auto& m) { m.archives[1].before.chain++; }));
     EXPECT_TRUE(refused([](auto& m) { m.archives[0].before = m.archives[0].end; }));
+    EXPECT_TRUE(refused([](auto& m) { m.archives.clear(); }));
+    EXPECT_TRUE(refused([](auto& m) { m.genesis_name.clear(); }));
     EXPECT_TRUE(refused([](auto& m) { m.configs.clear(); }));
     EXPECT_TRUE(refused([](auto& m) { m.configs[0].index = Index{34}; }));
     EXPECT_TRUE(refused([](auto& m) { m.configs.push_back(m.configs[0]); }));
@@ -239,6 +243,112 @@ TEST(SnapshotDir, RemovesLeftoversOnly) {
     int error = 0;
     const auto names = files.list("/s", error);
     EXPECT_EQ(std::set<std::string>(names.begin(), names.end()), kept);
+}
+
+// The list of archives isn't written again for a comparison, so its own parser must be strict.
+TEST(SnapshotManifest, TakesOnlyLowerCaseHexDigitsInItsArchives) {
+    std::string text = encode_snapshot(some_manifest());
+    const size_t at = text.find("\"sha256\":\"") + 10;
+    for (char digit = ' '; digit <= '~'; ++digit) {
+        text[at] = digit;
+        EXPECT_EQ(parse_snapshot(text).has_value(), std::strchr("0123456789abcdef", digit) != nullptr)
+            << digit;
+    }
+}
+
+/// The folder /s with some_manifest() in force, and a genesis that fits it.
+struct SnapshotFolder : ::testing::Test {
+    SnapshotFolder() {
+        files.make_dir("/s");
+        genesis.cluster_id = manifest.cluster_id;
+        put();
+    }
+    void put() {
+        manifest.genesis_hash = genesis_hash(genesis);
+        files.put("/s/manifest-0.json", encode_manifest(genesis));
+        EXPECT_TRUE(put_in_force(files, "/s", manifest));
+    }
+    Error refusal() {
+        put();
+        auto current = read_current_as_meant(files, "/s");
+        return current ? Error{} : current.error();
+    }
+    MemoryFiles files;
+    Manifest genesis;
+    SnapshotManifest manifest = some_manifest();
+};
+
+// After a downgrade the operator must hear that, and of which file. Damage would call for a new member.
+TEST_F(SnapshotFolder, AManifestOfANewerVersionIsNoDamage) {
+    genesis.feature_level = 1000;
+    EXPECT_EQ(refusal().code, Errc::too_new);
+    EXPECT_TRUE(refusal().what.starts_with("/s/manifest-0.json: ")) << refusal().what;
+    manifest.feature_level = 1000;
+    EXPECT_EQ(refusal().code, Errc::too_new);
+    EXPECT_TRUE(refusal().what.starts_with("/s/manifest-33.json: ")) << refusal().what;
+}
+
+TEST_F(SnapshotFolder, IsOfOneCluster) {
+    manifest.cluster_id.low ^= 1;
+    EXPECT_EQ(refusal().what, "/s/manifest-33.json: the snapshot is of another cluster than the genesis");
+}
+
+// What a crash or a bad disk has left beside the manifest must not keep a start from finding it.
+TEST_F(SnapshotFolder, CurrentIsPutRightAmongLeftovers) {
+    const std::string line = files.content("/s/CURRENT");
+    files.put("/s/manifest-20.json.tmp", encode_snapshot(manifest));
+    files.make_dir("/s/manifest-21.json");  // it can't be read
+    files.put("/s/CURRENT", "M" + line.substr(1));
+    auto current = read_current_as_meant(files, "/s");
+    ASSERT_TRUE(current) << current.error().what;
+    EXPECT_EQ(current->meant, line);
+}
+
+// A missing archive is fetched again later. A start goes on, and looks at the others.
+TEST_F(SnapshotFolder, AMissingArchiveKeepsItsSize) {
+    files.put("/s/" + manifest.archives[1].name(), "12345");
+    note_file_sizes(files, "/s", manifest);
+    EXPECT_EQ(manifest.archives[0].file_bytes, 700u);
+    EXPECT_EQ(manifest.archives[1].file_bytes, 5u);
+}
+
+// The note is all that tells a fetched file from a leftover. If it is damaged, they are fetched again.
+TEST_F(SnapshotFolder, OnlyAWholeNoteKeepsWhatWasFetched) {
+    const std::string part = "state-33.0123456789abcdef.part";
+    for (const std::string& name : {part, std::string("x.part")}) files.put("/s/" + name, "x");
+    ASSERT_TRUE(note_incoming(files, "/s", manifest));
+    EXPECT_EQ(incoming_files(files, "/s"),
+              (std::set<std::string>{kIncoming, "state-33", part, manifest.archives[0].name(),
+                                     manifest.archives[1].name()}));
+    files.put("/s/incoming", files.content("/s/incoming").substr(0, 100));
+    EXPECT_TRUE(incoming_files(files, "/s").empty());
+}
+
+// What is returned will be removed. That must never be a file in force, or the archive that is being written.
+TEST_F(SnapshotFolder, ForgettingAFetchGivesUpOnlyWhatIsKnownToBeLeft) {
+    const std::string part = "/s/state-40.0123456789abcdef.part";
+    for (const char* path : {"/s/state-33", "/s/state-40", "/s/archive.tmp", "/s/incoming", part.c_str()})
+        files.put(path, "x");
+    files.fails_at = 1;  // CURRENT can't be read
+    EXPECT_TRUE(forget_incoming(files, "/s").empty());
+    EXPECT_TRUE(files.exists("/s/incoming"));
+    EXPECT_EQ(forget_incoming(files, "/s"), std::vector<std::string>{"state-40"});
+    EXPECT_FALSE(files.exists("/s/incoming") || files.exists(part));
+    EXPECT_TRUE(files.exists("/s/archive.tmp"));
+}
+
+// Somebody who makes room may be quicker. The other leftovers must go all the same.
+TEST(SnapshotDir, ALeftoverThatIsGoneAlreadyIsNoError) {
+    struct Overtaken final : MemoryFiles {
+        io::FileResult remove(std::string_view path) override {
+            MemoryFiles::remove("/s/state-1");
+            return MemoryFiles::remove(path);
+        }
+    } files;
+    files.make_dir("/s");
+    for (const char* path : {"/s/state-1", "/s/state-2"}) files.put(path, "x");
+    EXPECT_TRUE(remove_leftovers(files, "/s", Current{}));
+    EXPECT_FALSE(files.exists("/s/state-2"));
 }
 
 }  // namespace

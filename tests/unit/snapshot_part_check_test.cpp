@@ -165,5 +165,23 @@ TEST_F(PartChecks, AnotherFileOfTheNameIsHashedFromItsBeginning) {
     EXPECT_EQ(give(check, part_bytes, 2), whole.size());
 }
 
+// A check that was made while a state wasn't in force knows no hash. It must not be used once there is one.
+TEST_F(PartChecks, OneIsKeptOnlyForTheSameNameAndState) {
+    make_state();
+    const PartCheck check("/s/" + name, name, std::nullopt, Depth::frames);
+    EXPECT_TRUE(check.is_of(name, std::nullopt));
+    EXPECT_FALSE(check.is_of(name, state));
+    EXPECT_FALSE(check.is_of("state-34", std::nullopt));
+}
+
+TEST(Sha256Hasher, TakesWhatWasAddedAlongWhenItIsMoved) {
+    Sha256Hasher first, whole;
+    first.add(as_bytes("ab"));
+    Sha256Hasher second(std::move(first));
+    second.add(as_bytes("c"));
+    whole.add(as_bytes("abc"));
+    EXPECT_EQ(second.result(), whole.result());
+}
+
 }  // namespace
 }  // namespace raftd::snapshot

@@ -2,6 +2,7 @@
 // memory.
 #include <gtest/gtest.h>
 
+#include <cctype>
 #include <cerrno>
 
 #include "base/random.h"
@@ -65,6 +66,8 @@ TEST(Saved, ReadsBackWhatAMemberHas) {
     EXPECT_EQ(saved->snapshot().at, rig.cluster.log.end);
     EXPECT_EQ(saved->genesis().cluster_id, rig.cluster.genesis.cluster_id);
     EXPECT_GE(saved->snapshot().archives.size(), 3u);
+    EXPECT_EQ(saved->bytes(), rig.files.content("/save").size());
+    EXPECT_EQ(Saved::open_folder(rig.files, "/member")->bytes(), 0u) << "it is no tar";
     auto verified = saved->verify();
     EXPECT_TRUE(verified) << verified.error().what;
     auto state = saved->state();
@@ -107,8 +110,8 @@ TEST(Saved, NothingCanBeWrittenThroughIt) {
     int failed = 0;
     EXPECT_EQ(files.open("/save/CURRENT", io::OpenMode::truncate, failed), io::kNoFile);
     EXPECT_EQ(failed, EROFS);
-    EXPECT_EQ(files.open("/etc/passwd", io::OpenMode::read, failed), io::kNoFile);
-    EXPECT_EQ(files.open("/save/../member/CURRENT", io::OpenMode::read, failed), io::kNoFile);
+    for (const char* outside : {"/etc/passwd", "/save/../member/CURRENT", "/save", "/save-CURRENT"})
+        EXPECT_EQ(files.open(outside, io::OpenMode::read, failed), io::kNoFile) << outside;
     const io::FileId file = files.open("/save/CURRENT", io::OpenMode::read, failed);
     ASSERT_NE(file, io::kNoFile);
     for (const io::FileResult& refused :
@@ -125,7 +128,8 @@ TEST(Saved, ATarThatToolsPackedAgainIsTaken) {
     tar = with_field(tar, 0, 257, std::string_view("ustar  \0", 8));  // GNU tar's magic
     tar = with_field(tar, 0, 100, std::string_view("0000644\0", 8));  // another mode and owner
     tar = with_field(tar, 0, 265, "root");
-    tar.resize(tar.size() + 8192);  // the record filled
+    tar = with_field(tar, 0, 156, std::string_view("\0", 1));  // a plain file, as old tools mark it
+    tar.resize(tar.size() + 8192);                             // the record filled
     rig.put(tar);
     auto done = rig.verified();
     EXPECT_TRUE(done) << done.error().what;
@@ -135,7 +139,7 @@ TEST(Saved, ATarThatToolsPackedAgainIsTaken) {
 TEST(Saved, NamesThatNoSaveHasAreRefused) {
     SaveRig rig;
     for (const char* name :
-         {"../CURRENT", "/etc/passwd", "a/b", ".", "..", "CURRENT/", "x", "manifest-.json",
+         {"../CURRENT", "/etc/passwd", "a/b", ".", "..", "CURRENT/", "x", "manifest-.json", "manifest-123456",
           "manifest-../1.json", "state-", "state-1x", "1-2-zz.zst", "LOCK", "identity.toml"}) {
         std::string field(name);
         field.resize(100);
@@ -148,10 +152,12 @@ TEST(Saved, NamesThatNoSaveHasAreRefused) {
 TEST(Saved, EntriesThatAreNoPlainFilesAreRefused) {
     SaveRig rig;
     const std::string tar = tar_of(rig.contents);
-    for (char type : {'1', '2', '3', '4', '5', '6', '7', 'x', 'g', 'L', 'K', 'S', 'M', '\x01', '\xff'}) {
+    for (char type :
+         {'1', '2', '3', '4', '5', '6', '7', 'x', 'g', 'L', 'K', 'S', 'M', '\x01', '\x7f', '\xff'}) {
         const Error why = rig.refusal(with_field(tar, 0, 156, std::string_view(&type, 1)));
         EXPECT_EQ(why.code, Errc::damaged);
         EXPECT_NE(why.what.find("no plain file"), std::string::npos) << why.what;
+        EXPECT_EQ(why.what.ends_with("(type ?)"), std::isalnum(static_cast<unsigned char>(type)) == 0);
     }
     EXPECT_EQ(rig.refusal(with_field(tar, 0, 157, "target")).code, Errc::damaged);
     EXPECT_EQ(rig.refusal(with_field(tar, 0, 345, "folder")).code, Errc::damaged);
@@ -253,6 +259,104 @@ TEST(Saved, AnArchiveOfAnotherHistoryIsFound) {
     Contents swapped = rig.contents;
     std::swap(swapped.back().second, swapped[swapped.size() - 2].second);
     EXPECT_EQ(rig.refusal(tar_of(swapped)).code, Errc::damaged);
+}
+
+// A file of no bytes, or of whole blocks, has no padding behind it.
+TEST(TarWriter, PadsOnlyUpToTheNextBlock) {
+    const Contents contents{{"empty", ""}, {"block", std::string(kTarBlockBytes, 'x')}, {"byte", "y"}};
+    raftd::fakes::MemoryFiles files;
+    files.put("/tar", tar_of(contents));
+    auto tar = TarFiles::open(files, "/tar", [](std::string_view) { return kTarFileBytesMax; });
+    ASSERT_TRUE(tar) << tar.error().what;
+    EXPECT_EQ((*tar)->bytes(), 5 * kTarBlockBytes + kTarEndBytes);
+    for (const auto& [name, content] : contents) {
+        std::string found;
+        EXPECT_EQ(io::read_file(**tar, "/tar/" + name, 1000, found).error, 0);
+        EXPECT_EQ(found, content);
+    }
+}
+
+// Else a backup on a full disk, or into a closed pipe, would be called complete.
+TEST(TarWriter, SaysEachFailureOfItsSink) {
+    for (uint64_t failing = 1; failing <= 5; ++failing) {  // header, content, padding, end; then none
+        uint64_t calls = 0, taken = 0;
+        TarWriter writer(
+            [&](ByteView bytes) -> Result<void> {
+                if (++calls == failing) return error(Errc::io, "full");
+                taken += bytes.size();
+                return {};
+            },
+            0);
+        EXPECT_EQ(writer.begin("a", 3) && writer.add(as_bytes("abc")) && writer.finish(), failing == 5);
+        EXPECT_EQ(writer.bytes(), taken);
+    }
+}
+
+// Its size is asked once, before its headers are read. Somebody may still be copying it, or copy over it.
+TEST(Saved, ATarWhoseSizeChangesMeanwhileIsCutOff) {
+    struct Changing final : raftd::fakes::MemoryFiles {
+        uint64_t bytes = 0;
+        io::FileResult size(io::FileId) override { return {0, bytes}; }
+    } files;
+    const std::string tar = tar_of(SaveRig().contents);
+    files.put("/save", tar);
+    for (const auto& [bytes, why] : {std::pair(size_t{100}, "at byte 0: CURRENT is cut off"),
+                                     std::pair(tar.size() + 1, "the tar is cut off")}) {
+        files.bytes = bytes;
+        auto saved = Saved::open(files, "/save");
+        ASSERT_FALSE(saved);
+        EXPECT_TRUE(saved.error().what.ends_with(why)) << saved.error().what;
+    }
+}
+
+TEST(Saved, WhatIsMissingOrUnreadableIsNone) {
+    SaveRig rig;
+    auto missing = Saved::open(rig.files, "/nowhere");
+    ASSERT_FALSE(missing);
+    EXPECT_EQ(missing.error().code, Errc::not_found);
+    EXPECT_FALSE(looks_saved(rig.files, "/nowhere"));
+    rig.files.fails_at = 2;  // the read
+    EXPECT_FALSE(looks_saved(rig.files, "/save"));
+}
+
+// A member names the files that it sends for a backup, and a tar has room for 100 bytes of a name.
+TEST(Saved, NoNameIsLongerThanATarTakes) {
+    EXPECT_GT(saved_size_max("state-" + std::string(94, '1')), 0u);
+    EXPECT_EQ(saved_size_max("state-" + std::string(95, '1')), 0u);
+}
+
+// All that reads a Saved counts on its snapshot.
+TEST(Saved, AGenesisAloneIsNone) {
+    SaveRig rig;
+    ASSERT_TRUE(create(rig.files, "/new", saved_genesis(), NodeId{1}));
+    auto folder = Saved::open_folder(rig.files, "/new/snapshot");
+    ASSERT_FALSE(folder);
+    EXPECT_EQ(folder.error().code, Errc::not_found);
+    Contents contents;
+    for (const std::string name : {"CURRENT", "manifest-0.json"})
+        contents.emplace_back(name, rig.files.content("/new/snapshot/" + name));
+    EXPECT_EQ(rig.refusal(tar_of(contents)).what, "/save: it holds a genesis and no snapshot");
+}
+
+// H14: each file is whole and each hash fits, but the log began with another genesis.
+TEST(Saved, ALogOfAnotherGenesisIsFound) {
+    SaveRig rig;
+    SnapshotManifest manifest = *read_current(rig.files, "/member")->snapshot;
+    Manifest other = saved_genesis();
+    other.min_members = 3;
+    manifest.genesis_hash = genesis_hash(other);
+    ASSERT_TRUE(write_genesis(rig.files, "/member", other));
+    ASSERT_TRUE(put_in_force(rig.files, "/member", manifest));
+    EXPECT_EQ(rig.refusal(tar_of(files_of_save(rig.files, "/member"))).what,
+              "/save: its first archive doesn't begin with its genesis");
+}
+
+// A backup that was checked in part must not pass for a good one.
+TEST(Saved, AnInterruptedCheckFails) {
+    SaveRig rig;
+    auto done = Saved::open(rig.files, "/save")->verify([](size_t archive) { return archive == 0; });
+    ASSERT_FALSE(done);
+    EXPECT_EQ(done.error().what, "interrupted");
 }
 
 }  // namespace

@@ -153,5 +153,92 @@ TEST(LevelDbStore, OpeningWhatIsNotThereMakesNothing) {
     EXPECT_FALSE(fs::exists(nowhere));
 }
 
+/// Changes the database at /data/state as another program would.
+void change_behind_its_back(FaultEnv& env, const std::function<void(leveldb::DB&)>& change) {
+    leveldb::Options options;
+    options.env = &env;
+    leveldb::DB* opened = nullptr;
+    ASSERT_TRUE(leveldb::DB::Open(options, "/data/state", &opened).ok());
+    change(*std::unique_ptr<leveldb::DB>(opened));
+}
+
+// LevelDB finds nothing wrong here: only the mark shows that this isn't the state that was written.
+TEST(LevelDbStore, ContentThatItsMarkDoesntVouchForIsDamage) {
+    const auto refusal = [](const std::function<void(leveldb::DB&)>& change) {
+        FaultEnv env;
+        LevelDbMaker maker("/data/state", &env);
+        EXPECT_TRUE(maker.open().value()->write({{{"a", "1"}, {"b", "2"}}, {}}));
+        change_behind_its_back(env, change);
+        auto store = maker.open();
+        EXPECT_TRUE(store || store.error().code == Errc::damaged);
+        return store ? std::string() : store.error().what;
+    };
+    const std::string other_keys = "/data/state: keys are missing, or are not those of the mark";
+    EXPECT_EQ(refusal([](leveldb::DB&) {}), "");
+    EXPECT_EQ(refusal([](leveldb::DB& db) { db.Delete({}, "a"); }), other_keys);
+    EXPECT_EQ(refusal([](leveldb::DB& db) { db.Put({}, "b", "1"); }), other_keys);
+    const auto next_format = [](leveldb::DB& db) {
+        std::string mark;
+        ASSERT_TRUE(db.Get({}, "!mark", &mark).ok());
+        ++mark[0];
+        db.Put({}, "!mark", mark);
+    };
+    EXPECT_EQ(refusal(next_format), "/data/state: the mark can't be read");
+}
+
+/// Answers with `status` when a table is opened, or a file is removed.
+struct RefusingEnv final : leveldb::EnvWrapper {
+    using EnvWrapper::EnvWrapper;
+    leveldb::Status status;
+    leveldb::Status NewRandomAccessFile(const std::string& name, leveldb::RandomAccessFile** file) override {
+        *file = nullptr;
+        return status.ok() ? target()->NewRandomAccessFile(name, file) : status;
+    }
+    leveldb::Status RemoveFile(const std::string& name) override {
+        const leveldb::Status removed = target()->RemoveFile(name);
+        return status.ok() ? removed : status;
+    }
+};
+
+// A damaged state is made again from the log; a disk that fails isn't cured by that. The text goes into a log
+// line, whatever bytes LevelDB quotes.
+TEST(LevelDbStore, TellsDamageFromADiskThatFails) {
+    using leveldb::Status;
+    const char* const quoted = "a\n\x7f\xff";
+    for (const auto& [status, code] :
+         {std::pair(Status::NotFound(quoted), Errc::damaged), std::pair(Status::IOError(quoted), Errc::io),
+          std::pair(Status::InvalidArgument(quoted), Errc::damaged)}) {
+        FaultEnv files;
+        RefusingEnv env(&files);
+        LevelDbMaker maker("/data/state", &env);
+        ASSERT_TRUE(maker.open().value()->write({{{"a", "1"}}, {}}));
+        env.status = status;
+        auto store = maker.open();
+        ASSERT_FALSE(store);
+        EXPECT_EQ(store.error().code, code) << store.error().what;
+        EXPECT_TRUE(store.error().what.ends_with(": a???")) << store.error().what;
+        EXPECT_EQ(maker.remove().has_value(), status.IsNotFound())
+            << "what is gone already needn't be removed";
+    }
+}
+
+// Keys that weren't seen would stay, under a mark that vouches for them.
+TEST(ReplaceContent, WritesNothingIfTheStoreCantBeRead) {
+    struct Unreadable final : Store {
+        uint64_t writes = 0;
+        Result<void> write(const StoreBatch&) override {
+            ++writes;
+            return {};
+        }
+        Result<void> flush() override { return {}; }
+        Result<std::optional<StoreMark>> mark() const override { return std::nullopt; }
+        Result<void> for_each(const std::function<void(std::string_view, std::string_view)>&) const override {
+            return error(Errc::io, "unreadable");
+        }
+    } store;
+    EXPECT_FALSE(replace_content(store, {{{"a", "1"}}, {}}));
+    EXPECT_EQ(store.writes, 0u);
+}
+
 }  // namespace
 }  // namespace raftd::snapshot

@@ -1,0 +1,96 @@
+// The file `boots` where its checksums can't help: copies that are intact and still wrong, more peers than it
+// has room for, a write that comes short.
+#include "snapshot/boots.h"
+
+#include <gtest/gtest.h>
+
+#include "base/checksum.h"
+#include "tests/support/short_files.h"
+
+namespace raftd::snapshot {
+namespace {
+
+Boots boots_with_peers(uint64_t peers) {
+    Boots boots;
+    boots.mine = {5, 50};
+    for (uint64_t id = 1; id <= peers; ++id) boots.peers[NodeId{id}] = {id, id * 10};
+    return boots;
+}
+
+// Places in a copy without peers and earlier starts (docs/formats.md).
+constexpr size_t kBootsFormatAt = 4, kBootsLengthAt = 8, kBootsPeersAt = 40, kBootsStartsAt = 48;
+
+/// One number of the first copy is another, and the copy has the checksum for that. The second one is good.
+Result<BootsFile> boots_forged(size_t at, uint32_t value) {
+    std::vector<std::byte> bytes = encode_boots(boots_with_peers(0), 7);
+    std::memcpy(bytes.data() + at, &value, sizeof value);
+    uint64_t length = 0;
+    std::memcpy(&length, bytes.data() + kBootsLengthAt, sizeof length);
+    if (length >= 24) {
+        const uint64_t sum = checksum(ByteView(bytes).first(length - 8));
+        std::memcpy(bytes.data() + length - 8, &sum, sizeof sum);
+    }
+    return parse_boots(bytes);
+}
+
+// No count or length may lead outside of the copy, or take more memory than it has bytes.
+TEST(BootsFile, ACopyThatContradictsItselfDoesntCount) {
+    EXPECT_EQ(boots_forged(kBootsFormatAt, 1).value().copies, 2u);
+    const std::pair<size_t, uint32_t> lies[] = {{kBootsFormatAt, 0},         {kBootsLengthAt, 0},
+                                                {kBootsLengthAt, 24},        {kBootsLengthAt, 72},
+                                                {kBootsPeersAt, UINT32_MAX}, {kBootsStartsAt, UINT32_MAX}};
+    for (const auto& [at, value] : lies) {
+        auto found = boots_forged(at, value);
+        ASSERT_TRUE(found) << found.error().what;
+        EXPECT_EQ(found->copies, 1u) << value << " at " << at;
+        EXPECT_EQ(found->boots.mine, (Boot{5, 50}));
+    }
+}
+
+// The other copy is older then: with it, a boot number would be used twice.
+TEST(BootsFile, OneCopyOfANewerFormatMakesItTooNew) {
+    auto found = boots_forged(kBootsFormatAt, 2);
+    ASSERT_FALSE(found);
+    EXPECT_EQ(found.error().code, Errc::too_new);
+}
+
+// The second copy begins in the middle. If that isn't at a block, one torn write could damage both.
+TEST(BootsFile, IsTwoHalvesOfWholeBlocks) {
+    std::vector<std::byte> bytes = encode_boots(boots_with_peers(2), 7);
+    bytes.resize(bytes.size() + 4096);
+    EXPECT_FALSE(parse_boots(bytes));
+}
+
+// Written in place, the first copy would run into the second.
+TEST(BootsFile, GrowsWhenItHasNoRoomLeft) {
+    fakes::MemoryFiles files;
+    files.make_dir("/data");
+    files.sync_dir("/");
+    for (uint64_t peers : {2u, 1000u, 1001u}) {
+        ASSERT_TRUE(write_boots(files, "/data", boots_with_peers(peers)));
+        files.power_cut();
+        auto found = parse_boots(as_bytes(files.content("/data/boots")));
+        ASSERT_TRUE(found) << found.error().what;
+        EXPECT_EQ(found->boots.peers, boots_with_peers(peers).peers);
+        EXPECT_EQ(found->copies, 2u);
+    }
+}
+
+// The copy that was being written is lost, so the other one must stay as it is.
+TEST(BootsFile, AShortWriteIsAFailureAndLeavesAGoodCopy) {
+    for (uint64_t nth : {1u, 2u}) {
+        fakes::ShortFiles files;
+        files.make_dir("/data");
+        ASSERT_TRUE(write_boots(files, "/data", boots_with_peers(1)));
+        files.short_write_at = nth;
+        auto done = write_boots(files, "/data", boots_with_peers(2));
+        ASSERT_FALSE(done);
+        EXPECT_EQ(done.error().code, Errc::io);
+        auto found = parse_boots(as_bytes(files.content("/data/boots")));
+        ASSERT_TRUE(found) << found.error().what;
+        EXPECT_EQ(found->boots.peers.size(), nth);
+    }
+}
+
+}  // namespace
+}  // namespace raftd::snapshot
