@@ -60,8 +60,11 @@ Result<void> copy(io::Files& files, const Saved& saved, const std::string& name,
         return copy_error("can't make", to, failed);
     }
     std::vector<std::byte> piece(kCopiedAtOnceBytes);
+    const io::FileResult size = saved.files().size(source);
+    failed = size.error;
     bool going = true;
-    for (uint64_t at = 0; failed == 0 && going;) {
+    uint64_t at = 0;
+    while (failed == 0 && going) {
         const io::FileResult got = saved.files().read(source, at, piece);
         if (got.error != 0 || got.bytes == 0) {
             failed = got.error;
@@ -75,8 +78,9 @@ Result<void> copy(io::Files& files, const Saved& saved, const std::string& name,
     if (failed == 0 && going) failed = files.sync(file).error;
     files.close(file);
     saved.files().close(source);
-    if (failed != 0) return copy_error("can't copy to", to, failed);
+    if (failed != 0) return copy_error("can't copy " + from + " to", to, failed);
     if (!going) return error(Errc::failed, "interrupted; nothing was made");
+    if (at != size.bytes) return error(Errc::damaged, from + " changed while it was read");
     return {};
 }
 
