@@ -140,8 +140,11 @@ void Core::State::on(const ev::Contradicted& event) {
 void Core::State::on(const ev::Peer& event) {
     auto at = std::find(unfit_peers.begin(), unfit_peers.end(), event.id);
     if (event.may_lead && at != unfit_peers.end()) unfit_peers.erase(at);
-    if (!event.may_lead && at == unfit_peers.end() && unfit_peers.size() < kVotersMax)
-        unfit_peers.push_back(event.id);
+    if (event.may_lead || at != unfit_peers.end()) return;
+    // A member that was unfit when it left never takes that back.
+    if (unfit_peers.size() >= kVotersMax)
+        std::erase_if(unfit_peers, [&](NodeId id) { return !is_member(membership(), id); });
+    unfit_peers.push_back(event.id);
 }
 
 // A closed connection of the leader most often means that its process is gone. Stickiness ends here, so that
