@@ -263,8 +263,11 @@ void Core::State::on(const ev::Installed& event) {
     log.note_ids(event.ids_used_upto);
     // The member that gave it may have been in a later term by then, which this one hasn't heard of yet.
     if (event.at.term > hard.term) become_follower(event.at.term, NodeId{});
-    if (event.at.index <= commit) return;  // the log got there first
-    if (log.matches(event.at)) {
+    const bool held = log.matches(event.at);
+    // A change of members in damaged entries: those go now, and no repair will tell of it.
+    const bool news = held && log.config_at(event.at.index).members != event.members;
+    if (event.at.index <= commit && !news) return;  // the log got there first
+    if (held) {
         raise_commit(event.at.index);
         durable = std::max(durable, event.at.index);  // the snapshot holds them
         log.compact(event.at);
@@ -275,6 +278,7 @@ void Core::State::on(const ev::Installed& event) {
         for (size_t at = 0; at < writes.size(); ++at) writes[at].last = event.at.index;
         written = kept = event.at.index;
         promised = Index{};
+        answer.verified = std::min(answer.verified, event.at.index);
         reset = event.at;
     }
     if (const NodeId of = leader(); of != NodeId{} && !leads()) {

@@ -131,6 +131,8 @@ bool Replica::install(Instant now, const LogPoint& at, Configuration config, Nod
     const Index last = core_.last();
     const bool held = at.index <= last && core_.term_at(at.index) == at.term;
     step_core({now, raft::ev::Installed{at.id(), config.membership, ids_used_upto}});
+    // Its entry may be damaged here, and won't be repaired any more.
+    if (held) members_.insert(config);
     if (overtaken || held || core_.last() != at.index) return false;
     buffer_.reset(at);
     known_point_.reset();

@@ -3,6 +3,7 @@
 
 #include <gtest/gtest.h>
 
+#include "daemon/log/replica.h"
 #include "daemon/startup.h"
 
 namespace raftd::daemon {
@@ -116,6 +117,43 @@ TEST(Members, TheNewestIsInForceAndATruncationBringsTheOneBeforeBack) {
     EXPECT_EQ(members.in_force().index, Index{0});
     members.cut_after(Index{0});
     EXPECT_EQ(members.in_force().index, Index{0});
+}
+
+// A repair brings all configurations of the damaged entries, also those that are known or long past.
+TEST(Members, ARepairedOneTakesItsPlaceOnce) {
+    Members members({config(5, {1})});
+    members.push(config(20, {1, 2, 3}));
+    const uint64_t version = members.version();
+    for (const uint64_t index : {3u, 5u, 20u}) members.insert(config(index, {9}));
+    EXPECT_EQ(members.version(), version);
+    EXPECT_EQ(members.settled().membership, plain({1}));
+    members.insert(config(10, {1, 2}));
+    EXPECT_EQ(members.in_force().membership, plain({1, 2, 3}));
+    members.cut_after(Index{19});
+    EXPECT_EQ(members.in_force().membership, plain({1, 2}));
+}
+
+// Entry 4 changed the members and is damaged. The log holds the snapshot's last entry, so it stays, and the
+// hole goes without a repair. The daemon must learn of the change as the core does: else it has no address of
+// the new member, and refuses its connections.
+TEST(Members, ASnapshotThatLeavesTheLogInPlaceBringsItsConfiguration) {
+    for (const Index commit : {Index{}, Index{8}}) {
+        const ConfigAt genesis{Index{}, plain({1, 2})};
+        const TermRun run{Term{1}, Index{1}};
+        const raft::Restart restart{.hard = {Term{1}, NodeId{}},
+                                    .base = {},
+                                    .runs = {&run, 1},
+                                    .last = Index{9},
+                                    .configs = {&genesis, 1},
+                                    .health = {.hole_first = Index{3}},
+                                    .commit = commit};
+        Replica replica(raft::Core({}, NodeId{1}, restart, 7, Instant{1}), LogPoint{Index{9}, Term{1}},
+                        Members({config(0, {1, 2})}), 4096, false);
+        EXPECT_FALSE(
+            replica.install(Instant{2}, LogPoint{Index{7}, Term{1}}, config(4, {1, 2, 3}), NodeId{3}));
+        EXPECT_EQ(replica.core().view().membership.members, plain({1, 2, 3})) << raw(commit);
+        EXPECT_EQ(replica.members().in_force().membership, plain({1, 2, 3})) << raw(commit);
+    }
 }
 
 TEST(Members, OnlyWhatIsCommittedSettles) {
