@@ -192,5 +192,27 @@ TEST(RaftLog, BackOffEndsWithinOneTripPerTermRun) {
     }
 }
 
+// Thesis 4.3: any other step from a joint configuration lets two majorities decide apart.
+TEST(RaftQuorum, OnlyItsSecondHalfMayFollowAJointConfiguration) {
+    const std::vector<Member> before{{NodeId{1}}}, after{{NodeId{2}}}, other{{NodeId{3}}};
+    const Membership joint{before, after, true};
+    EXPECT_TRUE(may_follow(joint, {after, {}, false}));
+    EXPECT_FALSE(may_follow(joint, {other, {}, false}));
+    EXPECT_FALSE(may_follow(joint, {after, other, true}));
+}
+
+// P7: the bound in bytes alone would let tiny entries take much memory.
+TEST(RaftLog, SizesAreKeptOfSoManyEntriesAtMost) {
+    SizeRing sizes(UINT64_MAX);
+    EXPECT_FALSE(sizes.holds(Index{}));
+    EXPECT_EQ(sizes.total(), 0u);
+    const Index last{SizeRing::kEntriesMax + 2};
+    for (Index at{1}; at <= last; ++at) sizes.push(at, 3);
+    EXPECT_EQ(sizes.total(), 3 * SizeRing::kEntriesMax);
+    EXPECT_FALSE(sizes.holds(Index{2}));
+    EXPECT_TRUE(sizes.holds(Index{3}));
+    EXPECT_FALSE(sizes.holds(last + 1));
+}
+
 }  // namespace
 }  // namespace raftd::raft

@@ -7,9 +7,12 @@
 #include <algorithm>
 #include <set>
 
+#include "base/checksum.h"
+#include "base/codec.h"
 #include "base/random.h"
 #include "raft/text.h"
 #include "tests/support/raft_cluster.h"
+#include "tests/support/raft_one_core.h"
 
 namespace raftd::raft::test {
 namespace {
@@ -87,6 +90,20 @@ TEST(RaftText, NoTwoValuesHaveTheSameWords) {
         add(text(Event{{}, ev::Fetched{1, NodeId{2}, Index{3}, Index{4}, 5, got}}));
     for (msg::Why why : {msg::Why::conflict, msg::Why::no_room, msg::Why::repairing, msg::Why::stale_term})
         add(text(msg::Any(msg::AppendNo{Term{1}, {}, Index{}, 1, why})));
+}
+
+// People read these lines in a black box. The other value of each flag is in the test of all kinds.
+TEST(RaftText, AnEventSaysWhichWayItsFlagsStand) {
+    EXPECT_EQ(text(Event{{}, ev::Link{NodeId{3}, false}}), "link n3 down");
+    EXPECT_EQ(text(Event{{}, ev::Peer{NodeId{3}, true}}), "peer n3 fit");
+    EXPECT_EQ(text(Event{{}, Health{.may_lead = false}}), "health no-lead");
+    EXPECT_EQ(text(Event{{}, ev::Readers{false}}), "readers none");
+}
+
+// A black box shows what a peer sent, nonsense too. Written as a range, these would look right.
+TEST(RaftText, EntriesWithAGapAreNoRange) {
+    const EntryMeta entries[] = {{{Term{1}, Index{2}}}, {{Term{1}, Index{3}}}, {{Term{1}, Index{7}}}};
+    EXPECT_EQ(text(entries), "[2..3@1 7@1]");
 }
 
 TEST(RaftReads, MoreThanCanWaitAreRefused) {
@@ -242,6 +259,50 @@ TEST(RaftRecord, DamagedBytesAreRefused) {
         EXPECT_FALSE(load(bad)) << at;
         EXPECT_FALSE(RecordedEvent::decode(bad)) << at;
     }
+}
+
+// The checksum fits, but another build wrote it, or its counts promise more than there is.
+TEST(RaftRecord, SealedBytesOfAnotherShapeAreRefused) {
+    const auto sealed = [](ByteView content) {
+        ByteWriter writer;
+        writer.put_bytes(content);
+        writer.put(checksum(content));
+        return writer.take();
+    };
+    const auto sweep = [&](std::vector<std::byte> content, auto reads) {
+        content.resize(content.size() - sizeof(uint64_t));
+        EXPECT_TRUE(reads(sealed(content)));
+        for (size_t length = 0; length < content.size(); ++length)
+            EXPECT_FALSE(reads(sealed(ByteView(content).first(length)))) << length;
+        content[0] ^= std::byte{1};
+        EXPECT_FALSE(reads(sealed(content))) << "another layout";
+    };
+    sweep(save(OneCore().core), [](ByteView bytes) { return load(bytes).has_value(); });
+    const EntryMeta entries[] = {{{Term{1}, Index{1}}}, {{Term{1}, Index{2}}}};
+    sweep(encode({Instant{1}, ev::Propose{entries}}),
+          [](ByteView bytes) { return RecordedEvent::decode(bytes).has_value(); });
+}
+
+// A black box may begin in the middle of a turn. The run that it shows had the checks off, as in a release.
+TEST(RaftRecord, AMessageThatIsOwedIsSavedToo) {
+    OneCore one;
+    one.core.check_invariants(false);
+    one.from(2, msg::Vote{Term{2}, {}, false, false});
+    std::optional<Core> loaded = load(save(one.core));
+    ASSERT_TRUE(loaded);
+    Output again;
+    loaded->collect(again);
+    one.turn();
+    ASSERT_EQ(one.sent_to<msg::VoteOk>(2).size(), 1u);
+    EXPECT_EQ(text(again), text(one.output));
+}
+
+// Its entries are a span into what it owns.
+TEST(RaftRecord, AnEventKeepsItsEntriesWhenItIsMoved) {
+    const EntryMeta entry{{Term{2}, Index{8}}};
+    std::optional<RecordedEvent> kept = RecordedEvent::decode(encode({Instant{1}, ev::Tick{}}));
+    kept = RecordedEvent::decode(encode({Instant{2}, ev::Propose{{&entry, 1}}}));
+    EXPECT_EQ(text(kept->event()), "propose [8@2]");
 }
 
 }  // namespace
