@@ -149,6 +149,53 @@ TEST(Retained, ACheckpointCountsWithItsLastByte) {
     EXPECT_EQ(rig(rig.log.put(10, 5, 0, 5)).refused, Refused::not_rising);
 }
 
+// The state is the last judge, whatever a leader let through. A short hash would be read past its end, and
+// the others would make a state that can't be loaded again.
+TEST(Retained, AMalformedCursorOrCheckpointChangesNothing) {
+    RetainedRig rig;
+    rig.records(10);
+    pb::Request short_hash;
+    short_hash.mutable_put_checkpoint()->set_upto(5);
+    short_hash.mutable_put_checkpoint()->set_sha256(std::string(31, 'x'));
+    for (const LoggedEntry& entry :
+         {rig.log.cursor("", 1), rig.log.cursor(std::string(kCursorNameBytesMax + 1, 'x'), 1),
+          rig.log.cursor("audit", 1, false, 0, static_cast<pb::CursorChange::Op>(77)),
+          rig.log.put(0, 1, 0, 1), rig.log.ask(short_hash)})
+        EXPECT_EQ(rig(entry).refused, Refused::malformed) << entry.header.index;
+    EXPECT_TRUE(rig.state.retained().cursors().empty());
+    EXPECT_TRUE(rig.state.retained().checkpoints().empty());
+}
+
+// A reader could not go on from it: the record after it is gone.
+TEST(Retained, ACheckpointBelowTheTrimIsRefused) {
+    RetainedRig rig;
+    rig.records(10);
+    rig(rig.log.trim(6));
+    EXPECT_EQ(rig(rig.log.put(4, 1, 0, 1)).refused, Refused::trimmed);
+    EXPECT_EQ(rig(rig.log.put(5, 1, 0, 1)).refused, Refused::none);
+}
+
+// Two upload other bytes of one size for the same records. Taken for one, they would make a mixture.
+TEST(Retained, UploadsAreToldApartByTheirHash) {
+    RetainedRig rig;
+    rig.records(10);
+    const LoggedEntry first = rig.log.put(5, 2, 0, 1);
+    rig(first);
+    pb::Request other = decode_command(first.body).request();
+    other.mutable_put_checkpoint()->set_sha256(std::string(32, 'x'));
+    other.mutable_put_checkpoint()->set_offset(1);
+    EXPECT_EQ(rig(rig.log.ask(other)).refused, Refused::unknown);
+    EXPECT_EQ(rig.state.retained().newest(), nullptr);
+}
+
+// Log lines name the bound that caused a trim by these words.
+TEST(Retained, EachReasonForATrimHasItsWord) {
+    EXPECT_STREQ(text_of(TrimReason::asked), "asked");
+    EXPECT_STREQ(text_of(TrimReason::bytes), "bytes");
+    EXPECT_STREQ(text_of(TrimReason::age), "age");
+    EXPECT_STREQ(text_of(TrimReason::records), "records");
+}
+
 // Two upload at once: the one for fewer records comes too late.
 TEST(Retained, ACheckpointForFewerRecordsThanTheNewestIsNotCommitted) {
     RetainedRig rig;

@@ -4,6 +4,7 @@
 #include <malloc.h>
 
 #include "base/random.h"
+#include "daemon/state/producer_table.h"
 #include "tests/support/any_entry.h"
 #include "tests/support/memory_store.h"
 #include "tests/support/state_log.h"
@@ -211,6 +212,21 @@ TEST(State, AFullTableTakesNoMoreUntilTheEntryNamesWhoGoes) {
     // A known name needs no room.
     rig.opened();
     EXPECT_EQ(rig(rig.log.open("jobs")).producer, Did::opened);
+}
+
+// No leader makes such an entry. Applied, the long name would make a state that can't be loaded again.
+TEST(State, AnOpeningBeyondTheBoundsChangesNothing) {
+    Rig rig;
+    const uint64_t id = rig.opened();
+    ProducerTable table(rig.state);
+    for (const LoggedEntry& entry :
+         {rig.log.open(std::string(kProducerNameBytesMax + 1, 'x')),
+          rig.log.open("jobs", std::vector<uint64_t>(kForgottenAtOnceMax + 1, id))}) {
+        table.push(entry.header, entry.body);
+        EXPECT_EQ(table.producers(), 1u);
+        EXPECT_EQ(rig(entry).producer, Did::none);
+        EXPECT_NE(rig.state.find(id), nullptr);
+    }
 }
 
 TEST(State, IdleOnesByLogTimeUnnamedFirstLongestFirst) {

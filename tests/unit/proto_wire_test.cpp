@@ -5,12 +5,14 @@
 #include <fstream>
 #include <map>
 #include <regex>
+#include <set>
 #include <sstream>
 
 #include "base/checksum.h"
 #include "base/uuid.h"
 #include "proto/client.h"
 #include "proto/control.pb.h"
+#include "proto/errors.h"
 #include "proto/frame.h"
 #include "proto/peer.h"
 
@@ -228,6 +230,35 @@ TEST(Wire, SizesThatLieAreRefused) {
     EXPECT_EQ(check_header({1000, 1, 0, 0, 0}, 1000), FrameFault::none);
     for (const uint16_t type : std::initializer_list<uint16_t>{0, 256, 0x1f5})  // the last: how TLS begins
         EXPECT_EQ(check_header({1000, type, 0, 0, 0}, 1000), FrameFault::unknown) << type;
+}
+
+// The size itself would be read past the end.
+TEST(Wire, APayloadWithoutRoomForItsSizeIsRefused) {
+    for (size_t length = 0; length < 4; ++length) {
+        const std::vector<std::byte> payload(length);
+        EXPECT_EQ(check_payload({}, payload), FrameFault::too_short);
+        EXPECT_TRUE(message_in(payload).empty());
+    }
+}
+
+// These words are all that a log says about why a connection was closed.
+TEST(Wire, EachFaultHasWordsOfItsOwn) {
+    std::set<std::string> words{"?"};
+    for (FrameFault fault : {FrameFault::none, FrameFault::too_long, FrameFault::too_short,
+                             FrameFault::unknown, FrameFault::checksum})
+        EXPECT_TRUE(words.insert(text_of(fault)).second) << text_of(fault);
+}
+
+// The code decides how raftctl exits, and the hint is what its user does next.
+TEST(Wire, ARefusalKeepsItsCodeAndItsWords) {
+    pb::Error said;
+    said.set_code(static_cast<decltype(said.code())>(Errc::not_found));
+    said.set_what("no such cursor");
+    said.set_hint("raftctl cursor list");
+    const Error made = error_of(said);
+    EXPECT_EQ(made.code, Errc::not_found);
+    EXPECT_EQ(made.what, "no such cursor");
+    EXPECT_EQ(made.hint, "raftctl cursor list");
 }
 
 TEST(Wire, AMessageComesOutAsItWentIn) {
