@@ -1,6 +1,6 @@
 #include <cerrno>
 
-#include "tests/support/wal_rig.h"
+#include "tests/support/running_log.h"
 #include "wal/marks.h"
 
 namespace raftd::wal {
@@ -220,6 +220,51 @@ TEST(WalRead, APlaceThatCannotBeReadIsNamed) {
     EXPECT_NE(got.what.find("can't be read: Input/output error"), std::string::npos) << got.what;
     rig.storage.fault = nullptr;
     EXPECT_EQ(rig.read({By::index, 1, 1000, kAll}).code, ReadCode::ok);
+}
+
+// Every checksum is right, and yet an entry is missing: in the middle of a segment, or at its end.
+TEST(WalRead, AGroupThatEndsTooEarlyIsDamageAndNoGap) {
+    for (const bool last : {false, true}) {
+        RunningLog log;
+        const GroupPlace& place = last ? log.last_of(0) : log.places[2];
+        sign_group_again(log.storage, place.path, place.offset,
+                         [](GroupHeader& group) { --group.entry_count; });
+        const ReadResult before = log.read({By::index, 1, 1 << 20, kAll});
+        ASSERT_EQ(before.last, place.last - 1);
+        log.expect_entries(before);
+        const ReadResult got = log.read({By::index, raw(place.last), 1 << 20, kAll});
+        EXPECT_EQ(got.code, ReadCode::damaged);
+        EXPECT_EQ(got.first, place.last);
+        EXPECT_TRUE(
+            got.what.ends_with(last ? "doesn't follow the one before it" : "the group here is damaged"))
+            << got.what;
+    }
+}
+
+// A read has at most 16 MiB of memory, and must not write beyond it.
+TEST(WalRead, EndsWhereItsMemoryDoesHoweverMuchIsAskedFor) {
+    WalRig rig;
+    rig.init();
+    ASSERT_TRUE(rig.start());
+    rig.write(0, 0, {Term{1}, NodeId{1}});
+    for (int i = 0; i < 3; ++i)
+        ASSERT_TRUE(rig.until_durable(rig.append_record(std::string(5'600'000, 'x'))));
+    const ReadResult got = rig.read({By::index, 1, UINT64_MAX, kAll});
+    ASSERT_EQ(got.last, Index{2});
+    rig.expect_entries(got);
+}
+
+// Such an entry takes two reads, and the second one must not forget the cut.
+TEST(WalRead, ALargeEntryThatIsCutOffMeanwhileIsGone) {
+    WalRig rig;
+    rig.init();
+    ASSERT_TRUE(rig.start());
+    rig.write(0, 1, {Term{1}, NodeId{1}});
+    ASSERT_TRUE(rig.until_durable(rig.append_record(std::string(10'000, 'x'))));
+    rig.wal->read({By::index, 2, 1, kAll}, 5);
+    rig.write(1, 1, {Term{2}, NodeId{1}});
+    rig.until_quiet();
+    EXPECT_EQ(rig.wal->take_read().value().code, ReadCode::gone);
 }
 
 // Only so many cuts are remembered, and a reader that was away for more of them hears of the lowest.
