@@ -57,7 +57,9 @@ void Wal::damage_scan_done(std::unique_ptr<DamageScanJob> scanned) {
     if (!scanned->finished) return scan_damage(std::move(scanned));
     const DamageScanJob& job = *scanned;
     scanning_id_ = 0;
-    if (!job.failure.empty()) LogLine(world_.log, LogLevel::error, "wal_scan_failed")("why", job.failure);
+    const bool dropped = segment_of(job.segment.key.id) == nullptr;  // its file may have gone first
+    if (!job.failure.empty() && !dropped)
+        LogLine(world_.log, LogLevel::error, "wal_scan_failed")("why", job.failure);
     learn(job.holes);
     for (const std::string& note : job.notes)
         LogLine(world_.log, LogLevel::warn, "wal_damage_survived")("what", note);
