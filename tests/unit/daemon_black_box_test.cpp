@@ -5,6 +5,7 @@
 #include "base/check.h"
 
 #include "daemon/log/replica.h"
+#include "raft/record.h"
 
 namespace raftd::daemon {
 namespace {
@@ -66,6 +67,32 @@ TEST(BlackBox, KeepsABoundedPartAndStillReplays) {
     auto replayed = replay(box, [](const std::string&) {});
     ASSERT_TRUE(replayed) << replayed.error().what;
     EXPECT_LE(*replayed, 3 * 8192u);
+}
+
+// Few events can be large ones: a leader proposes thousands of entries at once.
+TEST(BlackBox, IsBoundedInBytesToo) {
+    Alone alone;
+    BlackBox box(true);
+    const std::vector<raft::EntryMeta> entries(10'000, {{Term{1}, Index{1}}, 96, nullptr});
+    const raft::Event event{alone.now(), raft::ev::Propose{entries}};
+    const size_t each = raft::encode(event).size();
+    for (size_t given = 0; given < 18u << 20; given += each) box.stepping(alone.replica().core(), event);
+    EXPECT_LT(box.bytes().size(), 17u << 20);
+}
+
+// A check may fail before the first event, and then there is nothing to replay.
+TEST(BlackBox, IsEmptyWhenItIsOffOrHasSeenNothing) {
+    for (const bool on : {false, true}) EXPECT_TRUE(BlackBox(on).bytes().empty());
+}
+
+TEST(BlackBox, ADamagedEventIsRefused) {
+    Alone alone;
+    alone.replica().step(alone.now(), raft::ev::Tick{});
+    std::vector<std::byte> box = alone.replica().black_box().bytes();
+    box.back() ^= std::byte{1};
+    const auto replayed = replay(box, [](const std::string&) {});
+    ASSERT_FALSE(replayed);
+    EXPECT_EQ(replayed.error().what, "the black box holds an event that can't be read");
 }
 
 Replica* failing = nullptr;

@@ -220,6 +220,18 @@ TEST_F(DiskWatchTest, ASlowSyncIsAnEventWithItsTime) {
     EXPECT_GE(*ms_of("disk_slow"), 700u);
 }
 
+// To free space wouldn't help.
+TEST_F(DiskWatchTest, ALogThatWasRemovedIsNotCalledAFullDisk) {
+    stage.storage.fault = [](uint64_t, const DiskCall& call) {
+        return Verdict{call.op == DiskOp::write ? ENOENT : 0};
+    };
+    stage.append(Draft::of({"a"}));
+    stage.run_for(milliseconds(50));
+    const pb::Status now = status();
+    EXPECT_EQ(std::ranges::count(now.alarms(), "log_removed"), 1);
+    EXPECT_EQ(std::ranges::count(now.alarms(), "disk_full"), 0);
+}
+
 TEST_F(DiskWatchTest, AStallSaysWhenItBeginsAndHowLongItWas) {
     stage.disk.hung_until = stage.kernel.now() + seconds(30);
     stage.append(Draft::of({"a"}));

@@ -65,6 +65,17 @@ TEST(LogBuffer, AChangedBitIsFound) {
     EXPECT_FALSE(buffer.first_bad(Index{1}, Index{6}));
 }
 
+// No later entry vouches for the last one, so the end of the log has to.
+TEST(LogBuffer, AnotherValidEntryInThePlaceOfTheLastOneIsFound) {
+    LogBuffer buffer(LogPoint{}), other(LogPoint{});
+    add(buffer, "mine");
+    add(other, "else");
+    std::vector<Slice> entry;
+    buffer.slices(Index{1}, Index{1}, entry);
+    std::memcpy(entry.front().data(), bytes_of(other, Index{1}, Index{1}).data(), entry.front().size());
+    EXPECT_EQ(buffer.first_bad(Index{1}, Index{1}), std::pair(Index{1}, EntryFault::chain));
+}
+
 // A write or a send may still hold the bytes of what was cut: they must stay as they were.
 TEST(LogBuffer, CutNeverChangesBytesThatSomebodyHolds) {
     LogBuffer buffer(LogPoint{});
