@@ -133,7 +133,7 @@ bool Replica::install(Instant now, const LogPoint& at, Configuration config, Nod
     step_core({now, raft::ev::Installed{at.id(), config.membership, ids_used_upto}});
     // Its entry may be damaged here, and won't be repaired any more.
     if (held) members_.insert(config);
-    if (overtaken || held || core_.last() != at.index) return false;
+    if (overtaken || held || core_.role() == raft::Role::leader) return false;  // a leader keeps its log
     buffer_.reset(at);
     known_point_.reset();
     members_.replace(std::move(config));
