@@ -40,7 +40,9 @@ public:
             frame = {};
         }
     }
-    uint64_t queued_bytes(io::ConnId) override { return 0; }
+    uint64_t queued_bytes(io::ConnId conn) override {
+        return stage_.clogged.contains(conn) ? kHighWaterBytes : 0;
+    }
     uint64_t unacknowledged_bytes(io::ConnId) override { return 0; }
     void pause_reading(io::ConnId conn, bool paused) override {
         paused ? void(stage_.paused.insert(conn)) : void(stage_.paused.erase(conn));
@@ -225,6 +227,10 @@ io::ConnId Stage::arrive_client(const std::optional<Certified>& shown, io::ConnC
     io::ConnId conn{++conn_last_};
     machine_->post({kernel.now(), io::Opened{conn, kind, true, "played", shown}}, Inbox::kClients);
     return conn;
+}
+
+void Stage::post_as_client(decltype(io::Event::what) what) {
+    machine_->post({kernel.now(), std::move(what)}, Inbox::kClients);
 }
 
 io::ConnId Stage::dial_client(const std::optional<Certified>& shown, io::ConnClass kind) {

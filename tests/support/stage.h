@@ -113,6 +113,9 @@ public:
     io::ConnId dial_client(const std::optional<Certified>& shown = {},
                            io::ConnClass kind = io::ConnClass::client);
     std::set<io::ConnId> paused, closed;  // by n1: it doesn't read from them, or hung up
+    std::set<io::ConnId> clogged;         // the other end doesn't read: there is no room to send more
+    /// Like a client's frame, but n1 gets no turn for it: it comes with the next one.
+    void post_as_client(decltype(io::Event::what) what);
     /// From now on the one client is this one, on a new connection.
     void be_client(const Certified& shown) { client_ = dial_client(shown); }
     io::ConnId client() const { return client_; }
