@@ -147,10 +147,9 @@ void LogReader::take_segments() {
         if (result->code == wal::ReadCode::damaged && damaged_entries_.size() < kDamagedKept &&
             damaged_entries_.insert(result->first).second)
             context_.log(LogLevel::error, "log_damaged")("why", result->what);
-        // Segments may have been removed since it began, or are damaged; archives hold the same entries.
-        const bool elsewhere =
-            (result->code == wal::ReadCode::gone || result->code == wal::ReadCode::damaged) &&
-            pending.from == ReadFrom::archives_too;
+        // Segments may have been removed since it began, or can't be read; archives hold the same entries.
+        const bool elsewhere = result->code != wal::ReadCode::ok && result->code != wal::ReadCode::beyond &&
+                               pending.from == ReadFrom::archives_too;
         if (const auto* archive = elsewhere ? archive_with(pending.request) : nullptr)
             read_archive(*archive, std::move(pending), 0);
         else
