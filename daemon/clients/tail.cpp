@@ -207,6 +207,7 @@ bool Tails::serve_one(Tail& tail, uint64_t& budget) {
         return !tail.done;
     }
     if (tail.phase == Phase::behind && tail.read_index <= committed_.index) place(tail);
+    if (tail.done) return false;
     // It may lack what was confirmed for long, as with a full disk: another member has it.
     if (tail.phase == Phase::behind && context_.now >= behind_until(tail)) {
         end(tail, TailCode::lagging, 0);
