@@ -10,6 +10,11 @@ namespace {
 /// A state up to this size is also compared as it is in memory; more would hold up the loop.
 constexpr uint64_t kStateBytesMax = 4u << 20;
 
+/// The entry that is asked for comes after `point`.
+bool asks_after(const pb::ChainRequest& request, const LogPoint& point) {
+    return request.lsn() != 0 ? request.lsn() >= raw(point.lsn_next) : request.index() > raw(point.index);
+}
+
 }  // namespace
 
 VerifyRequests::VerifyRequests(Context& context, Replica& replica, Clients& clients, wal::Wal& wal,
@@ -35,8 +40,12 @@ void VerifyRequests::chain(const Requester& from, const pb::Request& asked) {
             error(Errc::unavailable, "too many questions about old entries at once", "ask again in a moment"),
             replica_.core().leader());
     reads_.emplace(++read_last_, from);
-    auto done = [this, number = read_last_, index = Index{request.lsn() != 0 ? 0 : request.index()}](
-                    const wal::ReadResult& result) { read_done(number, index, result); };
+    auto done = [this, number = read_last_, request](wal::ReadResult result) {
+        // A read is also given up when the end of the log is cut meanwhile.
+        if (result.code == wal::ReadCode::gone && asks_after(request, reader_.base()))
+            result.code = wal::ReadCode::failed;
+        read_done(number, Index{request.lsn() != 0 ? 0 : request.index()}, result);
+    };
     const Index upto = std::min(context_.committed.index, replica_.core().view().durable);
     if (request.lsn() != 0)
         reader_.from_files({wal::ReadRequest::By::lsn, request.lsn(), 1, upto}, ReadFrom::archives_too, done);
