@@ -49,7 +49,9 @@ void FeatureChanges::raise(const Requester& from, const pb::Request& request) {
                             "feature level " + std::to_string(level) + " is not supported by " + who +
                                 "; the level stays " + std::to_string(now),
                             "start or upgrade those members first; raftctl feature show lists them"));
-    auto raised = [this](const Requester& to, const Effects&) { answer(to, true); };
+    auto raised = [this](const Requester& to, const Effects& effects) {
+        answer(to, effects.feature_level.has_value());  // another request may have come first
+    };
     pb::Command command = command_of(request);
     command.mutable_request()->mutable_raise_feature()->set_to(level);
     if (auto placed = pending_.propose(from, command, raised))
