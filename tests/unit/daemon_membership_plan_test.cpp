@@ -116,6 +116,13 @@ TEST(MembershipPlan, RefusesWhatTheCoreWouldRefuse) {
     EXPECT_EQ(why(members({1, 2}), members({1, 2, -3}), few), raft::Refusal::too_many);
 }
 
+// As the core has it: else there would be no way back under the limits.
+TEST(MembershipPlan, AClusterThatIsTooLargeAlreadyMayShrink) {
+    PlanGiven few = given({1, 2, 3, 4}, 4);
+    few.voters_max = few.members_max = 2;
+    EXPECT_FALSE(plan(members({1, 2, 3, 4}), members({1, 2, 3}), few).refused);
+}
+
 TEST(MembershipPlan, LossesOfAJointConfigurationMustSpareBothHalves) {
     Membership joint = members({1, 2, 3});
     joint.next = members({3, 4, 5}).now;

@@ -104,6 +104,23 @@ std::string save_of_running(ManyArchives& world) {
     return std::move(tar.bytes);
 }
 
+/// One answer can't name them all: a frame is bounded, and so is a turn.
+void expect_archives_listed_in_parts(ManyArchives& world) {
+    Talker talker(world.kernel, world.network, 151);
+    talker.be_client_of(Cluster::name_of(kStays));
+    pb::Request request;
+    const auto archives = world.cluster->node(kStays)->snapshot()->archives;
+    while (request.snapshots().from() <= raw(archives.back().last())) {
+        const uint64_t from = request.mutable_snapshots()->from();
+        const uint32_t stream = talker.ask(request);
+        world.until([&] { return talker.heard.answers.contains(stream); });
+        const auto& named = talker.heard.answers[stream].snapshots().archives();
+        ASSERT_TRUE(!named.empty() && named.size() <= 4096) << named.size();
+        EXPECT_EQ(named.begin()->first(), std::max(from, raw(archives.front().first())));
+        request.mutable_snapshots()->set_from(named.rbegin()->last() + 1);
+    }
+}
+
 Work work_with(uint32_t archives) {
     ManyArchives world(archives);
     world.empty(kJoins);
@@ -120,6 +137,7 @@ Work work_with(uint32_t archives) {
     work.catch_up = done();
     const std::string save = save_of_running(world);
     work.save = done();
+    expect_archives_listed_in_parts(world);
     SimStorage storage;
     SimFiles files(storage);
     snapshot::put_file(files, "/save", save);

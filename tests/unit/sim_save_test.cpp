@@ -201,6 +201,29 @@ TEST_F(SaveTest, DamagedFilesAreRepairedAndNotGivenAway) {
     EXPECT_TRUE(fetch(*talkers.back(), member, *begun));
 }
 
+// A repaired archive may have another size than the one that the client was told.
+TEST_F(SaveTest, ARepairMeanwhileEndsIt) {
+    const uint32_t member = follower();
+    writer->set_appending(false);
+    until([&] { return writer->outstanding() == 0; });
+    Talker &first = talk_to(member), &second = talk_to(member);
+    const auto begun = begin(first, member, Index{1}), finds = begin(second, member, Index{1});
+    ASSERT_TRUE(begun && finds);
+    cluster.expect_damage(member);
+    const std::string name = cluster.node(member)->snapshot()->archives.at(0).name();
+    ASSERT_TRUE(cluster.storage(member).flip_bit("/data/snapshot/" + name, 150, 3));
+    const auto read_archive = [&](Talker& talker, const pb::SaveBegun& save) {
+        pb::Request request;
+        pb::ReadSave& wanted = *request.mutable_read_save();
+        wanted.set_id(save.id()), wanted.set_file(3), wanted.set_bytes_max(512u << 10);
+        return static_cast<Errc>(ask(talker, member, request).value().error().code());
+    };
+    ASSERT_EQ(read_archive(second, *finds), Errc::damaged);
+    until([&] { return cluster.node(member)->repaired().files == 1; });
+    EXPECT_EQ(read_archive(first, *begun), Errc::conflict);
+    EXPECT_EQ(read_archive(first, *begun), Errc::not_found);
+}
+
 // The state of that archive's end was written late, and counts on what has gone since.
 TEST_F(SaveTest, ATrimBehindASnapshotThatComesLateCounts) {
     const uint32_t member = follower();
