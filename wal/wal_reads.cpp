@@ -146,7 +146,7 @@ void Wal::read_done(std::unique_ptr<ReadJob> job, uint64_t number) {
         (was_cut && (job->code != ReadCode::ok || job->last > read.cut_after))) {
         result.code = ReadCode::gone;
     } else {
-        // Somebody has removed a file that is part of the log: to try again would be in vain.
+        // Somebody has removed a file that is part of the log: another try would find none either.
         if (job->code == ReadCode::gone && !job->ranges.empty()) result.code = ReadCode::failed;
         take_result(*job, result);
     }
