@@ -39,8 +39,7 @@ struct Compaction::Maker {
         uint64_t from = 0;
         while (const EntryHeader* header = cursor.next()) {
             LogPoint before = std::exchange(at, point_after(*header));
-            if (!writer && from == cursor.offset() - cursor.entry().size())
-                writer.emplace(dir, before, level);
+            if (!writer) writer.emplace(dir, before, level);
             if (!bounds.add(*header, cursor.body(), at)) continue;
             TRY_VOID(writer->add(files, entries.subspan(from, cursor.offset() - from)));
             TRY(info, writer->finish(files));
@@ -417,6 +416,7 @@ void Compaction::installed(const snapshot::SnapshotManifest& manifest) {
             saved->reset();
         }
     if (!target_) target_ = std::exchange(next_, std::nullopt);  // the log went on meanwhile
+    if (!target_) failures_ = 0, trouble_.clear();               // what failed isn't tried again
     if (newest_) {  // the installer names them too, but only if it can list the folder
         superseded_.push_back(newest_->state.name);
         superseded_.push_back(newest_name_);
