@@ -13,8 +13,16 @@
 
 namespace raftd::daemon {
 namespace {
+
 constexpr Duration kRateSlack = milliseconds(50);  // how much of an unused rate may be used later
-}
+
+/// If it fails, the next start removes the file.
+struct RemovePartJob {
+    std::string path;
+    void run(io::Files& files) noexcept { (void)files.remove(path); }
+};
+
+}  // namespace
 
 /// Adds a part to the end of its file.
 struct FileFetch::WriteJob {
@@ -63,6 +71,12 @@ void FileFetch::hang_up() {
 
 void FileFetch::end(Ended::How how, std::string text) {
     std::string path = how == Ended::How::file ? part_path() : std::string();
+    // A repair doesn't continue what it has begun. On this lane the file goes after its last write, and
+    // before the first one of the next try.
+    if (for_ == For::repair && how != Ended::How::file && !name_.empty())
+        context_.world.worker.submit(io::Lane::parts,
+                                     std::make_unique<RemovePartJob>(RemovePartJob{part_path()}),
+                                     [](std::unique_ptr<RemovePartJob>) {});
     if (how != Ended::How::manifest && how != Ended::How::file) hang_up();
     manifest_asked_ = false;
     name_.clear();

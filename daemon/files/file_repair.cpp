@@ -130,7 +130,8 @@ void FileRepair::check(std::string path) {
     const auto& newest = compaction_.newest();
     if (!needed(name_)) {
         stage_ = Stage::idle;
-        return;
+        compaction_.came_back(job->path.substr(job->dir.size() + 1));
+        return gather();  // now, or this turn would begin to fetch it again
     }
     snapshot::FetchedFile::Wanted wanted{.name = name_};
     if (newest->state.name == name_) wanted.state = newest->state;
