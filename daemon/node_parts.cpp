@@ -101,7 +101,7 @@ void Node::Parts::links() {
 void Node::Parts::files() {
     while (auto change = peers.take_bulk()) {
         if (!change->accepted) installer.bulk(*change), repair.bulk(*change);
-        if (change->accepted && !change->up) file_server.closed(change->conn);
+        if (!change->up) file_server.closed(change->conn);  // a member that was dialed may have asked too
     }
     if (auto wanted = pump.take_install()) installer.needed(*wanted);
 }
