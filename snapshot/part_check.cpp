@@ -28,7 +28,9 @@ Result<void> PartCheck::check_state(const Part& part) {
     if (part.file_bytes != state_->bytes) return bad(part.file_bytes, "not as long as the manifest says");
     if (!from_start_) return {};
     hasher_.add(part.bytes);
-    return part.end < part.file_bytes ? Result<void>() : compare_hash(state_->hash);
+    if (part.end < part.file_bytes) return {};
+    from_start_ = false;  // the hash is used up, and an empty part may follow
+    return compare_hash(state_->hash);
 }
 
 /// The bytes after the frames are the index, which is read and checked each time.
