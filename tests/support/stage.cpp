@@ -112,7 +112,7 @@ void Stage::start() {
     maker_ = std::make_unique<SimStoreMaker>(store);
     options.store = maker_.get();
     bool up = machine_->run([&] {
-        auto opened = daemon::Node::open(machine_->io(), options);
+        auto opened = daemon::Node::open(world_of ? world_of(*machine_) : machine_->io(), options);
         CHECK(opened.has_value());
         node_ = std::move(*opened);
         CHECK(node_->start().has_value());

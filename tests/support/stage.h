@@ -60,6 +60,8 @@ public:
     ClockModel clock;
     Kernel kernel{77};
     snapshot::Manifest manifest;
+    /// What n1 runs in, if a test stands between it and its machine (tests/support/meddler.h).
+    std::function<io::World&(Machine& machine)> world_of;
 
     /// Makes the data directory if there is none, starts n1, and connects the others.
     void start();
