@@ -76,8 +76,6 @@ public:
     bool released() const { return released_; }
     /// Of the replicated states where the newest archives ended, since the snapshot in force at the start.
     const std::map<Index, uint64_t>& state_digests() const { return digests_; }
-    /// Something is being written or waits to be.
-    bool busy() const { return target_.has_value(); }
 
 private:
     struct Maker;

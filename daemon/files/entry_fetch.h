@@ -42,7 +42,6 @@ public:
     /// Requires: the peer is linked, and !busy().
     void begin(NodeId from, EntryRange range);
     bool busy() const { return range_.has_value(); }
-    NodeId source() const { return source_; }
     struct Ended {
         bool whole = false;
         bool definite = false;  // it answered that it doesn't have them: no use to ask again soon
