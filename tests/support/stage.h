@@ -90,6 +90,13 @@ public:
     void hang_up(Peer& peer);
     /// n1 is asked to stop.
     void stop();
+    /// n1 is given this event, in a turn of its own.
+    void happen(decltype(io::Event::what) what) {
+        machine_->post({kernel.now(), std::move(what)}, Inbox::kPeers);
+        machine_->settle();
+    }
+    /// For what daemon/main.cpp does to a node between two turns.
+    daemon::Node& node_to_change() { return *node_; }
     void send_as(Peer& peer, const raft::msg::Any& message);
     /// Sends an append with these entries, encoded end to end.
     void send_append_as(Peer& peer, const raft::msg::Append& append, uint32_t count, ByteView entries);
