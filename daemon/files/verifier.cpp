@@ -248,8 +248,9 @@ void Verifier::read_done(const wal::ReadResult& result) {
         return paced(result.entries.size());
     }
     paced(kVerifiedAtOnceBytes);
-    if (result.code == wal::ReadCode::gone) {  // segments were let go meanwhile
-        if (next_ > wal_.base().index) {       // or what a new leader replaced
+    // Segments were let go meanwhile. If the log still has one and its file is missing, `what` says so.
+    if (result.code == wal::ReadCode::gone && result.what.empty()) {
+        if (next_ > wal_.base().index) {  // or what a new leader replaced
             stage_ = Stage::state;
             return;
         }
@@ -261,12 +262,14 @@ void Verifier::read_done(const wal::ReadResult& result) {
         stage_ = Stage::state;
         return;
     }
-    if (step_ == 0) {
-        const Index at = next_ == Index{} ? wal_.base().index + 1 : next_;
-        damaged(
-            {in_dir(wal_.file_of(at)), result.what, at, at, before_next_ ? before_next_->lsn_next : from_});
+    if (next_ == Index{}) {  // the record wasn't found: reads by index meet the damage again, and can name it
+        next_ = std::max(result.first, wal_.base().index + 1);
+        return;
     }
-    step_over(next_ == Index{} ? wal_.base().index + 1 : next_);
+    if (step_ == 0)
+        damaged({in_dir(wal_.file_of(next_)), result.what, next_, next_,
+                 before_next_ ? before_next_->lsn_next : from_});
+    step_over(next_);
 }
 
 /// Entries after damage can be read again from the next mark of the segment on, or in the next segment.
@@ -325,10 +328,11 @@ void Verifier::begin_turn() {
         if (running()) whole_again_.push_back(*file);
     }
     if (alarms_.empty()) return;
-    const std::string oldest = "damaged " + in_dir(wal_.file_of(wal_.base().index + 1));
+    const std::string first = wal_.file_of(wal_.base().index + 1);  // none while the log has no entries
+    const std::string oldest = "damaged " + in_dir(first);
     std::erase_if(alarms_,
                   [&](const std::string& alarm) {  // of a segment that is no part of the log any more
-                      return alarm.starts_with("damaged wal/") && alarm < oldest;
+                      return alarm.starts_with("damaged wal/") && (first.empty() || alarm < oldest);
                   });
 }
 
