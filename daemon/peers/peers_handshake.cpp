@@ -35,6 +35,8 @@ void Peers::hello(Conn& conn, const io::Frame& frame) {
     }
     if (greeting->bulk) return bulk_greeted(conn, *greeting);
     auto is_stranger = [](const Peer& peer) { return !peer.member; };
+    // Those that have left don't count. tick() forgets them too, but it doesn't run while all links are up.
+    std::erase_if(peers_, [&](const Peer& peer) { return is_stranger(peer) && peer.conn == io::kNoConn; });
     auto strangers = static_cast<size_t>(std::count_if(peers_.begin(), peers_.end(), is_stranger));
     if (find(greeting->id) == nullptr && strangers >= kStrangersMax)
         return refuse(conn, {Refusal::Code::busy, "too many members that this one doesn't know of", ""});

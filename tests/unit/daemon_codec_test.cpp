@@ -72,6 +72,38 @@ TEST(PeerCodec, AppendCarriesItsEntries) {
     EXPECT_EQ(as_text(decoded->entry_bytes.view()), entries);
 }
 
+// The entries point to their configurations, so one more than was announced would move those under them.
+TEST(PeerCodec, AnAppendIsRefusedUnlessItHasWhatItAnnounces) {
+    const auto decodes = [](ByteView body, uint32_t announced) {
+        LogPoint point{Index{10}, Term{3}, 77, Lsn{5}, 0};
+        std::string entries;
+        for (int i = 0; i < 2; ++i) {
+            EntryHeader header = draft_batch(0, body);
+            header.kind = EntryKind::membership;
+            finish_header(header, point, Term{4}, 9);
+            point = point_after(header);
+            entries.append(reinterpret_cast<const char*>(&header), sizeof header).append(as_text(body));
+        }
+        const msg::Append append{Term{4}, {Term{3}, Index{10}}, Index{12}, Index{9}, 2};
+        return decode_peer(frame_of(encode_peer(append, announced, entries.size(), {}), as_bytes(entries)))
+            .has_value();
+    };
+    const NodeId id{1};
+    const std::vector<std::byte> body = snapshot::encode_configuration(
+        {{{id}}, {}, false}, {{id, {id, "n1", "n1:7001", "n1:7002", {1, 2}, false, 0}}});
+    EXPECT_TRUE(decodes(body, 2));
+    for (uint32_t announced : {0, 1, 3}) EXPECT_FALSE(decodes(body, announced)) << announced;
+    EXPECT_FALSE(decodes(as_bytes("no configuration"), 2));
+}
+
+// A later version may have more reasons. The leader then looks for the place where the logs agree.
+TEST(PeerCodec, AnUnknownReasonForARefusalIsAConflict) {
+    const msg::AppendNo no{Term{7}, {}, Index{4}, 5, msg::Why{4}};
+    const auto decoded = decode_peer(frame_of(encode_peer(no, 0, 0, {})));
+    ASSERT_TRUE(decoded);
+    EXPECT_EQ(std::get<msg::AppendNo>(decoded->message).why, msg::Why::conflict);
+}
+
 // Peers are remote input: whatever the bytes, decoding ends with a message that is consistent, or with
 // nothing.
 TEST(PeerCodec, HostileBytesNeverPass) {

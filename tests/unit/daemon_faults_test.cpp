@@ -5,6 +5,7 @@
 
 #include "sim/actors/client.h"
 #include "sim/actors/cluster.h"
+#include "tests/support/watched_stage.h"
 
 namespace raftd::daemon {
 namespace {
@@ -66,6 +67,28 @@ TEST_F(FaultsTest, OneOfAllIsReconnected) {
     faults.end(FaultKind::disconnect, NodeId{}, kTo, now);
     faults.end(FaultKind::disconnect, NodeId{}, kFrom, now);
     EXPECT_FALSE(faults.active());
+}
+
+// What is shown must be what is in force, also where two faults end at the same moment.
+TEST_F(FaultsTest, EachPeerKeepsItsOwn) {
+    for (NodeId peer : {kTwo, kThree}) faults.set(FaultKind::disconnect, peer, kFrom, {later}, now);
+    EXPECT_EQ(lines(), std::vector<std::string>{"fault disconnect from n2, n3"});
+    faults.end(FaultKind::disconnect, kThree, kFrom, now);
+    EXPECT_TRUE(faults.cut(kTwo, now));
+    EXPECT_FALSE(faults.cut(kThree, now));
+    faults.end_all(now);
+    faults.set(FaultKind::drop, NodeId{}, kTo, {later, 1000}, now);
+    faults.set(FaultKind::drop, kTwo, kTo, {later, 2000}, now);
+    faults.set(FaultKind::delay, NodeId{}, kTo, {later, 0, seconds(1)}, now);
+    faults.set(FaultKind::delay, kThree, kTo, {later, 0, seconds(2)}, now);
+    EXPECT_EQ(lines(), (std::vector<std::string>{"fault drop to all, n2", "fault delay to all, n3"}));
+}
+
+// A status may be asked for between the end of a fault and the next tick.
+TEST_F(FaultsTest, WhatIsOverIsNotShown) {
+    faults.set(FaultKind::disconnect, kTwo, kTo, {later}, now);
+    now = later;
+    EXPECT_TRUE(lines().empty());
 }
 
 TEST_F(FaultsTest, ItEndsByItself) {
@@ -207,6 +230,101 @@ TEST_F(FaultyCluster, LossDoublingAndDelayLoseNothing) {
     EXPECT_GT(cluster.faults(1).counts().doubled, 0u);
     for (uint32_t i = 1; i <= cluster.count(); ++i) cluster.faults(i).end_all(kernel.now());
     more(50);
+}
+
+/// n1 leads, and the test plays the others.
+struct FaultyLinks : testing::Test {
+    WatchedStage stage;
+
+    void SetUp() override {
+        stage.options.settings.debug.faults = true;
+        stage.start();
+        ASSERT_TRUE(stage.lead());
+    }
+    /// Both ways between n1 and this member; a delay is of 300 ms.
+    void ask_for(pb::FaultRequest::Kind kind, const std::string& member = "n2") {
+        pb::Request request;
+        pb::FaultRequest& fault = *request.mutable_fault();
+        fault.set_kind(kind);
+        fault.add_to(member), fault.add_from(member);
+        fault.set_delay_us(300'000), fault.set_for_ms(60'000);
+        ASSERT_TRUE(stage.asked(request).has_faults());
+    }
+    size_t sent_on(io::ConnId conn) {
+        stage.run_for(milliseconds(50));
+        return static_cast<size_t>(std::ranges::count(stage.others, conn, &Stage::Sent::conn));
+    }
+};
+
+// Else a member that is cut off would still link, and fetch a snapshot.
+TEST_F(FaultyLinks, NeitherGreetingsNorFilesPassACut) {
+    const io::ConnId files = stage.connect_bulk(stage.peer(2)), other = stage.connect_bulk(stage.peer(3));
+    ask_for(pb::FaultRequest::DISCONNECT);
+    EXPECT_TRUE(stage.has_alarm("fault disconnect to n2"));
+    proto::FileAsk ask{};
+    ask.size = sizeof ask, ask.bytes_max = 4096;
+    for (io::ConnId conn : {files, other})
+        stage.deliver(conn, proto::make_frame(proto::FrameType::file_ask, 0, proto::fixed_bytes(ask)), true);
+    EXPECT_EQ(sent_on(files), 1u) << "only the answer to its greeting";
+    EXPECT_EQ(sent_on(other), 2u);
+
+    for (uint64_t id : {3, 2}) {
+        stage.hang_up(stage.peer(id));
+        const io::ConnId dialed = stage.next_dial("n" + std::to_string(id) + ":7001");
+        stage.happen(io::Opened{dialed, io::ConnClass::peer_control, false, "played"});
+        EXPECT_EQ(sent_on(dialed), id == 2 ? 0u : 1u);
+        stage.connect(stage.peer(id));
+        stage.run_for(milliseconds(50));
+        EXPECT_EQ(stage.peer(id).linked, id != 2);
+    }
+    const io::ConnId unanswered = stage.peer(2).conn;
+    ask_for(pb::FaultRequest::RECONNECT);
+    EXPECT_TRUE(stage.closed.contains(unanswered)) << "so it dials again at once";
+}
+
+// It would be called a failure, and the change of members refused.
+TEST_F(FaultyLinks, AProbeGoesOnWhenFaultsChange) {
+    pb::Request request = stage.members_wanted({1, 2, 3}, {4});
+    request.mutable_change_members()->mutable_target(3)->clear_incarnation();
+    stage.ask(request);
+    const io::ConnId probe = stage.next_dial("n4:7001");
+    ask_for(pb::FaultRequest::DISCONNECT);
+    EXPECT_FALSE(stage.closed.contains(probe));
+}
+
+TEST_F(FaultyLinks, AFaultOfAMemberThatWasRemovedIsStillShown) {
+    ask_for(pb::FaultRequest::DISCONNECT, "n3");
+    ASSERT_TRUE(stage.asked(stage.members_wanted({1, 2}, {})).has_member_list());
+    EXPECT_TRUE(stage.until([&] { return stage.has_alarm("fault disconnect to member 3"); }));
+    stage.hang_up(stage.peer(3));
+    stage.add_peer(9);  // n3 is forgotten
+    EXPECT_TRUE(stage.has_alarm("fault disconnect to member 3"));
+}
+
+TEST_F(FaultyLinks, ALateFrameThatIsBadEndsItsConnectionAndWhatCameBehindIt) {
+    ask_for(pb::FaultRequest::DELAY);
+    const Term term = stage.node().core().term();
+    stage.deliver(stage.peer(2).conn, proto::make_frame(proto::FrameType::vote, 0, as_bytes("nonsense")),
+                  true);
+    stage.send_append_as(stage.peer(2), {term + 1, {}, Index{}, Index{}, 1}, 0, {});
+    EXPECT_TRUE(stage.peer(2).linked);
+    stage.run_for(milliseconds(400));
+    EXPECT_FALSE(stage.peer(2).linked);
+    EXPECT_FALSE(stage.ended());
+    EXPECT_EQ(stage.node().core().term(), term);
+}
+
+// Its new connection waits for the disk. A message before the answer to its greeting would end it.
+TEST_F(FaultyLinks, ALateMessageIsNotSentAheadOfAGreeting) {
+    ask_for(pb::FaultRequest::DELAY);
+    stage.run_for(milliseconds(200));
+    stage.disk.hung_until = stage.kernel.now() + milliseconds(400);
+    stage.hang_up(stage.peer(3));
+    ++stage.peer(3).boot.number;
+    stage.peer(2).got.clear();
+    for (uint64_t id : {3, 2}) stage.connect(stage.peer(id));
+    ASSERT_TRUE(stage.until([&] { return stage.peer(2).linked; }));
+    EXPECT_EQ(stage.peer(2).got.front(), proto::FrameType::hello_ok);
 }
 
 }  // namespace
