@@ -30,7 +30,8 @@ bool Shutdown::advance() {
 }
 
 void Shutdown::hand_over() {
-    auto ended = pump_.take_transfer_end();
+    // Until a member is asked, this is the end of some transfer before the stop.
+    const bool ended = pump_.take_transfer_end() && asked_ != NodeId{};
     if (!leads()) {
         gave_away_ = asked_ != NodeId{};
         if (gave_away_) context_.log(LogLevel::info, "handed_over")("to", raw(asked_));
@@ -42,9 +43,9 @@ void Shutdown::hand_over() {
     if (asked_ != NodeId{} && (ended || under_way != asked_ || !peers_.linked(asked_))) {
         context_.log(LogLevel::warn, "hand_over_failed")("to", raw(asked_));
         tried_.push_back(asked_);
-        asked_ = {};
         // A transfer to a member that has gone ends by itself; until then the core takes no other one.
-        if (under_way != NodeId{}) return drain();
+        if (under_way == asked_) return drain();
+        asked_ = under_way;  // a core that must leave turns to another member by itself
     }
     if (asked_ != NodeId{} && context_.now < hand_over_by_) return;
     asked_ = context_.now < hand_over_by_ ? next_successor() : NodeId{};
@@ -78,14 +79,15 @@ void Shutdown::drain() {
 /// A client hears of the new leader with its next answer, and then sends nothing more here. What it sent
 /// before must be answered, or it couldn't know the outcome.
 bool Shutdown::drained() {
+    at_ = stop_by_;  // a time that has passed would give turn after turn until the stop
     if (context_.now >= stop_by_) return true;
     uint64_t frames = context_.counters.appends + context_.counters.appends_refused;
     if (std::exchange(frames_seen_, frames) != frames) quiet_from_ = context_.now;
     if (!appends_.idle()) return false;
     if (!gave_away_) return true;
-    at_ = quiet_from_ + context_.options.settings.raft.heartbeat_interval;
-    if (context_.now >= at_) return true;
-    at_ = std::min(at_, stop_by_);
+    const Instant quiet_at = quiet_from_ + context_.options.settings.raft.heartbeat_interval;
+    if (context_.now >= quiet_at) return true;
+    at_ = std::min(quiet_at, stop_by_);
     return false;
 }
 
