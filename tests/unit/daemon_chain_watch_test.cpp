@@ -125,6 +125,55 @@ TEST_F(FollowerTest, ADamagedBodyIsDisputedToo) {
     EXPECT_TRUE(disputes(Index{1}));
 }
 
+// The next leader would take it for a dispute with itself.
+TEST_F(FollowerTest, ADisputeEndsWithItsTerm) {
+    leader.log.append("two", leader.term);
+    std::vector<std::byte> bytes = leader.log.bytes(Index{2}, Index{2});
+    bytes.back() ^= std::byte{1};
+    leader.send_bytes(leader.log.id(Index{1}), Index{2}, bytes);
+    leader.term = leader.term + 1;
+    leader.send(Index{2}, Index{1});
+    ASSERT_TRUE(leader.acknowledged(Index{1}));
+    EXPECT_FALSE(disputes(Index{1}));
+}
+
+// Answers to its own questions tell a follower about the others' logs.
+TEST_F(FollowerTest, AnotherHistoryIsAnAlarmWithoutLeadingToo) {
+    leader.commit = Index{1};
+    leader.send(Index{2}, Index{1});
+    stage.peer(3).claims = another_history();
+    stage.send_as(stage.peer(3), msg::VoteOk{leader.term, false, true, {}});
+    EXPECT_TRUE(has_alarm());
+    EXPECT_TRUE(stage.node().says_members_differ());
+    EXPECT_FALSE(stage.ended().has_value());
+}
+
+// Only some thousand entries are looked at, and those must be the newest ones.
+TEST_F(ChainWatchTest, AFollowerFindsTheEndOfALongLogSpoiledInItsMemory) {
+    stage.start();
+    PlayedLeader leader(stage);
+    for (int i = 0; i < 4200; ++i) leader.log.append("a", leader.term);
+    leader.send(Index{1}, leader.log.last());
+    Slice newest;  // n1's own memory
+    stage.peer(2).instead = [&](Stage::Peer&, const Stage::Sent& sent, const daemon::PeerMessage& message) {
+        if (!message.entries.empty()) newest = sent.parts.back();
+        return false;
+    };
+    stage.peer(2).grants = true;
+    ASSERT_TRUE(stage.lead());
+    ASSERT_EQ(stage.appended(Draft::of({"b"})).code, proto::AppendCode::committed);
+    stage.run_for(milliseconds(50));
+    newest.data()[newest.size() - 1] ^= std::byte{4};
+    leader.term = stage.node().core().term() + 1;
+    OwnLog log(stage.node().log_end());
+    log.append("c", leader.term);
+    std::vector<std::byte> bytes = log.bytes(log.last(), log.last());
+    bytes.back() ^= std::byte{1};
+    leader.send_bytes(log.id(log.last() - 1), log.last(), bytes);
+    ASSERT_TRUE(stage.ended().has_value());
+    EXPECT_EQ(stage.ended()->code, ExitCode::diverged);
+}
+
 // A newer program wrote it. To go on without it would give another state than the others have, and to refuse
 // the frame would only end the connection, again and again.
 TEST_F(FollowerTest, AnEntryOfAnUnknownKindStopsItOnceCommitted) {
@@ -192,6 +241,16 @@ TEST_F(DisputedLeaderTest, WhoHasAnotherChainThanAMajorityStops) {
     dispute_what_comes_next(false, 1);
     ASSERT_TRUE(stage.until([&] { return stage.ended().has_value(); }));
     EXPECT_EQ(stage.ended()->code, ExitCode::diverged);
+}
+
+// What the follower couldn't take was an earlier leader's: there is nothing behind that place to look at.
+TEST_F(DisputedLeaderTest, ADisputeAtTheEndOfItsLogChangesNothing) {
+    lead();
+    stage.peer(2).claims = stage.node().log_end();
+    stage.peer(2).flags = proto::kTrailerDisputes;
+    stage.run_for(milliseconds(300));
+    ASSERT_FALSE(stage.ended().has_value());
+    EXPECT_FALSE(has_alarm());
 }
 
 // An answer that was long on its way is about a log that may have been cut since.

@@ -92,6 +92,22 @@ TEST_F(DifferenceTest, AnotherStateWhereAnArchiveEndedIsAnAlarm) {
     EXPECT_NE(events().find("states_differ peer=n2"), std::string::npos);
 }
 
+// Each answer says it again.
+TEST_F(DifferenceTest, AnotherStateIsToldOnce) {
+    const uint64_t end = end_archive();
+    claim(end, stage.node().snapshot()->state.digest() ^ 1);
+    stage.run_for(seconds(1));
+    const std::string told = events();
+    EXPECT_NE(told.find("states_differ"), std::string::npos);
+    EXPECT_EQ(told.find("states_differ"), told.rfind("states_differ"));
+}
+
+TEST_F(DifferenceTest, AStateWithoutADigestIsNotAnotherOne) {
+    claim(end_archive(), 0);
+    stage.run_for(seconds(1));
+    EXPECT_FALSE(stage.node().says_members_differ());
+}
+
 // Else a rolling restart, which is what one does after an alarm, would let trims go on.
 TEST_F(DifferenceTest, ARestartDoesNotForgetWhatTheStateWas) {
     const uint64_t end = end_archive();
