@@ -248,9 +248,8 @@ void Verifier::read_done(const wal::ReadResult& result) {
         return paced(result.entries.size());
     }
     paced(kVerifiedAtOnceBytes);
-    // Segments were let go meanwhile. If the log still has one and its file is missing, `what` says so.
-    if (result.code == wal::ReadCode::gone && result.what.empty()) {
-        if (next_ > wal_.base().index) {  // or what a new leader replaced
+    if (result.code == wal::ReadCode::gone) {  // segments were let go meanwhile
+        if (next_ > wal_.base().index) {       // or what a new leader replaced
             stage_ = Stage::state;
             return;
         }

@@ -133,8 +133,7 @@ void Peers::forget(io::ConnId id) {
     if (Peer* source = find(gone.peer); source != nullptr && gone.bulk && !gone.accepted && !gone.ready)
         source->told_fails = gone.as_told;
     if (gone.bulk) return bulks_.push_back({id, gone.peer, gone.accepted, false});
-    // Each probe has an outcome, also one that is dropped for what it was sent: a change of members waits for
-    // it.
+    // A change of members waits for each probe's outcome, also if it is dropped for what it was sent.
     if (gone.probe != 0 && std::ranges::count(probed_, gone.probe, &Probed::number) == 0)
         probed_.push_back({gone.probe, gone.peer, std::nullopt, {"speaks no sense", {}}});
     NodeId peer_id = gone.probe != 0 ? NodeId{} : gone.peer;
