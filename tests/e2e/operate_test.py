@@ -184,7 +184,8 @@ class Looking(unittest.TestCase):
 
     def test_output_that_cannot_be_written_is_an_error(self):
         for target in (">&-", ">/dev/full"):
-            code, _, said = shell(f"raftctl status {target}", self.cluster.folder)
+            # In a coverage build, the file of counts would become standard output.
+            code, _, said = shell(f"LLVM_PROFILE_FILE=/dev/null raftctl status {target}", self.cluster.folder)
             self.assertEqual(code, 1)
             self.assertIn("standard output", said)
         code, out, _ = shell("raftctl status | head -1; echo ${PIPESTATUS[0]}", self.cluster.folder)
