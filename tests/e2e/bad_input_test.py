@@ -3,6 +3,7 @@
 
 import os
 import pathlib
+import resource
 import signal
 import socket
 import struct
@@ -121,6 +122,62 @@ class Settings(unittest.TestCase):
                                       capture_output=True, timeout=5, check=False)
                 self.assertEqual(done.returncode, 2, done.stderr)
                 self.assertIn(says, done.stderr)
+
+    def daemon(self, cluster, *given, limit=None):
+        """Starts n1 by hand, with at most `limit` open files; it must end by itself."""
+        files = limit and (lambda: resource.setrlimit(resource.RLIMIT_NOFILE, (limit, limit)))
+        return subprocess.run(["raftd", "--config", cluster.folder / "n1" / "raftd.toml", *given], env=ENVIRONMENT,
+                              text=True, capture_output=True, timeout=PATIENCE, check=False, preexec_fn=files)
+
+    def test_what_keeps_the_daemon_from_starting(self):
+        with Cluster(1, start=False) as cluster:
+            self.assertIn("usage: raftd", self.daemon(cluster, "-h", "--unknown").stdout)
+            refusals = [(self.daemon(cluster, "--log-file", cluster.work / "none" / "log"), "can't open the log file"),
+                        (self.daemon(cluster, limit=40), "ulimit -n")]
+            (cluster.folder / "cluster.toml").write_text("[[")
+            refusals.append((self.daemon(cluster), "cluster.toml:1:"))
+            for done, says in refusals:
+                self.assertEqual(done.returncode, 2, done.stderr)
+                self.assertIn(says, done.stderr)
+
+    def test_a_file_that_the_daemon_cant_take_has_its_exit_code_and_a_way_out(self):
+        def of_clients(file):
+            file.write_bytes(file.with_name("clients-ca.pem").read_bytes())
+        with Cluster(1, start=False, flags=["--tls"]) as cluster:
+            cluster.run("start")
+            cluster.run("stop")
+            for name, spoil, code, says in (
+                    ("data/boots", lambda file: file.write_text("x"), 21, "raftctl member replace n1 --local"),
+                    ("data/boots", lambda file: file.symlink_to(file), 20, "raftctl doctor"),
+                    ("tls/member.pem", lambda file: file.symlink_to(file), 23, "member.pem"),
+                    ("tls/members-ca.pem", of_clients, 2, "member.pem")):
+                with self.subTest(name=name, code=code):
+                    file = cluster.folder / "n1" / name
+                    kept = file.read_bytes()
+                    file.unlink()
+                    spoil(file)
+                    done = self.daemon(cluster)
+                    file.unlink()
+                    file.write_bytes(kept)
+                    self.assertEqual(done.returncode, code, done.stderr)
+                    self.assertIn(says, done.stderr)
+
+    def test_the_daemon_logs_where_and_how_it_is_told(self):
+        """Without a cluster.toml, as in a container. A setting that fails only in an emergency is a warning."""
+        with Cluster(1, start=False) as cluster:
+            cluster.configure("n1", "log", disk_free_reserve="1MiB")
+            (cluster.folder / "cluster.toml").unlink()
+            for form, begins in (("json", "{"), ("text", "2")):
+                log = cluster.work / form
+                line = ["raftd", "--config", "n1/raftd.toml", f"--log-file={log}", "--log-format", form]
+                with subprocess.Popen(line, cwd=cluster.folder, env=ENVIRONMENT) as member:
+                    try:
+                        until(lambda log=log: log.exists() and "became_leader" in log.read_text(), "it leads")
+                    finally:
+                        member.terminate()
+                self.assertEqual(member.returncode, 0)
+                self.assertEqual({line[0] for line in log.read_text().splitlines()}, {begins})
+                self.assertIn("settings_doubtful", log.read_text())
 
     def test_unknown_key_names_the_nearest(self):
         self.refused(lambda text: text + "\n[raft]\nelection_timout = \"2s\"\n"

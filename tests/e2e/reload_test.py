@@ -5,6 +5,7 @@ import contextlib
 import os
 import pathlib
 import signal
+import socket
 import subprocess
 import unittest
 
@@ -43,6 +44,30 @@ class Reload(unittest.TestCase):
             self.assertEqual(line.split("at_next_start=")[1].split()[0], "log.buffer_bytes")
             self.assertEqual(cluster.records("n1")[0], (1, "one"))
             cluster.run("append", "three")
+
+    def test_settings_with_an_error_do_not_hold_up_a_new_certificate(self):
+        with Cluster(1, flags=["--tls"]) as cluster:
+            cluster.run("tls", "renew", "n1")
+            cluster.configure("n1", "limits", tails_max=0)
+            self.assertIn("taken=certificate", self.reload(cluster, "reloaded"))
+
+    def test_the_service_manager_is_told_who_leads(self):
+        """Without these notes its watchdog would end the member."""
+        with Cluster(3, start=False) as cluster, socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
+            manager.bind(str(cluster.work / "notify"))
+            manager.settimeout(PATIENCE)
+            def hears(status):
+                until(lambda: manager.recv(4096).startswith(b"WATCHDOG=1\nSTATUS=" + status), status)
+            with subprocess.Popen(["raftd", "--config", "n1/raftd.toml"], cwd=cluster.folder, stderr=subprocess.DEVNULL,
+                                  env=dict(ENVIRONMENT, NOTIFY_SOCKET=manager.getsockname())) as member:
+                try:
+                    hears(b"knows no leader in term ")
+                    cluster.run("start", "n2", "n3")
+                    for name, status in (("n2", b"follows n2 in term "), ("n1", b"leads term ")):
+                        until(lambda name=name: cluster.run("transfer-leader", name, check=False).returncode == 0, name)
+                        hears(status)
+                finally:
+                    member.kill()
 
     def test_log_file_is_opened_again(self):
         with Cluster(1) as cluster:

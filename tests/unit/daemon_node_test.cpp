@@ -35,6 +35,38 @@ TEST(NodeStart, AddressesOfClusterTomlCountUnlessTheLogHasNewerOnes) {
     EXPECT_EQ(daemon::addresses_of(file, now).size(), 1u) << "9 is no member";
 }
 
+// As when `raftctl member add` has made the directory, and the entry hasn't come yet.
+TEST(NodeStart, AMemberThatNoConfigurationNamesListensWhereItsFilesSay) {
+    SimStorage storage;
+    SimWorld world(storage);
+    daemon::NodeOptions options;
+    snapshot::DataDir dir;
+    dir.identity.id = NodeId{4}, dir.identity.name = "n4";
+    daemon::Events events(world.io().log, world.io().clock);
+    const daemon::Context context{.world = world.io(),
+                                  .options = options,
+                                  .dir = dir,
+                                  .events = events,
+                                  .members = {},
+                                  .addresses = {},
+                                  .log_clock = daemon::LogClock(dir.identity.id, seconds(1), seconds(1))};
+    EXPECT_FALSE(daemon::own_place(context));
+    options.settings.listen_peer = "0.0.0.0:7001";
+    EXPECT_TRUE(daemon::own_place(context));
+    conf::MemberSpec& listed = options.file.emplace().members.emplace_back();  // without an id yet
+    listed.name = "n4", listed.peer = "n4:7001";
+    EXPECT_EQ(daemon::own_place(context)->peer, "n4:7001");
+}
+
+TEST(NodeProcess, ACertificateThatHasEndedIsAnotherAlarmThanOneThatWill) {
+    WatchedStage stage;
+    stage.options.certificates_end_s = kWallStartMs / 1000 + 60;
+    stage.start();
+    EXPECT_TRUE(stage.has_alarm("certificate_ends_soon"));
+    stage.clock.wall_offset_ms = 61'000;
+    EXPECT_TRUE(stage.has_alarm("certificate_ended"));
+}
+
 // Only a failed check asks for it, so nothing else would show that it is empty.
 TEST(NodeProcess, ItsBlackBoxReplays) {
     Stage stage;
