@@ -234,7 +234,7 @@ TEST(WalTrouble, TermAndVoteNeverGoBack) {
 }
 
 // Places behind 4 GiB, indexes and LSNs above 2^63.
-TEST(WalScan, LargeNumbersStayWhole) {
+TEST(WalIndex, LargeNumbersStayWhole) {
     sim::SimStorage storage;
     sim::SimWorld world(storage);
     io::Files& files = world.machine().files();
