@@ -38,7 +38,7 @@ public:
     void flush(NodeId leader);
     bool idle() const { return pending_.empty(); }
     /// Since the start: from taking a batch until it is committed, and from taking the first one of a turn
-    /// until the turn's end, when all are written and sent.
+    /// until all of that turn are taken and can be written and sent.
     struct Times {
         Histogram<3> commits, turns;
     };
