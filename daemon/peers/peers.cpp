@@ -135,7 +135,7 @@ void Peers::forget(io::ConnId id) {
     if (gone.bulk) return bulks_.push_back({id, gone.peer, gone.accepted, false});
     // A change of members waits for each probe's outcome, also if it is dropped for what it was sent.
     if (gone.probe != 0 && std::ranges::count(probed_, gone.probe, &Probed::number) == 0)
-        probed_.push_back({gone.probe, gone.peer, std::nullopt, {"speaks no sense", {}}});
+        probed_.push_back({gone.probe, gone.peer, std::nullopt, {kNoGreeting, {}}});
     NodeId peer_id = gone.probe != 0 ? NodeId{} : gone.peer;
     Peer* peer = find(peer_id);
     if (peer == nullptr || peer->conn != id) return;

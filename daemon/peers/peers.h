@@ -89,7 +89,6 @@ public:
 
     /// Of the links, on purpose; only `raftctl fault` sets any.
     Faults& faults() { return faults_; }
-    const Faults& faults() const { return faults_; }
     /// After a change of faults: peers that couldn't be greeted are dialed again.
     void faults_changed();
     /// `fault disconnect to n2`, one per kind and direction.
@@ -100,6 +99,7 @@ public:
 
 private:
     static constexpr Duration kGreetWithin = seconds(5), kBackoffMax = seconds(1);
+    static constexpr const char* kNoGreeting = "answers with something that isn't a greeting";
     struct Conn {
         io::ConnId id;
         NodeId peer{};  // 0: not known yet

@@ -247,7 +247,7 @@ void Peers::hello_no(Conn& conn, const io::Frame& frame) {
     std::optional<Refusal> refusal = decode_hello_no(frame.bytes.view());
     if (conn.probe != 0)
         return probed(conn, std::nullopt,
-                      refusal ? Failure{refusal->what, refusal->hint} : Failure{"speaks no sense", {}});
+                      refusal ? Failure{refusal->what, refusal->hint} : Failure{kNoGreeting, {}});
     if (!refusal) return drop(conn.id);
     if (Peer* peer = find(conn.peer)) {
         peer->disowns = refusal->of_directory();
