@@ -47,7 +47,7 @@ Result<void> check_range(const Saved& saved, const RestoreUpto& upto, Lsn first)
     return {};
 }
 
-/// Copies one file of the backup into a folder, synced.
+/// Copies one archive of the backup into a folder, synced.
 Result<void> copy(io::Files& files, const Saved& saved, const std::string& name, const std::string& folder,
                   const RestorePlan& plan) {
     const std::string from = saved.path() + "/" + name, to = folder + "/" + name;
@@ -60,11 +60,8 @@ Result<void> copy(io::Files& files, const Saved& saved, const std::string& name,
         return copy_error("can't make", to, failed);
     }
     std::vector<std::byte> piece(kCopiedAtOnceBytes);
-    const io::FileResult size = saved.files().size(source);
-    failed = size.error;
     bool going = true;
-    uint64_t at = 0;
-    while (failed == 0 && going) {
+    for (uint64_t at = 0; failed == 0 && going;) {
         const io::FileResult got = saved.files().read(source, at, piece);
         if (got.error != 0 || got.bytes == 0) {
             failed = got.error;
@@ -80,7 +77,11 @@ Result<void> copy(io::Files& files, const Saved& saved, const std::string& name,
     saved.files().close(source);
     if (failed != 0) return copy_error("can't copy " + from + " to", to, failed);
     if (!going) return error(Errc::failed, "interrupted; nothing was made");
-    if (at != size.bytes) return error(Errc::damaged, from + " changed while it was read");
+    // The source was verified a while ago. An archive ends with its index, so one that was cut since lacks
+    // it.
+    const auto made = ArchiveReader::open(files, to);
+    if (!made && made.error().code == Errc::io) return made.error();
+    if (!made) return error(Errc::damaged, from + " changed while it was read");
     return {};
 }
 
@@ -145,12 +146,6 @@ Manifest make_genesis(const Saved& saved, const RestorePlan& plan, const LogPoin
     return genesis;
 }
 
-/// Archives were removed since the snapshot was taken; a backup never has such a one.
-bool released(const Saved& saved) {
-    const bool restored = saved.snapshot().at.index == genesis_point(saved.genesis()).index;
-    return saved.snapshot().released(restored);
-}
-
 /// All of the snapshot except the state's file.
 SnapshotManifest make_snapshot(const Saved& saved, const Manifest& genesis) {
     const Configuration config = genesis_configuration(genesis);
@@ -162,7 +157,7 @@ SnapshotManifest make_snapshot(const Saved& saved, const Manifest& genesis) {
     made.at = genesis_point(genesis);
     // Revision 0 is the genesis' own name. If a trim after S removed archives of a member's folder, which
     // this state doesn't know of, the revision is one higher, as it was there.
-    made.revision = released(saved) ? 2 : 1;
+    made.revision = saved.released() ? 2 : 1;
     made.feature_level = genesis.feature_level;
     made.configs = {{genesis.at.index, config.membership, genesis.members}};
     made.used_ids = saved.snapshot().used_ids;

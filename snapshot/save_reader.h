@@ -29,6 +29,10 @@ public:
     uint64_t bytes() const { return tar_ ? tar_->bytes() : 0; }  // of the tar
     const Manifest& genesis() const { return current_.genesis; }
     const SnapshotManifest& snapshot() const { return *current_.snapshot; }
+    /// Archives were removed since the snapshot was taken; a backup never has such a one.
+    bool released() const {
+        return snapshot().released(snapshot().at.index == genesis_point(genesis()).index);
+    }
     /// The backup as a folder: its files are path() + "/NAME".
     io::Files& files() const { return tar_ ? *tar_ : *folder_; }
 

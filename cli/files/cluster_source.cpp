@@ -122,9 +122,7 @@ Result<void> verify(io::Files& files, const Source& source,
 Result<void> cut_back(io::Files& files, Source& source, const snapshot::RestoreUpto& upto) {
     if (source.has_log && source.saved) {
         // The first record alone doesn't tell: an archive may have been kept only for a checkpoint.
-        const snapshot::SnapshotManifest& taken = source.saved->snapshot();
-        const bool restored = taken.at.index == source.saved->genesis().at.index;
-        if (taken.released(restored))
+        if (source.saved->released())
             return error(Errc::conflict,
                          source.dir.path +
                              ": a trim since its last snapshot removed archives, which a log that ends "

@@ -150,6 +150,19 @@ TEST(Restoring, ABackupThatShrinksMeanwhileIsRefused) {
               "/save/" + rig.saved->snapshot().archives.back().name() + " changed while it was read");
 }
 
+// A folder has no headers that say how long its files were.
+TEST(Restoring, AnArchiveOfAFolderThatWasCutAfterItsCheckIsRefused) {
+    RestoreRig rig;
+    rig.save();
+    rig.saved.emplace(Saved::open_folder(rig.files, "/member").value());
+    ASSERT_TRUE(rig.saved->verify());
+    const std::string path = "/member/" + rig.saved->snapshot().archives.back().name();
+    put_file(rig.files, path, "the beginning");
+    auto made = rig.restore();
+    ASSERT_FALSE(made);
+    EXPECT_EQ(made.error().what, path + " changed while it was read");
+}
+
 // Ctrl-C, while an archive is copied or the last one is made again. What is left must never start.
 TEST(Restoring, StopsWheneverItIsToldTo) {
     RestoreRig rig;
