@@ -40,6 +40,7 @@ bool ReadJob::read_range(io::Files& files, const EntryRange& range, bool first_r
     if (!file) {
         if (bytes != 0) return false;
         code = file.error() == ENOENT ? ReadCode::gone : ReadCode::failed;
+        first = range.base.index + 1;
         what = "can't open " + path + ": " + std::strerror(file.error());
         return false;
     }
@@ -66,6 +67,7 @@ void ReadJob::find_start(FileWindow& window, const EntryRange& range, bool first
             marks = std::make_shared<Marks>(std::move(footer->index.marks));
             if (const Mark* found = mark_for(*marks, request)) mark = *found;
         }
+        window.forgive();  // a footer only saves time
     }
     if (!mark) return;
     at_ = mark->before;
