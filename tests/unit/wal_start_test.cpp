@@ -172,6 +172,7 @@ TEST(WalStart, DoesWithoutAFooterOrAMarkerThatCannotBeRead) {
         make_bad_sectors(rig->storage, id, id == 1 ? footer : marker, 512);
         ASSERT_TRUE(rig->start()) << rig->why();
         EXPECT_EQ(rig->found.last, made.model.end());
+        EXPECT_EQ(rig->read({ReadRequest::By::index, 3, 20'000, Index{1}}).code, ReadCode::beyond);
         rig->check_content();
     }
 }
