@@ -140,6 +140,10 @@ TEST_F(HandshakeTest, SixteenStrangersAreLetInAtATime) {
 
 TEST_F(HandshakeTest, SixteenConnectionsForFilesAreTakenAtATime) {
     stage.start();
+    stage.dialed.clear();
+    stage.send_as(stage.peer(2), raft::msg::Snapshot{Term{9}, {Term{8}, Index{1000}}});
+    Stage::Peer source = someone(2);
+    stage.take_dial(source, stage.next_dial("n2:7001"));  // one that n1 has dialed doesn't count
     for (int i = 0; i < 16; ++i) EXPECT_FALSE(refusal(stage.connect_bulk(stage.peer(2))));
     EXPECT_TRUE(refusal(stage.connect_bulk(stage.peer(2))));
 }

@@ -225,6 +225,30 @@ TEST(Install, WaitsForTheMembersOwnSnapshot) {
             });
 }
 
+// What the backup has kept is removed by a job, and none may run while CURRENT is renamed.
+TEST(Install, ABackupMayEndAtAnyTime) {
+    pb::Request request;
+    const auto begin = [&](PlayedSources& rig) {
+        rig.start();
+        rig.feed_snapshot(1);
+        request.mutable_begin_save();
+        const uint64_t id = rig.stage.asked(request).save_begun().id();
+        request.mutable_end_save()->set_id(id);
+        rig.feed_snapshot(2);
+        ASSERT_TRUE(rig.has(rig.given.snapshots.at(1).manifest.state.name));
+        rig.theirs = rig.given.snapshots.at(4);
+        rig.offers = true;
+    };
+    at_each_job(begin, install_done, [&](PlayedSources& rig) {
+        rig.meddler.release();
+        rig.meddler.hold(io::Lane::compact);
+        EXPECT_TRUE(rig.stage.asked(request).has_save_ended());
+        rig.run_for(milliseconds(200));
+        rig.meddler.release();
+        expect_installed(rig);
+    });
+}
+
 TEST(Install, AnOwnStateThatIsSavedTooLateIsRemoved) {
     PlayedSources rig;
     rig.start();

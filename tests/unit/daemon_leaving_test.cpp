@@ -135,6 +135,15 @@ TEST_F(LeavingLeader, ItDoesNotWaitForASuccessorWhoseLinkHasEnded) {
     EXPECT_TRUE(stops_within(milliseconds(200)));
 }
 
+// It has handed nothing over, so it doesn't wait for its clients to fall silent.
+TEST_F(LeavingLeader, DeposedBeforeItHasAskedAnybodyItStopsAtOnce) {
+    lead();
+    stage.stop();
+    stage.send_append_as(stage.peer(2), {stage.node().core().term() + 1, {}, Index{}, Index{}, 1}, 0, {});
+    EXPECT_TRUE(stops_within(milliseconds(50)));
+    EXPECT_FALSE(told_to_lead(2) || told_to_lead(3));
+}
+
 // One election timeout is for all of them together.
 TEST_F(LeavingLeader, ItDoesNotWaitForOneSuccessorAfterTheOther) {
     lead();

@@ -280,6 +280,32 @@ TEST_F(OldEntriesTest, AMemberThatLacksWhatWasConfirmedForTooLongSaysThatItLags)
     EXPECT_EQ(seen(stream, milliseconds(4)).code, Code::lagging);
 }
 
+// It has no bound of its own, and would wait for as long as this member's disk is full.
+TEST_F(OldEntriesTest, ALinearizableTailWaitsTwoSecondsForWhatWasConfirmed) {
+    PlayedLeader leader(stage);
+    stage.start();
+    leader.log.append("a", leader.term);
+    leader.send(Index{1}, Index{1});
+    const uint32_t stream = open(from(Start::first, 0, proto::kTailLinearizable));
+    stage.run_for(milliseconds(1));
+    const auto* ask = leader.answer<raft::msg::ReadIndex>();
+    ASSERT_NE(ask, nullptr);
+    stage.send_as(stage.peer(2), raft::msg::ReadIndexOk{leader.term, ask->id, Index{1}, true});
+    EXPECT_FALSE(seen(stream, milliseconds(1990)).code);
+    EXPECT_EQ(seen(stream, milliseconds(20)).code, Code::lagging);
+}
+
+// That says nothing about how far this member lags now.
+TEST_F(OldEntriesTest, WhatWasConfirmedForAnotherTailTooLongAgoIsAskedAgain) {
+    lead();
+    proto::TailOpen bounded = from(Start::last_n, 1);
+    bounded.max_lag_ms = 50;
+    for (uint64_t lsn : {1, 2}) {
+        append(1);
+        expect_tail(open(bounded), {lsn}, Code::end, lsn);
+    }
+}
+
 // As after a start. Readers skip what is older than they asked for.
 TEST_F(OldEntriesTest, ATimeIsAwaitedWhileTheCommitLiesBelowWhatIsInMemory) {
     PlayedLeader leader(stage);

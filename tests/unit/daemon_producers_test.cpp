@@ -121,6 +121,22 @@ TEST_F(ProducersTest, TheLongestIdleMakesRoomByTheLogsTime) {
     EXPECT_EQ(answered(query("busy", 0, 0)).last_sequence(), 1u);
 }
 
+// The leader keeps a list of the idle ones from one opening to the next.
+TEST_F(ProducersTest, AnIdleOneThatWasClosedSinceIsPassedOver) {
+    stage.options.state_limits.producers_max = 3;
+    stage.options.state_limits.producer_idle_ms = 5000;
+    lead();
+    answered(open("oldest"));
+    const pb::ProducerAnswer closed = answered(open("closed")), idle = answered(open("idle"));
+    stage.run_for(seconds(6));
+    answered(open("in place of the oldest"));
+    answered(close(closed.id(), closed.epoch()));
+    answered(open("in place of the closed one"));
+    EXPECT_EQ(answered(query("idle", 0, 0)).id(), idle.id());
+    answered(open("in place of the idle one"));
+    EXPECT_EQ(answered(query("idle", 0, 0)).id(), 0u);
+}
+
 // Their retries would be refused, and what became of their batches would stay unknown (H9).
 TEST_F(ProducersTest, AJumpOfTheLeadersClockMakesNobodyIdle) {
     stage.options.state_limits.producers_max = 1;

@@ -24,6 +24,9 @@ struct PumpOfALeader : testing::Test {
             const auto* append = std::get_if<raft::msg::Append>(&message.message);
             if (append == nullptr) return false;
             EXPECT_GE(append->term, term_oldest);
+            if (const EntryHeader* first = EntryCursor(message.entry_bytes.view()).next()) {
+                EXPECT_EQ(Index{first->index}, append->prev.index + 1);
+            }
             if (hears && has < falls_silent_at) answer(peer, *append);
             return true;
         };
@@ -42,6 +45,13 @@ struct PumpOfALeader : testing::Test {
     void lag_behind_the_buffer() {
         stage.options.settings.log.buffer_bytes = 32u << 10;
         lag();
+    }
+    /// The core has to ask for the sizes of those entries then.
+    void lag_and_start_again() {
+        lag();
+        stage.start();
+        ASSERT_TRUE(stage.lead());
+        stage.run_for(milliseconds(200));  // its state has read the log
     }
     bool catches_up() {
         hears = true;
@@ -79,6 +89,40 @@ TEST_F(PumpOfALeader, EntriesThatCouldNotBeFetchedAreSentLater) {
         EXPECT_TRUE(catches_up());
         EXPECT_TRUE(stage.was_opened());
     }
+}
+
+// What was fetched stays in memory, and must not go out in place of other entries.
+TEST_F(PumpOfALeader, AFollowerMayTurnOutToHaveWhatIsBeingFetched) {
+    lag_and_start_again();
+    stage.before_opening(".wal", [&] {
+        has = stage.node().core().last();
+        stage.run_for(milliseconds(200));
+    });
+    ASSERT_TRUE(catches_up());
+    stage.run_for(milliseconds(50));
+    stage.append_records(1);
+    stage.run_for(milliseconds(1));
+    EXPECT_EQ(has, stage.node().core().last());
+    EXPECT_TRUE(stage.was_opened());
+}
+
+TEST_F(PumpOfALeader, AFollowerIsOfferedTheSnapshotWhenWhatIsBeingFetchedGoes) {
+    stage.options.settings.snapshot.wal_keep_bytes = 0;
+    lag_and_start_again();
+    stage.before_opening(
+        ".wal",
+        [&] {
+            stage.take_snapshot();
+            stage.run_for(milliseconds(50));
+        },
+        ENOENT);
+    hears = true;
+    ASSERT_TRUE(stage.until([&] { return stage.was_opened(); }));
+    stage.peer(3).got.clear();
+    EXPECT_TRUE(
+        stage.until([&] { return WatchedStage::got(stage.peer(3), proto::FrameType::snapshot_offer); }));
+    EXPECT_EQ(has, Index{});
+    EXPECT_FALSE(stage.has_alarm("damaged"));
 }
 
 // Another leader may have put other entries there, and they would go out under the old term.
@@ -129,6 +173,15 @@ struct PumpOfAFollower : testing::Test {
         leader.log.buffer.cut_after(Index{keep});
         leader.log.append("another", leader.term);
     }
+    void commit(uint64_t index) {
+        leader.commit = Index{index};
+        leader.send(leader.log.last() + 1, leader.log.last());
+    }
+    uint64_t lsn_committed() {
+        pb::Request request;
+        request.mutable_status();
+        return stage.asked(request).status().commit_lsn();
+    }
     bool takes_the_last() {
         leader.send(leader.log.last(), leader.log.last());
         stage.run_for(milliseconds(50));
@@ -161,6 +214,26 @@ TEST_F(PumpOfAFollower, OneEntryIsReadAtATime) {
     });
     leader.send(Index{2}, Index{2});
     EXPECT_TRUE(stage.until([&] { return leader.acknowledged(Index{2}); }));
+}
+
+// Readers see the log up to that entry, and no new one may ever come.
+TEST_F(PumpOfAFollower, TheEntryAtTheCommitIsReadAgainWhenThatHasFailed) {
+    stage.before_opening(
+        ".wal", [] {}, EMFILE);
+    commit(2);
+    EXPECT_TRUE(stage.was_opened());
+    stage.run_for(seconds(2));
+    EXPECT_EQ(lsn_committed(), 2u);
+}
+
+TEST_F(PumpOfAFollower, TheCommitMayMoveOnWhileItsEntryIsRead) {
+    stage.before_opening(".wal", [&] {
+        commit(3);
+        EXPECT_EQ(lsn_committed(), 3u);
+    });
+    commit(2);
+    EXPECT_TRUE(stage.was_opened());
+    EXPECT_EQ(lsn_committed(), 3u);
 }
 
 /// Member 2 leads and offers a snapshot. Its files are those of another real member, of the same cluster.

@@ -62,6 +62,18 @@ TEST_F(GivingFiles, ACallThatFailsIsNeitherLossNorDamage) {
         }
 }
 
+// No archive can stand in for its segment.
+TEST_F(GivingFiles, ANewEntryThatCantBeReadIsNotGone) {
+    const Index newest = given.end(2) + 1;
+    feed(newest);
+    stage.storage.fault = [](uint64_t, const DiskCall& call) {
+        return Verdict{call.op == DiskOp::open && call.path.ends_with(".wal") ? EMFILE : 0};
+    };
+    EXPECT_EQ(code(asked(daemon::range_name(newest, newest))), proto::FileCode::failed);
+    stage.storage.fault = nullptr;
+    EXPECT_EQ(asked(daemon::range_name(newest, newest)).bytes, given.entries.at(newest));
+}
+
 TEST_F(GivingFiles, NothingIsLeftBehindTheEnd) {
     for (const std::string& name : {given_archive(0), node().snapshot()->state.name})
         for (const uint64_t more : {0, 1}) {
@@ -224,6 +236,25 @@ TEST(SnapshotFiles, ARepairDuringTheNextSnapshotKeepsItsSize) {
     rig.meddler.release();
     rig.expect_snapshot(2);
     EXPECT_EQ(rig.node().snapshot()->archives.front().file_bytes, size);
+}
+
+// The new file may be packed differently, so its parts wouldn't fit those that the client has.
+TEST(SnapshotFiles, ARepairEndsABackup) {
+    PlayedSources rig;
+    rig.start();
+    rig.feed_snapshot(2);
+    pb::Request request;
+    request.mutable_begin_save();
+    const uint64_t id = rig.stage.asked(request).save_begun().id();
+    pb::ReadSave& part = *request.mutable_read_save();
+    part.set_id(id), part.set_file(3), part.set_bytes_max(50);  // of the first archive
+    ASSERT_TRUE(rig.stage.asked(request).has_save_part());
+    rig.stage.storage.flip_bit(rig.path(given_archive(0)), 100, 1);
+    rig.verify();
+    ASSERT_TRUE(rig.until([&] { return archive_repaired(rig); }));
+    part.set_offset(50);
+    EXPECT_EQ(rig.stage.asked(request).error().what(), "an archive was repaired meanwhile");
+    EXPECT_EQ(static_cast<Errc>(rig.stage.asked(request).error().code()), Errc::not_found);
 }
 
 TEST(SnapshotFiles, OneThatATrimIsRemovingIsNotMissed) {

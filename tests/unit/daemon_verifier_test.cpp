@@ -4,6 +4,7 @@
 
 #include "proto/control.pb.h"
 #include "tests/support/played_leader.h"
+#include "tests/support/watched_stage.h"
 
 namespace raftd::sim {
 namespace {
@@ -83,6 +84,26 @@ TEST(Verifier, DamageInWhatWasReplacedIsGone) {
     reading.replace_behind(Index{5});
     reading.finish();
     EXPECT_EQ(reading.stage.node().dump().find("alarm=damaged"), std::string::npos);
+}
+
+// Otherwise it would name a file that isn't there, until the next scrub.
+TEST(Verifier, TheAlarmOfASegmentEndsWhenASnapshotLetsItGo) {
+    WatchedStage stage;
+    stage.options.settings.log.scrub_rate = 0;
+    stage.options.settings.snapshot.wal_keep_bytes = 0;
+    stage.start();
+    ASSERT_TRUE(stage.lead());
+    stage.append_records(40, std::string(16u << 10, 'a'));
+    pb::Request verify;
+    verify.mutable_verify()->set_run(7);
+    stage.before_opening(
+        ".wal", [] {}, EIO);
+    stage.ask(verify);
+    stage.run_for(seconds(1));
+    ASSERT_TRUE(stage.has_alarm("damaged wal/"));
+    stage.take_snapshot();
+    stage.run_for(milliseconds(200));
+    EXPECT_FALSE(stage.has_alarm("damaged"));
 }
 
 }  // namespace
