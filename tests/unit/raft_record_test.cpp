@@ -72,6 +72,20 @@ TEST(RaftRecord, AllOfACoreIsSavedAtAnyMoment) {
     EXPECT_GT(saved, 1000u);
 }
 
+// A Core is a value. A copy that lacked or shared some state would spoil a run that tries two event orders.
+TEST(RaftRecord, ACopyOfACoreGoesItsOwnWay) {
+    OneCore one;
+    one.lead();
+    Core copy(one.core);
+    one.acknowledges(2);
+    EXPECT_EQ(one.core.commit(), Index{1});
+    one.core = std::move(copy);
+    EXPECT_EQ(one.core.role(), Role::leader);
+    EXPECT_EQ(one.core.commit(), Index{});
+    one.acknowledges(3);
+    EXPECT_EQ(one.core.commit(), Index{1});
+}
+
 // Golden scripts and black boxes name values by these words.
 TEST(RaftText, NoTwoValuesHaveTheSameWords) {
     std::set<std::string> words;
