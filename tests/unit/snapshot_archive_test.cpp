@@ -8,6 +8,7 @@
 #include "tests/support/archive_log.h"
 #include "tests/support/hex.h"
 #include "tests/support/memory_files.h"
+#include "tests/support/short_files.h"
 
 namespace raftd::snapshot {
 namespace {
@@ -427,6 +428,27 @@ TEST_F(Archive, AFailedWriteOfTheLastFrameIsSaid) {
         return writer.finish(files);
     };
     EXPECT_GT(files.fail_each(written), 5u);
+}
+
+// A disk that fills may take a part of a write and report no error. The log is dropped for this file.
+TEST_F(Archive, AWriteThatComesShortIsAFullDisk) {
+    const ArchiveLog log = long_log(3000, 600);
+    for (uint64_t nth = 1;; ++nth) {
+        fakes::ShortFiles filling;
+        filling.make_dir("/s");
+        filling.short_write_at = nth;
+        ArchiveWriter writer("/s", log.before, 1);
+        const auto written = [&]() -> Result<ArchiveInfo> {
+            TRY_VOID(writer.add(filling, log.view()));
+            return writer.finish(filling);
+        }();
+        if (filling.short_write_at != 0) {  // there are fewer writes than that
+            EXPECT_GT(nth, 2u);
+            break;
+        }
+        ASSERT_FALSE(written) << nth;
+        EXPECT_EQ(written.error().what, "can't write /s/archive.tmp: No space left on device");
+    }
 }
 
 // It takes the unfinished frame and the running hash along.

@@ -153,6 +153,15 @@ TEST(LevelDbStore, OpeningWhatIsNotThereMakesNothing) {
     EXPECT_FALSE(fs::exists(nowhere));
 }
 
+// Else a check of simulated files would look at the real disk, and find no state to check.
+TEST(LevelDbStore, LooksForAnExistingOneAmongTheFilesItWasGiven) {
+    FaultEnv env;
+    LevelDbMaker maker("/data/state", &env);
+    EXPECT_EQ(maker.open_existing().error().code, Errc::not_found);
+    ASSERT_TRUE(maker.open());
+    EXPECT_TRUE(maker.open_existing());
+}
+
 /// Changes the database at /data/state as another program would.
 void change_behind_its_back(FaultEnv& env, const std::function<void(leveldb::DB&)>& change) {
     leveldb::Options options;
