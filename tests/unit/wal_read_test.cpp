@@ -171,6 +171,20 @@ TEST(WalRead, DroppedSegmentsAreGone) {
     rig.check_content();
 }
 
+// Else a reader would be sent to the archives for entries that it has in hand, with good checksums.
+TEST(WalRead, WhatWasReadFromASegmentThatIsDroppedMeanwhileCounts) {
+    WalRig rig;
+    fill(rig);
+    rig.wal->read({By::index, 1, 1000, kAll}, 5);
+    rig.wal->drop_below(rig.model.end(), 100 * rig.options.segment_bytes);  // the files stay as they are
+    ASSERT_GT(rig.wal->base().index, Index{1});
+    rig.until_quiet();
+    const ReadResult got = rig.wal->take_read().value();
+    ASSERT_EQ(got.code, ReadCode::ok) << got.what;
+    EXPECT_EQ(got.first, Index{1});
+    rig.expect_entries(got);
+}
+
 // P5: damage is found by checksum, named, and never delivered; what lies before it still is.
 TEST(WalRead, DamageIsNamedAndNeverReturned) {
     WalRig made;

@@ -157,6 +157,52 @@ TEST(WalStart, KeepsAFileWhoseGroupsCannotBeRead) {
     EXPECT_EQ(rig.storage.paths(), before);
 }
 
+// Without a seal before the gap, only the next header shows it. The start must not take it for half a roll.
+TEST(WalStart, RefusesALogThatLacksASegmentInTheMiddle) {
+    WalRig made;
+    leave_a_cut(made);
+    ASSERT_TRUE(made.start()) << made.why();
+    ASSERT_TRUE(made.until_durable(made.write(4, 1, {Term{4}, NodeId{2}})));
+    made.crash(sim::CrashPolicy::keep_all());
+    for (const bool sealed : {true, false}) {
+        const auto rig = made.copy();
+        if (!sealed) take_seal_back(rig->storage, 1);
+        ASSERT_EQ(sim::SimFiles(rig->storage).remove(segment_path("d/wal", 2)).error, 0);
+        EXPECT_FALSE(rig->start_unchecked());
+        EXPECT_EQ(rig->refused.code, Errc::damaged);
+        EXPECT_NE(rig->refused.what.find("3.wal at byte 0: the segment isn't a successor of"),
+                  std::string::npos)
+            << rig->why();
+    }
+}
+
+// H11: the log has an entry where the snapshot ends, but a deposed leader's. What follows it must go too.
+TEST(WalStart, BeginsAgainAfterASnapshotOfAnotherTermThanItsEntry) {
+    for (const Term term : {Term{2}, Term{4}}) {
+        WalRig rig;
+        leave_a_cut(rig);
+        rig.install(rig.snapshot_point(4, term));
+        ASSERT_TRUE(rig.start_unchecked()) << rig.why();
+        EXPECT_TRUE(rig.found.report.began_again);
+        EXPECT_EQ(rig.found.last, rig.options.base);
+        EXPECT_EQ(rig.found.hard, (HardState{Term{3}, NodeId{2}}));
+    }
+}
+
+// `raftctl fsck` and the offline readers only look. They must neither write nor show the log that is void.
+TEST(WalStart, OneThatOnlyLooksLeavesAnInstallUnfinished) {
+    WalRig rig;
+    leave_an_installed_snapshot(rig);
+    const std::vector<std::string> before = rig.storage.paths();
+    sim::SimFiles files(rig.storage);
+    Recovered found;
+    const auto looked = recover(files, rig.options, found, Repair::no);
+    ASSERT_FALSE(looked);
+    EXPECT_EQ(looked.error().code, Errc::conflict) << looked.error().what;
+    EXPECT_TRUE(found.report.began_again);
+    EXPECT_EQ(rig.storage.paths(), before);
+}
+
 // Neither block holds anything that isn't known from elsewhere, so neither may cost the member.
 TEST(WalStart, DoesWithoutAFooterOrAMarkerThatCannotBeRead) {
     WalRig made;

@@ -220,6 +220,24 @@ TEST(WalTrouble, AStopWritesTheClosingMarkerAtOnce) {
     EXPECT_EQ(rig.wal->counters().marker_groups, 2u);
 }
 
+// No write is in flight and the last group has its witness, and yet the log isn't done.
+TEST(WalTrouble, AStopWaitsForARollThatHasNoSegmentYet) {
+    WalRig rig;
+    begin(rig);
+    rig.storage.fault = [](uint64_t, const Call& call) {
+        return Verdict{call.op == DiskOp::fill ? ENOSPC : 0};
+    };
+    ASSERT_TRUE(rig.until_durable(rig.write(2, 0, {Term{2}, NodeId{1}})));  // this cut takes the spare
+    ASSERT_TRUE(rig.wal->closed());
+    const WriteId id = rig.write(1, 1, {Term{3}, NodeId{1}});
+    rig.wal->close_soon();
+    EXPECT_FALSE(rig.until_durable(id, seconds(1)));
+    ASSERT_FALSE(rig.wal->closed());
+    rig.storage.fault = nullptr;
+    while (!rig.wal->closed()) ASSERT_TRUE(rig.world->step());
+    EXPECT_EQ(rig.model.acked, id);
+}
+
 // A promise once made is never taken back by a later write.
 TEST(WalTrouble, TermAndVoteNeverGoBack) {
     for (HardState worse :
