@@ -24,6 +24,7 @@ namespace {
 
 namespace msg = raft::msg;
 constexpr int kRoundsMax = 8;
+constexpr Duration kCommittedReadPause = milliseconds(100);
 
 LogPoint point_of(const wal::ReadResult& result) {
     EntryCursor cursor(result.entries.view());
@@ -289,14 +290,15 @@ void Pump::advance_commit(Index commit) {
         return;
     }
     // After a restart the committed end can lie in files only.
-    if (committed_read_under_way_) return;
-    committed_read_under_way_ = true;
-    reader_.from_files({wal::ReadRequest::By::index, raw(commit), 1, commit}, ReadFrom::segments,
-                       [this](const wal::ReadResult& result) {
-                           committed_read_under_way_ = false;
-                           if (result.code == wal::ReadCode::ok && result.first > context_.committed.index)
-                               context_.committed = point_of(result);
-                       });
+    if (context_.now < committed_read_at_) return;
+    committed_read_at_ = kNever;
+    auto done = [this](const wal::ReadResult& result) {
+        const bool ok = result.code == wal::ReadCode::ok;
+        // A disk that refuses isn't asked again at once. Heartbeats bring the turn for the next try.
+        committed_read_at_ = context_.now + (ok ? Duration{} : kCommittedReadPause);
+        if (ok && result.first > context_.committed.index) context_.committed = point_of(result);
+    };
+    reader_.from_files({wal::ReadRequest::By::index, raw(commit), 1, commit}, ReadFrom::segments, done);
 }
 
 void Pump::role_changed(const raft::Output::RoleChange& role) {

@@ -87,8 +87,8 @@ private:
     WriteId durable_{};
     std::deque<Parked> parked_;  // by write id
     std::vector<FetchedRun> fetched_;
-    std::vector<Slice> slices_;  // scratch
-    bool committed_read_under_way_ = false;
+    std::vector<Slice> slices_;             // scratch
+    Instant committed_read_at_{INT64_MIN};  // not before; kNever: that read is under way
     struct Waiting {
         NodeId from;
         PeerMessage message;

@@ -218,11 +218,18 @@ TEST_F(PumpOfAFollower, OneEntryIsReadAtATime) {
 
 // Readers see the log up to that entry, and no new one may ever come.
 TEST_F(PumpOfAFollower, TheEntryAtTheCommitIsReadAgainWhenThatHasFailed) {
-    stage.before_opening(
-        ".wal", [] {}, EMFILE);
+    int tries = 0;
+    stage.storage.fault = [&](uint64_t, const DiskCall& call) {
+        if (call.op != DiskOp::open || call.makes || !call.path.ends_with(".wal")) return Verdict{};
+        ++tries;
+        return Verdict{EMFILE};
+    };
+    for (int heartbeat = 0; heartbeat < 15; ++heartbeat) commit(2);
+    EXPECT_GT(tries, 1);
+    EXPECT_LT(tries, 15) << "it pauses in between";
+    stage.storage.fault = nullptr;
+    stage.run_for(milliseconds(100));
     commit(2);
-    EXPECT_TRUE(stage.was_opened());
-    stage.run_for(seconds(2));
     EXPECT_EQ(lsn_committed(), 2u);
 }
 
