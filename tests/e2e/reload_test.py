@@ -45,12 +45,6 @@ class Reload(unittest.TestCase):
             self.assertEqual(cluster.records("n1")[0], (1, "one"))
             cluster.run("append", "three")
 
-    def test_settings_with_an_error_do_not_hold_up_a_new_certificate(self):
-        with Cluster(1, flags=["--tls"]) as cluster:
-            cluster.run("tls", "renew", "n1")
-            cluster.configure("n1", "limits", tails_max=0)
-            self.assertIn("taken=certificate", self.reload(cluster, "reloaded"))
-
     def test_the_service_manager_is_told_who_leads(self):
         """Without these notes its watchdog would end the member."""
         with Cluster(3, start=False) as cluster, socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:

@@ -8,6 +8,7 @@ import json
 import os
 import pathlib
 import shutil
+import signal
 import ssl
 import struct
 import subprocess
@@ -228,6 +229,17 @@ class Certificates(unittest.TestCase):
         said = self.run_("doctor", check=False).stdout
         self.assertRegex(said, "(?m)^warning +tls: .*/n1/tls/member.pem expires on .*: raftctl tls renew")
         self.assertRegex(said, "(?m)^warning +tls: others may read the key of .*/n1/tls/member.pem: chmod 600 ")
+
+
+class Reloading(unittest.TestCase):
+    def test_settings_with_an_error_do_not_hold_up_a_new_certificate(self):
+        with Cluster(1, flags=["--tls"]) as cluster:
+            log = cluster.folder / "n1" / "raftd.log"
+            cluster.run("tls", "renew", "n1")
+            cluster.configure("n1", "limits", tails_max=0)
+            seen = len(log.read_text())
+            cluster.signal("n1", signal.SIGHUP)
+            until(lambda: "taken=certificate" in log.read_text()[seen:], "the certificate is taken")
 
 
 class Joining(unittest.TestCase):
