@@ -218,9 +218,12 @@ TEST(WalStart, DoesWithoutAFooterOrAMarkerThatCannotBeRead) {
         make_bad_sectors(rig->storage, id, id == 1 ? footer : marker, 512);
         ASSERT_TRUE(rig->start()) << rig->why();
         EXPECT_EQ(rig->found.last, made.model.end());
-        EXPECT_EQ(rig->read({ReadRequest::By::index, 3, 20'000, Index{1}}).code, ReadCode::beyond);
         rig->check_content();
     }
+    // A footer that goes bad later is no damage of entries either.
+    ASSERT_TRUE(made.start_unchecked()) << made.why();
+    make_bad_sectors(made.storage, 1, footer, 512);
+    EXPECT_EQ(made.read({ReadRequest::By::index, 3, 20'000, Index{1}}).code, ReadCode::beyond);
 }
 
 /// Groups of four entries of term 2, and one of a single entry of term 3 after them.
