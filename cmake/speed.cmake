@@ -16,9 +16,11 @@ function(raftd_headers name)
     target_link_libraries(${name} PRIVATE raftd_flags ${ARG_LINK})
     target_precompile_headers(${name} PRIVATE ${raftd_std_headers} ${ARG_HEADERS})
     # ccache writes the new one beside the old one, and GCC would take the old one for what it is to compile.
+    # And it must not go by the preprocessor's output here (CCACHE_DEPEND): after a change of a comment it would give
+    # the old one, in which `#pragma once` doesn't know the changed file.
     if(CCACHE)
         set(gch CMakeFiles/${name}.dir/cmake_pch.hxx.gch)
-        set(remove_old "[ \"\${*#*${gch}}\" = \"$*\" ] || rm -f ${gch} && exec \"$@\"")
+        set(remove_old "[ \"\${*#*${gch}}\" = \"$*\" ] || rm -f ${gch} && CCACHE_DEPEND=1 exec \"$@\"")
         set_target_properties(${name} PROPERTIES CXX_COMPILER_LAUNCHER "sh;-c;${remove_old};sh;${launcher}")
     endif()
 endfunction()
