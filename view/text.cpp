@@ -114,12 +114,13 @@ std::string table_text(const std::vector<std::vector<std::string>>& rows, std::s
 }
 
 std::string table_text(std::vector<std::vector<Cell>> rows, std::string_view right, bool color) {
+    const auto to_right = [right](size_t column) { return column < right.size() && right[column] == 'r'; };
     std::vector<size_t> widths;
     for (auto& row : rows) {
         for (size_t i = 0; i < row.size(); ++i) {
             row[i].text = printable(row[i].text);
             if (i == widths.size()) widths.push_back(0);
-            if (i + 1 < row.size()) widths[i] = std::max(widths[i], row[i].text.size());
+            if (i + 1 < row.size() || to_right(i)) widths[i] = std::max(widths[i], row[i].text.size());
         }
         while (!row.empty() && row.back().text.empty()) row.pop_back();  // no spaces at a line's end
     }
@@ -128,11 +129,10 @@ std::string table_text(std::vector<std::vector<Cell>> rows, std::string_view rig
         for (size_t i = 0; i < row.size(); ++i) {
             const auto& [cell, tone] = row[i];
             const std::string pad(widths[i] - std::min(widths[i], cell.size()), ' ');
-            const bool to_right = i < right.size() && right[i] == 'r';
             if (i != 0) text += "  ";
-            if (to_right) text += pad;
+            if (to_right(i)) text += pad;
             text += color ? toned(cell, tone) : cell;
-            if (!to_right && i + 1 < row.size()) text += pad;
+            if (!to_right(i) && i + 1 < row.size()) text += pad;
         }
         text += "\n";
     }

@@ -4,6 +4,8 @@
 
 #include <gtest/gtest.h>
 
+#include "view/text.h"
+
 namespace raftd::view {
 namespace {
 
@@ -70,6 +72,12 @@ TEST(Top, ColourCostsNoWidth) {
         for (size_t at = colored.find(code); at != std::string::npos; at = colored.find(code))
             colored.erase(at, std::string_view(code).size());
     EXPECT_EQ(colored, plain);
+}
+
+TEST(Table, ALastColumnOfNumbersIsAlignedToo) {
+    const std::vector<std::vector<std::string>> rows{{"a", "1"}, {"bb", "100"}};
+    EXPECT_EQ(table_text(rows, "lr"), "a     1\nbb  100\n");
+    EXPECT_EQ(table_text(rows, "ll"), "a   1\nbb  100\n");
 }
 
 }  // namespace
