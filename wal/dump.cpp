@@ -64,17 +64,15 @@ public:
         switch (form_of_header(window_.at(0, kBlockBytes), id_, header)) {
             case Form::zero:
                 if (window_.error() != 0) return finished();  // unread, not zero
+                if (looks_like_group(window_.at(kFirstGroupAt, kBlockBytes), id_, kFirstGroupAt))
+                    return without_header();
                 dumped_.unused = true;
                 line("unused", 0)("id", id_)("file_bytes", window_.file_bytes());
                 return finished();
             case Form::too_new:
                 damage(0, Part::header, "the header was written by a newer version");
                 return finished();
-            case Form::bad:
-                damage(0, Part::header,
-                       "the segment's header is damaged: groups can't be checked without its salt");
-                list_unchecked();
-                return finished();
+            case Form::bad: return without_header();
             case Form::good: break;
         }
         key_ = {id_, header.salt};
@@ -86,6 +84,11 @@ public:
     }
 
 private:
+    Dumped without_header() {
+        damage(0, Part::header, "the segment's header is damaged: groups can't be checked without its salt");
+        list_unchecked();
+        return finished();
+    }
     Dumped finished() {
         if (window_.error() != 0)
             damage(window_.error_offset(), Part::file,

@@ -162,6 +162,19 @@ TEST(WalDump, AHeaderThatCannotBeReadIsDamage) {
     EXPECT_EQ(dumped.text, "damage at=0 what=\"can't be read: Input/output error\"\n");
 }
 
+TEST(WalDump, AHeaderOfZerosBeforeGroupsIsDamage) {
+    WalRig rig;
+    fill_log(rig);
+    int failed = 0;
+    uint64_t written = 0;
+    const auto file = rig.storage.open(segment_path("d/wal", 1), false, false, false, failed);
+    ASSERT_EQ(rig.storage.write(*file, 0, std::vector<std::byte>(kBlockBytes), written), 0);
+    const Dumped dumped = dump(rig.storage, 1);
+    EXPECT_FALSE(dumped.unused);
+    EXPECT_EQ(dumped.damages, 1u);
+    EXPECT_EQ(lines_of(dumped.text, "group "), 3u) << dumped.text;
+}
+
 // `raftctl fsck` calls the first harmless, and the second a loss.
 TEST(WalDump, TellsALostMarkerFromLostEntries) {
     WalRig rig;
