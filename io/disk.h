@@ -26,7 +26,7 @@ public:
     virtual void write(FileId file, uint64_t offset, std::span<const Slice> parts, Token token) = 0;
     /// Makes a new file of `bytes` zeros and syncs it and its directory; Completed::file names it, open. The
     /// zeros are written, so that later syncs commit no metadata. Runs in the background beside the writes.
-    /// On failure nothing is left behind.
+    /// On failure nothing is left behind, or else no other file is made until it could be removed.
     virtual void create(std::string_view path, uint64_t bytes, Token token) = 0;
     /// The same out of a file that nobody needs any more, which is gone then: no block is freed, and none but
     /// the first `cleared` bytes written; the others are what they were. Where it doesn't fit (another size,

@@ -116,13 +116,24 @@ bool FileThread::renew(Request& request) {
         return true;
     }
     request.file.reset();
-    for (const std::string& left : {request.old, unfinished, request.path})
+    left_ = request.path;
+    request.error = remove_left();
+    for (const std::string& left : {request.old, unfinished})
         if (::unlink(left.c_str()) != 0 && errno != ENOENT) request.error = errno;
     if (request.error == 0) request.error = posix::sync_dir(dir);
     return request.error != 0;
 }
 
+int FileThread::remove_left() {
+    if (!left_.empty() && ::unlink(left_.c_str()) != 0 && errno != ENOENT) return errno;
+    left_.clear();
+    return 0;
+}
+
 void FileThread::create(Request& request) {
+    // A start can do with a half-made segment at the end of the log, but not with one in its middle.
+    request.error = remove_left();
+    if (request.error != 0) return;
     if (!request.old.empty() && renew(request)) return;
     int descriptor = posix::open_file(request.path, O_RDWR | O_CREAT | O_EXCL, request.error);
     if (descriptor < 0) return;
@@ -130,10 +141,12 @@ void FileThread::create(Request& request) {
     fill(request);
     if (request.error == 0) request.error = posix::sync_all(descriptor, request.path);
     if (request.error == 0) request.error = posix::sync_dir(posix::parent_of(request.path));
-    if (request.error == 0)
+    if (request.error == 0) {
         request.made = table_.add(request.file);
-    else
-        ::unlink(request.path.c_str());
+        return;
+    }
+    left_ = request.path;
+    remove_left();
 }
 
 void FileThread::fill(Request& request) {

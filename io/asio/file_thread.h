@@ -23,6 +23,8 @@ private:
     void carry_out(Request& request);
     void create(Request& request);
     bool renew(Request& request);
+    /// Removes `left_`. Returns errno; 0 if there is no such file any more.
+    int remove_left();
     void fill(Request& request);
     int write_zeros(Request& request, uint64_t bytes);
     /// When the next piece is due if one of `piece_bytes` was due at `due_ns`.
@@ -37,6 +39,7 @@ private:
     std::mutex mutex_;
     std::condition_variable work_;
     std::deque<RequestPtr> queue_;
+    std::string left_;          // what a creation that failed couldn't remove
     int64_t rate_from_ns_ = 0;  // what the disk thread writes a second, as last seen
     uint64_t rate_from_bytes_ = 0, bytes_a_second_ = 0;
     std::atomic<bool> stopping_ = false, hurried_ = false;

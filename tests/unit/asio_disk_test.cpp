@@ -82,6 +82,24 @@ TEST_F(DiskTest, AFileThatNobodyNeedsBecomesANewOne) {
     EXPECT_FALSE(std::filesystem::exists(fresh));
 }
 
+// A folder stands for a file that can be neither replaced nor removed.
+TEST_F(DiskTest, NoFileIsMadeWhileAHalfMadeOneCantBeRemoved) {
+    const std::string old = folder / "old", stuck = folder / "stuck", next = folder / "next";
+    std::ofstream(old) << std::string(8192, 'x');
+    std::filesystem::create_directory(stuck);
+    disk.renew(old, stuck, 8192, 4096, Token{1});
+    disk.create(next, 8192, Token{2});
+    ASSERT_TRUE(wait_for(Token{2}));
+    EXPECT_EQ(world.find(Token{1})->error, EISDIR);
+    EXPECT_EQ(world.find(Token{2})->error, EISDIR);
+    EXPECT_FALSE(std::filesystem::exists(next));
+
+    std::filesystem::remove(stuck);
+    std::ofstream(stuck) << "half";
+    EXPECT_NE(create(next, 8192, Token{3}), kNoFile);
+    EXPECT_FALSE(std::filesystem::exists(stuck));
+}
+
 TEST_F(DiskTest, CompletesWritesInOrder) {
     FileId file = create(folder / "a", 8192, Token{100});
     world.completed.clear();
