@@ -40,7 +40,7 @@ struct Node::Parts {
     MemberChanges changes{context, replica, peers, clients};
     Installer installer{context, replica, peers, applier, compaction, chains};
     Repair repair{context, replica, *wal, reader, peers, compaction};
-    FileServer file_server{context, peers, transfer_pin, reader, compaction, repair};
+    FileServer file_server{context, replica, peers, transfer_pin, reader, compaction, repair};
     Verifier verifier{context, *wal, reader, compaction, repair};
     VerifyRequests verify_requests{context, replica, clients, *wal, reader, applier, verifier};
     FeatureChanges features{context, replica, applier.state(), peers, clients, pending};

@@ -101,6 +101,10 @@ struct FilePart {  // then the bytes
     uint64_t tag;       // of the file: equal tags, equal bytes
     uint64_t checksum;  // XXH3-64 of the bytes that follow
 };
+struct FilePartAndTerm {  // what is sent since 0.1.0
+    FilePart part;
+    uint64_t term;  // of the sender: all that it gives was committed in this one or before
+};
 
 static_assert(sizeof(SnapshotOffer) == 32 && sizeof(FileAsk) == 128 && sizeof(FilePart) == 48);
 static_assert(sizeof(Trailer) == 64 && sizeof(AppendEntries) == 56);

@@ -12,6 +12,7 @@ constexpr Index kIndexMax{uint64_t{1} << 62};
 // Each election raises the term by one, so no member can have missed this many. Without the limit, a single
 // wrong message could bring all members to the last term there is, and no leader could be elected any more.
 constexpr uint64_t kTermLeap = uint64_t{1} << 40;
+bool plausible(Term said, Term own) { return said != Term{} && said < kTermMax && said <= own + kTermLeap; }
 
 /// The term that a message speaks for; a pre-vote and its grant name a term that no member is in yet.
 struct Spoken {
@@ -159,7 +160,11 @@ void Core::State::on(const ev::Link& event) {
         std::min(follower->election_at, now + Duration{static_cast<int64_t>(random.below(within))});
 }
 
+// The source's snapshot may end with an old entry that was committed in its present term (figure 8). A leader
+// of an earlier term may have another entry there, and must not be listened to once the snapshot is in force.
 void Core::State::on(const ev::Heard& event) {
+    if (!plausible(event.term, hard.term)) return;
+    if (event.term > hard.term) return become_follower(event.term, NodeId{});
     const auto* follower = as<Follower>();
     if (follower != nullptr && event.term == hard.term && event.from == follower->leader)
         heard_leader(event.from);
@@ -169,8 +174,7 @@ Core::Taken Core::State::on(const ev::Message& event) {
     const Taken nothing{log.last(), log.last()};
     if (event.from == self || event.from == NodeId{}) return nothing;
     const Spoken spoken = spoken_term(event.message);
-    if (spoken.term == Term{} || spoken.term >= kTermMax || spoken.term > hard.term + kTermLeap)
-        return nothing;
+    if (!plausible(spoken.term, hard.term)) return nothing;
     meet(event.from);
     if (const auto* answer_in = std::get_if<msg::VoteOk>(&event.message)) hear_of_removal(*answer_in);
     if (term_rule(event)) return {log.last(), log.last()};

@@ -80,7 +80,7 @@ struct Fetched {
     uint64_t bytes;
     Got got;
 };
-/// Bulk bytes of an install came in: counts as hearing from the leader of that term.
+/// Bulk bytes of an install came in from a member that is in that term. If it leads, it counts as heard.
 struct Heard {
     NodeId from;
     Term term;

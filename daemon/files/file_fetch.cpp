@@ -162,7 +162,9 @@ void FileFetch::frame(io::ConnId conn, const io::Frame& frame) {
     if (!good) return end(Ended::How::failed, "the other end answers what wasn't asked");
     requests_.pop_front();
     moved_at_ = context_.now;
-    heard_ = true;
+    proto::FilePartAndTerm longer{};
+    proto::read_fixed(frame.bytes.view(), longer);
+    heard_ = Term{longer.term};
     const Slice bytes = frame.bytes.from(proto::fixed_size(frame.bytes.view()));
     switch (static_cast<proto::FileCode>(fixed.code)) {
         case proto::FileCode::ok: break;

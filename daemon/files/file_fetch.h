@@ -58,8 +58,8 @@ public:
     uint64_t bytes_fetched() const { return bytes_fetched_; }
     /// Of the file under way, on this disk.
     uint64_t file_bytes_written() const { return written_upto_; }
-    /// Bytes came in since this was asked last: counts as hearing from the source.
-    bool take_heard() { return std::exchange(heard_, false); }
+    /// The source's term, if bytes came in since this was asked last; 0 if the source doesn't say it.
+    std::optional<Term> take_heard() { return std::exchange(heard_, std::nullopt); }
 
 private:
     struct WriteJob;
@@ -81,7 +81,8 @@ private:
     const For for_;
     NodeId source_{};
     io::ConnId conn_ = io::kNoConn;
-    bool up_ = false, heard_ = false, manifest_asked_ = false;
+    std::optional<Term> heard_;
+    bool up_ = false, manifest_asked_ = false;
     bool probing_ = false;                   // the first answer is only to say which file it is
     std::string name_;                       // of the file being fetched; empty: none, or the manifest
     std::string manifest_;                   // what has come of it

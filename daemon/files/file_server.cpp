@@ -175,8 +175,8 @@ void FileServer::file_read(Job& job) {
 }
 
 void FileServer::answer(io::ConnId conn, const proto::FilePart& part, const Slice& bytes) {
-    proto::FilePart fixed = part;
-    fixed.size = sizeof fixed;
+    proto::FilePartAndTerm fixed{part, raw(replica_.core().term())};
+    fixed.part.size = sizeof fixed;
     Slice parts[2] = {
         proto::make_frame_head(proto::FrameType::file_part, 0, proto::fixed_bytes(fixed), bytes.size()),
         bytes};

@@ -26,9 +26,10 @@ public:
     static constexpr uint32_t kPartBytesMax = 1u << 20;
     static constexpr size_t kAsksMax = 16;  // of one connection; beyond, it is closed
 
-    FileServer(Context& context, Peers& peers, TransferPin& pin, LogReader& reader, Compaction& compaction,
-               const Repair& repair)
+    FileServer(Context& context, const Replica& replica, Peers& peers, TransferPin& pin, LogReader& reader,
+               Compaction& compaction, const Repair& repair)
         : context_(context),
+          replica_(replica),
           peers_(peers),
           pin_(pin),
           reader_(reader),
@@ -61,6 +62,7 @@ private:
     void answer(io::ConnId conn, const proto::FilePart& part, const Slice& bytes);
 
     Context& context_;
+    const Replica& replica_;
     Peers& peers_;
     TransferPin& pin_;
     LogReader& reader_;

@@ -159,8 +159,9 @@ void Installer::needed(const raft::Output::Install& install) {
 
 void Installer::begin_turn() {
     if (fetch_.deadline() <= context_.now) fetch_.tick(context_.now);
-    if (fetch_.take_heard())
-        replica_.step(context_.now, raft::ev::Heard{fetch_.source(), replica_.core().term()});
+    if (const std::optional<Term> term = fetch_.take_heard())
+        replica_.step(context_.now,
+                      raft::ev::Heard{fetch_.source(), std::max(*term, replica_.core().term())});
     while (auto end = fetch_.take_ended()) ended(std::move(*end));
     if (replica_.core().leader() == NodeId{}) wanted_at_ = context_.now;  // what is here may still be wanted
     // The leader no longer offers one: its log reaches this member after all.

@@ -24,6 +24,7 @@ struct PlayedSources {
         std::string name;  // that was asked for
         proto::FrameType type = proto::FrameType::file_part;
         proto::FilePart part{};
+        Term term{};  // 0: the answer has none, as those of version 0.1.0
         std::string bytes{};
         int times = 1;  // that it is sent
         bool hangs_up = false;
@@ -220,8 +221,11 @@ private:
             reply.refuse();
         }
         if (lie) lie(reply);
-        const Slice frame =
-            proto::make_frame(reply.type, 0, proto::fixed_bytes(reply.part), as_bytes(reply.bytes));
+        proto::FilePartAndTerm longer{reply.part, raw(reply.term)};
+        longer.part.size = sizeof longer;
+        const ByteView fixed =
+            reply.term == Term{} ? proto::fixed_bytes(reply.part) : proto::fixed_bytes(longer);
+        const Slice frame = proto::make_frame(reply.type, 0, fixed, as_bytes(reply.bytes));
         for (int i = 0; i < reply.times; ++i) stage.deliver(sent.conn, frame, true);
         if (reply.hangs_up) picked.erase(sent.conn), hang_up(sent.conn);
     }

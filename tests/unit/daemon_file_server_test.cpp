@@ -38,9 +38,10 @@ struct FileServerTest : testing::Test {
         EXPECT_TRUE(stage.until([&] { return !stage.others.empty(); })) << name;
         if (stage.others.empty()) return {};
         const Slice payload = stage.others.front().payload();
-        proto::FilePart part{};
-        EXPECT_TRUE(proto::read_fixed(payload.view(), part));
-        return {static_cast<proto::FileCode>(part.code),
+        proto::FilePartAndTerm fixed{};
+        EXPECT_TRUE(proto::read_fixed(payload.view(), fixed));
+        EXPECT_EQ(Term{fixed.term}, stage.node().core().term());
+        return {static_cast<proto::FileCode>(fixed.part.code),
                 std::string(as_text(payload.from(proto::fixed_size(payload.view())).view()))};
     }
 };

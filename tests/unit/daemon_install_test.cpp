@@ -97,6 +97,15 @@ TEST(Install, TakesNoLargeStateThatIsWrong) {
     rig.expect_snapshot(1);
 }
 
+// Its messages may be lost while its files arrive. A leader of the term in between isn't listened to then.
+TEST(Install, BringsTheTermOfItsSource) {
+    PlayedSources rig;
+    begin_install(rig);
+    rig.lie = [](InstallReply& reply) { reply.term = Term{7}; };
+    expect_installed(rig);
+    EXPECT_GE(rig.node().core().term(), Term{7});
+}
+
 // The format allows it, so a source can send it.
 TEST(Install, AManifestMayNameNoUsedIds) {
     PlayedSources rig;

@@ -66,6 +66,19 @@ TEST(RaftFollower, OnlyADownloadOfThePresentTermPutsTheElectionOff) {
     EXPECT_EQ(one.core.deadline(), due + milliseconds(100));
 }
 
+// Figure 8: entry 2 of term 2 was committed in term 4, while the leader of term 3 has its own entry there.
+TEST(RaftFollower, ADeposedLeaderDoesntContradictASnapshot) {
+    OneCore one({.term = Term{3}});
+    one.step(ev::Heard{NodeId{3}, Term{4}});
+    one.step(ev::Installed{{Term{2}, Index{2}}, members_named({1, 2, 3})});
+    one.from(2, msg::Append{Term{3}, {Term{3}, Index{2}}, Index{2}, {}, 1});
+    one.turn();
+    EXPECT_FALSE(one.output.diverged);
+    EXPECT_EQ(one.core.term(), Term{4});
+    one.step(ev::Heard{NodeId{3}, Term{uint64_t{1} << 50}});
+    EXPECT_EQ(one.core.term(), Term{4}) << "nobody has missed so many elections";
+}
+
 TEST(RaftFollower, WhatIsMeantForALeaderChangesNothing) {
     OneCore one;
     const Core::Taken taken = one.propose();
