@@ -12,5 +12,5 @@ foreach(script ${scripts})
         ENVIRONMENT "RAFTD_BUILD=${CMAKE_BINARY_DIR};PYTHONDONTWRITEBYTECODE=1")
 endforeach()
 # These measure a member's memory, of which the address sanitizer would hold 256 MiB back.
-set_tests_properties(e2e.hung_disk e2e.limits PROPERTIES
+set_tests_properties(e2e.bounded e2e.hung_disk e2e.limits PROPERTIES
     ENVIRONMENT_MODIFICATION "ASAN_OPTIONS=string_append::quarantine_size_mb=8")

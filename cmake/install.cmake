@@ -40,7 +40,10 @@ foreach(library raftd_archive raftd_shared)
 endforeach()
 set(symbols ${CMAKE_BINARY_DIR}/libraftd.map)
 configure_file(cmake/libraftd.map.in ${symbols} @ONLY)
-target_link_options(raftd_shared PRIVATE -Wl,--version-script=${symbols} -Wl,-z,defs)
+target_link_options(raftd_shared PRIVATE -Wl,--version-script=${symbols})
+if(NOT RAFTD_SANITIZE)  # clang links a sanitizer's runtime into the program alone
+    target_link_options(raftd_shared PRIVATE -Wl,-z,defs)
+endif()
 target_link_libraries(raftd_shared PUBLIC protobuf::libprotobuf PRIVATE OpenSSL::SSL PkgConfig::XXHASH Threads::Threads)
 # The algorithm alone needs none of the libraries that the client does.
 target_link_libraries(raftd_archive INTERFACE PkgConfig::XXHASH)

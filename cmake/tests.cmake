@@ -71,21 +71,20 @@ add_test(NAME sim.flips COMMAND test_flips --gtest_brief=1 --gtest_filter=*Rando
 set_tests_properties(sim.flips PROPERTIES LABELS sim-long TIMEOUT ${timeout} ENVIRONMENT RAFTD_FLIPS=10000)
 
 # tests/disk_calls: the real disk held against the simulated one, and faults at its Nth call, through a preloaded
-# library. A sanitizer wants to be the first library itself: NOT TESTED there.
-if(NOT RAFTD_SANITIZE)
-    add_library(raftd_disk_shim MODULE ${CMAKE_SOURCE_DIR}/tests/disk_calls/shim.cpp)
-    target_compile_features(raftd_disk_shim PRIVATE cxx_std_20)
-    file(GLOB sources CONFIGURE_DEPENDS ${CMAKE_SOURCE_DIR}/tests/disk_calls/*.cpp)
-    list(REMOVE_ITEM sources ${CMAKE_SOURCE_DIR}/tests/disk_calls/shim.cpp)
-    add_executable(test_disk_calls ${sources})
-    raftd_together(test_disk_calls ${RAFTD_UNITY_TESTS})
-    target_link_libraries(test_disk_calls PRIVATE raftd_snapshot raftd_wal raftd_asio raftd_sim GTest::gtest)
-    raftd_as_test(test_disk_calls)
-    target_compile_definitions(test_disk_calls PRIVATE RAFTD_DISK_SHIM="$<TARGET_FILE:raftd_disk_shim>")
-    add_dependencies(test_disk_calls raftd_disk_shim)
-    add_test(NAME disk.calls COMMAND test_disk_calls --gtest_brief=1)
-    set_tests_properties(disk.calls PROPERTIES LABELS disk TIMEOUT 300)
-endif()
+# library.
+add_library(raftd_disk_shim MODULE ${CMAKE_SOURCE_DIR}/tests/disk_calls/shim.cpp)
+target_compile_features(raftd_disk_shim PRIVATE cxx_std_20)
+file(GLOB sources CONFIGURE_DEPENDS ${CMAKE_SOURCE_DIR}/tests/disk_calls/*.cpp)
+list(REMOVE_ITEM sources ${CMAKE_SOURCE_DIR}/tests/disk_calls/shim.cpp)
+add_executable(test_disk_calls ${sources})
+raftd_together(test_disk_calls ${RAFTD_UNITY_TESTS})
+target_link_libraries(test_disk_calls PRIVATE raftd_snapshot raftd_wal raftd_asio raftd_sim GTest::gtest)
+raftd_as_test(test_disk_calls)
+target_compile_definitions(test_disk_calls PRIVATE RAFTD_DISK_SHIM="$<TARGET_FILE:raftd_disk_shim>")
+add_dependencies(test_disk_calls raftd_disk_shim)
+add_test(NAME disk.calls COMMAND test_disk_calls --gtest_brief=1)
+math(EXPR timeout "300 * ${RAFTD_SLOWER}")
+set_tests_properties(disk.calls PROPERTIES LABELS disk TIMEOUT ${timeout})
 
 # tests/model: everything that can happen to three cores, breadth-first within bounds.
 set(model ${CMAKE_SOURCE_DIR}/tests/model)
@@ -127,3 +126,11 @@ add_executable(raft_scenario ${CMAKE_SOURCE_DIR}/tests/scenarios/main.cpp
                              ${CMAKE_SOURCE_DIR}/tests/scenarios/shrink.cpp
                              ${CMAKE_SOURCE_DIR}/tests/support/raft_script.cpp)
 target_link_libraries(raft_scenario PRIVATE raftd_raft_rig raftd_sim)
+
+# A test may kill a process, or expect it to fail, and so miss what a sanitizer says of it. The presets therefore send
+# all reports to files. After the last test they are printed, and any one of them fails the run.
+if(RAFTD_SANITIZE)
+    file(WRITE ${CMAKE_BINARY_DIR}/reports.sh
+         "! find . -maxdepth 1 -name 'report.*' -print -exec cat {} ';' -delete | grep ^\n")
+    file(WRITE ${CMAKE_BINARY_DIR}/CTestCustom.cmake "set(CTEST_CUSTOM_POST_TEST \"sh reports.sh\")\n")
+endif()

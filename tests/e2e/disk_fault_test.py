@@ -26,8 +26,6 @@ FAULTS = [
 
 class DiskFaults(unittest.TestCase):
     def setUp(self):
-        if not SHIM.exists():
-            self.skipTest("NOT TESTED: failing disk calls of a real member (a sanitizer's build preloads nothing)")
         self.acknowledged = {}  # record -> lsn
         self.sent = 0
         self.outcomes = collections.Counter()

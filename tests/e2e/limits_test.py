@@ -50,7 +50,7 @@ class Memory(unittest.TestCase):
     def test_no_client_takes_a_members_memory(self):
         with Cluster(1) as cluster:
             process = pathlib.Path("/proc") / str(cluster.pid("n1"))
-            sanitized = "libasan" in (process / "maps").read_text()
+            sanitized = b"__asan_init" in (process / "exe").read_bytes()
 
             def resident():
                 lines = (process / "status").read_text().splitlines()

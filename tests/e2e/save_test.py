@@ -55,8 +55,6 @@ class Save(unittest.TestCase):
 
     def test_a_disk_that_is_full_when_it_syncs(self):
         shim = BUILD / "libraftd_disk_shim.so"
-        if not shim.exists():
-            self.skipTest("NOT TESTED: a backup that can't be synced (a sanitizer's build preloads nothing)")
         with Cluster(1) as cluster:
             cluster.run("append", "one")
             there = cluster.work / "backups"

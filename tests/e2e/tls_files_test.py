@@ -198,7 +198,6 @@ class Certificates(unittest.TestCase):
         restart += [json.loads(self.run_("tls", "init", "-o", "json").stdout)["restart_all"] for _ in range(2)]
         self.assertEqual(restart, [True, True, False])
 
-    @unittest.skipUnless(SHIM.exists(), "NOT TESTED: a clock that is behind (a sanitizer's build preloads nothing)")
     def test_a_clock_that_is_behind_signs_nothing(self):
         self.make("--tls")
         before = self.files()

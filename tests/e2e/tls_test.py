@@ -52,8 +52,6 @@ class Secured(unittest.TestCase):
 
     def test_3_a_machine_with_a_wrong_clock_joins_once_that_is_right(self):
         shim, clock = BUILD / "libraftd_disk_shim.so", self.cluster.work / "clock"
-        if not shim.exists():
-            self.skipTest("NOT TESTED: a machine with a wrong clock (a sanitizer's build preloads nothing)")
         clock.write_bytes(struct.pack("<q", 3 * 86400 * 10**9))
         with unittest.mock.patch.dict(ENVIRONMENT, {"LD_PRELOAD": str(shim), "RAFTD_SHIM_CLOCK": str(clock)}):
             said = self.cluster.run("member", "add", "n5", "--local", check=3).stderr
