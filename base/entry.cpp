@@ -83,7 +83,7 @@ EntryFault check_body(const EntryHeader& header, ByteView body) {
     return total == body.size() ? EntryFault::none : EntryFault::records;
 }
 
-const EntryHeader* EntryCursor::next() {
+const EntryHeader* EntryCursor::next() & {
     if (remaining() < kEntryHeaderBytes) return nullptr;
     std::memcpy(&header_, bytes_.data() + at_, kEntryHeaderBytes);
     if (remaining() < encoded_bytes(header_)) return nullptr;

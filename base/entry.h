@@ -89,7 +89,8 @@ class EntryCursor {
 public:
     explicit EntryCursor(ByteView bytes) : bytes_(bytes) {}
     /// The next entry's header, or nothing at the end (then `remaining()` says whether bytes are left over).
-    const EntryHeader* next();
+    /// It lies in the cursor, and is valid until the next call.
+    const EntryHeader* next() &;
     ByteView body() const { return body_; }
     /// Header and body of the entry last returned.
     ByteView entry() const { return entry_; }

@@ -24,7 +24,8 @@ struct PumpOfALeader : testing::Test {
             const auto* append = std::get_if<raft::msg::Append>(&message.message);
             if (append == nullptr) return false;
             EXPECT_GE(append->term, term_oldest);
-            if (const EntryHeader* first = EntryCursor(message.entry_bytes.view()).next()) {
+            EntryCursor cursor(message.entry_bytes.view());
+            if (const EntryHeader* first = cursor.next()) {
                 EXPECT_EQ(Index{first->index}, append->prev.index + 1);
             }
             if (hears && has < falls_silent_at) answer(peer, *append);
