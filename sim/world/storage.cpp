@@ -82,12 +82,12 @@ uint64_t SimStorage::free_bytes() const {
 }
 
 InodeRef SimStorage::open(std::string_view path, bool create, bool exclusive, bool truncate, int& error) {
-    auto found = visible_.find(path);
-    const bool makes = found == visible_.end() ? create : truncate;
+    const bool makes = visible_.contains(path) ? truncate : create;
     Verdict verdict = begin({DiskOp::open, path, 0, 0, makes});
     error = verdict.error;
     if (error != 0) return nullptr;
-    if (found != visible_.end()) {
+    // Only now: a test's `fault` may let the member run, which may remove the file.
+    if (const auto found = visible_.find(path); found != visible_.end()) {
         if (exclusive)
             error = EEXIST;
         else if (found->second->directory)
