@@ -338,6 +338,8 @@ int unlink(const char* path) noexcept {
     return static_cast<int>(syscall(SYS_unlink, path));
 }
 int mkdir(const char* path, mode_t mode) noexcept {
+    // A sanitizer makes the folder for its reports before it can serve a lock, and before `environ` is set.
+    if (environ == nullptr) return static_cast<int>(syscall(SYS_mkdir, path, mode));
     Lock lock;
     begin_locked();
     if (is_ours(path)) {
