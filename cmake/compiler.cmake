@@ -67,6 +67,10 @@ set(RAFTD_SLOWER 1)  # tests may take so many times as long
 if(RAFTD_COVERAGE OR RAFTD_SANITIZE)
     set(RAFTD_SLOWER 6)
 endif()
+set(RAFTD_FEWER 1)  # random runs are so many times fewer
+if(RAFTD_SANITIZE MATCHES address)
+    set(RAFTD_FEWER 10)  # each takes 10 to 15 times as long
+endif()
 if(RAFTD_COVERAGE)
     # The counters lie in a mapped file (%c), so what a member did before kill -9 counts. All processes of a program
     # share that file (%m). Only the product has counters: those of tests and libraries would cost most of the time.
@@ -88,6 +92,8 @@ if(RAFTD_SANITIZE)
     raftd_compile(-fsanitize=${RAFTD_SANITIZE} -fno-sanitize-recover=all)
     add_link_options(-fsanitize=${RAFTD_SANITIZE})
     raftd_compile(-DRAFTD_SANITIZED)
+    # This check opens a pipe to look at an object. In a process without free descriptors it calls every object bad.
+    raftd_compile(-fno-sanitize=vptr)
     if(RAFTD_SANITIZE MATCHES thread)
         # The thread sanitizer doesn't see fences, and GCC warns of each one; Asio can do without them.
         raftd_define(BOOST_ASIO_DISABLE_FENCED_BLOCK)
