@@ -67,10 +67,6 @@ set(RAFTD_SLOWER 1)  # tests may take so many times as long
 if(RAFTD_COVERAGE OR RAFTD_SANITIZE)
     set(RAFTD_SLOWER 6)
 endif()
-set(RAFTD_FEWER 1)  # random runs are so many times fewer
-if(RAFTD_SANITIZE MATCHES address)
-    set(RAFTD_FEWER 10)  # each takes 10 to 15 times as long
-endif()
 if(RAFTD_COVERAGE)
     # The counters lie in a mapped file (%c), so what a member did before kill -9 counts. All processes of a program
     # share that file (%m). Only the product has counters: those of tests and libraries would cost most of the time.

@@ -9,7 +9,7 @@ foreach(script ${scripts})
     string(REGEX REPLACE "_test$" "" name ${name})
     add_test(NAME e2e.${name} COMMAND ${Python3_EXECUTABLE} ${script})
     set_tests_properties(e2e.${name} PROPERTIES LABELS e2e RUN_SERIAL ON TIMEOUT ${timeout}
-        ENVIRONMENT "RAFTD_BUILD=${CMAKE_BINARY_DIR};RAFTD_SLOWER=${RAFTD_SLOWER};PYTHONDONTWRITEBYTECODE=1")
+        ENVIRONMENT "RAFTD_BUILD=${CMAKE_BINARY_DIR};PYTHONDONTWRITEBYTECODE=1")
 endforeach()
 # These measure a member's memory, of which the address sanitizer would hold 256 MiB back.
 set_tests_properties(e2e.bounded e2e.hung_disk e2e.limits PROPERTIES

@@ -56,9 +56,7 @@ raftd_as_test(test_crash BUSY)
 add_test(NAME unit.crash COMMAND test_crash --disks-min 2000 --gtest_brief=1 --gtest_filter=-*Slow*)
 set_tests_properties(unit.crash PROPERTIES LABELS unit)
 math(EXPR timeout "600 * ${RAFTD_SLOWER}")
-math(EXPR disks "3000 / ${RAFTD_FEWER}")
-math(EXPR disks_min "20000 / ${RAFTD_FEWER}")
-add_test(NAME sim.crash COMMAND test_crash --disks ${disks} --disks-min ${disks_min} --gtest_brief=1)
+add_test(NAME sim.crash COMMAND test_crash --disks 3000 --disks-min 20000 --gtest_brief=1)
 set_tests_properties(sim.crash PROPERTIES LABELS sim-long TIMEOUT ${timeout})
 # tests/flips: single bits of a data directory rot.
 file(GLOB sources CONFIGURE_DEPENDS ${CMAKE_SOURCE_DIR}/tests/flips/*.cpp)
@@ -70,8 +68,7 @@ raftd_as_test(test_flips BUSY)
 add_test(NAME unit.flips COMMAND test_flips --gtest_brief=1)
 set_tests_properties(unit.flips PROPERTIES LABELS unit)
 add_test(NAME sim.flips COMMAND test_flips --gtest_brief=1 --gtest_filter=*RandomBits*)
-math(EXPR flips "10000 / ${RAFTD_FEWER}")
-set_tests_properties(sim.flips PROPERTIES LABELS sim-long TIMEOUT ${timeout} ENVIRONMENT RAFTD_FLIPS=${flips})
+set_tests_properties(sim.flips PROPERTIES LABELS sim-long TIMEOUT ${timeout} ENVIRONMENT RAFTD_FLIPS=10000)
 
 # tests/disk_calls: the real disk held against the simulated one, and faults at its Nth call, through a preloaded
 # library.

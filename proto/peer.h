@@ -101,7 +101,7 @@ struct FilePart {  // then the bytes
     uint64_t tag;       // of the file: equal tags, equal bytes
     uint64_t checksum;  // XXH3-64 of the bytes that follow
 };
-struct FilePartAndTerm {  // what is sent since 0.1.0
+struct FilePartAndTerm {  // version 0.1.0 sends only the part
     FilePart part;
     uint64_t term;  // of the sender: all that it gives was committed in this one or before
 };

@@ -17,8 +17,7 @@ import unittest
 
 BUILD = pathlib.Path(os.environ.get("RAFTD_BUILD", pathlib.Path(__file__).resolve().parents[2] / "build-dev"))
 BASE_PORT = 10000 + os.getpid() % 100 * 200  # clients' ports are 100 above: two test programs don't race for them
-# Seconds until a condition that must come true is taken for one that never will. Instrumented builds are slower.
-PATIENCE = 60 * int(os.environ.get("RAFTD_SLOWER", 1))
+PATIENCE = 60  # seconds until a condition that must come true is taken for one that never will
 # Coverage counts are written, and leaks are looked for, only when a process ends by itself.
 STOP_GENTLY = bool(os.environ.get("RAFTD_STOP_GENTLY"))
 BUG = re.compile(r"^.*(: check failed: |Sanitizer: |: runtime error: )", re.M)
