@@ -25,13 +25,13 @@ snapshot::SnapshotConfig config_of(Index index, std::string_view body) {
 
 /// Archives what it is given, and ends each archive where the replicated state counts its end.
 struct Compaction::Maker {
-    Maker(std::string directory, const ArchiveLimits& limit, const LogPoint& begin, int zstd_level)
-        : dir(std::move(directory)), bounds(limit, begin), at(begin), level(zstd_level) {}
+    Maker(std::string directory, const ArchiveLimits& limit, const LogPoint& begin)
+        : dir(std::move(directory)), bounds(limit, begin), at(begin) {}
 
     std::string dir;
     ArchiveBounds bounds;
-    LogPoint at;  // after the last entry taken
-    int level;
+    LogPoint at;    // after the last entry taken
+    int level = 0;  // zstd's, for the next archive that is begun
     std::optional<snapshot::ArchiveWriter> writer;
 
     Result<void> take(io::Files& files, ByteView entries, std::vector<snapshot::ArchiveInfo>& made) {
@@ -215,10 +215,9 @@ void Compaction::read_done(const wal::ReadResult& result) {
 
 void Compaction::archive(std::vector<Slice> entries) {
     auto job = std::make_unique<Job>();
-    if (!maker_) {
-        maker_ = std::make_unique<Maker>(dir(), context_.options.state_limits.archive, archived_upto(),
-                                         static_cast<int>(context_.options.settings.snapshot.compression));
-    }
+    const ArchiveLimits& limits = context_.options.state_limits.archive;
+    if (!maker_) maker_ = std::make_unique<Maker>(dir(), limits, archived_upto());
+    maker_->level = static_cast<int>(context_.options.settings.snapshot.compression);
     job->maker = std::move(maker_);
     job->entries = std::move(entries);
     submit(std::move(job));

@@ -114,6 +114,26 @@ TEST(Compaction, NeverHoldsBackWhileTheLogIsTooLarge) {
     EXPECT_GT(busy.counter("archived_bytes"), 8u << 20);
 }
 
+TEST(Compaction, ANewLevelOfCompressionCountsFromTheNextArchiveOn) {
+    Stage stage;
+    stage.options.settings.snapshot.compression = 1;
+    stage.options.state_limits.archive.bytes = 32u << 10;
+    stage.start();
+    ASSERT_TRUE(stage.lead());
+    std::string text;
+    const char* words[] = {"order ", "paid ", "shipped ", "customer ", "returned ", "bill ", "was ", "not "};
+    for (Random random(1); text.size() < 32u << 10;) text += words[random.below(std::size(words))];
+    const auto archive_bytes = [&] {
+        stage.appended(Draft::of({text}));
+        stage.run_for(seconds(1));
+        return stage.node().snapshot()->archives.back().file_bytes;
+    };
+    const uint64_t quick = archive_bytes();
+    stage.options.settings.snapshot.compression = 19;
+    stage.node_to_change().reload(stage.options.settings);
+    EXPECT_LT(archive_bytes(), quick * 9 / 10);
+}
+
 // The files that wait to be used again go while clients still have room.
 TEST(Compaction, OldFilesGoBeforeClientsAreRefused) {
     Busy busy(1u << 20);
