@@ -13,7 +13,7 @@ const char* reason(AppendCode code, NodeId leader) {
     switch (code) {
         case AppendCode::not_leader:
             return leader != NodeId{} ? "doesn't lead" : "doesn't lead, and knows of no leader";
-        case AppendCode::busy: return "is busy: a bound on waiting appends is reached";
+        case AppendCode::busy: return "is busy: too much waits to be committed or archived";
         case AppendCode::disk_full:
             return "takes no appends: too little disk space is left there, or on most members";
         case AppendCode::unknown: return "stepped down before the append was committed";

@@ -62,7 +62,7 @@ enum class Outcome : uint8_t {
 /// Why nothing happened, where a program may act on it.
 enum class Refusal : uint8_t {
     other,
-    busy,          // a bound on waiting appends is reached
+    busy,          // too much waits to be committed or archived
     disk_full,     // at the leader, or on most members
     too_large,     // than the cluster allows
     condition,     // expect_lsn isn't the next LSN

@@ -3,6 +3,7 @@
 #pragma once
 
 #include "daemon/files/chain_watch.h"
+#include "daemon/files/compaction.h"
 #include "daemon/log/apply.h"
 #include "daemon/log/disk_watch.h"
 #include "daemon/peers/peers.h"
@@ -12,7 +13,7 @@ namespace raftd::daemon {
 class Health final : public Part {
 public:
     Health(Context& context, Replica& replica, const wal::Wal& wal, DiskWatch& disk, const Applier& applier,
-           const Peers& peers, const ChainWatch& chains)
+           const Peers& peers, const ChainWatch& chains, const Compaction& compaction)
         : Part(context),
           context_(context),
           replica_(replica),
@@ -20,7 +21,8 @@ public:
           disk_(disk),
           applier_(applier),
           peers_(peers),
-          chains_(chains) {}
+          chains_(chains),
+          compaction_(compaction) {}
 
     void begin_turn() override;
     void add_alarms(std::vector<std::string>& alarms) const override;
@@ -41,6 +43,7 @@ private:
     const Applier& applier_;
     const Peers& peers_;
     const ChainWatch& chains_;
+    const Compaction& compaction_;
     raft::Health told_;  // as the core knows it
 };
 

@@ -30,10 +30,10 @@ struct Node::Parts {
     Compaction compaction{context, replica, *wal, reader, applier, transfer_pin};
     ChainWatch chains{context, replica, compaction};
     CertificateWatch certificates{context};
-    Health health{context, replica, *wal, disk, applier, peers, chains};
+    Health health{context, replica, *wal, disk, applier, peers, chains, compaction};
     PendingRequests pending{context, replica, *wal, applier.state(), clients};
     Producers producers{context, replica, applier.state(), clients, pending};
-    Appends appends{context, replica, *wal, peers, clients, producers};
+    Appends appends{context, replica, *wal, compaction, peers, clients, producers};
     Tails tails{context, replica, reader, clients, applier.state()};
     FollowerTimes follower_times;
     Pump pump{context, replica, *wal, reader, applier, peers, chains, appends, tails, health, follower_times};

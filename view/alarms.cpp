@@ -33,6 +33,11 @@ constexpr Alarm kAlarms[] = {
      "raftctl snapshot list says why; make room on its disk, or correct the permissions of its data "
      "directory",
      nullptr, true},
+    {"archiving_behind",
+     "archives more slowly than clients write: appends slow down if it leads or a majority needs it, and "
+     "otherwise its log keeps growing",
+     "lower [snapshot] compression in its settings, then: kill -HUP $(cat NAME/raftd.pid); else it needs a "
+     "faster disk or more processor time"},
     {"state_store", "can't write its replicated state's store; nothing is lost, the log has it all",
      "make room on its disk, and look at its permissions: raftctl doctor", nullptr, true},
     {"clock_skew", "has a clock that differs from the others' too much",

@@ -324,6 +324,14 @@ uint64_t Wal::kept_bytes() const {
     return sum;
 }
 
+uint64_t Wal::bytes_after(Index index) const {
+    uint64_t sum = 0;
+    for (auto at = segments_.rbegin(); at != segments_.rend() && !(at->sealed && at->end.index <= index);
+         ++at)
+        sum += at->file_bytes;
+    return sum;
+}
+
 Result<Recovered> open(io::World& world, const Options& options) {
     Recovered recovered;
     TRY(found, recover(world.files, options, recovered));

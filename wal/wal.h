@@ -113,6 +113,8 @@ public:
     std::string file_of(Index index) const;
     uint64_t bytes() const;       // of all its files
     uint64_t kept_bytes() const;  // of those that hold the log: without what is there to be used again
+    /// Of the segments that hold entries after this one, and of the one that is being written.
+    uint64_t bytes_after(Index index) const;
     const Counters& counters() const { return counters_; }
 
 private:

@@ -17,12 +17,13 @@ constexpr uint32_t kInPlaceMin = 64u << 10;
 
 }  // namespace
 
-Appends::Appends(Context& context, Replica& replica, wal::Wal& wal, Peers& peers, Clients& clients,
-                 Producers& producers)
+Appends::Appends(Context& context, Replica& replica, wal::Wal& wal, const Compaction& compaction,
+                 Peers& peers, Clients& clients, Producers& producers)
     : LogListener(context),
       context_(context),
       replica_(replica),
       wal_(wal),
+      compaction_(compaction),
       peers_(peers),
       clients_(clients),
       producers_(producers),
@@ -99,6 +100,8 @@ bool Appends::disks_full() const {
 std::optional<AppendCode> Appends::room_refused(const ClientConn& conn, uint64_t body_bytes) const {
     if (full(conn, body_bytes)) return AppendCode::busy;
     if (disks_full()) return AppendCode::disk_full;
+    if (std::min(compaction_.room(), majority_archive_room_) <= context_.admitted_bytes)
+        return AppendCode::busy;
     return std::nullopt;
 }
 
@@ -185,6 +188,23 @@ void Appends::look_for_room() {
             const auto& trailer = peers_.trailer(id);
             return trailer ? trailer->disk_room : kRoomUnknown;
         });
+    majority_archive_room_ = archive_room_of_majority();
+}
+
+/// Only clients are held back, never entries on their way: a follower that lagged for the sake of its
+/// archives would stop all commits once a majority needs it.
+uint64_t Appends::archive_room_of_majority() const {
+    bool behind = false;
+    const uint64_t room = raft::quorum_reaches(replica_.members().in_force().membership, [&](NodeId id) {
+        if (id == context_.dir.identity.id) return kRoomUnknown;
+        if (!peers_.linked(id)) return uint64_t{0};
+        const uint32_t flags = peers_.trailer(id) ? peers_.trailer(id)->flags : 0;
+        if ((flags & proto::kTrailerBehind) == 0) return kRoomUnknown;
+        behind = true;
+        // So little that its next answer comes in time.
+        return (flags & proto::kTrailerPause) != 0 ? 0 : context_.options.settings.raft.batch_bytes_max;
+    });
+    return behind ? room : kRoomUnknown;
 }
 
 void Appends::place(ClientConn& conn, const io::Frame& frame, const proto::Append& append, ByteView body) {

@@ -13,6 +13,7 @@
 #include "daemon/clients/clients.h"
 #include "daemon/clients/deferred_refusals.h"
 #include "daemon/clients/producers.h"
+#include "daemon/files/compaction.h"
 #include "daemon/log/replica.h"
 #include "daemon/peers/peers.h"
 
@@ -20,8 +21,8 @@ namespace raftd::daemon {
 
 class Appends final : public LogListener {
 public:
-    Appends(Context& context, Replica& replica, wal::Wal& wal, Peers& peers, Clients& clients,
-            Producers& producers);
+    Appends(Context& context, Replica& replica, wal::Wal& wal, const Compaction& compaction, Peers& peers,
+            Clients& clients, Producers& producers);
 
     /// An append frame; false when it isn't one (the connection is closed).
     bool frame(ClientConn& conn, const io::Frame& frame);
@@ -68,6 +69,7 @@ private:
     void refuse_later(ClientConn& conn, uint32_t stream, proto::AppendCode code, uint64_t value, Index rest);
     void wait(ClientConn& conn, const PendingAppend& pending);
     void look_for_room();
+    uint64_t archive_room_of_majority() const;
     void place(ClientConn& conn, const io::Frame& frame, const proto::Append& append, ByteView body);
     void answer(ClientConn& conn, const proto::AppendDoneItem& item);
     void finish(const PendingAppend& pending, proto::AppendCode code);
@@ -76,6 +78,7 @@ private:
     Context& context_;
     Replica& replica_;
     wal::Wal& wal_;
+    const Compaction& compaction_;
     Peers& peers_;
     Clients& clients_;
     Producers& producers_;
@@ -85,6 +88,7 @@ private:
     std::optional<Instant> first_placed_;                     // in this turn
     static constexpr uint64_t kRoomUnknown = UINT64_MAX - 1;  // enough for anything
     uint64_t majority_room_ = kRoomUnknown;                   // bytes, on the disks of a majority
+    uint64_t majority_archive_room_ = kRoomUnknown;           // bytes, until a majority has archived more
     std::vector<io::ConnId> touched_;
 };
 

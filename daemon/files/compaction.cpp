@@ -102,18 +102,13 @@ Compaction::Compaction(Context& context, Replica& replica, wal::Wal& wal, LogRea
 }
 Compaction::~Compaction() = default;
 
-LogPoint Compaction::begin() const {
-    return newest_ ? newest_->at : snapshot::empty_base(context_.dir.current.genesis);
-}
-
-LogPoint Compaction::archived_upto() const { return made_.empty() ? begin() : made_.back().end; }
-
 void Compaction::end_turn() {
     take_saved();
     if (sweep_due_) sweep();
     // First what frees space: what comes next may fail for lack of it, again and again.
     if (can_release()) release();
     if (!under_way_ && !hold_ && target_ && context_.now >= next_at()) go_on();
+    look_at_backlog();
     if (drop_due_ || context_.now >= drop_again_at_) drop_segments();
     // Before clients are refused for want of room.
     if (context_.world.disk.free_bytes() / 2 < context_.options.settings.log.disk_free_min) wal_.free_old();
@@ -121,6 +116,7 @@ void Compaction::end_turn() {
 
 void Compaction::add_alarms(std::vector<std::string>& alarms) const {
     if (!trouble_.empty()) alarms.emplace_back("snapshot");
+    if (pace_.holds_back()) alarms.emplace_back("archiving_behind");
 }
 
 /// Removes what a pin has kept that is over.
@@ -181,9 +177,13 @@ Instant Compaction::deadline() const {
     return std::min({drop_again_at_, releases, waits ? std::max(next_at(), context_.now) : kNever});
 }
 
-CompactionPace::Log Compaction::log_now() const {
-    return {wal_.counters().bytes_written, wal_.kept_bytes(),
-            context_.options.settings.snapshot.wal_keep_bytes};
+/// The limit is far above where archiving goes at full speed. Whole segments count, so two come on top.
+void Compaction::look_at_backlog() {
+    const auto& options = context_.options;
+    const uint64_t most = 2 * options.settings.snapshot.wal_keep_bytes +
+                          4 * options.state_limits.archive.bytes + 2 * options.settings.log.segment_bytes;
+    const bool works = target_ && !hold_ && context_.now >= retry_at_;
+    pace_.look(context_.now, wal_.counters().bytes_written, works ? waiting_bytes() : 0, most);
 }
 
 /// The next piece of the log, or the manifest when all of it is archived.

@@ -1,10 +1,10 @@
 // Takes a snapshot whenever the replicated state says that an archive ended (H5, H11, H13): the applier has
 // saved the state there as a file; this part archives the log up to there, writes the manifest, renames
 // CURRENT, and only then lets segments go, except for `wal_keep_bytes` of them. Reads through LogReader
-// (H28), a piece at a time, and writes in jobs on Lane::compact, so appends never wait for it; and slowly
-// while clients write a lot (daemon/files/compaction_pace.h). A disk that fails or is full is an alarm, and
-// it tries again. After a kill at any point the older snapshot is in force, and the next start removes what
-// was begun. Loop thread only. Read next: snapshot/snapshot_dir.h.
+// (H28), a piece at a time, and writes in jobs on Lane::compact. Appends wait for it only when it is far
+// behind (daemon/files/compaction_pace.h). A disk that fails or is full is an alarm, and it tries again.
+// After a kill at any point the older snapshot is in force, and the next start removes what was begun. Loop
+// thread only. Read next: snapshot/snapshot_dir.h.
 #pragma once
 
 #include <algorithm>
@@ -42,6 +42,8 @@ public:
     }
     /// The last tries failed: why. Empty: all is well.
     const std::string& trouble() const { return trouble_; }
+    /// Bytes that the log may take before more of it is archived. Unlimited unless archiving is far behind.
+    uint64_t room() const { return pace_.room(wal_.counters().bytes_written); }
     /// While held nothing new is begun, and another part may rename CURRENT.
     void hold(bool held) { hold_ = held; }
     bool held() const { return hold_ && !under_way_; }
@@ -106,9 +108,16 @@ private:
     bool is_to_come(const std::string& name) const;
     void take_size(const snapshot::ArchiveInfo& archive);
     bool was_released(const snapshot::SnapshotManifest& manifest) const;
-    LogPoint begin() const;
-    LogPoint archived_upto() const;
-    CompactionPace::Log log_now() const;
+    LogPoint begin() const {
+        return newest_ ? newest_->at : snapshot::empty_base(context_.dir.current.genesis);
+    }
+    LogPoint archived_upto() const { return made_.empty() ? begin() : made_.back().end; }
+    CompactionPace::Log log_now() const {
+        return {wal_.counters().bytes_written, wal_.kept_bytes(),
+                context_.options.settings.snapshot.wal_keep_bytes};
+    }
+    uint64_t waiting_bytes() const { return wal_.bytes_after(archived_upto().index); }
+    void look_at_backlog();
     Instant next_at() const { return std::max(retry_at_, pace_.next_at()); }
     std::string dir() const { return context_.dir.path + "/snapshot"; }
     void submit(std::unique_ptr<Job> job);

@@ -58,6 +58,7 @@ struct Machine::Workers : io::Worker {
     void schedule(size_t lane) {
         auto wait = microseconds(
             20 + static_cast<int64_t>(machine_.random_.below(machine_.random_.chance(0.02) ? 20'000 : 200)));
+        if (lane == static_cast<size_t>(io::Lane::compact)) wait = wait + machine_.disk_model_.archive;
         machine_.kernel_.schedule_in(wait, machine_.actor_, job_done, lane);
     }
     void fire(size_t lane) {

@@ -72,6 +72,27 @@ TEST_F(Pace, APieceThatTookLongIsPauseEnough) {
     EXPECT_LE(pace.next_at(), now);
 }
 
+TEST_F(Pace, FarBehindTheLogTakesHalfOfWhatIsArchived) {
+    constexpr uint64_t kMost = 400 * kPiece;
+    const auto room_with = [&](uint64_t waiting) {
+        pace.look(now, log.written, waiting, kMost);
+        return pace.room(log.written);
+    };
+    piece(kPiece);
+    EXPECT_EQ(room_with(kMost - 1), UINT64_MAX);
+    EXPECT_EQ(room_with(kMost), 0u);
+    piece(kPiece / 4);
+    EXPECT_EQ(room_with(kMost), kPiece / 4);
+    for (uint64_t beyond : {CompactionPace::kOwedMax, 100 * kPiece}) {
+        log.written += room_with(kMost) + beyond;
+        for (uint64_t made_up = 0; made_up < CompactionPace::kOwedMax; made_up += kPiece / 2) piece(0);
+        EXPECT_EQ(room_with(kMost), 0u);
+        piece(0);
+        EXPECT_EQ(room_with(kMost / 2 + 1), kPiece / 2);
+    }
+    EXPECT_EQ(room_with(kMost / 2), UINT64_MAX);
+}
+
 /// A member that leads and is given 128 MB/s, and archives that.
 struct Busy {
     Stage stage;

@@ -2,6 +2,7 @@
 // stays, and what a start makes of it.
 #include <gtest/gtest.h>
 
+#include "daemon/files/compaction_pace.h"
 #include "snapshot/archive_reader.h"
 #include "tests/support/sim_fixture.h"
 
@@ -180,6 +181,95 @@ TEST_F(SnapshotTest, AStopDoesntWaitForAStateThatCantBeWritten) {
     cluster.stop(member);
     until([&] { return !cluster.up(member); });
     EXPECT_LT(kernel.now(), asked + seconds(1));
+}
+
+/// Clients write some 1 MB/s, and chosen members archive a fraction of that.
+struct SlowArchives : SimFixture {
+    // Of 64 KiB. Seven may wait; a snapshot frees them when seven more do. Four are kept or in use, and what
+    // is on its way fills four.
+    static constexpr size_t kSegmentsMax = 2 * (7 + 4) + 4;
+    static constexpr Duration kPiece = milliseconds(300);
+
+    static ClusterOptions of(uint32_t members) {
+        ClusterOptions options = small_archives();
+        options.members = members;
+        return options;
+    }
+    SlowArchives(uint64_t seed, uint32_t members) : SimFixture(seed, of(members)) {
+        start_loaded(seconds(1), 4000);
+    }
+    bool alarmed(uint32_t member) const {
+        return cluster.dump(member).find("alarm=archiving_behind") != std::string::npos;
+    }
+    size_t most_segments() {
+        size_t most = 0;
+        int error = 0;
+        for (uint32_t i = 1; i <= cluster.count(); ++i)
+            most = std::max(most, cluster.storage(i).list("/data/wal", error).size());
+        return most;
+    }
+    uint64_t acked_in(Duration time) {
+        const uint64_t before = writer->acked();
+        run_for(time);
+        return writer->acked() - before;
+    }
+    /// So many times, two seconds pass in which appends succeed and no log grows too long.
+    void run_bounded(int rounds) {
+        for (int round = 0; round < rounds; ++round) {
+            uint64_t acked = 0;
+            for (int look = 0; look < 20; ++look) {
+                acked += acked_in(milliseconds(100));
+                ASSERT_LE(most_segments(), kSegmentsMax) << "round " << round;
+            }
+            ASSERT_GT(acked, 0u) << "round " << round;
+        }
+    }
+};
+
+TEST(SlowArchivesTest, AppendsSlowDownForTheLeaderOrAMajority) {
+    for (const std::string slow : {"alone", "leader", "followers"}) {
+        SCOPED_TRACE(slow);
+        SlowArchives run(41, slow == "alone" ? 1 : 3);
+        for (uint32_t i = 1; i <= run.cluster.count(); ++i)
+            if ((i == run.leader()) != (slow == "followers"))
+                run.cluster.disk(i).archive = SlowArchives::kPiece;
+        ASSERT_NO_FATAL_FAILURE(run.run_bounded(5));
+        run.until([&] { return run.alarmed(slow == "followers" ? run.follower() : run.leader()); });
+        for (uint32_t i = 1; i <= run.cluster.count(); ++i) run.cluster.disk(i).archive = {};
+        run.run_for(seconds(1));
+        for (uint32_t i = 1; i <= run.cluster.count(); ++i) EXPECT_FALSE(run.alarmed(i));
+        run.expect_states_equal();
+    }
+}
+
+TEST(SlowArchivesTest, AFollowerSlowsNobodyDownUntilAMajorityNeedsIt) {
+    SlowArchives run(44, 3);
+    const uint64_t usual = run.acked_in(seconds(1));
+    const uint32_t slow = run.follower();
+    run.cluster.disk(slow).archive = SlowArchives::kPiece;
+    run.until([&] { return run.alarmed(slow); });
+    EXPECT_GT(run.acked_in(seconds(1)), usual * 2 / 3);
+    run.cluster.kill(1 + 2 + 3 - slow - run.leader());
+    run.run_for(milliseconds(500));
+    EXPECT_LT(run.acked_in(seconds(1)), usual / 3);
+    run.until([&] { return run.acked_in(seconds(1)) > 0; });
+}
+
+TEST(SlowArchivesTest, NobodyWaitsForArchivesThatHangOrFail) {
+    for (const bool hangs : {true, false}) {
+        SlowArchives run(45, 1);
+        const uint64_t usual = run.acked_in(seconds(1));
+        run.cluster.disk(1).archive = SlowArchives::kPiece;
+        run.until([&] { return run.alarmed(1); });
+        run.cluster.disk(1).archive = hangs ? seconds(3600) : Duration{};
+        run.cluster.storage(1).fault = [hangs](uint64_t, const DiskCall& call) {
+            return Verdict{!hangs && call.op == DiskOp::write && call.path.ends_with("archive.tmp") ? EIO
+                                                                                                    : 0};
+        };
+        run.run_for(hangs ? daemon::CompactionPace::kHangsAfter + seconds(1) : milliseconds(1500));
+        EXPECT_GT(run.acked_in(seconds(1)), usual * 2 / 3) << hangs;
+        EXPECT_FALSE(run.alarmed(1));
+    }
 }
 
 }  // namespace
