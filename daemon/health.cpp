@@ -77,7 +77,7 @@ proto::Trailer Health::trailer() const {
     if (disk_.stalled()) flags |= proto::kTrailerStalled;
     if (!wal_.holes().empty()) flags |= proto::kTrailerDamaged;
     if (context_.stopping) flags |= proto::kTrailerStopping;
-    if (compaction_.room() != UINT64_MAX) flags |= proto::kTrailerBehind;
+    if (compaction_.far_behind()) flags |= proto::kTrailerBehind;
     if (compaction_.room() == 0) flags |= proto::kTrailerPause;
     proto::Trailer trailer{static_cast<uint64_t>(std::max<int64_t>(context_.world.clock.wall_ms(), 0)),
                            context_.dir.boots.mine.number,

@@ -4,6 +4,7 @@
 #include <functional>
 
 #include "base/check.h"
+#include "daemon/files/compaction_job.h"
 
 namespace raftd::daemon {
 namespace {
@@ -22,67 +23,6 @@ snapshot::SnapshotConfig config_of(Index index, std::string_view body) {
 }
 
 }  // namespace
-
-/// Archives what it is given, and ends each archive where the replicated state counts its end.
-struct Compaction::Maker {
-    Maker(std::string directory, const ArchiveLimits& limit, const LogPoint& begin)
-        : dir(std::move(directory)), bounds(limit, begin), at(begin) {}
-
-    std::string dir;
-    ArchiveBounds bounds;
-    LogPoint at;    // after the last entry taken
-    int level = 0;  // zstd's, for the next archive that is begun
-    std::optional<snapshot::ArchiveWriter> writer;
-
-    Result<void> take(io::Files& files, ByteView entries, std::vector<snapshot::ArchiveInfo>& made) {
-        EntryCursor cursor(entries);
-        uint64_t from = 0;
-        while (const EntryHeader* header = cursor.next()) {
-            LogPoint before = std::exchange(at, point_after(*header));
-            if (!writer) writer.emplace(dir, before, level);
-            if (!bounds.add(*header, cursor.body(), at)) continue;
-            TRY_VOID(writer->add(files, entries.subspan(from, cursor.offset() - from)));
-            TRY(info, writer->finish(files));
-            made.push_back(info);
-            writer.reset();
-            from = cursor.offset();
-        }
-        if (from == entries.size()) return {};
-        return writer->add(files, entries.subspan(from));
-    }
-};
-
-struct Compaction::Job {
-    // archive
-    std::unique_ptr<Maker> maker;
-    std::vector<Slice> entries;
-    std::vector<snapshot::ArchiveInfo> made;
-    // commit
-    std::optional<snapshot::SnapshotManifest> manifest;
-    std::string dir;
-    std::vector<std::string> superseded;  // then removed
-    bool releases = false;                // the snapshot in force, without what was trimmed
-    bool sweeps = false;                  // only that
-
-    std::optional<Error> error;
-
-    void run(io::Files& files) noexcept {
-        Result<void> done = manifest || sweeps ? commit(files) : archive(files);
-        if (!done) error = done.error();
-        // On a full disk what was begun would take the room that the next try needs, or a trim.
-        if (!done && maker) (void)files.remove(maker->dir + "/" + snapshot::ArchiveWriter::kPartialName);
-    }
-    Result<void> archive(io::Files& files) {
-        for (const Slice& slice : entries) TRY_VOID(maker->take(files, slice.view(), made));
-        return {};
-    }
-    Result<void> commit(io::Files& files) {
-        if (manifest) TRY_VOID(snapshot::put_in_force(files, dir, *manifest));
-        // What can't be removed here takes space until the next start, and does no other harm.
-        for (const std::string& name : superseded) (void)files.remove(dir + "/" + name);
-        return {};
-    }
-};
 
 Compaction::Compaction(Context& context, Replica& replica, wal::Wal& wal, LogReader& reader, Applier& applier,
                        const TransferPin& pin)
@@ -116,7 +56,16 @@ void Compaction::end_turn() {
 
 void Compaction::add_alarms(std::vector<std::string>& alarms) const {
     if (!trouble_.empty()) alarms.emplace_back("snapshot");
-    if (pace_.holds_back()) alarms.emplace_back("archiving_behind");
+    if (far_behind()) alarms.emplace_back("archiving_behind");
+}
+
+bool Compaction::keeps(const std::string& name) const {
+    return newest_ && newest_->needs(name) && std::ranges::count(going_, name) == 0;
+}
+
+void Compaction::came_back(std::string name) {
+    came_back_.push_back(std::move(name));
+    sweep_due_ = true;
 }
 
 /// Removes what a pin has kept that is over.
@@ -175,6 +124,11 @@ Instant Compaction::deadline() const {
     const bool waits = target_ && !under_way_ && !hold_;
     const Instant releases = release_at_ > context_.now ? release_at_ : kNever;
     return std::min({drop_again_at_, releases, waits ? std::max(next_at(), context_.now) : kNever});
+}
+
+CompactionPace::Log Compaction::log_now() const {
+    return {wal_.counters().bytes_written, wal_.kept_bytes(),
+            context_.options.settings.snapshot.wal_keep_bytes};
 }
 
 /// The limit is far above where archiving goes at full speed. Whole segments count, so two come on top.
@@ -267,6 +221,11 @@ std::optional<snapshot::StateFileInfo> Compaction::pin_state(io::ConnId holder, 
     state.state = newest_->state;
     pinned_[holder_of(holder)] = std::make_shared<snapshot::SnapshotManifest>(std::move(state));
     return newest_->state;
+}
+
+void Compaction::unpin(uint64_t holder) {
+    pinned_.erase(holder);
+    sweep_due_ |= !superseded_.empty();
 }
 
 /// Whole archives that readers may no longer ask for; the last one stays, as the snapshot ends with it.

@@ -37,12 +37,11 @@ public:
     const std::optional<snapshot::SnapshotManifest>& newest() const { return newest_; }
     /// The snapshot in force needs this file, and nothing is about to remove it. If it is missing, that is
     /// damage.
-    bool keeps(const std::string& name) const {
-        return newest_ && newest_->needs(name) && std::ranges::count(going_, name) == 0;
-    }
+    bool keeps(const std::string& name) const;
     /// The last tries failed: why. Empty: all is well.
     const std::string& trouble() const { return trouble_; }
-    /// Bytes that the log may take before more of it is archived. Unlimited unless archiving is far behind.
+    bool far_behind() const { return pace_.holds_back(); }
+    /// Bytes that the log may take before more of it is archived. Unlimited unless far_behind().
     uint64_t room() const { return pace_.room(wal_.counters().bytes_written); }
     /// While held nothing new is begun, and another part may rename CURRENT.
     void hold(bool held) { hold_ = held; }
@@ -53,10 +52,7 @@ public:
     void repaired(const snapshot::ArchiveInfo& archive);
     uint64_t repairs() const { return repairs_; }
     /// Another part has put this file in place. If no snapshot has it, it goes again.
-    void came_back(std::string name) {
-        came_back_.push_back(std::move(name));
-        sweep_due_ = true;
-    }
+    void came_back(std::string name);
     /// Entries of the log up to here are lost. When the snapshot covers them and a trim has freed them, the
     /// log ends up without them, whatever was to be kept of it; false: they are needed.
     bool let_go(Index upto);
@@ -68,10 +64,7 @@ public:
     /// The same of its state file alone, if that has this name or is pinned already: a member fetches it on
     /// this connection. Nothing: it is no such file.
     std::optional<snapshot::StateFileInfo> pin_state(io::ConnId holder, const std::string& name);
-    void unpin(uint64_t holder) {
-        pinned_.erase(holder);
-        sweep_due_ |= !superseded_.empty();
-    }
+    void unpin(uint64_t holder);
     void unpin(io::ConnId holder) { unpin(holder_of(holder)); }
     /// Archives were let go since, so a checkpoint that its state names may not be there whole. A trim
     /// follows it in the log, so another snapshot can be taken.
@@ -112,10 +105,7 @@ private:
         return newest_ ? newest_->at : snapshot::empty_base(context_.dir.current.genesis);
     }
     LogPoint archived_upto() const { return made_.empty() ? begin() : made_.back().end; }
-    CompactionPace::Log log_now() const {
-        return {wal_.counters().bytes_written, wal_.kept_bytes(),
-                context_.options.settings.snapshot.wal_keep_bytes};
-    }
+    CompactionPace::Log log_now() const;
     uint64_t waiting_bytes() const { return wal_.bytes_after(archived_upto().index); }
     void look_at_backlog();
     Instant next_at() const { return std::max(retry_at_, pace_.next_at()); }

@@ -1,0 +1,71 @@
+// What daemon/files/compaction.cpp gives to Lane::compact: a piece of the log to be archived, or a manifest
+// to be put in force and the files that go then. A job owns all that it touches, and blocks. Read next:
+// snapshot/archive.h.
+#pragma once
+
+#include "daemon/files/compaction.h"
+
+namespace raftd::daemon {
+
+/// Archives what it is given, and ends each archive where the replicated state counts its end.
+struct Compaction::Maker {
+    Maker(std::string directory, const ArchiveLimits& limit, const LogPoint& begin)
+        : dir(std::move(directory)), bounds(limit, begin), at(begin) {}
+
+    std::string dir;
+    ArchiveBounds bounds;
+    LogPoint at;    // after the last entry taken
+    int level = 0;  // zstd's, for the next archive that is begun
+    std::optional<snapshot::ArchiveWriter> writer;
+
+    Result<void> take(io::Files& files, ByteView entries, std::vector<snapshot::ArchiveInfo>& made) {
+        EntryCursor cursor(entries);
+        uint64_t from = 0;
+        while (const EntryHeader* header = cursor.next()) {
+            LogPoint before = std::exchange(at, point_after(*header));
+            if (!writer) writer.emplace(dir, before, level);
+            if (!bounds.add(*header, cursor.body(), at)) continue;
+            TRY_VOID(writer->add(files, entries.subspan(from, cursor.offset() - from)));
+            TRY(info, writer->finish(files));
+            made.push_back(info);
+            writer.reset();
+            from = cursor.offset();
+        }
+        if (from == entries.size()) return {};
+        return writer->add(files, entries.subspan(from));
+    }
+};
+
+struct Compaction::Job {
+    // archive
+    std::unique_ptr<Maker> maker;
+    std::vector<Slice> entries;
+    std::vector<snapshot::ArchiveInfo> made;
+    // commit
+    std::optional<snapshot::SnapshotManifest> manifest;
+    std::string dir;
+    std::vector<std::string> superseded;  // then removed
+    bool releases = false;                // the snapshot in force, without what was trimmed
+    bool sweeps = false;                  // only that
+
+    std::optional<Error> error;
+
+    void run(io::Files& files) noexcept {
+        Result<void> done = manifest || sweeps ? commit(files) : archive(files);
+        if (!done) error = done.error();
+        // On a full disk what was begun would take the room that the next try needs, or a trim.
+        if (!done && maker) (void)files.remove(maker->dir + "/" + snapshot::ArchiveWriter::kPartialName);
+    }
+    Result<void> archive(io::Files& files) {
+        for (const Slice& slice : entries) TRY_VOID(maker->take(files, slice.view(), made));
+        return {};
+    }
+    Result<void> commit(io::Files& files) {
+        if (manifest) TRY_VOID(snapshot::put_in_force(files, dir, *manifest));
+        // What can't be removed here takes space until the next start, and does no other harm.
+        for (const std::string& name : superseded) (void)files.remove(dir + "/" + name);
+        return {};
+    }
+};
+
+}  // namespace raftd::daemon
