@@ -21,9 +21,15 @@ ByteView view_of(const T& value) {
 }
 
 // Random or encrypted records hardly shrink, whatever time they are given: only the headers between them do.
-constexpr int kQuickLevel = -100;           // of zstd; with such records hardly slower than copying
-constexpr size_t kSampleBytes = 16u << 10;  // of a frame, from which that is told
+// The first of these levels of zstd is hardly slower than copying. The second finds the headers between small
+// records too, in a third of the time of level 1.
+constexpr std::array kQuickLevels = {-100, -8};
+constexpr size_t kSampleBytes = 16u << 10;  // of a frame, from which the level is chosen
+constexpr size_t kFramesASample = 8;        // a sample of each frame would cost a fourth of its time
 constexpr uint64_t kWrittenAtOnceBytes = 1u << 20;
+// What is written stays in the disk's own cache, and the next sync of any file waits for all of it. For a
+// whole archive that took 200 ms, and the next sync may be the log's.
+constexpr uint64_t kSyncedAtOnceBytes = 4u << 20;
 
 constexpr char kHexDigits[] = "0123456789abcdef";
 constexpr size_t kNameHashDigits = 32;
@@ -164,11 +170,14 @@ struct ArchiveWriter::Tools {
         CHECK(!ZSTD_isError(bytes));
         return bytes;
     }
-    /// `level`, or the quick one where that costs at most an eighth more room.
+    /// `level`, or the quickest one that costs at most an eighth more room.
     int level_for(ByteView content, int level) {
         if (content.size() < 4 * kSampleBytes) return level;
         const ByteView sample = content.first(kSampleBytes);
-        return pack(sample, kQuickLevel) * 8 <= pack(sample, level) * 9 ? kQuickLevel : level;
+        const size_t least = pack(sample, level);
+        for (int quick : kQuickLevels)
+            if (pack(sample, quick) * 8 <= least * 9) return quick;
+        return level;
     }
 };
 
@@ -210,14 +219,18 @@ Result<void> ArchiveWriter::write_frame(Target& file, ByteView last) {
     CHECK_LE(content.size(), kFrameContentBytesMax);
     CHECK(EVP_DigestUpdate(tools_->sha.get(), content.data(), content.size()) == 1);
     Output& output = tools_->output;
-    const ByteView packed = output.added(tools_->pack(content, tools_->level_for(content, level_)));
+    if (records_.size() % kFramesASample == 0) frame_level_ = tools_->level_for(content, level_);
+    const ByteView packed = output.added(tools_->pack(content, frame_level_));
     records_.push_back({frame_before_, file_bytes_, static_cast<uint32_t>(packed.size()),
                         static_cast<uint32_t>(content.size()), checksum(packed)});
     file_bytes_ += packed.size();
     content_bytes_ += content.size();
     frame_.clear();
     if (output.bytes() < kWrittenAtOnceBytes) return {};
-    return output.write(file, file_bytes_ - output.bytes(), false);
+    TRY_VOID(output.write(file, file_bytes_ - output.bytes(), false));
+    if (file_bytes_ - synced_bytes_ < kSyncedAtOnceBytes) return {};
+    synced_bytes_ = file_bytes_;
+    return file.sync();
 }
 
 Result<void> ArchiveWriter::write_index(Target& file, const ContentHash& hash) {

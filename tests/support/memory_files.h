@@ -24,6 +24,8 @@ public:
     uint64_t fails_at = 0;
     /// Most that a sync found to be written by itself, of what hadn't been sent on its way before.
     uint64_t left_to_sync_max = 0;
+    /// Most that a file has grown between two of its syncs.
+    int64_t synced_at_once_max = 0;
 
     /// Does `work` again and again, each time with the next of its calls failing, until none does. It has to
     /// say so, but for `harmless` calls. Returns how many it made.
@@ -99,6 +101,8 @@ public:
     }
     io::FileResult sync(io::FileId file) override {
         if (fails() || spent()) return {EIO, 0};
+        synced_at_once_max = std::max(
+            synced_at_once_max, std::ssize(open_.at(file)->content) - std::ssize(open_.at(file)->synced));
         open_.at(file)->synced = open_.at(file)->content;
         left_to_sync_max = std::max(left_to_sync_max, std::exchange(left_to_sync_, 0));
         return {};

@@ -75,8 +75,10 @@ std::string zstd_dc(const std::string& file) {
 
 // Else a sync writes 64 MiB at once, and the log's own syncs wait behind them.
 TEST_F(Archive, IsOnItsWayToTheDiskBeforeItsSync) {
-    write(long_log(3000, 600));
+    write(long_log(3000, 6000));
     EXPECT_EQ(files.left_to_sync_max, 0u);
+    EXPECT_GT(files.synced_at_once_max, 3 << 20);
+    EXPECT_LT(files.synced_at_once_max, 6 << 20);
 }
 
 TEST_F(Archive, GivesBackWhatWasWritten) {
@@ -145,6 +147,34 @@ TEST_F(Archive, PacksOnlyWhatShrinksAsHardAsAsked) {
     const uint64_t hard = write(text, 9).file_bytes;
     EXPECT_LT(hard, write(text, 1).file_bytes);
     EXPECT_LT(hard * 3, text.bytes.size());
+}
+
+// Between small random records the headers shrink, and a quick level finds them as well as a hard one.
+TEST_F(Archive, PacksSmallRandomRecordsQuickly) {
+    ArchiveLog log({Index{1000}, Term{2}, 42, Lsn{500}, 1000});
+    Random random(7);
+    for (int i = 0; i < 3000; ++i) {
+        std::string record(200, 0);
+        for (char& byte : record) byte = static_cast<char>(random.next());
+        log.batch({record}, Term{2}, 1001);
+    }
+    const uint64_t bytes = write(log, 1).file_bytes;
+    EXPECT_EQ(write(log, 3).file_bytes, bytes);
+    EXPECT_LT(bytes, log.bytes.size() * 85 / 100);
+}
+
+TEST_F(Archive, NoticesWhenRecordsBeginToShrink) {
+    ArchiveLog log = long_log(1500, 600);
+    const uint64_t random_bytes = log.bytes.size();
+    Random random(7);
+    while (log.bytes.size() < random_bytes + 16 * kFrameContentBytes) {
+        std::string digits(4096, 0);
+        for (char& digit : digits) digit = static_cast<char>('0' + random.below(10));
+        log.batch({digits}, log.end.term, log.end.timestamp_ms);
+    }
+    const auto reader = ArchiveReader::open(files, path(write(log)));
+    const FrameRecord& late = reader->frames().at(reader->frames().size() - 2);
+    EXPECT_LT(late.packed_bytes, late.content_bytes * 6 / 10);
 }
 
 TEST_F(Archive, IsKnownByItsName) {
