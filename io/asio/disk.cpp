@@ -39,7 +39,7 @@ PoolThread& RealDisk::pool(Lane lane) {
 }
 
 FileThread& RealDisk::file_maker() {
-    if (!file_maker_) file_maker_ = std::make_unique<FileThread>(done_, table_, stats_, data_dir_);
+    if (!file_maker_) file_maker_ = std::make_unique<FileThread>(done_, table_, remover_, stats_, data_dir_);
     return *file_maker_;
 }
 

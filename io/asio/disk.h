@@ -47,7 +47,8 @@ private:
     const std::string data_dir_;
     ThreadStats stats_;
     FileTable table_;
-    PosixFiles files_{table_};
+    Remover remover_{stats_};
+    PosixFiles files_{table_, &remover_};
     CompletionQueue done_;
     std::vector<RequestPtr> taken_, spare_;
     // Started when first used: a client has none.

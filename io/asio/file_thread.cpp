@@ -26,9 +26,11 @@ constexpr int64_t kSecondNs = 1'000'000'000;
 
 }  // namespace
 
-FileThread::FileThread(CompletionQueue& done, FileTable& table, ThreadStats& stats, std::string data_dir)
+FileThread::FileThread(CompletionQueue& done, FileTable& table, Remover& remover, ThreadStats& stats,
+                       std::string data_dir)
     : done_(done),
       table_(table),
+      remover_(remover),
       stats_(stats),
       data_dir_(std::move(data_dir)),
       thread_(start_thread("raftd-files", [this] { run(); })) {}
@@ -80,7 +82,7 @@ void FileThread::carry_out(Request& request) {
     switch (request.kind) {
         case Request::Kind::create: create(request); break;
         case Request::Kind::remove:
-            request.error = ::unlink(request.path.c_str()) == 0 ? 0 : errno;
+            request.error = remover_.remove(request.path);
             // One that isn't there may have been removed by a try whose sync failed.
             if (request.error == 0 || request.error == ENOENT)
                 if (const int failed = posix::sync_dir(posix::parent_of(request.path)); failed != 0)

@@ -4,13 +4,15 @@
 // growth.
 #pragma once
 
+#include "io/asio/remover.h"
 #include "io/asio/threads.h"
 
 namespace raftd::io::asio {
 
 class FileThread {
 public:
-    FileThread(CompletionQueue& done, FileTable& table, ThreadStats& stats, std::string data_dir);
+    FileThread(CompletionQueue& done, FileTable& table, Remover& remover, ThreadStats& stats,
+               std::string data_dir);
     /// Ends after the piece at hand; what is queued is dropped, a half-made file removed.
     ~FileThread();
 
@@ -34,6 +36,7 @@ private:
 
     CompletionQueue& done_;
     FileTable& table_;
+    Remover& remover_;
     ThreadStats& stats_;
     const std::string data_dir_;
     std::mutex mutex_;

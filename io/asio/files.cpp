@@ -10,6 +10,7 @@
 
 #include "base/check.h"
 #include "io/asio/posix.h"
+#include "io/asio/remover.h"
 
 namespace raftd::io::asio {
 
@@ -103,6 +104,7 @@ FileResult PosixFiles::rename_new(std::string_view from, std::string_view to) {
 }
 
 FileResult PosixFiles::remove(std::string_view path) {
+    if (remover_ != nullptr) return {remover_->remove(std::string(path)), 0};
     return result_of(::unlink(std::string(path).c_str()));
 }
 

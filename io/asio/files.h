@@ -6,11 +6,13 @@
 
 namespace raftd::io::asio {
 
+class Remover;
+
 class PosixFiles : public Files {
 public:
     PosixFiles() : table_(own_) {}
-    /// For open files that other code uses, too.
-    explicit PosixFiles(FileTable& shared) : table_(shared) {}
+    /// For open files that other code uses, too. With a remover, removals make way for a log's syncs.
+    explicit PosixFiles(FileTable& shared, Remover* remover = nullptr) : table_(shared), remover_(remover) {}
 
     FileId open(std::string_view path, OpenMode mode, int& error) override;
     void close(FileId file) override;
@@ -31,6 +33,7 @@ public:
 private:
     FileTable own_;
     FileTable& table_;
+    Remover* remover_ = nullptr;
 };
 
 }  // namespace raftd::io::asio

@@ -1,7 +1,7 @@
 // Threads beside the loop. DiskThread writes and syncs strictly in order, so that a sync covers all that was
 // written before it. PoolThread does work that isn't urgent, at low priority: jobs, each lane in order, lanes
 // in turn (io/worker.h says which have a thread of their own). Files are made and removed by another
-// (io/asio/file_thread.h).
+// (io/asio/file_thread.h), and a last one frees their blocks (io/asio/remover.h).
 #pragma once
 
 #include <array>
