@@ -100,8 +100,12 @@ bool ReadJob::read_entries(FileWindow& window, const EntryRange& range, const st
         while (at_.index < group_last && at_.index < range.last) {
             EntryHeader header;
             ByteView entry;
-            EntryFault fault = read_entry(window, offset, group_end, at_, Bodies::skip, header);
-            bool early = fault == EntryFault::none && too_early(header);
+            EntryFault fault = EntryFault::none;
+            bool early = false;
+            if (bytes == 0) {  // until the first entry that is wanted, the headers are enough
+                fault = read_entry(window, offset, group_end, at_, Bodies::skip, header);
+                early = fault == EntryFault::none && too_early(header);
+            }
             if (fault == EntryFault::none && !early)
                 fault = read_entry(window, offset, group_end, at_, Bodies::check, header, &entry);
             if (fault != EntryFault::none)
@@ -121,7 +125,6 @@ bool ReadJob::read_entries(FileWindow& window, const EntryRange& range, const st
 }
 
 bool ReadJob::too_early(const EntryHeader& header) const {
-    if (bytes != 0) return false;
     switch (request.by) {
         case ReadRequest::By::index: return header.index < request.value;
         case ReadRequest::By::lsn:

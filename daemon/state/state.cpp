@@ -38,9 +38,10 @@ Effects State::apply(const EntryHeader& header, ByteView body) {
     Effects effects;
     if (header.kind == EntryKind::batch) apply_batch(header, effects);
     if (header.kind == EntryKind::membership) apply_membership(header, body);
-    pb::Command command;
-    if (header.kind == EntryKind::command) command = decode_command(body);
-    apply_command(header, command, effects);
+    if (header.kind == EntryKind::command)
+        apply_command(header, decode_command(body), effects);
+    else
+        apply_command(header, pb::Command::default_instance(), effects);
     point_ = point_after(header);
     if (header.index % sweep_every(limits_) == 0) forget_old_answers();
     effects.archive_end = archives_.add(header, body, point_);
