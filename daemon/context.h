@@ -47,6 +47,7 @@ struct Context {
     uint64_t reads = 0;
     LogPoint committed{};          // the newest committed point that is known here: what readers may see
     uint64_t admitted_bytes = 0;   // of appends under way, of all clients
+    Duration syncing{};            // how long the log's writes and syncs have taken, since the start
     std::set<NodeId> differing{};  // members whose log or state was found to differ from this one's
     std::vector<Part*> parts{};
     std::vector<LogListener*> listeners{};

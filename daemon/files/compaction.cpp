@@ -9,7 +9,6 @@
 namespace raftd::daemon {
 namespace {
 
-constexpr uint64_t kArchivedAtOnceBytes = 1u << 20;  // read and archived at once
 constexpr Duration kCompactAgainAfter = seconds(1);
 constexpr uint32_t kCompactAgainDoublings = 6;  // 1 s to 64 s between tries
 constexpr size_t kDigestsKept = 64;
@@ -128,7 +127,8 @@ Instant Compaction::deadline() const {
 
 CompactionPace::Log Compaction::log_now() const {
     return {wal_.counters().bytes_written, wal_.kept_bytes(),
-            context_.options.settings.snapshot.wal_keep_bytes};
+            context_.options.settings.snapshot.wal_keep_bytes, context_.syncing,
+            begin().index < applier_.cut_at()};
 }
 
 /// The limit is far above where archiving goes at full speed. Whole segments count, so two come on top.
@@ -154,9 +154,9 @@ void Compaction::read_more(Index first) {
     std::vector<Slice> slices;
     const Index upto = target_->point.at.index;
     pace_.begin(context_.now, log_now());
-    if (reader_.in_memory(first, upto, kArchivedAtOnceBytes, slices)) return archive(std::move(slices));
+    if (reader_.in_memory(first, upto, pace_.piece_bytes(), slices)) return archive(std::move(slices));
     under_way_ = true;
-    reader_.from_files({wal::ReadRequest::By::index, raw(first), kArchivedAtOnceBytes, upto},
+    reader_.from_files({wal::ReadRequest::By::index, raw(first), pace_.piece_bytes(), upto},
                        ReadFrom::archives_too, [this](const wal::ReadResult& result) { read_done(result); });
 }
 

@@ -1,7 +1,7 @@
-// How fast the log is archived. While clients write a lot, archiving takes at most kBytesASecond, about a
-// tenth of what one core does of incompressible data, so that it costs them little; it falls behind then,
-// and once the write-ahead log has twice the bytes that are to stay, or while clients write little, it goes
-// as fast as it can. If even that is too slow, clients have to wait: the log should take only half as many
+// How fast the log is archived. A piece of an archive takes processor and disk from the log's syncs beside
+// it, so a pause follows, nine times as long as those have taken: none while nobody writes, and a longer one
+// where the machine is slow. The pauses shrink as the write-ahead log outgrows what is to stay, and end at
+// twice that. If even full speed is too slow, clients have to wait: the log should take only half as many
 // bytes as are archived (P7). Decided by counted bytes and the loop's clock alone. Loop thread only.
 #pragma once
 
@@ -14,9 +14,9 @@ namespace raftd::daemon {
 
 class CompactionPace {
 public:
-    static constexpr uint64_t kBytesASecond = 64u << 20;
-    /// Much is written when the log grows by more than this share of what is archived meanwhile.
-    static constexpr uint64_t kBusyShare = 16;
+    static constexpr int64_t kPauseFactor = 9;
+    /// Archiving goes on after a sync that hung, too.
+    static constexpr Duration kPauseMax = milliseconds(250);
     /// Archiving that begins no piece for so long hangs, and the log doesn't wait for it (P8).
     static constexpr Duration kHangsAfter = seconds(10);
     /// Of what the log took beyond its room, so much is made up for. A member that no majority needs takes
@@ -27,24 +27,24 @@ public:
         uint64_t written = 0;     // bytes, since the start
         uint64_t bytes = 0;       // that its segments take
         uint64_t keep_bytes = 0;  // that are to stay: its target
+        Duration syncing{};       // how long its syncs have taken, since the start
+        bool awaited = false;     // somebody has asked for a snapshot of what is being archived
     };
+    /// Of the log, to be read and archived at once. An append waits for a small piece less, but each takes
+    /// turns of the loop, and large ones are needed to catch up.
+    uint64_t piece_bytes() const { return yielded_ ? 256u << 10 : 1u << 20; }
     /// A piece is begun.
     void begin(Instant now, const Log& log) {
-        if (now > next_at_ + kPause) written_ = log.written;  // what came in a pause doesn't count
+        syncing_ = log.syncing;
         began_at_ = now;
     }
     /// It is done: `bytes` of the log were archived.
     void end(Instant now, uint64_t bytes, const Log& log) {
-        const bool busy = log.written - written_ > bytes / kBusyShare;
-        const bool behind = log.bytes >= 2 * log.keep_bytes;
         if (written_max_)
             written_max_ = std::max(*written_max_, log.written - std::min(log.written, kOwedMax)) + bytes / 2;
-        written_ = log.written;
-        next_at_ = now;
-        if (!busy || behind) return;
-        next_at_ =
-            std::max(now, began_at_ + Duration{static_cast<int64_t>(bytes * 1'000'000'000 / kBytesASecond)});
-        ++yields_;
+        next_at_ = now + pause(log);
+        yielded_ = next_at_ > now;
+        if (yielded_) ++yields_;
     }
     /// Once a turn. `waiting`: bytes of the log that are to be archived; 0 while that can't be done. The log
     /// is held back from `waiting_max` on, until half of that is left.
@@ -64,9 +64,18 @@ public:
     uint64_t yields() const { return yields_; }
 
 private:
-    static constexpr Duration kPause = milliseconds(100);
+    Duration pause(const Log& log) const {
+        if (log.awaited || holds_back() || log.bytes >= 2 * log.keep_bytes) return {};
+        const Duration whole = std::min((log.syncing - syncing_) * kPauseFactor, kPauseMax);
+        const uint64_t left = std::min(2 * log.keep_bytes - log.bytes, log.keep_bytes);
+        return {static_cast<int64_t>(static_cast<double>(whole.ns) * static_cast<double>(left) /
+                                     static_cast<double>(log.keep_bytes))};
+    }
+
     Instant began_at_{}, next_at_{INT64_MIN / 2};
-    uint64_t written_ = 0, yields_ = 0;
+    Duration syncing_{};  // when the piece began
+    bool yielded_ = false;
+    uint64_t yields_ = 0;
     std::optional<uint64_t> written_max_;
 };
 

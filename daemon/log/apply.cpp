@@ -15,6 +15,8 @@ constexpr uint32_t kEntriesATurn = 8192;
 constexpr uint64_t kReadBytes = 4u << 20;
 constexpr Duration kReadAgainAfter = seconds(1);
 
+constexpr Duration kSavesApart = milliseconds(20);  // a save takes a few syncs
+
 constexpr Duration kWriteAgainAfter = seconds(1);
 constexpr uint32_t kWriteAgainDoublings = 5;  // 1 s to 32 s between tries to write the store again
 
@@ -129,19 +131,32 @@ void Applier::apply(ByteView entries, Index upto) {
             context_.log(LogLevel::error, "producer_order")("index", header->index)(
                 "producer", header->producer)("epoch", header->producer_epoch)("sequence", header->sequence);
         }
-        if (effects.archive_end) note_archive_end();
+        if (effects.archive_end) note_archive_end(*header, cursor.body());
         for (LogListener* listener : context_.listeners) listener->applied(*header, effects);
     }
 }
 
 /// When another archive ends before this one is written, the older end is skipped: the newer snapshot has all
 /// that it would have had.
-void Applier::note_archive_end() {
+void Applier::note_archive_end(const EntryHeader& header, ByteView body) {
     const bool behind_newest = state_.applied() > context_.dir.base.index;
     if (state_.applied() == end_passed_over_ || maker_ == nullptr || !behind_newest) return;
+    if (is_cut(header, body)) {
+        cut_at_ = state_.applied();
+        end_due_at_ = context_.now;
+    } else if (!end_) {
+        end_due_at_ = context_.now + place_in_line();
+    }
     end_ = End{
         {state_.point(), state_.feature_level(), state_.configs(), state_.used_ids(), state_.first_index()},
         content()};
+}
+
+/// An archive ends at the same entry everywhere. If all members saved their states then, a majority of the
+/// disks would be busy at once, and every append would wait.
+Duration Applier::place_in_line() const {
+    const MemberInfos& members = context_.members;
+    return kSavesApart * std::distance(members.begin(), members.lower_bound(context_.dir.identity.id));
 }
 
 snapshot::StoreBatch Applier::content() const {
@@ -183,7 +198,7 @@ void Applier::read_done(const wal::ReadResult& result) {
 Instant Applier::deadline() const {
     Instant at = kNever;
     if (!reading_ && state_.applied() < upto_) at = std::min(at, read_again_at_);
-    return job_under_way_ ? at : std::min(at, write_again_at_);
+    return job_under_way_ ? at : std::min(at, write_at());
 }
 
 bool Applier::flushed() const {
@@ -192,11 +207,15 @@ bool Applier::flushed() const {
 }
 
 /// An archive's end, and at a stop all that was applied since; after a failure whatever there is.
+Instant Applier::write_at() const {
+    if (write_again_at_ != kNever) return write_again_at_;
+    if (!flushed()) return context_.now;
+    return end_ ? end_due_at_ : kNever;
+}
+
 void Applier::write_due() {
-    if (maker_ == nullptr || job_under_way_) return;
+    if (maker_ == nullptr || job_under_way_ || context_.now < write_at()) return;
     const bool waits = write_again_at_ != kNever;
-    const bool due = waits ? context_.now >= write_again_at_ : end_ || !flushed();
-    if (!due) return;
     if (waits && context_.world.disk.free_bytes() < context_.options.settings.log.disk_free_reserve) {
         write_again_at_ = context_.now + kWriteAgainAfter;
         return;

@@ -85,6 +85,8 @@ public:
     /// While another member's state is named: one of the same entry would be written in its place.
     void pass_over_end(Index at) { end_passed_over_ = at; }
     Index stored() const { return stored_; }
+    /// Where an archive last ended early: for a client, which may wait for that snapshot, or for retention.
+    Index cut_at() const { return cut_at_; }
 
 private:
     struct StoreJob;
@@ -95,12 +97,14 @@ private:
     };
     void apply_from_memory(Index upto, uint32_t entries_max);
     void apply(ByteView entries, Index upto);
-    void note_archive_end();
+    void note_archive_end(const EntryHeader& header, ByteView body);
+    Duration place_in_line() const;
     void check_expiry(const EntryHeader& header, ByteView body) const;
     void read(Index first, Index upto);
     void note_current();
     void read_done(const wal::ReadResult& result);
     snapshot::StoreBatch content() const;
+    Instant write_at() const;
     void write_due();
     void written(StoreJob& job);
 
@@ -120,6 +124,8 @@ private:
     Index stored_;                            // what the store has
     std::optional<Index> flushed_;            // the same, durable; for a stop
     std::optional<End> end_;                  // the newest that isn't written
+    Instant end_due_at_{};
+    Index cut_at_{};
     std::optional<StateSaved> saved_;
     bool job_under_way_ = false;
     bool stopping_ = false;

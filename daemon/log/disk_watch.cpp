@@ -26,6 +26,8 @@ void DiskWatch::asked(WriteId id) {
 void DiskWatch::durable(WriteId upto) {
     note_begun();
     Duration slowest{};
+    if (!writes_.empty() && writes_.front().id <= upto)  // once for the group
+        context_.syncing = context_.syncing + (context_.now - writes_.front().begun);
     while (!writes_.empty() && writes_.front().id <= upto) {
         const Write& write = writes_.front();
         const Duration taken = context_.now - write.asked;

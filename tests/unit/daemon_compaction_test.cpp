@@ -1,4 +1,4 @@
-// How fast the log is archived: slowly while clients write a lot, until the log has grown to twice what is to
+// How fast the log is archived: with pauses for the log's syncs, until the log has grown to twice what is to
 // stay; otherwise as fast as possible.
 #include <gtest/gtest.h>
 
@@ -11,65 +11,52 @@ namespace {
 using daemon::CompactionPace;
 
 constexpr uint64_t kPiece = 1u << 20;
-constexpr Duration kOfAPiece = milliseconds(3);  // at full speed
-const Duration kSlow{static_cast<int64_t>(kPiece * 1'000'000'000 / CompactionPace::kBytesASecond)};
+constexpr Duration kOfAPiece = milliseconds(3);
 
 struct Pace : testing::Test {
     CompactionPace pace;
     CompactionPace::Log log{.written = 0, .bytes = 0, .keep_bytes = 100 * kPiece};
     Instant now{seconds(5).ns};
 
-    /// Archives one piece while the log grows by `grown`; how long until the next one may begin.
-    Duration piece(uint64_t grown) {
-        const Instant began = now = std::max(now, pace.next_at());
+    /// Archives one piece while the log grows by `grown` and syncs for so long. Returns the pause after it.
+    Duration piece(uint64_t grown, Duration syncing = {}) {
+        now = std::max(now, pace.next_at());
         pace.begin(now, log);
         now = now + kOfAPiece;
         log.written += grown;
+        log.syncing = log.syncing + syncing;
         pace.end(now, kPiece, log);
-        return std::max(now, pace.next_at()) - began;
+        return pace.next_at() - now;
     }
 };
 
-TEST_F(Pace, FullSpeedWhileNobodyWritesMuch) {
-    log.written = 1u << 30;  // long ago
-    for (uint64_t grown : {uint64_t{0}, uint64_t{4096}, kPiece / CompactionPace::kBusyShare})
-        EXPECT_EQ(piece(grown), kOfAPiece);
-    EXPECT_EQ(pace.yields(), 0u);
+TEST_F(Pace, PausesNineTimesAsLongAsTheLogSyncedBesideAPiece) {
+    EXPECT_EQ(piece(kPiece, milliseconds(1)), milliseconds(9));
+    log.syncing = log.syncing + milliseconds(9);  // in the pause, which disturbs nobody
+    EXPECT_EQ(piece(kPiece, milliseconds(20)), milliseconds(180));
+    EXPECT_EQ(piece(kPiece, seconds(20)), CompactionPace::kPauseMax);
+    EXPECT_EQ(piece(0), Duration{});
+    EXPECT_EQ(pace.yields(), 3u);
 }
 
-TEST_F(Pace, SlowlyWhileMuchIsWrittenAndFullSpeedAgainBehindIt) {
-    for (int i = 0; i < 10; ++i) EXPECT_EQ(piece(kPiece), kSlow);
-    EXPECT_EQ(pace.yields(), 10u);
-    EXPECT_EQ(piece(0), kOfAPiece);
-    EXPECT_EQ(pace.yields(), 10u);
+TEST_F(Pace, PiecesAreSmallWhileThereArePauses) {
+    piece(kPiece, milliseconds(1));
+    EXPECT_EQ(pace.piece_bytes(), kPiece / 4);
+    piece(0);
+    EXPECT_EQ(pace.piece_bytes(), kPiece);
 }
 
-// What comes in the pause that it makes counts: so it doesn't go back and forth.
-TEST_F(Pace, GoesOnSlowlyAtAThirdOfTheRateThatItBeganAt) {
-    EXPECT_EQ(piece(kPiece / 10), kSlow);
-    for (int i = 0; i < 10; ++i) {
-        log.written += kPiece / 20;  // in the pause
-        EXPECT_EQ(piece(kPiece / 50), kSlow);
-    }
-}
-
-TEST_F(Pace, FullSpeedOnceTheLogHasTwiceWhatIsToStay) {
-    log.bytes = 2 * log.keep_bytes - 1;
-    EXPECT_EQ(piece(kPiece), kSlow);
-    log.bytes = 2 * log.keep_bytes;
-    EXPECT_EQ(piece(kPiece), kOfAPiece);
-    log.bytes = 2 * log.keep_bytes - 1;
-    EXPECT_EQ(piece(kPiece), kSlow);
-    log = {.written = log.written, .bytes = 0, .keep_bytes = 0};
-    EXPECT_EQ(piece(kPiece), kOfAPiece) << "nothing is to stay";
-}
-
-TEST_F(Pace, APieceThatTookLongIsPauseEnough) {
-    pace.begin(now, log);
-    now = now + seconds(1);
-    log.written += 100 * kPiece;
-    pace.end(now, kPiece, log);
-    EXPECT_LE(pace.next_at(), now);
+TEST_F(Pace, PausesShrinkUntilTheLogHasTwiceWhatIsToStay) {
+    const auto pause_at = [this](uint64_t percent) {
+        log.bytes = log.keep_bytes * percent / 100;
+        return piece(kPiece, milliseconds(4));
+    };
+    EXPECT_EQ(pause_at(100), milliseconds(36));
+    EXPECT_EQ(pause_at(175), milliseconds(9));
+    EXPECT_EQ(pause_at(200), Duration{});
+    EXPECT_EQ(pause_at(300), Duration{});
+    log.keep_bytes = 0;
+    EXPECT_EQ(pause_at(0), Duration{}) << "nothing is to stay";
 }
 
 TEST_F(Pace, FarBehindTheLogTakesHalfOfWhatIsArchived) {
@@ -81,7 +68,7 @@ TEST_F(Pace, FarBehindTheLogTakesHalfOfWhatIsArchived) {
     piece(kPiece);
     EXPECT_EQ(room_with(kMost - 1), UINT64_MAX);
     EXPECT_EQ(room_with(kMost), 0u);
-    piece(kPiece / 4);
+    EXPECT_EQ(piece(kPiece / 4, milliseconds(1)), Duration{}) << "clients wait for it";
     EXPECT_EQ(room_with(kMost), kPiece / 4);
     for (uint64_t beyond : {CompactionPace::kOwedMax, 100 * kPiece}) {
         log.written += room_with(kMost) + beyond;
@@ -101,6 +88,7 @@ struct Busy {
         stage.options.settings.log.segment_bytes = 4u << 20;  // a file for one large record isn't used again
         stage.options.settings.log.disk_free_min = 1u << 30;
         stage.options.state_limits.archive.bytes = 4u << 20;
+        stage.disk.archive = kOfAPiece;
         stage.start();
         EXPECT_TRUE(stage.lead());
     }
@@ -126,6 +114,26 @@ TEST(Compaction, HoldsBackUnderLoadAndTheSnapshotsComeAllTheSame) {
     busy.stage.run_for(seconds(2));
     ASSERT_NE(busy.stage.node().snapshot(), nullptr);
     EXPECT_EQ(busy.stage.node().snapshot()->archives.size(), 12u);
+}
+
+TEST(Compaction, DoesNotPauseWhileSomebodyWaitsForASnapshot) {
+    Busy busy(1u << 30);
+    busy.append(100);
+    pb::Request take;
+    take.mutable_take_snapshot();
+    const Index end{busy.stage.asked(take).snapshot_begun().index()};
+    const uint64_t yields = busy.counter("archive_yields");
+    const auto taken = [&] {
+        return busy.stage.node().snapshot() && busy.stage.node().snapshot()->at.index >= end;
+    };
+    ASSERT_FALSE(taken());
+    for (int i = 0; i < 200 && !taken(); ++i) {
+        ASSERT_EQ(busy.counter("archive_yields"), yields);
+        busy.append(1);
+    }
+    EXPECT_TRUE(taken());
+    busy.append(64);
+    EXPECT_GT(busy.counter("archive_yields"), yields);
 }
 
 TEST(Compaction, NeverHoldsBackWhileTheLogIsTooLarge) {

@@ -63,6 +63,23 @@ struct LongSnapshotTest : SnapshotTest {
     LongSnapshotTest() : SnapshotTest(long_segments()) {}
 };
 
+// Or every append would wait for it, whichever majority it needs.
+TEST_F(SnapshotTest, MembersSaveTheirStatesOneAfterTheOther) {
+    std::map<std::string, std::map<uint32_t, Instant>> saves;  // by file and member
+    for (uint32_t i = 1; i <= cluster.count(); ++i)
+        cluster.storage(i).fault = [&, i](uint64_t, const DiskCall& call) {
+            if (call.op == DiskOp::write && call.path.find("/snapshot/state-") != std::string_view::npos)
+                saves[std::string(call.path)].emplace(i, kernel.now());
+            return Verdict{};
+        };
+    run_for(seconds(10));
+    for (uint32_t i = 1; i <= cluster.count(); ++i) cluster.storage(i).fault = nullptr;
+    size_t apart = 0;
+    for (auto& [file, at] : saves)
+        apart += at.size() == 3 && at[1] + milliseconds(10) < at[2] && at[2] + milliseconds(10) < at[3];
+    EXPECT_GT(apart, saves.size() * 3 / 4);
+}
+
 TEST_F(SnapshotTest, MembersMakeTheSameArchivesAndTheLogStopsGrowing) {
     // Kept: 2 of 64 KiB, what one archive spans, the active one, and the one made ahead.
     for (int round = 0; round < 3; ++round) {
