@@ -25,9 +25,7 @@ void DiskWatch::asked(WriteId id) {
 
 void DiskWatch::durable(WriteId upto) {
     note_begun();
-    Duration slowest{};
-    if (!writes_.empty() && writes_.front().id <= upto)  // once for the group
-        context_.syncing = context_.syncing + (context_.now - writes_.front().begun);
+    Duration slowest{}, of_group{};
     while (!writes_.empty() && writes_.front().id <= upto) {
         const Write& write = writes_.front();
         const Duration taken = context_.now - write.asked;
@@ -36,9 +34,11 @@ void DiskWatch::durable(WriteId upto) {
         times_.writes.add(taken);
         if (stalled_) stall_longest_ = std::max(stall_longest_, taken);
         slowest = std::max(slowest, taken);
+        of_group = std::max(of_group, context_.now - write.begun);
         writes_.pop_front();
         --begun_;
     }
+    context_.syncing = context_.syncing + of_group;
     // A quarter of the election timeout: that isn't a stall yet, but elections already suffer.
     const Duration timeout = context_.options.settings.raft.election_timeout;
     if (stalled_ || slowest * 4 <= timeout || slowest > timeout) return;
