@@ -128,6 +128,19 @@ TEST_F(WalScan, DamageAtTheEndIsNoHoleUnlessTheLogAfterItIsKnown) {
     EXPECT_FALSE(find_groups(window, first_path_, header, {group_at(6), std::nullopt, true}, notes));
 }
 
+// A group that a repair wrote repeats an old vote, so the numbers decide and not the places.
+TEST_F(WalScan, TheVoteWithTheHighestNumberCounts) {
+    sim::SimFiles files(made_.storage);
+    OpenFile file(files, first_path_, io::OpenMode::read);
+    FileWindow window(files, file.id(), kBlockBytes);
+    auto header = read_back<SegmentHeader>(made_.storage, 1, 0);
+    header.hard = {group_header(5).hard.number, {Term{9}, NodeId{2}}};
+    std::vector<std::string> notes;
+    const auto found = find_groups(window, first_path_, header, {group_at(6), std::nullopt, true}, notes);
+    ASSERT_TRUE(found) << found.error().what;
+    EXPECT_EQ(found->hard, header.hard);
+}
+
 // Only a group that was written after the lost one was synced repeats its vote for sure.
 TEST_F(WalScan, ALostVoteIsPassedOverOnlyForAGroupThatCameAfterIt) {
     sim::SimStorage lost = unsealed_disk();
