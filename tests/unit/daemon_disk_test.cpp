@@ -167,7 +167,9 @@ TEST_F(HungLeaderTest, StepsDownWhereNobodyCanTakeOver) {
 /// What a member says of its disk while a write hangs for so long, and afterwards.
 struct DiskWatchTest : testing::Test {
     Stage stage;
+    Machine* machine = nullptr;
     void SetUp() override {
+        stage.world_of = [this](Machine& its) -> io::World& { return (machine = &its)->io(); };
         stage.start();
         ASSERT_TRUE(stage.lead());
         stage.run_for(seconds(1));
@@ -218,6 +220,17 @@ TEST_F(DiskWatchTest, ASlowSyncIsAnEventWithItsTime) {
     stage.run_for(seconds(11));
     hang_for(milliseconds(700));
     EXPECT_GE(*ms_of("disk_slow"), 700u);
+}
+
+// A disk that took so long would have been seen to stall.
+TEST_F(DiskWatchTest, APauseOfTheProcessIsNotCalledASlowDisk) {
+    stage.append(Draft::of({"a"}));
+    machine->pause(true);
+    stage.run_for(seconds(3));
+    machine->pause(false);
+    stage.run_for(milliseconds(100));
+    EXPECT_GE(status().sync_max_ms(), 3000);
+    EXPECT_FALSE(ms_of("disk_slow"));
 }
 
 // To free space wouldn't help.
