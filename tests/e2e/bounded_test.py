@@ -21,7 +21,6 @@ class Bounded(unittest.TestCase):
             restarts = []
             for part in range(self.PARTS):
                 pour.give(self.PART)
-                until(lambda: self.keeps_up(cluster, pour), "the archives of all members")
                 if part % 2 == 0:
                     leader = cluster.wait_leader()
                     follower = next(name for name in cluster.names if name != leader)
@@ -32,12 +31,6 @@ class Bounded(unittest.TestCase):
             until(lambda: cluster.status()["state"] == "healthy", "all members again")
             watch.stop()
             self.judge(cluster, watch, restarts)
-
-    def keeps_up(self, cluster, pour):
-        """Whether all parts but the last are archived. The bound is promised while archiving keeps up, and on a slow
-        processor this client would outrun it."""
-        before = (pour.given - self.PART) // pour.record_bytes
-        return all((member["snapshot_lsn"] or 0) >= before for member in cluster.status()["members"])
 
     def judge(self, cluster, watch, restarts):
         bound = self.SETTINGS.disk_max() + self.PART
