@@ -12,6 +12,7 @@ namespace {
 constexpr Duration kCompactAgainAfter = seconds(1);
 constexpr uint32_t kCompactAgainDoublings = 6;  // 1 s to 64 s between tries
 constexpr size_t kDigestsKept = 64;
+constexpr size_t kStatesWaitingMax = 8;  // files; beyond, a snapshot takes several archives at once
 
 snapshot::SnapshotConfig config_of(Index index, std::string_view body) {
     std::optional<Configuration> config = decode_configuration(index, as_bytes(body));
@@ -42,11 +43,13 @@ Compaction::Compaction(Context& context, Replica& replica, wal::Wal& wal, LogRea
 Compaction::~Compaction() = default;
 
 void Compaction::end_turn() {
+    // A snapshot that somebody has asked for may become a backup, so it gets all that was there then.
+    if (!awaited()) needed_from_ = applier_.state().archives().marks().front().first;
     take_saved();
-    if (sweep_due_) sweep();
     // First what frees space: what comes next may fail for lack of it, again and again.
     if (can_release()) release();
     if (!under_way_ && !hold_ && target_ && context_.now >= next_at()) go_on();
+    if (!under_way_ && !hold_ && sweep_due_) sweep();
     look_at_backlog();
     if (drop_due_ || context_.now >= drop_again_at_) drop_segments();
     // Before clients are refused for want of room.
@@ -67,19 +70,20 @@ void Compaction::came_back(std::string name) {
     sweep_due_ = true;
 }
 
-/// Removes what a pin has kept that is over.
+/// Each other job removes such files too. If that took one of its own, archiving might never get its turn.
 void Compaction::sweep() {
-    if (under_way_ || hold_) return;
+    auto job = std::make_unique<Job>();
+    job->superseded = take_superseded();
+    keep_pinned(*job);
+    if (!job->superseded.empty()) submit(std::move(job));
+}
+
+std::vector<std::string> Compaction::take_superseded() {
     sweep_due_ = false;
     for (std::string& name : std::exchange(came_back_, {}))
         (is_to_come(name) ? came_back_ : superseded_).push_back(std::move(name));  // until newest_ changes
     keep_in_force();
-    auto job = std::make_unique<Job>();
-    job->dir = dir();
-    job->sweeps = true;
-    job->superseded = std::exchange(superseded_, {});
-    keep_pinned(*job);
-    if (!job->superseded.empty()) submit(std::move(job));
+    return std::exchange(superseded_, {});
 }
 
 bool Compaction::was_released(const snapshot::SnapshotManifest& manifest) const {
@@ -112,11 +116,32 @@ void Compaction::take_saved() {
         target_ = std::move(saved);
         return;
     }
-    if (next_) {  // while snapshots fail, no commit removes it
-        superseded_.push_back(next_->file->name);
-        sweep_due_ = true;
+    next_.push_back(std::move(*saved));
+    keep_states(failures_ == 0 ? kStatesWaitingMax : 1);
+}
+
+/// The oldest ones stay, and the newest.
+void Compaction::keep_states(size_t most) {
+    while (next_.size() > most) {
+        give_up(*(next_.end() - 2));
+        next_.erase(next_.end() - 2);
     }
-    next_ = std::move(saved);
+}
+
+void Compaction::give_up(const Target& saved) {
+    superseded_.push_back(saved.file->name);
+    sweep_due_ = true;
+}
+
+/// The oldest state with an archive that is still needed, or else the newest.
+void Compaction::take_next() {
+    target_.reset();
+    for (; !next_.empty() && !target_; next_.pop_front())
+        if (next_.size() > 1 && next_.front().point.at.index < needed_from_)
+            give_up(next_.front());
+        else
+            target_ = std::move(next_.front());
+    began_at_ = context_.now;
 }
 
 Instant Compaction::deadline() const {
@@ -127,8 +152,7 @@ Instant Compaction::deadline() const {
 
 CompactionPace::Log Compaction::log_now() const {
     return {wal_.counters().bytes_written, wal_.kept_bytes(),
-            context_.options.settings.snapshot.wal_keep_bytes, context_.syncing,
-            begin().index < applier_.cut_at()};
+            context_.options.settings.snapshot.wal_keep_bytes, context_.syncing, awaited()};
 }
 
 /// The limit is far above where archiving goes at full speed. Whole segments count, so two come on top.
@@ -140,11 +164,15 @@ void Compaction::look_at_backlog() {
     pace_.look(context_.now, wal_.counters().bytes_written, works ? waiting_bytes() : 0, most);
 }
 
+LogPoint Compaction::position() const { return maker_ ? maker_->at : archived_upto(); }
+
 /// The next piece of the log, or the manifest when all of it is archived.
 void Compaction::go_on() {
-    const LogPoint at = maker_ ? maker_->at : archived_upto();
+    const LogPoint at = position();
     const Index end = target_->point.at.index;
-    if (at.index < end) return read_more(at.index + 1);
+    // A snapshot ends with an archive, so that one is made even if it was trimmed.
+    const Index needed = std::min(needed_from_, target_->point.archive_first);
+    if (at.index < end) return read_more(std::max(at.index + 1, needed));
     CHECK_EQ(at.index, end);
     CHECK_EQ(archived_upto().chain, target_->point.at.chain);  // an archive ended there
     commit();
@@ -154,17 +182,26 @@ void Compaction::read_more(Index first) {
     std::vector<Slice> slices;
     const Index upto = target_->point.at.index;
     pace_.begin(context_.now, log_now());
-    if (reader_.in_memory(first, upto, pace_.piece_bytes(), slices)) return archive(std::move(slices));
+    if (!skips(first) && reader_.in_memory(first, upto, pace_.piece_bytes(), slices))
+        return archive(std::move(slices));
     under_way_ = true;
     reader_.from_files({wal::ReadRequest::By::index, raw(first), pace_.piece_bytes(), upto},
-                       ReadFrom::archives_too, [this](const wal::ReadResult& result) { read_done(result); });
+                       ReadFrom::archives_too,
+                       [this, first](const wal::ReadResult& result) { read_done(first, result); });
 }
 
-void Compaction::read_done(const wal::ReadResult& result) {
+void Compaction::read_done(Index first, const wal::ReadResult& result) {
     under_way_ = false;
-    const Index wanted = (maker_ ? maker_->at : archived_upto()).index + 1;
-    if (result.code == wal::ReadCode::ok && result.first == wanted) return archive({result.entries});
-    failed(result.what.empty() ? "the log can't be read now" : result.what);
+    if (result.code != wal::ReadCode::ok)
+        return failed(result.what.empty() ? "the log can't be read now" : result.what);
+    CHECK_EQ(result.first, first);
+    if (skips(first)) {
+        context_.log(LogLevel::info, "archives_skipped")("from", raw(archived_upto().index) + 1)(
+            "upto", raw(first) - 1);
+        skipped_upto_ = result.before;
+        maker_.reset();  // the next archive is written over the one begun
+    }
+    archive({result.entries});
 }
 
 void Compaction::archive(std::vector<Slice> entries) {
@@ -174,6 +211,8 @@ void Compaction::archive(std::vector<Slice> entries) {
     maker_->level = static_cast<int>(context_.options.settings.snapshot.compression);
     job->maker = std::move(maker_);
     job->entries = std::move(entries);
+    if (sweep_due_) job->superseded = take_superseded();
+    keep_pinned(*job);
     submit(std::move(job));
 }
 
@@ -182,15 +221,14 @@ void Compaction::commit() {
     job->manifest = manifest();
     constexpr uint64_t kTry = snapshot::SnapshotManifest::kRevisionsATry;
     job->manifest->revision = (revision_free_ + kTry - 1) / kTry * kTry;
-    // A trim behind this state has removed archives that it still counts on.
-    if (job->manifest->begin().index + 1 > target_->point.first_index) ++job->manifest->revision;
-    job->dir = dir();
-    job->superseded = std::exchange(superseded_, {});
+    job->superseded = take_superseded();
     if (newest_) {
         job->superseded.push_back(newest_->state.name);
         job->superseded.push_back(newest_name_);
     }
-    drop_trimmed(*job, target_->point.first_index);
+    drop_trimmed(*job, std::max(target_->point.first_index, skipped_upto_.index + 1));
+    // A trim behind this state has removed archives that it still counts on.
+    if (job->manifest->begin().index + 1 > target_->point.first_index) ++job->manifest->revision;
     keep_pinned(*job);
     committing_ = true;
     submit(std::move(job));
@@ -254,8 +292,7 @@ void Compaction::release() {
     job->manifest = *newest_;
     job->manifest->revision = std::max(newest_->revision + 1, revision_free_);
     while (!was_released(*job->manifest)) ++job->manifest->revision;
-    job->dir = dir();
-    job->superseded = std::exchange(superseded_, {});
+    job->superseded = take_superseded();
     job->superseded.push_back(newest_name_);
     drop_trimmed(*job, applier_.state().first_index());
     keep_pinned(*job);
@@ -283,6 +320,7 @@ snapshot::SnapshotManifest Compaction::manifest() const {
 
 void Compaction::submit(std::unique_ptr<Job> job) {
     under_way_ = true;
+    job->dir = dir();
     going_ = job->superseded;
     context_.world.worker.submit(io::Lane::compact, std::move(job),
                                  [this](std::unique_ptr<Job> done) { ran(*done); });
@@ -291,11 +329,8 @@ void Compaction::submit(std::unique_ptr<Job> job) {
 void Compaction::ran(Job& job) {
     under_way_ = false;
     going_.clear();
-    if (job.sweeps) return;
-    if (job.manifest)
-        committed(job);
-    else
-        archived(job);
+    if (job.manifest) committed(job);
+    if (job.maker) archived(job);
 }
 
 void Compaction::archived(Job& job) {
@@ -321,7 +356,6 @@ void Compaction::committed(Job& job) {
         // another.
         revision_free_ = job.manifest->revision + 1;
         superseded_.insert(superseded_.end(), job.superseded.begin(), job.superseded.end());
-        keep_in_force();
         if (job.releases) release_at_ = context_.now + kCompactAgainAfter;
         return failed(job.error->what);
     }
@@ -348,8 +382,7 @@ void Compaction::committed(Job& job) {
         "lsn", raw(newest_->at.lsn_next) - 1)("archives", newest_->archives.size())("new", made)(
         "hash", snapshot::to_hex(newest_->archives.back().hash).substr(0, 32))(
         "ms", (context_.now - began_at_).ns / 1'000'000);
-    target_ = std::exchange(next_, std::nullopt);
-    began_at_ = context_.now;
+    take_next();
 }
 
 /// One of the next snapshots may have it.
@@ -368,13 +401,9 @@ void Compaction::keep_in_force() {
 
 void Compaction::installed(const snapshot::SnapshotManifest& manifest) {
     CHECK(held());
-    for (auto* saved : {&target_, &next_})
-        if (*saved && (*saved)->point.at.index <= manifest.at.index) {
-            superseded_.push_back((*saved)->file->name);
-            saved->reset();
-        }
-    if (!target_) target_ = std::exchange(next_, std::nullopt);  // the log went on meanwhile
-    if (!target_) failures_ = 0, trouble_.clear();               // what failed isn't tried again
+    // Later ones stay: the log went on meanwhile.
+    for (; target_ && target_->point.at.index <= manifest.at.index; take_next()) give_up(*target_);
+    if (!target_) failures_ = 0, trouble_.clear();  // what failed isn't tried again
     if (newest_) {  // the installer names them too, but only if it can list the folder
         superseded_.push_back(newest_->state.name);
         superseded_.push_back(newest_name_);
@@ -384,6 +413,7 @@ void Compaction::installed(const snapshot::SnapshotManifest& manifest) {
     if (maker_) superseded_.push_back(snapshot::ArchiveWriter::kPartialName);
     made_.clear();
     maker_.reset();
+    skipped_upto_ = {};
     newest_ = manifest;
     newest_name_ = manifest.name();
     revision_free_ = 0;
@@ -446,6 +476,8 @@ void Compaction::failed(const std::string& why) {
     maker_.reset();
     retry_at_ = context_.now + kCompactAgainAfter * (1 << std::min(failures_, kCompactAgainDoublings));
     ++failures_;
+    keep_states(1);  // it may lack the room that they take
+    sweep_due_ = true;
     complain(why);
 }
 

@@ -2,12 +2,14 @@
 // saved the state there as a file; this part archives the log up to there, writes the manifest, renames
 // CURRENT, and only then lets segments go, except for `wal_keep_bytes` of them. Reads through LogReader
 // (H28), a piece at a time, and writes in jobs on Lane::compact. Appends wait for it only when it is far
-// behind (daemon/files/compaction_pace.h). A disk that fails or is full is an alarm, and it tries again.
-// After a kill at any point the older snapshot is in force, and the next start removes what was begun. Loop
-// thread only. Read next: snapshot/snapshot_dir.h.
+// behind (daemon/files/compaction_pace.h). If it is behind, it still takes a snapshot at each end, so that
+// segments go as it gets on, and it skips the archives that were trimmed meanwhile. A disk that fails or is
+// full is an alarm, and it tries again. After a kill at any point the older snapshot is in force, and the
+// next start removes what was begun. Loop thread only. Read next: snapshot/snapshot_dir.h.
 #pragma once
 
 #include <algorithm>
+#include <deque>
 #include <map>
 #include <memory>
 #include <optional>
@@ -81,9 +83,12 @@ private:
 
     void take_saved();
     void note_state(Index at, const snapshot::StateFileInfo& state);
+    void give_up(const Target& saved);
+    void take_next();
+    void keep_states(size_t most);
     void go_on();
     void read_more(Index first);
-    void read_done(const wal::ReadResult& result);
+    void read_done(Index first, const wal::ReadResult& result);
     void archive(std::vector<Slice> entries);
     void archived(Job& job);
     void commit();
@@ -97,6 +102,7 @@ private:
     void drop_trimmed(Job& job, Index first_index);
     void keep_pinned(Job& job);
     void sweep();
+    std::vector<std::string> take_superseded();
     void keep_in_force();
     bool is_to_come(const std::string& name) const;
     void take_size(const snapshot::ArchiveInfo& archive);
@@ -104,7 +110,14 @@ private:
     LogPoint begin() const {
         return newest_ ? newest_->at : snapshot::empty_base(context_.dir.current.genesis);
     }
-    LogPoint archived_upto() const { return made_.empty() ? begin() : made_.back().end; }
+    /// What lies before is in archives, or was skipped.
+    LogPoint archived_upto() const {
+        const LogPoint made = made_.empty() ? begin() : made_.back().end;
+        return skipped_upto_.index > made.index ? skipped_upto_ : made;
+    }
+    LogPoint position() const;  // after the last entry that was taken
+    bool skips(Index first) const { return first > position().index + 1; }
+    bool awaited() const { return begin().index < applier_.cut_at(); }
     CompactionPace::Log log_now() const;
     uint64_t waiting_bytes() const { return wal_.bytes_after(archived_upto().index); }
     void look_at_backlog();
@@ -121,8 +134,10 @@ private:
 
     std::optional<snapshot::SnapshotManifest> newest_;
     std::string newest_name_;                     // of its manifest
-    std::optional<Target> target_, next_;         // being taken; the newest that came meanwhile
+    std::optional<Target> target_;                // being taken
+    std::deque<Target> next_;                     // that came meanwhile, oldest first
     std::vector<snapshot::ArchiveInfo> made_;     // after those of the newest snapshot
+    LogPoint skipped_upto_{};                     // the end of the last trimmed archive that wasn't made
     std::unique_ptr<Maker> maker_;                // nothing: with a job, or not begun
     std::vector<std::string> superseded_;         // files that no manifest in force names
     std::vector<std::string> going_;              // files that the job under way removes
@@ -130,12 +145,13 @@ private:
     std::map<uint64_t, Pinned> pinned_;           // by holder
     std::vector<snapshot::ArchiveInfo> resized_;  // repaired since the manifest under way was made
     std::map<Index, uint64_t> digests_;           // see state_digests()
+    Index needed_from_{};                         // the first entry of the oldest archive that is needed
     const TransferPin& pin_;
     bool under_way_ = false;   // a read or a job
     bool committing_ = false;  // it is the job that renames CURRENT
     bool released_ = false;
     uint64_t repairs_ = 0;
-    bool sweep_due_ = false;      // a pin has gone
+    bool sweep_due_ = false;      // some files may go
     uint64_t revision_free_ = 0;  // of the next manifest: no earlier try had it
     bool drop_due_ = true;
     bool drops_all_ = false;          // see let_go()

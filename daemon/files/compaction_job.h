@@ -43,28 +43,32 @@ struct Compaction::Job {
     std::vector<snapshot::ArchiveInfo> made;
     // commit
     std::optional<snapshot::SnapshotManifest> manifest;
+    bool releases = false;  // the snapshot in force, without what was trimmed
+    // either, or nothing else
     std::string dir;
-    std::vector<std::string> superseded;  // then removed
-    bool releases = false;                // the snapshot in force, without what was trimmed
-    bool sweeps = false;                  // only that
+    std::vector<std::string> superseded;  // are removed: once the manifest is in force, or else first
 
     std::optional<Error> error;
 
     void run(io::Files& files) noexcept {
-        Result<void> done = manifest || sweeps ? commit(files) : archive(files);
+        Result<void> done = maker ? archive(files) : commit(files);
         if (!done) error = done.error();
         // On a full disk what was begun would take the room that the next try needs, or a trim.
         if (!done && maker) (void)files.remove(maker->dir + "/" + snapshot::ArchiveWriter::kPartialName);
     }
     Result<void> archive(io::Files& files) {
+        remove_superseded(files);
         for (const Slice& slice : entries) TRY_VOID(maker->take(files, slice.view(), made));
         return {};
     }
     Result<void> commit(io::Files& files) {
         if (manifest) TRY_VOID(snapshot::put_in_force(files, dir, *manifest));
-        // What can't be removed here takes space until the next start, and does no other harm.
-        for (const std::string& name : superseded) (void)files.remove(dir + "/" + name);
+        remove_superseded(files);
         return {};
+    }
+    /// What can't be removed here takes space until the next start, and does no other harm.
+    void remove_superseded(io::Files& files) const {
+        for (const std::string& name : superseded) (void)files.remove(dir + "/" + name);
     }
 };
 

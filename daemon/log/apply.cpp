@@ -86,6 +86,9 @@ Applier::Applier(Context& context, LogReader& reader, snapshot::StoreMaker* make
       store_(std::move(loaded.store)),
       stored_(loaded.stored) {
     if (maker_ != nullptr && !store_) write_again_at_ = context_.now;
+    // The process ended before the snapshot here was in force, and the start has removed its files.
+    if (state_.applied() > context_.dir.base.index && state_.archives().open().entries == 0)
+        end_ = end_here();
 }
 
 Applier::~Applier() = default;
@@ -147,9 +150,16 @@ void Applier::note_archive_end(const EntryHeader& header, ByteView body) {
     } else if (!end_) {
         end_due_at_ = context_.now + place_in_line();
     }
-    end_ = End{
-        {state_.point(), state_.feature_level(), state_.configs(), state_.used_ids(), state_.first_index()},
-        content()};
+    end_ = end_here();
+}
+
+/// Requires: an archive has ended with the last entry applied.
+Applier::End Applier::end_here() const {
+    const auto& marks = state_.archives().marks();
+    CHECK_GE(marks.size(), 2u);
+    return {{state_.point(), state_.feature_level(), state_.configs(), state_.used_ids(),
+             state_.first_index(), marks[marks.size() - 2].first},
+            content()};
 }
 
 /// An archive ends at the same entry everywhere. If all members saved their states then, a majority of the

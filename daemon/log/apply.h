@@ -40,7 +40,8 @@ struct StatePoint {
     uint32_t feature_level = 1;
     std::map<Index, std::string> configs;  // bodies of membership entries; the newest ones
     std::set<NodeId> used_ids;
-    Index first_index{};  // what lies before it was trimmed
+    Index first_index{};    // what lies before it was trimmed
+    Index archive_first{};  // where the archive that ends here begins, or an earlier one
 };
 /// The state there as a file, or why there is none.
 struct StateSaved {
@@ -98,6 +99,7 @@ private:
     void apply_from_memory(Index upto, uint32_t entries_max);
     void apply(ByteView entries, Index upto);
     void note_archive_end(const EntryHeader& header, ByteView body);
+    End end_here() const;
     Duration place_in_line() const;
     void check_expiry(const EntryHeader& header, ByteView body) const;
     void read(Index first, Index upto);

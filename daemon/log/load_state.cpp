@@ -69,12 +69,13 @@ Result<State> take_state(const Start& start, const snapshot::Store& store, wal::
     return State::load(start.options.state_limits, store);
 }
 
-/// An archive has ended that no snapshot has. It is made when the state comes to that entry, and this one has
-/// passed it. To apply many archives again takes long, and the next one that ends does as well, unless nobody
-/// writes any more.
+/// An archive has ended that no snapshot has. It is made when the state stands at that entry, and this one
+/// has passed it. To apply many archives again takes long, and the next one that ends does as well, unless
+/// nobody writes any more.
 bool passed_a_snapshot(const Start& start, const State& state, const LogPoint& log_end) {
-    const bool quiet =
-        state.archives().open().changes == 0 && log_end.index < state.applied() + kQuietEntries;
+    const OpenArchive& open = state.archives().open();
+    if (open.entries == 0) return false;
+    const bool quiet = open.changes == 0 && log_end.index < state.applied() + kQuietEntries;
     const auto& marks = state.archives().marks();
     const auto ended = std::ranges::count_if(
         marks, [&](const ArchiveMark& one) { return one.first > start.dir.base.index + 1; });

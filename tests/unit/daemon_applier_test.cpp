@@ -167,12 +167,24 @@ TEST_F(Applying, AStoreOfAnotherClusterOrAnotherLogIsNotTaken) {
 TEST_F(Applying, AStartAppliesManyArchivesAgainOnlyIfNobodyWrites) {
     start();
     for (int i = 0; i < 3; ++i) write_archive();
+    write(log.add(EntryKind::noop, {}));
     restart_after_a_stop();
     EXPECT_EQ(load().state.applied(), Index{});
     start();
     write(log.records(1, 4));
     restart_after_a_stop();
     EXPECT_EQ(load().state.point(), end);
+}
+
+// Or a member that is killed again and again would hardly ever begin a snapshot.
+TEST_F(Applying, AStateThatStandsAtAnArchivesEndIsSavedAtTheStart) {
+    start();
+    for (int i = 0; i < 3; ++i) write_archive();
+    restart_after_a_stop();
+    start();
+    EXPECT_EQ(applier->state().point(), end);
+    run();
+    EXPECT_EQ(saved(), end.index);
 }
 
 // The entry that raised the level lies before the stored state, so nothing else would stop an older program.

@@ -6,6 +6,7 @@
 #include <map>
 
 #include "tests/support/sim_requester.h"
+#include "tests/support/talker.h"
 
 namespace raftd::sim {
 namespace {
@@ -181,6 +182,132 @@ TEST_F(InstallTest, OldArchivesGoWithTheSnapshotThatNamedThem) {
             EXPECT_NE(snapshot::find_archive(archives(member), name), nullptr) << name;
         }
     expect_all_equal();
+}
+
+/// Clients fill some four archives a second. A follower that no majority needs makes about one.
+struct BehindTest : RetentionTest {
+    static ClusterOptions options() {
+        ClusterOptions options = small_archives();
+        options.segment_bytes = 32u << 10;
+        options.wal_keep_bytes = 0;
+        options.state.archive = {.bytes = 1u << 20, .entries = 25};
+        return options;
+    }
+    BehindTest() : RetentionTest(options()) {}
+
+    void SetUp() override {
+        RetentionTest::SetUp();
+        slow = follower();
+        until([&] { return cluster.node(slow)->snapshot() != nullptr; });
+    }
+    void keep_records(uint64_t records) {
+        pb::Request change;
+        change.mutable_change_retention()->set_records(records);
+        ASSERT_FALSE(ask(change).error);
+    }
+    const snapshot::SnapshotManifest& in_force() const { return *cluster.node(slow)->snapshot(); }
+    int64_t state_files() {
+        int error = 0;
+        return std::ranges::count_if(cluster.storage(slow).list("/data/snapshot", error),
+                                     snapshot::is_state_file_name);
+    }
+    /// Runs until another snapshot is in force, and returns how many entries further it is.
+    uint64_t next_snapshot() {
+        const Index before = in_force().at.index;
+        until([&] { return in_force().at.index > before; });
+        return in_force().at.index - before;
+    }
+    /// What it has is what the others have, and nothing else is left.
+    void expect_caught_up() {
+        cluster.disk(slow).archive = {};
+        expect_all_equal();
+        run_for(seconds(3));
+        EXPECT_EQ(in_force().state, cluster.node(leader())->snapshot()->state);
+        cluster.truth().check_archives(slow, in_force().archives);
+        EXPECT_LE(in_force().begin().index + 1, state(slow).first_index());
+        SimFiles files(cluster.storage(slow));
+        const auto current = snapshot::read_current(files, "/data/snapshot");
+        EXPECT_EQ(snapshot::find_leftovers(files, "/data/snapshot", current.value()).value(),
+                  std::vector<std::string>());
+    }
+
+    uint32_t slow = 0;
+};
+
+// Segments go with each one.
+TEST_F(BehindTest, AMemberTakesASnapshotAtEachEnd) {
+    cluster.disk(slow).archive = milliseconds(400);
+    until([&] { return state(slow).applied() > in_force().at.index + 7 * 25; });
+    for (int i = 0; i < 6; ++i) ASSERT_EQ(next_snapshot(), 25u) << i;
+    run_for(seconds(20));
+    EXPECT_LE(state_files(), 1 + 1 + 8 + 4);  // in force, being taken, waiting, about to go
+    expect_caught_up();
+}
+
+// On a full disk no archive ends, so nothing else would let them go.
+TEST_F(BehindTest, StatesThatWaitGoWhenASnapshotFails) {
+    cluster.disk(slow).archive = milliseconds(400);
+    until([&] { return state_files() >= 10; });
+    writer->set_appending(false);
+    run_for(milliseconds(100));
+    cluster.storage(slow).fault = [](uint64_t, const DiskCall& call) {
+        return Verdict{call.op == DiskOp::write && call.path.ends_with("archive.tmp") ? ENOSPC : 0};
+    };
+    run_for(seconds(3));
+    EXPECT_EQ(state_files(), 3);  // in force, being taken, the newest
+    cluster.storage(slow).fault = nullptr;
+    run_for(seconds(5));
+    expect_caught_up();
+}
+
+// P7: with a policy its log is bounded, though it never keeps up and is killed again and again.
+TEST_F(BehindTest, ArchivesThatWereTrimmedMeanwhileAreNotMade) {
+    keep_records(50);
+    cluster.disk(slow).archive = milliseconds(400);
+    uint64_t made = 0;
+    cluster.comes_back = false;
+    for (int round = 0; round < 12; ++round) {
+        cluster.storage(slow).fault = [&made](uint64_t, const DiskCall& call) {
+            made += call.op == DiskOp::rename && call.path.find("archive.tmp") != std::string_view::npos;
+            return Verdict{};
+        };
+        for (int look = 0; look < 40 + round; ++look) {
+            run_for(milliseconds(100));
+            ASSERT_LT(state(slow).applied(), in_force().at.index + 800) << round;
+            cluster.truth().check_archives(slow, in_force().archives);
+        }
+        cluster.kill(slow);
+        cluster.start(slow);
+    }
+    cluster.storage(slow).fault = nullptr;
+    EXPECT_EQ(reached[Reach::snapshot_installed], 0u);
+    EXPECT_GT(made, 0u);
+    EXPECT_LT(made, raw(state(slow).applied()) / 25 / 2);
+    expect_caught_up();
+}
+
+// A backup needs all archives that its state counts on.
+TEST_F(BehindTest, ASnapshotThatWasAskedForLacksNothing) {
+    keep_records(200);
+    cluster.disk(slow).archive = milliseconds(400);
+    run_for(seconds(10));
+    Talker talker(kernel, network, 150);
+    talker.be_client_of(Cluster::name_of(leader()));
+    const auto take = [&] {
+        pb::Request request;
+        request.mutable_take_snapshot();
+        const uint32_t stream = talker.ask(request);
+        until([&] { return talker.heard.answers.contains(stream); });
+        return Index{talker.heard.answers.at(stream).snapshot_begun().index()};
+    };
+    const Index asked = take();
+    run_for(seconds(1));
+    ASSERT_GT(take(), asked);  // for another client, after another trim
+    ASSERT_LT(in_force().at.index, asked);
+    while (in_force().at.index < asked) ASSERT_NO_FATAL_FAILURE(next_snapshot());
+    EXPECT_LT(in_force().begin().index + 1, state(slow).first_index()) << "no trim came meanwhile";
+    EXPECT_FALSE(in_force().released(false));
+    expect_caught_up();
 }
 
 // Chunks are sent again when their answers are lost, beside appends and over leaders: what is read back from
