@@ -92,6 +92,7 @@ void Trial::set_up() {
         clients_.push_back(std::make_unique<SimClient>(run_, *ledger_, i, cluster_->names(), load));
     }
     faults_ = std::make_unique<Faults>(run_, *cluster_, clients_, knobs_);
+    cluster_->disk(1).archive = knobs_.slow_archives;
     churn_ = std::make_unique<Churn>(run_, *cluster_, clients_, *faults_, knobs_);
     keeper_ = std::make_unique<LogOperator>(run_, *cluster_, 198);
     progress_ = std::make_unique<Progress>(run_, *cluster_, clients_, knobs_.rate_spread);

@@ -127,6 +127,8 @@ void draw_keeping(Knobs& knobs, Profile profile, uint64_t seed) {
     const bool on = random.chance(profile == Profile::quiet ? 0 : 0.35);
     knobs.keeping = on && !knobs.damage;
     knobs.keeping_every = draw_time(random, milliseconds(300), seconds(4));
+    if (knobs.keeping && random.chance(0.5))
+        knobs.slow_archives = draw_time(random, milliseconds(200), seconds(2));
 }
 
 /// From a generator of its own, too. Damage hits a minority of all machines, and the former ones are gone.
@@ -253,6 +255,7 @@ std::string Knobs::text() const {
     flag("certified", cluster.certified);
     flag("[keeping]", keeping);
     if (keeping) number("every_s", static_cast<double>(keeping_every.ns) / 1e9);
+    if (slow_archives > Duration{}) number("slow_archives_s", static_cast<double>(slow_archives.ns) / 1e9);
     flag("[damage]", damage);
     if (damage) number("every_s", static_cast<double>(damage_every.ns) / 1e9);
     return line;
