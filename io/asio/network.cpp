@@ -289,11 +289,25 @@ void RealNetwork::wait_writable(Connection& conn) {
                                Connection* woken = error ? nullptr : find(id);
                                if (woken == nullptr) return;
                                woken->write_wait = false;
+                               if (!forget_writable(*woken)) return;
                                if (woken->state == Connection::State::connecting)
                                    on_connected(*woken);
                                else
                                    touch(*woken);
                            });
+}
+
+/// Once Asio has waited for a socket to take bytes, it asks the system about that with each wait for input,
+/// too. The answer comes at once, and wakes the loop for nothing. Only a socket that Asio gets anew is rid of
+/// that. False: the system refused, and the connection has ended.
+bool RealNetwork::forget_writable(Connection& conn) {
+    if (conn.state > Connection::State::open) return true;
+    if (!attach(conn, conn.socket.release())) {
+        end(conn, CloseReason::reset);
+        return false;
+    }
+    if (std::exchange(conn.read_wait, false)) wait_readable(conn);  // release() has cancelled it
+    return true;
 }
 
 void RealNetwork::flush() {

@@ -102,6 +102,7 @@ private:
     ssize_t take_in(Connection& conn, MutableBytes into, bool& more);
     void wait_readable(Connection& conn);
     void wait_writable(Connection& conn);
+    bool forget_writable(Connection& conn);
     void make_ready(Connection& conn);
     void deliver_notices(Handler& handler, Budget& budget);
     void deliver_frames(Handler& handler, Budget& budget, size_t kind, Budget& total);

@@ -112,6 +112,26 @@ TEST(Loop, WaitDescriptorTellsWhenThereIsWork) {
     while (server.woken.empty()) work(server);
 }
 
+// One side has waited for its connection to come up, the other for room to send.
+TEST(Loop, AFrameWakesItOnce) {
+    TestWorld server, client;
+    server.world.network.listen(ConnClass::peer_bulk, "127.0.0.1:0");
+    const ConnId dialed = client.world.network.connect(ConnClass::peer_bulk, server.loop.listening().at(0));
+    ASSERT_TRUE(
+        run_until({&server, &client}, [&] { return !server.opened.empty() && !client.opened.empty(); }));
+    const ConnId accepted = server.opened[0].conn;
+    send_frame(server, accepted, 1, std::string(12u << 20, 'x'));
+    ASSERT_TRUE(run_until({&server, &client}, [&] { return client.frames.size() == 1; }));
+    for (auto [from, conn, to] : {std::tuple(&server, accepted, &client), {&client, dialed, &server}}) {
+        const size_t before = to->frames.size();
+        send_frame(*from, conn, 2, "x");
+        from->loop.turn(*from, Instant{0});
+        ASSERT_TRUE(run_until({to}, [&] { return to->frames.size() > before; }));
+        pollfd asked{to->loop.wait_descriptor(), POLLIN, 0};
+        EXPECT_EQ(::poll(&asked, 1, 0), 0);
+    }
+}
+
 // Handlers that outlive what they point to show up here, under the sanitizers above all.
 TEST(Loop, EndsCleanlyInTheMiddleOfEverything) {
     TemporaryFolder folder;
