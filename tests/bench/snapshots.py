@@ -16,6 +16,7 @@ sys.path.insert(0, str(ROOT / "tests" / "e2e"))
 
 import bounded
 import cluster as clusters
+from disk import sequential_mb_per_s, wait_for_calm
 
 MIB = 1 << 20
 TICKS = os.sysconf("SC_CLK_TCK")
@@ -197,19 +198,6 @@ def beside_appends(options):
 
 # ---- a member that was away ----
 
-def sequential_mb_per_s(folder, size):
-    """What the disk writes in a row: as much as is caught up, and a sync."""
-    path, block = folder / "sequential", os.urandom(MIB)
-    begin = time.monotonic()
-    with open(path, "wb", buffering=0) as file:
-        for _ in range(size // MIB):
-            file.write(block)
-        os.fsync(file.fileno())
-    taken = time.monotonic() - begin
-    path.unlink()
-    return size // MIB * MIB / 1e6 / taken
-
-
 def away(cluster, count_bytes):
     """A follower that is down while so much is appended and archived; returns its name."""
     leader = cluster.wait_leader()
@@ -239,6 +227,38 @@ def catch_up(options, cluster, work):
     yield row(f"catch-up by a snapshot, {options.away // MIB} MiB each", f"{median(rates):,.0f} MB/s", span(rates),
               f"half of what the disk writes in a row, {span(floors)} MB/s just before and after",
               f"{median(ratios):.2f} ({span(ratios, 2)})", median(ratios) >= 0.5)
+
+
+def catch_up_beside_appends(options, programs, cluster, work):
+    """The appends last no longer than the files come, or their p99 would be that of the time afterwards."""
+    def p99_ms(seconds):
+        address = cluster.addresses()[cluster.wait_leader()]
+        flags = ["--address", address, "--bytes", 4096, "--rate", 25_000_000 // 4096, "--in-flight", 4096,
+                 "--seconds", seconds, "--warm-up", 0]
+        done = subprocess.run([programs / "bench_load", "append", *map(str, flags)], check=True, stdout=subprocess.PIPE)
+        return json.loads(done.stdout)["p99_us"] / 1000
+
+    usual, beside, rates, shares = [], [], [], []
+    for _ in range(options.rounds):
+        disk = sequential_mb_per_s(work, options.away)
+        seconds = options.away / 1e6 / disk
+        usual.append(median(p99_ms(seconds) for _ in range(3)))
+        name = away(cluster, options.away)
+        wait_for_calm(work)
+        fetching, installed = (len(cluster.log(name, event)) for event in ("snapshot_fetching", "snapshot_installed"))
+        cluster.run("start", name, "--wait", "none")
+        clusters.until(lambda: cluster.log(name, "snapshot_fetching")[fetching:], f"{name} fetches")
+        before, begin = sent(cluster, name), time.monotonic()
+        beside.append(p99_ms(seconds))
+        rates.append((sent(cluster, name) - before) / 1e6 / (time.monotonic() - begin))
+        shares.append(rates[-1] / disk)
+        clusters.until(lambda: cluster.log(name, "snapshot_installed")[installed:], f"{name} caught up")
+        cluster.run("wait", "healthy")
+    ratios = [on / off for on, off in zip(beside, usual)]
+    yield row("catch-up beside appends at 25 MB/s", f"{median(rates):,.0f} MB/s", span(rates),
+              "half of what the disk writes in a row", f"{median(shares):.2f} ({span(shares, 2)})", median(shares) >= 0.5)
+    yield row("p99 of those appends", f"{median(beside):.1f} ms, else {median(usual):.1f} ms", span(beside, 1),
+              "twice the usual one", f"{median(ratios):.2f} ({span(ratios, 2)})", median(ratios) <= 2)
 
 
 def killed_thrice(options, cluster):
@@ -330,6 +350,9 @@ def measure(options, programs, work):
             show(catch_up(options, cluster, work))
             show(killed_thrice(options, cluster))
             show(tails(options, programs, cluster, options.away * (options.rounds + 1)))
+        # With the log that members keep by default: without it archiving never pauses, and the usual p99 is poor.
+        with Members(3, log={"scrub_rate": "0"}, snapshot={"transfer_keep_bytes": "0"}) as cluster:
+            show(catch_up_beside_appends(options, programs, cluster, work))
     if "take" in parts:
         show(take(options))
     return rows
