@@ -298,8 +298,8 @@ void RealNetwork::wait_writable(Connection& conn) {
 }
 
 /// Once Asio has waited for a socket to take bytes, it asks the system about that with each wait for input,
-/// too. The answer comes at once, and wakes the loop for nothing. Only a socket that Asio gets anew is rid of
-/// that. False: the system refused, and the connection has ended.
+/// too. The answer comes at once, and wakes the loop for nothing. To end that, Asio is given the socket
+/// again. False: the system refused, and the connection has ended.
 bool RealNetwork::forget_writable(Connection& conn) {
     if (conn.state > Connection::State::open) return true;
     if (!attach(conn, conn.socket.release())) {

@@ -256,7 +256,8 @@ def catch_up_beside_appends(options, programs, cluster, work):
         cluster.run("wait", "healthy")
     ratios = [on / off for on, off in zip(beside, usual)]
     yield row("catch-up beside appends at 25 MB/s", f"{median(rates):,.0f} MB/s", span(rates),
-              "half of what the disk writes in a row", f"{median(shares):.2f} ({span(shares, 2)})", median(shares) >= 0.5)
+              "half of what the disk writes in a row", f"{median(shares):.2f} ({span(shares, 2)})",
+              median(shares) >= 0.5)
     yield row("p99 of those appends", f"{median(beside):.1f} ms, else {median(usual):.1f} ms", span(beside, 1),
               "twice the usual one", f"{median(ratios):.2f} ({span(ratios, 2)})", median(ratios) <= 2)
 

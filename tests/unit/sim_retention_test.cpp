@@ -188,8 +188,7 @@ TEST_F(InstallTest, OldArchivesGoWithTheSnapshotThatNamedThem) {
 struct BehindTest : RetentionTest {
     static ClusterOptions options() {
         ClusterOptions options = small_archives();
-        options.segment_bytes = 32u << 10;
-        options.wal_keep_bytes = 0;
+        options.wal_keep_bytes = 2u << 20;  // after a restart it needs no other member's snapshot
         options.state.archive = {.bytes = 1u << 20, .entries = 25};
         return options;
     }
@@ -264,6 +263,12 @@ TEST_F(BehindTest, StatesThatWaitGoWhenASnapshotFails) {
 TEST_F(BehindTest, ArchivesThatWereTrimmedMeanwhileAreNotMade) {
     keep_records(50);
     cluster.disk(slow).archive = milliseconds(400);
+    uint64_t most = 0;
+    for (int look = 0; look < 200; ++look) {
+        run_for(milliseconds(100));
+        most = std::max(most, state(slow).applied() - in_force().at.index);
+    }
+    EXPECT_LT(most, 400u);  // what is kept, a second until the trim, and the time of two snapshots
     uint64_t made = 0;
     cluster.comes_back = false;
     for (int round = 0; round < 12; ++round) {
