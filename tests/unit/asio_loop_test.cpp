@@ -122,10 +122,11 @@ TEST(Loop, AFrameWakesItOnce) {
     const ConnId accepted = server.opened[0].conn;
     send_frame(server, accepted, 1, std::string(12u << 20, 'x'));
     ASSERT_TRUE(run_until({&server, &client}, [&] { return client.frames.size() == 1; }));
-    for (auto [from, conn, to] : {std::tuple(&server, accepted, &client), {&client, dialed, &server}}) {
+    for (TestWorld* to : {&client, &server}) {
+        TestWorld& from = to == &client ? server : client;
         const size_t before = to->frames.size();
-        send_frame(*from, conn, 2, "x");
-        from->loop.turn(*from, Instant{0});
+        send_frame(from, to == &client ? accepted : dialed, 2, "x");
+        from.loop.turn(from, Instant{0});
         ASSERT_TRUE(run_until({to}, [&] { return to->frames.size() > before; }));
         pollfd asked{to->loop.wait_descriptor(), POLLIN, 0};
         EXPECT_EQ(::poll(&asked, 1, 0), 0);
