@@ -176,6 +176,25 @@ TEST_F(Applying, AStartAppliesManyArchivesAgainOnlyIfNobodyWrites) {
     EXPECT_EQ(load().state.point(), end);
 }
 
+TEST_F(Applying, ManyEntriesBehindTheStoredStateMeanThatSomebodyWrites) {
+    start();
+    for (int i = 0; i < 3; ++i) write_archive();
+    const LogPoint stored = write(log.add(EntryKind::noop, {}));
+    restart_after_a_stop();
+    for (int i = 0; i < 100; ++i) write(log.records(1, 4));
+    EXPECT_EQ(load().state.point(), stored);
+}
+
+TEST_F(Applying, AStartAppliesFewArchivesAgainUnlessTheSnapshotsStateIsLost) {
+    start();
+    write_archive();
+    write(log.records(1, 4));
+    restart_after_a_stop();
+    EXPECT_EQ(load().state.applied(), Index{});
+    dir.current.snapshot.emplace().state.name = "state-0";
+    EXPECT_EQ(load().state.point(), end);
+}
+
 // Or a member that is killed again and again would hardly ever begin a snapshot.
 TEST_F(Applying, AStateThatStandsAtAnArchivesEndIsSavedAtTheStart) {
     start();
