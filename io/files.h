@@ -60,6 +60,10 @@ public:
 
 /// Reads a whole file of at most `bytes_max`; error EFBIG beyond.
 FileResult read_file(Files& files, std::string_view path, uint64_t bytes_max, std::string& into);
+/// Writes a piece of a large file with write_uncached(), and syncs the file at each multiple of 4 MiB, so
+/// that a sync of the log never waits for much of it. Returns an errno value or 0; a short write is ENOSPC.
+/// The caller still syncs at the end.
+int write_gently(Files& files, FileId file, uint64_t offset, ByteView bytes);
 /// Replaces a file so that after a crash there is the old or the new content: PATH.tmp, sync, rename, sync of
 /// `dir`.
 FileResult write_file_atomically(Files& files, std::string_view dir, std::string_view name, ByteView content);

@@ -4,7 +4,6 @@
 #include <zstd.h>
 
 #include <algorithm>
-#include <cerrno>
 #include <charconv>
 #include <cstring>
 
@@ -27,9 +26,6 @@ constexpr std::array kQuickLevels = {-100, -8};
 constexpr size_t kSampleBytes = 16u << 10;  // of a frame, from which the level is chosen
 constexpr size_t kFramesASample = 8;        // a sample of each frame would cost a fourth of its time
 constexpr uint64_t kWrittenAtOnceBytes = 1u << 20;
-// What is written stays in the disk's own cache, and the next sync of any file waits for all of it. For a
-// whole archive that took 200 ms, and the next sync may be the log's.
-constexpr uint64_t kSyncedAtOnceBytes = 4u << 20;
 
 constexpr char kHexDigits[] = "0123456789abcdef";
 constexpr size_t kNameHashDigits = 32;
@@ -93,9 +89,8 @@ public:
         return fault("can't open", error_);
     }
     Result<void> write(uint64_t offset, ByteView bytes) {
-        io::FileResult done = files_.write_uncached(file_, offset, bytes);
-        if (done.error == 0 && done.bytes != bytes.size()) done.error = ENOSPC;
-        if (done.error != 0) return fault("can't write", done.error);
+        const int failed = io::write_gently(files_, file_, offset, bytes);
+        if (failed != 0) return fault("can't write", failed);
         return {};
     }
     Result<void> sync() {
@@ -227,10 +222,7 @@ Result<void> ArchiveWriter::write_frame(Target& file, ByteView last) {
     content_bytes_ += content.size();
     frame_.clear();
     if (output.bytes() < kWrittenAtOnceBytes) return {};
-    TRY_VOID(output.write(file, file_bytes_ - output.bytes(), false));
-    if (file_bytes_ - synced_bytes_ < kSyncedAtOnceBytes) return {};
-    synced_bytes_ = file_bytes_;
-    return file.sync();
+    return output.write(file, file_bytes_ - output.bytes(), false);
 }
 
 Result<void> ArchiveWriter::write_index(Target& file, const ContentHash& hash) {

@@ -116,7 +116,7 @@ private:
     int level_;
     int frame_level_ = 0;  // that, or a quicker one
     bool begun_ = false;
-    uint64_t file_bytes_ = 0, synced_bytes_ = 0, content_bytes_ = 0;
+    uint64_t file_bytes_ = 0, content_bytes_ = 0;
     LogPoint frame_before_;
     std::vector<std::byte> frame_;  // content of the frame that add() left unfinished
     std::vector<FrameRecord> records_;

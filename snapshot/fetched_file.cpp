@@ -43,8 +43,7 @@ Result<bool> FetchedFile::piece(io::Files& files) {
         // After a failed sync, the written bytes may be readable and lost all the same: the next sync says
         // that all is well (H1). The process that saw it fail is gone, so the bytes it left are written once
         // more.
-        const io::FileResult put = files.write_uncached(file_, checked_, bytes);
-        if (put.error != 0 || put.bytes != bytes.size()) return failed(put.error != 0 ? put.error : ENOSPC);
+        if (int error = io::write_gently(files, file_, checked_, bytes); error != 0) return failed(error);
     }
     TRY_VOID(check_.check(files, {1, size.bytes, checked_, end, bytes}));
     checked_ = end;

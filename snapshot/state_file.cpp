@@ -54,8 +54,7 @@ private:
     void write() {
         if (error_ != 0) return;
         CHECK(EVP_DigestUpdate(sha_.get(), pending_.data(), pending_.size()) == 1);
-        const io::FileResult done = files_.write_uncached(file_, bytes_, pending_);
-        error_ = done.error == 0 && done.bytes != pending_.size() ? ENOSPC : done.error;
+        error_ = io::write_gently(files_, file_, bytes_, pending_);
         bytes_ += pending_.size();
         pending_.clear();
     }

@@ -1,7 +1,6 @@
 #include "daemon/files/file_fetch.h"
 
 #include <algorithm>
-#include <cerrno>
 #include <cstring>
 
 #include "base/check.h"
@@ -35,9 +34,7 @@ struct FileFetch::WriteJob {
         const auto mode = offset == 0 ? io::OpenMode::truncate : io::OpenMode::read_write;
         io::FileId file = files.open(path, mode, error);
         if (file == io::kNoFile) return;
-        // The disk works while the rest comes, and while the whole is checked.
-        io::FileResult done = files.write_uncached(file, offset, bytes.view());
-        error = done.error != 0 ? done.error : done.bytes != bytes.size() ? ENOSPC : 0;
+        error = io::write_gently(files, file, offset, bytes.view());
         files.close(file);
     }
 };

@@ -97,6 +97,26 @@ TEST(Install, TakesNoLargeStateThatIsWrong) {
     rig.expect_snapshot(1);
 }
 
+// The log's own syncs wait for whatever the disk has taken since the last one.
+TEST(Install, SyncsALargeFileAsItArrives) {
+    PlayedSources rig;
+    rig.stage.options.transfer_part_bytes = 1u << 20;
+    begin_install(rig);
+    snapshot::StateFileInfo& state = rig.theirs.manifest.state;
+    state.bytes = 9u << 20;
+    rig.theirs.files.at(state.name).resize(state.bytes);
+    std::vector<uint64_t> mib_at_syncs;
+    uint64_t written = 0;
+    rig.stage.storage.fault = [&](uint64_t, const DiskCall& call) {
+        if (!call.path.starts_with(PlayedSources::path(state.name))) return Verdict{};
+        if (call.op == DiskOp::write) written += call.bytes;
+        if (call.op == DiskOp::sync) mib_at_syncs.push_back(written >> 20);
+        return Verdict{};
+    };
+    ASSERT_TRUE(rig.until([&] { return written == state.bytes; }));
+    EXPECT_EQ(mib_at_syncs, (std::vector<uint64_t>{4, 8}));
+}
+
 // Its messages may be lost while its files arrive. A leader of the term in between isn't listened to then.
 TEST(Install, BringsTheTermOfItsSource) {
     PlayedSources rig;
