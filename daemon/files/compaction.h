@@ -107,9 +107,7 @@ private:
     bool is_to_come(const std::string& name) const;
     void take_size(const snapshot::ArchiveInfo& archive);
     bool was_released(const snapshot::SnapshotManifest& manifest) const;
-    LogPoint begin() const {
-        return newest_ ? newest_->at : snapshot::empty_base(context_.dir.current.genesis);
-    }
+    LogPoint begin() const { return newest_ ? newest_->at : context_.dir.base; }
     /// What lies before is in archives, or was skipped.
     LogPoint archived_upto() const {
         const LogPoint made = made_.empty() ? begin() : made_.back().end;

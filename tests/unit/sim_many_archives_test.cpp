@@ -1,6 +1,7 @@
 // A log of ten thousand archives: a member starts with it, another one gets it, a client saves it, each with
 // work that grows no faster than their number. Work is measured as allocated memory: code that looks through
-// all archives for each of them makes names or copies.
+// all archives for each of them makes names or copies. A turn with nothing to do takes none, however many
+// there are.
 #include <gtest/gtest.h>
 
 #include <atomic>
@@ -152,6 +153,27 @@ TEST(SimManyArchives, TenThousandTakeTenTimesTheWorkOfAThousand) {
     EXPECT_LT(many.start, 15 * few.start);
     EXPECT_LT(many.catch_up, 15 * few.catch_up);
     EXPECT_LT(many.save, 15 * few.save);
+}
+
+void expect_free_turns(Run& run, Cluster& cluster, uint32_t first) {
+    for (uint32_t member = first; member < first + 3; ++member) cluster.start(member);
+    run.kernel.run_until(run.kernel.now() + seconds(10));
+    ASSERT_NE(cluster.truth().leader(), 0u);
+    for (uint32_t member = first; member < first + 3; ++member) {
+        auto& node = const_cast<daemon::Node&>(*cluster.node(member));
+        const uint64_t before = asked_for;
+        node.end_turn({});
+        EXPECT_EQ(asked_for - before, 0u) << "member " << member;
+    }
+}
+
+// An append takes eight turns in a cluster of three, and pays for all that each of them looks at.
+TEST(SimManyArchives, ATurnWithNothingToDoTakesNoMemory) {
+    ManyArchives old(1000);
+    expect_free_turns(old, *old.cluster, kStays);
+    sim::Run run(5);
+    Cluster young(run, {});
+    expect_free_turns(run, young, 1);
 }
 
 }  // namespace
