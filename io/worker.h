@@ -10,9 +10,8 @@ namespace raftd::io {
 
 /// Jobs of the first three take turns; each of the others has a thread of its own. read: somebody waits for
 /// it, and a sync of an archive may take a tenth of a second. parts: writes the parts that arrive of other
-/// members' files, and checks every second one. sync: syncs such a file, which takes long but no processor
-/// time.
-enum class Lane : uint8_t { state, compact, transfer, read, parts, sync };
+/// members' files, and mostly waits for the disk. check: checks every second such file, and syncs each.
+enum class Lane : uint8_t { state, compact, transfer, read, parts, check };
 inline constexpr size_t kLanes = 6;
 
 class Job {

@@ -22,8 +22,8 @@ public:
           wanted_(std::move(wanted)),
           check_(path_, wanted_.name, wanted_.state, PartCheck::Depth::content) {}
 
-    /// The lane for the next piece: a sync takes long, and is done beside other work.
-    io::Lane lane() const { return right_ ? io::Lane::sync : wanted_.lane; }
+    /// The lane for the next piece: a sync waits for the disk, and mustn't hold up archiving.
+    io::Lane lane() const { return right_ ? io::Lane::check : wanted_.lane; }
     /// Does the next piece. Call it until it returns true, or fails. True: the file is right, and durable
     /// under its name. Fails: damaged (not the expected content), io; then the file is gone.
     Result<bool> go_on(io::Files& files);

@@ -281,7 +281,7 @@ void Installer::arrived(std::string path) {
     bytes_done_ += bytes_of(file);
     snapshot::FetchedFile::Wanted wanted{.name = job->name};
     // Two at once: the hash of one takes a thread longer than it takes to fetch the next.
-    if (missing_.size() % 2 != 0) wanted.lane = io::Lane::parts;
+    if (missing_.size() % 2 != 0) wanted.lane = io::Lane::check;
     wanted.begun_before = parts_.contains(job->path.substr(dir().size() + 1));
     if (job->is_state)
         wanted.state = manifest_.state;

@@ -5,7 +5,7 @@
 //   manifest -> list what is here -> each file: fetch, check, sync, name (while the next ones are fetched)
 //   -> state loaded -> CURRENT renamed -> the core and the log follow (daemon/pump.cpp) -> the state's store
 //   is rebuilt -> the leader is answered
-// Loop thread only; files are touched on Lane::transfer, Lane::parts and Lane::sync. Read next:
+// Loop thread only; files are touched on Lane::transfer, Lane::parts and Lane::check. Read next:
 // daemon/files/file_fetch.h.
 #pragma once
 

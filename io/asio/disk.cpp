@@ -32,7 +32,7 @@ PoolThread& RealDisk::pool(Lane lane) {
     const char* name = !alone                ? "raftd-pool"
                        : lane == Lane::read  ? "raftd-read"
                        : lane == Lane::parts ? "raftd-parts"
-                                             : "raftd-sync";
+                                             : "raftd-check";
     std::unique_ptr<PoolThread>& thread = pools_[alone ? static_cast<size_t>(lane) : 0];
     if (!thread) thread = std::make_unique<PoolThread>(done_, files_, name);
     return *thread;
