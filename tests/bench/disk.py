@@ -1,7 +1,9 @@
 """What the disk does by itself, for `scripts/bench` to compare with."""
 
+import contextlib
 import mmap
 import os
+import sys
 import tempfile
 import time
 
@@ -35,6 +37,7 @@ def wait_for_calm(folder):
     with tempfile.TemporaryFile(dir=folder, buffering=0) as file:
         while (now := time.monotonic()) < calm_since + CALM_SECONDS:
             if now > begin + 8 * CALM_SECONDS:
+                print("bench: the disk doesn't get calm, so the next figure may be too bad", file=sys.stderr)
                 return False
             os.pwrite(file.fileno(), os.urandom(4096), 0)
             os.fdatasync(file.fileno())
@@ -46,10 +49,13 @@ def wait_for_calm(folder):
 
 def sequential_mb_per_s(folder, size):
     """What the disk writes in a row into a new file, with a sync at the end. Past the page cache: to fill that can take
-    longer than the disk does, and would flatter whatever is compared."""
+    longer than the disk does, and would flatter whatever is compared. So would small pages of memory."""
     wait_for_calm(folder)
-    path, block = folder / "sequential", mmap.mmap(-1, 4 * MIB)  # aligned
-    block.write(os.urandom(len(block)))
+    path, memory = folder / "sequential", mmap.mmap(-1, 8 * MIB, flags=mmap.MAP_PRIVATE)
+    with contextlib.suppress(OSError):  # a kernel without huge pages
+        memory.madvise(mmap.MADV_HUGEPAGE)
+    memory.write(os.urandom(len(memory)))
+    block = memoryview(memory)[2 * MIB:6 * MIB]  # the ends may lie in small pages
     blocks = max(size // len(block), 1)
     begin = time.monotonic()
     with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_DIRECT), "wb", buffering=0) as file:
