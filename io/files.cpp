@@ -28,11 +28,11 @@ FileResult read_file(Files& files, std::string_view path, uint64_t bytes_max, st
     return size;
 }
 
-int write_gently(Files& files, FileId file, uint64_t offset, ByteView bytes) {
+int write_gently(Files& files, FileId file, uint64_t offset, ByteView bytes, Cache cache) {
     // What is written stays in the disk's own cache, and the next sync of any file waits for all of it. For a
     // whole archive that took 200 ms.
     constexpr uint64_t kSyncedAtOnceBytes = 4u << 20;
-    const FileResult done = files.write_uncached(file, offset, bytes);
+    const FileResult done = files.write_now(file, offset, bytes, cache);
     if (done.error != 0) return done.error;
     if (done.bytes != bytes.size()) return ENOSPC;
     const bool due = (offset + bytes.size()) / kSyncedAtOnceBytes != offset / kSyncedAtOnceBytes;

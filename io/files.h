@@ -27,6 +27,9 @@ enum class OpenMode : uint8_t {
     truncate,    // made, or emptied
 };
 
+/// Whether what is written will be read soon.
+enum class Cache : uint8_t { pass, keep };
+
 class Files {
 public:
     virtual ~Files() = default;
@@ -35,10 +38,10 @@ public:
     virtual void close(FileId file) = 0;
     virtual FileResult read(FileId file, uint64_t offset, MutableBytes into) = 0;
     virtual FileResult write(FileId file, uint64_t offset, ByteView bytes) = 0;
-    /// For much that nobody reads soon. Sends it to the disk at once, so that a later sync, and the log's,
-    /// have less to wait for; and past the page cache where offset, size and address are multiples of
-    /// kDirectAlign, which takes half of the processor time. Default: write().
-    virtual FileResult write_uncached(FileId file, uint64_t offset, ByteView bytes) {
+    /// For large files. Sends the bytes to the disk at once, so that a later sync, and the log's, have less
+    /// to wait for. With Cache::pass they don't enter the page cache, if offset and size are multiples of
+    /// kDirectAlign. Default: write().
+    virtual FileResult write_now(FileId file, uint64_t offset, ByteView bytes, Cache) {
         return write(file, offset, bytes);
     }
     /// A failed sync, sync_dir or rename of a synced file is fatal (exit 20) in the world itself: it never
@@ -60,10 +63,10 @@ public:
 
 /// Reads a whole file of at most `bytes_max`; error EFBIG beyond.
 FileResult read_file(Files& files, std::string_view path, uint64_t bytes_max, std::string& into);
-/// Writes a piece of a large file with write_uncached(), and syncs the file at each multiple of 4 MiB, so
+/// Writes a piece of a large file with write_now(), and syncs the file at each multiple of 4 MiB, so
 /// that a sync of the log never waits for much of it. Returns an errno value or 0; a short write is ENOSPC.
 /// The caller still syncs at the end.
-int write_gently(Files& files, FileId file, uint64_t offset, ByteView bytes);
+int write_gently(Files& files, FileId file, uint64_t offset, ByteView bytes, Cache cache);
 /// Replaces a file so that after a crash there is the old or the new content: PATH.tmp, sync, rename, sync of
 /// `dir`.
 FileResult write_file_atomically(Files& files, std::string_view dir, std::string_view name, ByteView content);

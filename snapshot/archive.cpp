@@ -89,7 +89,7 @@ public:
         return fault("can't open", error_);
     }
     Result<void> write(uint64_t offset, ByteView bytes) {
-        const int failed = io::write_gently(files_, file_, offset, bytes);
+        const int failed = io::write_gently(files_, file_, offset, bytes, io::Cache::pass);
         if (failed != 0) return fault("can't write", failed);
         return {};
     }
@@ -119,8 +119,7 @@ class ArchiveWriter::Output {
 public:
     /// Memory for so many bytes more, of which added() then takes some.
     MutableBytes room(size_t bytes) {
-        const size_t blocks = (bytes_ + bytes + sizeof(Block) - 1) / sizeof(Block);
-        if (blocks_.size() < blocks) blocks_.resize(blocks);
+        if (memory_.size() < bytes_ + bytes) memory_.resize(bytes_ + bytes);
         return {begin() + bytes_, bytes};
     }
     ByteView added(size_t bytes) {
@@ -130,7 +129,7 @@ public:
     uint64_t bytes() const { return bytes_; }
     /// `offset`: of its first byte in the file.
     Result<void> write(Target& file, uint64_t offset, bool last) {
-        const uint64_t rest = bytes_ % sizeof(Block), whole = bytes_ - rest;
+        const uint64_t rest = bytes_ % io::kDirectAlign, whole = bytes_ - rest;
         if (whole != 0) TRY_VOID(file.write(offset, {begin(), whole}));
         if (last && rest != 0) TRY_VOID(file.write(offset + whole, {begin() + whole, rest}));
         if (whole != 0) std::memcpy(begin(), begin() + whole, rest);
@@ -139,12 +138,9 @@ public:
     }
 
 private:
-    struct alignas(io::kDirectAlign) Block {
-        std::array<std::byte, io::kDirectAlign> bytes;
-    };
-    std::byte* begin() { return blocks_.front().bytes.data(); }
+    std::byte* begin() { return memory_.data(); }
 
-    std::vector<Block> blocks_;
+    std::vector<std::byte> memory_;
     uint64_t bytes_ = 0;
 };
 

@@ -43,7 +43,8 @@ Result<bool> FetchedFile::piece(io::Files& files) {
         // After a failed sync, the written bytes may be readable and lost all the same: the next sync says
         // that all is well (H1). The process that saw it fail is gone, so the bytes it left are written once
         // more.
-        if (int error = io::write_gently(files, file_, checked_, bytes); error != 0) return failed(error);
+        const int error = io::write_gently(files, file_, checked_, bytes, io::Cache::keep);
+        if (error != 0) return failed(error);
     }
     TRY_VOID(check_.check(files, {1, size.bytes, checked_, end, bytes}));
     checked_ = end;

@@ -54,7 +54,7 @@ private:
     void write() {
         if (error_ != 0) return;
         CHECK(EVP_DigestUpdate(sha_.get(), pending_.data(), pending_.size()) == 1);
-        error_ = io::write_gently(files_, file_, bytes_, pending_);
+        error_ = io::write_gently(files_, file_, bytes_, pending_, io::Cache::keep);
         bytes_ += pending_.size();
         pending_.clear();
     }

@@ -34,7 +34,7 @@ struct FileFetch::WriteJob {
         const auto mode = offset == 0 ? io::OpenMode::truncate : io::OpenMode::read_write;
         io::FileId file = files.open(path, mode, error);
         if (file == io::kNoFile) return;
-        error = io::write_gently(files, file, offset, bytes.view());
+        error = io::write_gently(files, file, offset, bytes.view(), io::Cache::keep);  // for its check
         files.close(file);
     }
 };

@@ -12,14 +12,30 @@
 
 namespace raftd::io::asio {
 
-struct OpenFile {
+/// One thread writes to it at a time.
+class OpenFile {
+public:
     OpenFile(int opened, std::string_view name) : descriptor(opened), path(name) {}
     ~OpenFile();
     OpenFile(const OpenFile&) = delete;
     OpenFile& operator=(const OpenFile&) = delete;
 
+    /// Writes past the page cache. Offset, size and address are multiples of kDirectAlign. Returns an errno
+    /// value or 0. EINVAL: the file system can't do that, and the caller writes the bytes through the cache.
+    int write_direct(uint64_t offset, ByteView bytes);
+    /// Call it after write_direct(), before the descriptor is used in any other way.
+    void use_cache();
+
     const int descriptor;
     const std::string path;  // for error texts only
+    /// The end of a file that was made in a hurry: its blocks are allocated, and were never written.
+    struct {
+        uint64_t from = 0, to = 0;
+    } unwritten;
+
+private:
+    bool direct_ = false;  // as the descriptor is set
+    bool direct_refused_ = false;
 };
 
 class FileTable {

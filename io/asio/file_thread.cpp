@@ -153,7 +153,6 @@ void FileThread::create(Request& request) {
 
 void FileThread::fill(Request& request) {
     const int descriptor = request.file->descriptor;
-    request.direct = posix::set_direct(descriptor, true);
     int64_t due_ns = monotonic_ns();
     while (request.done < request.bytes && request.error == 0 && !hurried_ && !stopping_) {
         const uint64_t piece = std::min<uint64_t>(request.bytes - request.done, kPieceBytes);
@@ -162,10 +161,10 @@ void FileThread::fill(Request& request) {
         due_ns = next_due(due_ns, piece);
         if (request.done < request.bytes) wait_until(due_ns);
     }
-    if (request.direct) request.direct = !posix::set_direct(descriptor, false);
-    if (request.direct && request.error == 0) request.error = EINVAL;  // groups are written through the cache
+    request.file->use_cache();  // where a file system can't allocate, the C library writes single bytes
     if (request.done >= request.bytes || request.error != 0) return;
     // Syncs of what is merely allocated are slower, but every append waits for this file.
+    request.file->unwritten = {request.done, request.bytes};
     request.error = stopping_ ? ECANCELED
                               : ::posix_fallocate(descriptor, static_cast<off_t>(request.done),
                                                   static_cast<off_t>(request.bytes - request.done));
@@ -176,17 +175,16 @@ void FileThread::fill(Request& request) {
 int FileThread::write_zeros(Request& request, uint64_t bytes) {
     int descriptor = request.file->descriptor;
     ByteView piece = posix::zeros().first(bytes);
-    if (request.direct && bytes % kDirectAlign == 0) {
-        int error = posix::write_at(descriptor, request.done, piece).error;
-        if (error != EINVAL) return error;  // that: a file system that promised more than it does
-    }
-    if (request.direct) request.direct = !posix::set_direct(descriptor, false);
+    const int failed = bytes % kDirectAlign == 0 ? request.file->write_direct(request.done, piece) : EINVAL;
+    if (failed != EINVAL) return failed;
+    request.file->use_cache();
     if (int error = posix::write_at(descriptor, request.done, piece).error; error != 0) return error;
     // Sends each piece to the disk before the next is made: a sync of the log never waits behind a whole
-    // segment of dirty zeros. No durability rests on this; the fsync at the end decides.
-    ::sync_file_range(descriptor, static_cast<off_t>(request.done), static_cast<off_t>(bytes),
-                      SYNC_FILE_RANGE_WAIT_BEFORE | SYNC_FILE_RANGE_WRITE | SYNC_FILE_RANGE_WAIT_AFTER);
-    return 0;
+    // segment of dirty zeros. If that fails, the fsync at the end won't say so again.
+    const int sent =
+        ::sync_file_range(descriptor, static_cast<off_t>(request.done), static_cast<off_t>(bytes),
+                          SYNC_FILE_RANGE_WAIT_BEFORE | SYNC_FILE_RANGE_WRITE | SYNC_FILE_RANGE_WAIT_AFTER);
+    return sent != 0 && (errno == EIO || errno == ENOSPC) ? errno : 0;
 }
 
 int64_t FileThread::next_due(int64_t due_ns, uint64_t piece_bytes) {

@@ -9,12 +9,25 @@
 #include <cerrno>
 
 #include "base/check.h"
+#include "io/asio/direct_writer.h"
 #include "io/asio/posix.h"
 #include "io/asio/remover.h"
 
 namespace raftd::io::asio {
 
 OpenFile::~OpenFile() { ::close(descriptor); }
+
+int OpenFile::write_direct(uint64_t offset, ByteView bytes) {
+    if (direct_refused_) return EINVAL;
+    if (!direct_) direct_ = posix::set_direct(descriptor, true);
+    const int failed = direct_ ? posix::write_at(descriptor, offset, bytes).error : EINVAL;
+    direct_refused_ = failed == EINVAL;  // some file systems accept the flag, and then refuse such writes
+    return failed;
+}
+
+void OpenFile::use_cache() {
+    if (direct_) direct_ = !posix::set_direct(descriptor, false);
+}
 
 FileId FileTable::add(std::shared_ptr<OpenFile> file) {
     std::lock_guard lock(mutex_);
@@ -70,14 +83,15 @@ FileResult PosixFiles::write(FileId file, uint64_t offset, ByteView bytes) {
     return posix::write_at(found->descriptor, offset, bytes);
 }
 
-FileResult PosixFiles::write_uncached(FileId file, uint64_t offset, ByteView bytes) {
+FileResult PosixFiles::write_now(FileId file, uint64_t offset, ByteView bytes, Cache cache) {
     auto found = table_.find(file);
     if (!found) return {EBADF, 0};
-    const uint64_t ends = offset | bytes.size() | reinterpret_cast<uintptr_t>(bytes.data());
-    if (ends % kDirectAlign == 0 && posix::set_direct(found->descriptor, true)) {
-        const FileResult done = posix::write_at(found->descriptor, offset, bytes);
-        posix::set_direct(found->descriptor, false);
-        if (done.error != EINVAL) return done;  // that: a file system that promised more than it does
+    if (cache == Cache::pass) {
+        thread_local DirectWriter direct(posix::kHugePageBytes);
+        const iovec part{const_cast<std::byte*>(bytes.data()), bytes.size()};
+        const int failed = direct.write(*found, offset, {&part, 1});
+        found->use_cache();
+        if (failed != EINVAL) return {failed, failed == 0 ? bytes.size() : 0};
     }
     const FileResult done = posix::write_at(found->descriptor, offset, bytes);
     // Waits for nothing, and takes no error from the sync that comes: with other flags it would.

@@ -18,7 +18,7 @@ public:
     void close(FileId file) override;
     FileResult read(FileId file, uint64_t offset, MutableBytes into) override;
     FileResult write(FileId file, uint64_t offset, ByteView bytes) override;
-    FileResult write_uncached(FileId file, uint64_t offset, ByteView bytes) override;
+    FileResult write_now(FileId file, uint64_t offset, ByteView bytes, Cache cache) override;
     FileResult sync(FileId file) override;
     FileResult sync_dir(std::string_view path) override;
     FileResult rename(std::string_view from, std::string_view to) override;

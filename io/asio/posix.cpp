@@ -1,15 +1,16 @@
 #include "io/asio/posix.h"
 
 #include <fcntl.h>
+#include <sys/mman.h>
 #include <sys/stat.h>
 #include <sys/statvfs.h>
 #include <unistd.h>
 
 #include <algorithm>
-#include <array>
 #include <cerrno>
 #include <climits>
 #include <cstdio>
+#include <memory>
 #include <system_error>
 
 #include "base/check.h"
@@ -178,9 +179,21 @@ std::string parent_of(std::string_view path) {
     return std::string(slash == 0 ? path.substr(0, 1) : path.substr(0, slash));
 }
 
+Pages::Pages(size_t bytes) {
+    const size_t align = bytes >= kHugePageBytes ? kHugePageBytes : kDirectAlign;
+    size_t room = bytes + align;
+    void* at = ::mmap(nullptr, room, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
+    if (at == MAP_FAILED) throw std::bad_alloc();
+    mapped_ = {static_cast<std::byte*>(at), room};
+    bytes_ = {static_cast<std::byte*>(std::align(align, bytes, at, room)), bytes};
+    if (align == kHugePageBytes) (void)::madvise(at, bytes, MADV_HUGEPAGE);  // small pages are only slower
+}
+
+Pages::~Pages() { ::munmap(mapped_.data(), mapped_.size()); }
+
 ByteView zeros() {
-    alignas(kDirectAlign) static const std::array<std::byte, 1u << 20> kZeros{};
-    return kZeros;
+    static const Pages* const kZeros = new Pages(kHugePageBytes);  // other threads may outlive main()
+    return kZeros->bytes().first(1u << 20);
 }
 
 bool set_direct(int descriptor, bool on) {

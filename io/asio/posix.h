@@ -43,6 +43,22 @@ int rename_new_file(std::string_view from, std::string_view to);
 /// folder may replace an empty one.
 int relink_file(std::string_view from, std::string_view to);
 std::string parent_of(std::string_view path);
+
+inline constexpr size_t kHugePageBytes = 2u << 20;
+/// Zeros that are aligned for direct writes. From kHugePageBytes on they lie in huge pages, if the system has
+/// any to give. They take no memory until they are written to.
+class Pages {
+public:
+    /// Throws std::bad_alloc, as `new` does.
+    explicit Pages(size_t bytes);
+    ~Pages();
+    Pages(const Pages&) = delete;
+    Pages& operator=(const Pages&) = delete;
+    MutableBytes bytes() const { return bytes_; }
+
+private:
+    MutableBytes mapped_, bytes_;
+};
 /// Zeros of 1 MiB, for filling; aligned for direct writes.
 ByteView zeros();
 /// Whether writes pass the page cache; memory, offset and length are then multiples of kDirectAlign. False

@@ -20,7 +20,6 @@ struct Request {
     Lane lane = Lane::read;
     Token token{};
     uint64_t offset = 0;
-    bool direct = false;             // its pieces pass the page cache
     uint64_t bytes = 0;              // of create
     uint64_t cleared = 0;            // of those, at the beginning, where `old` is made into it
     std::shared_ptr<OpenFile> file;  // dropped by the thread that did the work

@@ -23,6 +23,17 @@ void note_free_bytes(ThreadStats& stats, int descriptor, int64_t now_ns) {
     stats.free_bytes_at_ns = now_ns;
 }
 
+/// The first write to a block changes the file's metadata, and its sync waits for the disk twice. A burst
+/// leaves up to a segment of such blocks, so the small writes that follow it pay for many of them at once.
+/// These blocks read as zeros already: it makes no difference to the content if this fails.
+void fill_ahead(OpenFile& file) {
+    auto& [from, to] = file.unwritten;
+    if (from >= to) return;
+    const ByteView zeros = posix::zeros().first(std::min<uint64_t>(to - from, posix::zeros().size()));
+    (void)file.write_direct(from, zeros);
+    from += zeros.size();
+}
+
 /// Lets all other work go first on this machine's processors and disk.
 void be_polite() {
     auto thread_id = static_cast<id_t>(::syscall(SYS_gettid));
@@ -109,13 +120,10 @@ void DiskThread::carry_out(Request& request) {
     size_t count = 0;
     for (const Slice& part : request.parts)
         if (!part.empty()) parts[count++] = {part.data(), part.size()};
-    parts = parts.first(count);
-    uint64_t calls = 0;
-    FileResult written = posix::write_parts_at(request.file->descriptor, request.offset, parts, calls);
+    const FileResult written = write(*request.file, request.offset, parts.first(count));
     request.error = written.error;
     request.done = written.bytes;
     stats_.written_at_ns = monotonic_ns();
-    stats_.write_calls += calls;
     stats_.write_bytes += written.bytes;
     if (request.error == 0) {
         int64_t before = monotonic_ns();
@@ -127,6 +135,25 @@ void DiskThread::carry_out(Request& request) {
         note_free_bytes(stats_, request.file->descriptor, after);
         if (posix::is_removed(request.file->descriptor)) request.error = ENOENT;
     }
+}
+
+FileResult DiskThread::write(OpenFile& file, uint64_t offset, std::span<iovec> parts) {
+    uint64_t bytes = 0;
+    for (const iovec& part : parts) bytes += part.iov_len;
+    const bool small = bytes <= kSmallBytes, fresh = offset + bytes > file.unwritten.from;
+    if (fresh) file.unwritten.from = offset + bytes;
+    const int failed = small ? direct_.write(file, offset, parts) : EINVAL;
+    if (failed == 0 && fresh) fill_ahead(file);
+    // A disk that fails is left to the sync, which ends the process whatever the size of the write.
+    if (failed != EINVAL && failed != EIO) {
+        ++stats_.write_calls;
+        return {failed, failed == 0 ? bytes : 0};
+    }
+    file.use_cache();
+    uint64_t calls = 0;
+    const FileResult written = posix::write_parts_at(file.descriptor, offset, parts, calls);
+    stats_.write_calls += calls;
+    return written;
 }
 
 PoolThread::PoolThread(CompletionQueue& done, Files& files, const char* name)

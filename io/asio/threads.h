@@ -12,6 +12,7 @@
 #include <mutex>
 #include <thread>
 
+#include "io/asio/direct_writer.h"
 #include "io/asio/posix.h"
 #include "io/asio/request.h"
 
@@ -28,6 +29,10 @@ struct ThreadStats {
 
 class DiskThread {
 public:
+    /// A write of at most this size goes past the page cache, which makes its sync cheaper. Larger ones come
+    /// when the log grows fast; they stay in the cache, where archiving and readers will soon look for them.
+    static constexpr uint64_t kSmallBytes = 64u << 10;
+
     DiskThread(CompletionQueue& done, ThreadStats& stats);
     /// Carries out what is queued, then ends.
     ~DiskThread();
@@ -37,9 +42,11 @@ public:
 private:
     void run();
     void carry_out(Request& request);
+    FileResult write(OpenFile& file, uint64_t offset, std::span<iovec> parts);
 
     CompletionQueue& done_;
     ThreadStats& stats_;
+    DirectWriter direct_{kSmallBytes};
     std::mutex mutex_;
     std::condition_variable work_;
     std::vector<RequestPtr> queue_;

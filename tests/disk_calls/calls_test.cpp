@@ -33,6 +33,23 @@ void add(std::vector<Call>& calls, Call call) {
         calls.push_back(std::move(call));
 }
 
+/// What was allocated reads as zeros until something is written to it. Zeros that are written there later
+/// change nothing, and the simulator has no such call. Anywhere else they would be a difference.
+class Unwritten {
+public:
+    bool merely_fills(const Call& call) {
+        auto& [from, to] = ranges_[call.path];
+        const uint64_t end = call.offset + call.bytes;
+        if (call.kind == "allocate") std::tie(from, to) = std::pair(call.offset, end);
+        if (call.kind == "write") from = std::max(from, end);
+        if (call.kind == "create" || call.kind == "remove" || call.kind == "rename") to = 0;
+        return call.kind == "fill" && call.offset >= from && end <= to;
+    }
+
+private:
+    std::map<std::string, std::pair<uint64_t, uint64_t>> ranges_;
+};
+
 std::vector<Call> on_the_simulator(bool files_only) {
     std::vector<Call> calls;
     sim::SimStorage disk;
@@ -60,11 +77,12 @@ std::vector<Call> on_the_system(const char* mode) {
     const Ended ended = folder.run(mode, "", 30'000);
     EXPECT_EQ(ended.exit, 0) << (ended.said.empty() ? "" : ended.said.back());
     std::vector<Call> calls;
+    Unwritten unwritten;
     for (const std::string& line : ended.calls) {
         const size_t a = line.find('|'), b = line.find('|', a + 1), c = line.find('|', b + 1);
         Call call{line.substr(0, a), line.substr(a + 1, b - a - 1),
                   std::stoull(line.substr(b + 1, c - b - 1)), std::stoull(line.substr(c + 1))};
-        if (call.kind != "read") add(calls, std::move(call));
+        if (call.kind != "read" && !unwritten.merely_fills(call)) add(calls, std::move(call));
     }
     return calls;
 }

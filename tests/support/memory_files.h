@@ -94,7 +94,7 @@ public:
         left_to_sync_ += bytes.size();
         return {0, bytes.size()};
     }
-    io::FileResult write_uncached(io::FileId file, uint64_t offset, ByteView bytes) override {
+    io::FileResult write_now(io::FileId file, uint64_t offset, ByteView bytes, io::Cache) override {
         const io::FileResult done = write(file, offset, bytes);
         left_to_sync_ -= done.bytes;
         return done;

@@ -3,6 +3,7 @@
 #include <linux/fiemap.h>
 #include <linux/fs.h>
 #include <sys/ioctl.h>
+#include <sys/mman.h>
 #include <sys/mount.h>
 #include <sys/stat.h>
 
@@ -11,6 +12,7 @@
 #include <sstream>
 
 #include "base/check.h"
+#include "base/random.h"
 #include "io/asio/posix.h"
 #include "tests/unit/asio_support.h"
 
@@ -24,6 +26,13 @@ std::string content_of(const std::string& path) {
     return all.str();
 }
 
+std::string noise(size_t bytes, uint64_t seed) {
+    Random random(seed);
+    std::string made(bytes, '\0');
+    for (char& each : made) each = static_cast<char>(random.next());
+    return made;
+}
+
 struct DiskTest : testing::Test {
     bool wait_for(Token token) {
         return run_until({&world}, [&] { return world.find(token) != nullptr; });
@@ -34,6 +43,17 @@ struct DiskTest : testing::Test {
         EXPECT_TRUE(wait_for(token));
         EXPECT_EQ(world.find(token)->error, 0);
         return world.find(token)->file;
+    }
+    /// Writes noise in three parts, and the same into `content`.
+    void write_noise(FileId file, uint64_t offset, uint32_t bytes, std::string& content) {
+        const std::string text = noise(bytes, offset + bytes);
+        const Slice whole = slice(text);
+        const std::array parts = {whole.part(0, 7), whole.part(7, 100), whole.from(107)};
+        world.completed.clear();
+        disk.write(file, offset, parts, Token{99});
+        ASSERT_TRUE(wait_for(Token{99}));
+        EXPECT_EQ(world.find(Token{99})->error, 0);
+        content.replace(offset, bytes, text);
     }
 
     TemporaryFolder folder;
@@ -190,32 +210,6 @@ TEST_F(DiskTest, AReadWaitsForNoArchive) {
     end.set_value();
 }
 
-/// Whole blocks, which may go past the page cache, and what is left behind them.
-struct WholeBlocksFirst {
-    void run(Files& files) noexcept {
-        const FileId file = files.open(path, OpenMode::create_new, error);
-        alignas(kDirectAlign) std::array<std::byte, 3 * kDirectAlign> bytes;
-        bytes.fill(std::byte{'x'});
-        for (const ByteView part : {ByteView(bytes).first(2 * kDirectAlign), ByteView(bytes).last(5)}) {
-            const FileResult done = files.write_uncached(file, written, part);
-            written += done.error == 0 ? done.bytes : 0;
-        }
-        (void)files.sync(file);
-        files.close(file);
-    }
-    std::string path;
-    int error = 0;
-    uint64_t written = 0;
-};
-
-TEST_F(DiskTest, WhatNobodyReadsSoonIsWrittenToo) {
-    world.world.worker.submit(Lane::compact,
-                              std::unique_ptr<WholeBlocksFirst>(new WholeBlocksFirst{folder / "archive"}),
-                              [](std::unique_ptr<WholeBlocksFirst>) {});
-    ASSERT_TRUE(run_until({&world}, [this] { return !world.completed.empty(); }));
-    EXPECT_EQ(content_of(folder / "archive"), std::string(2 * kDirectAlign + 5, 'x'));
-}
-
 // However much of it was filled by then.
 TEST_F(DiskTest, AFileThatIsWaitedForIsWholeAllTheSame) {
     for (const bool at_once : {true, false}) {
@@ -253,6 +247,28 @@ uint64_t unwritten_bytes(const std::string& path) {
     return bytes;
 }
 
+bool is_cached(const std::string& path, uint64_t offset) {
+    const auto page = static_cast<size_t>(::getpagesize());
+    const int file = ::open(path.c_str(), O_RDONLY | O_CLOEXEC);
+    void* mapped =
+        ::mmap(nullptr, page, PROT_READ, MAP_SHARED, file, static_cast<off_t>(offset / page * page));
+    unsigned char there = 0;
+    EXPECT_EQ(::mincore(mapped, page, &there), 0);
+    ::munmap(mapped, page);
+    ::close(file);
+    return (there & 1) != 0;
+}
+
+/// Not where temporary files are kept in memory, or where all data goes through a journal.
+bool passes_the_cache() {
+    const TemporaryFolder folder;
+    const int file = ::open((folder / "probe").c_str(), O_WRONLY | O_CREAT | O_DIRECT | O_CLOEXEC, 0600);
+    if (file < 0) return false;
+    const int failed = posix::write_at(file, 0, posix::zeros()).error;
+    ::close(file);
+    return failed == 0 && !is_cached(folder / "probe", 0);
+}
+
 // The log says it again and again until it hears that the file is there.
 TEST_F(DiskTest, HurryIsForOneFileAlone) {
     create(folder / "waited for", 8u << 20, Token{1});
@@ -261,6 +277,83 @@ TEST_F(DiskTest, HurryIsForOneFileAlone) {
     const uint64_t unwritten = unwritten_bytes(folder / "next");
     if (unwritten == UINT64_MAX) GTEST_SKIP() << "NOT TESTED: that a segment is filled (no FIEMAP here)";
     EXPECT_EQ(unwritten, 0u);
+}
+
+TEST_F(DiskTest, SmallWritesFillAheadWhatAHurryHasLeft) {
+    constexpr uint32_t kMib = 1u << 20, kBytes = 32 * kMib, kBlock = kDirectAlign;
+    const std::string path = folder / "hurried";
+    FileId file = kNoFile;
+    int tries = 0;
+    do {  // on a busy machine most of it may be filled before the hurry is heard
+        if (file != kNoFile) disk.close(file);
+        std::filesystem::remove(path);
+        world.completed.clear();
+        disk.create(path, kBytes, Token{1});
+        disk.hurry();
+        ASSERT_TRUE(wait_for(Token{1}));
+        file = world.find(Token{1})->file;
+    } while (unwritten_bytes(path) < 8 * kMib && ++tries < 20);
+
+    std::string content(kBytes, '\0');
+    const uint64_t before = unwritten_bytes(path), at = kBytes - 6 * kMib;
+    write_noise(file, at, 2 * kMib, content);
+    const uint64_t after_large = unwritten_bytes(path);
+    write_noise(file, at + 2 * kMib, kBlock, content);
+    write_noise(file, at + 2 * kMib + kBlock, kBlock, content);
+    const uint64_t after_small = unwritten_bytes(path);
+    // The zeros never land on what was written, in whatever order that came, nor behind the end.
+    write_noise(file, at + 4 * kMib, kMib, content);
+    write_noise(file, at + 4 * kMib - kBlock, kBlock, content);
+    write_noise(file, 0, kBlock, content);
+    write_noise(file, at - kBlock, kBlock, content);
+    write_noise(file, kBytes - 2 * kBlock, kBlock, content);
+    EXPECT_TRUE(content_of(path) == content);
+
+    if (before == UINT64_MAX || before < 8 * kMib || !passes_the_cache())
+        GTEST_SKIP() << "NOT TESTED: that zeros are written ahead (nothing was left unwritten here)";
+    EXPECT_EQ(before - after_large, 2 * kMib);
+    EXPECT_EQ(after_large - after_small, kBlock + kMib);
+}
+
+// Readers go through the page cache, and may have read ahead into blocks that are written afterwards.
+TEST_F(DiskTest, SmallWritesPassThePageCacheAndReadersSeeThem) {
+    constexpr uint32_t kSmall = 64u << 10, kBlock = kDirectAlign;
+    const std::string path = folder / "segment";
+    std::string content(1u << 20, '\0');
+    const FileId file = create(path, content.size(), Token{1});
+    uint64_t at = 0;
+    for (const uint32_t bytes : {kBlock, kSmall + kBlock, kSmall, 1000u, kBlock, kBlock - 1000, kBlock}) {
+        EXPECT_TRUE(content_of(path) == content);
+        write_noise(file, at, bytes, content);
+        const bool whole_blocks = (at | bytes) % kBlock == 0;
+        if (passes_the_cache()) {
+            EXPECT_EQ(is_cached(path, at), bytes > kSmall || !whole_blocks) << bytes << " at " << at;
+        }
+        at += bytes;
+    }
+    EXPECT_TRUE(content_of(path) == content);
+    if (!passes_the_cache()) GTEST_SKIP() << "NOT TESTED: what is cached (not on this file system)";
+}
+
+TEST_F(DiskTest, ALargeFilePassesThePageCacheFromAnyMemory) {
+    constexpr uint64_t kWhole = (5u << 20) + kDirectAlign;  // more than goes with one call
+    const std::string text = noise(1 + kWhole + 5, 1);
+    const ByteView bytes = as_bytes(text).subspan(1);
+    Files& files = world.world.files;
+    for (const Cache cache : {Cache::pass, Cache::keep}) {
+        const std::string path = folder / "archive";
+        int error = 0;
+        const FileId file = files.open(path, OpenMode::truncate, error);
+        EXPECT_EQ(files.write_now(file, 0, bytes.first(kWhole), cache).bytes, kWhole);
+        if (passes_the_cache()) {
+            EXPECT_EQ(is_cached(path, kWhole - 1), cache == Cache::keep);
+        }
+        EXPECT_EQ(files.write(file, kWhole, bytes.subspan(kWhole, 2)).bytes, 2u);
+        EXPECT_EQ(files.write_now(file, kWhole + 2, bytes.last(3), cache).bytes, 3u);
+        files.close(file);
+        EXPECT_TRUE(content_of(path) == as_text(bytes));
+    }
+    if (!passes_the_cache()) GTEST_SKIP() << "NOT TESTED: what is cached (not on this file system)";
 }
 
 TEST_F(DiskTest, DoesNotFollowLinks) {
