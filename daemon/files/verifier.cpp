@@ -11,6 +11,7 @@ namespace raftd::daemon {
 namespace {
 
 constexpr uint64_t kVerifiedAtOnceBytes = 2u << 20;
+constexpr int64_t kScrubSlowerMax = 8;  // beside a log that syncs all the time
 constexpr uint32_t kStateTriesMax = 3;
 constexpr Duration kScrubsApart = seconds(3600), kSimulatedScrubsApart = seconds(5);
 constexpr Duration kReportKept = seconds(60);
@@ -145,7 +146,8 @@ void Verifier::start(Lsn from, Index upto) {
     if (upto > wal_.base().index) report_.entries_total += upto - wal_.base().index;
     stage_ = Stage::archives;
     state_tries_ = 0;
-    next_at_ = context_.now;
+    next_at_ = paced_at_ = context_.now;
+    syncing_ = context_.syncing;
 }
 
 void Verifier::end_turn() {
@@ -341,7 +343,11 @@ void Verifier::paced(uint64_t bytes) {
     if (scrub_ && report_.entries_total != 0)
         context_.counters.scrub_percent =
             std::min<uint64_t>(report_.entries * 100 / report_.entries_total, 100);
-    next_at_ = context_.now + Duration{static_cast<int64_t>(bytes * 1'000'000'000 / rate())};
+    // An append that meets a read on the disk waits for it, so a scrub slows down while the log is busy.
+    const Duration since = context_.now - std::exchange(paced_at_, context_.now);
+    const Duration syncing = context_.syncing - std::exchange(syncing_, context_.syncing);
+    const int64_t slower = scrub_ ? 1 + kScrubSlowerMax * std::min(syncing, since).ns / (since.ns + 1) : 1;
+    next_at_ = context_.now + Duration{static_cast<int64_t>(bytes * 1'000'000'000 / rate())} * slower;
 }
 
 void Verifier::finish() {

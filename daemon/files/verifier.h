@@ -1,6 +1,6 @@
 // Reads back what this member has on disk (each archive of the snapshot in force, each segment's entries, the
 // state's file), so that damage is found before the data is needed (P5). It does so when asked to, and by
-// itself again and again in the background, at `[log] scrub_rate`. It reads a piece at a time, at most
+// itself again and again in the background, at up to `[log] scrub_rate`. It reads a piece at a time, at most
 // kBytesASecond, in jobs on Lane::read: everything else goes on beside it. Damage is named by file and entry,
 // becomes an event, and is an alarm until a later run finds nothing. Loop thread only. Read next:
 // daemon/clients/verify_requests.h.
@@ -91,7 +91,8 @@ private:
     bool under_way_ = false;
     bool scrub_ = false;    // the present run, or the last one
     bool discard_ = false;  // what is under way belongs to a run that made way
-    Instant next_at_{}, scrub_at_{};
+    Instant next_at_{}, scrub_at_{}, paced_at_{};
+    Duration syncing_{};  // what the context said at paced_at_
     Lsn from_{};
     // archives: still to be read, the next one last; what is read of it
     std::vector<snapshot::ArchiveInfo> archives_;

@@ -305,6 +305,32 @@ TEST_F(ReadBackArchives, AScrubMakesWayWhateverItIsReading) {
 }
 
 // The rate 0 comes with a reload, at any moment: here just before a piece is paced.
+TEST_F(ReadBackArchives, AScrubSlowsDownBesideABusyLogAndGoesOn) {
+    constexpr uint64_t kRate = 4000;
+    stage.disk.sync = milliseconds(10);
+    // From the second archive's end to the third's: the pause is for the bytes of the second.
+    const auto slower_beside = [&](int appends_a_sync) {
+        scrub_at(0);
+        stage.start();
+        EXPECT_TRUE(stage.lead());
+        scrub_at(kRate);
+        uint64_t bytes = archives[0].content_bytes;
+        Instant before{}, now{};
+        for (const auto& archive : {archives[1], archives[2]}) {
+            bytes += archive.content_bytes;
+            for (int i = 0; i < 1000 && stage.counter("scrub_bytes") < bytes; ++i) {
+                stage.append_records(appends_a_sync);
+                stage.run_for(stage.disk.sync);
+            }
+            before = std::exchange(now, stage.kernel.now());
+        }
+        return static_cast<double>((now - before).ns) / 1e9 * kRate /
+               static_cast<double>(archives[1].content_bytes);
+    };
+    EXPECT_NEAR(slower_beside(0), 1, 0.2);
+    EXPECT_NEAR(slower_beside(2), 7.5, 1);
+}
+
 TEST_F(ReadBackArchives, AScrubEndsWhenItIsTurnedOff) {
     scrub_at(1u << 20);
     stage.before_opening(archives[1].name(), [&] { scrub_at(0); });
