@@ -56,7 +56,7 @@ constexpr Setting kTable[] = {
     {"log", "disk_free_reserve", BytesField{[](S& s) -> uint64_t& { return s.log.disk_free_reserve; }}, kMiB,
      kTiB, "", false, "disk space kept for what a full disk needs to recover"},
     {"log", "scrub_rate", BytesField{[](S& s) -> uint64_t& { return s.log.scrub_rate; }}, 0, kTiB, "", false,
-     "bytes a second that are read back in the background to find damage early; 0: none", kReloadable},
+     "bytes a second read back to find damage early, fewer while the log is busy; 0: none", kReloadable},
 
     {"snapshot", "wal_keep_bytes", BytesField{[](S& s) -> uint64_t& { return s.snapshot.wal_keep_bytes; }}, 0,
      kTiB, "", false,
