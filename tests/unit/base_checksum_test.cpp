@@ -3,6 +3,9 @@
 
 #include <gtest/gtest.h>
 #include <xxhash.h>
+#ifdef __x86_64__
+#include <cpuid.h>
+#endif
 
 #include <vector>
 
@@ -25,6 +28,41 @@ TEST(Checksum, IsWhatTheLibrarySaysForEveryProcessor) {
         EXPECT_EQ(parts.result(), checksum(some, 77)) << size;
     }
 }
+
+#ifdef __x86_64__
+/// Requires: can_tell_registers_in_use(). Intel's manual, volume 1, 13.6.
+bool upper_halves_in_use() {
+    uint32_t in_use = 0, high = 0;
+    asm volatile("xgetbv" : "=a"(in_use), "=d"(high) : "c"(1) : "memory");
+    return (in_use & 4) != 0;
+}
+
+bool can_tell_registers_in_use() {
+    unsigned features = 0, b = 0, c = 0, d = 0;
+    if (!__builtin_cpu_supports("avx2") || __get_cpuid_count(0xd, 1, &features, &b, &c, &d) == 0)
+        return false;
+    if ((features & 4) == 0) return false;
+    asm volatile("vzeroupper");
+    return !upper_halves_in_use();
+}
+
+// The next SSE instruction would take longer than the checksum of a small record does.
+TEST(Checksum, LeavesNoWideRegisterInUse) {
+    if (!can_tell_registers_in_use())
+        GTEST_SKIP() << "NOT TESTED: wide registers (this processor doesn't say)";
+    const std::vector<std::byte> bytes(4096);
+    for (size_t size : {260u, 4096u}) {
+        const ByteView some = ByteView(bytes).first(size);
+        checksum(some);
+        const bool after_whole = upper_halves_in_use();
+        Checksummer parts;
+        parts.add(some);
+        const bool after_part = upper_halves_in_use();
+        EXPECT_FALSE(after_whole) << size;
+        EXPECT_FALSE(after_part) << size;
+    }
+}
+#endif
 
 }  // namespace
 }  // namespace raftd
