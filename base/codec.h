@@ -7,6 +7,7 @@
 #include <string>
 #include <string_view>
 #include <type_traits>
+#include <utility>
 #include <vector>
 
 #include "base/bytes.h"
@@ -51,20 +52,30 @@ class ByteWriter {
 public:
     template <class T>
     requires std::is_trivially_copyable_v<T>
-    void put(const T& value) {
-        const auto* first = reinterpret_cast<const std::byte*>(&value);
-        bytes_.insert(bytes_.end(), first, first + sizeof(T));
+    void put(const T& value) { std::memcpy(room(sizeof(T)), &value, sizeof(T)); }
+    void put_bytes(ByteView bytes) {
+        if (!bytes.empty()) std::memcpy(room(bytes.size()), bytes.data(), bytes.size());
     }
-    void put_bytes(ByteView bytes) { bytes_.insert(bytes_.end(), bytes.begin(), bytes.end()); }
     void put_text(std::string_view text) {
         put(static_cast<uint32_t>(text.size()));
         put_bytes(as_bytes(text));
     }
-    ByteView view() const { return bytes_; }
-    std::vector<std::byte> take() { return std::move(bytes_); }
+    ByteView view() const { return {bytes_.data(), used_}; }
+    std::vector<std::byte> take() {
+        bytes_.resize(std::exchange(used_, 0));
+        return std::move(bytes_);
+    }
 
 private:
+    /// The vector grows ahead of what is written: to insert each field into it costs a call.
+    std::byte* room(size_t bytes) {
+        constexpr size_t kAheadBytes = 256;
+        if (bytes_.size() < used_ + bytes) bytes_.resize(used_ + bytes + kAheadBytes);
+        return bytes_.data() + std::exchange(used_, used_ + bytes);
+    }
+
     std::vector<std::byte> bytes_;
+    size_t used_ = 0;
 };
 
 }  // namespace raftd

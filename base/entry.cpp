@@ -11,19 +11,10 @@ namespace {
 constexpr uint32_t kChainedBytes = 88;  // all of the header before the chain itself
 static_assert(offsetof(EntryHeader, chain) == kChainedBytes);
 
-uint64_t records_in(const EntryHeader& header) {
-    return header.kind == EntryKind::batch ? header.record_count : 0;
-}
-
 }  // namespace
 
 uint64_t chain_after(uint64_t chain_before, const EntryHeader& header) {
     return checksum({reinterpret_cast<const std::byte*>(&header), kChainedBytes}, chain_before);
-}
-
-LogPoint point_after(const EntryHeader& header) {
-    return {Index{header.index}, Term{header.term}, header.chain, Lsn{header.lsn_first + records_in(header)},
-            header.timestamp_ms};
 }
 
 void finish_header(EntryHeader& header, const LogPoint& before, Term term, uint64_t now_ms) {

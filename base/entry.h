@@ -60,7 +60,11 @@ inline EntryId id_of(const EntryHeader& header) { return {Term{header.term}, Ind
 
 uint64_t chain_after(uint64_t chain_before, const EntryHeader& header);
 /// The log after an entry whose header is known to be good.
-LogPoint point_after(const EntryHeader& header);
+inline LogPoint point_after(const EntryHeader& header) {
+    const uint64_t records = header.kind == EntryKind::batch ? header.record_count : 0;
+    return {Index{header.index}, Term{header.term}, header.chain, Lsn{header.lsn_first + records},
+            header.timestamp_ms};
+}
 /// Fills term, index, first LSN, time (never below the point's) and chain, so that the entry follows
 /// `before`.
 void finish_header(EntryHeader& header, const LogPoint& before, Term term, uint64_t now_ms);
