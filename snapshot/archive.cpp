@@ -21,8 +21,9 @@ ByteView view_of(const T& value) {
 
 // Random or encrypted records hardly shrink, whatever time they are given: only the headers between them do.
 // The first of these levels of zstd is hardly slower than copying. The second finds the headers between small
-// records too, in a third of the time of level 1.
-constexpr std::array kQuickLevels = {-100, -8};
+// records too, in a quarter of the time of level 1. It needn't look further back than a few records, so its
+// table is small enough for the processor's first cache.
+constexpr int kCopyingLevel = -100, kHeadersLevel = -8, kHeadersHashLog = 8;
 constexpr size_t kSampleBytes = 16u << 10;  // of a frame, from which the level is chosen
 constexpr size_t kFramesASample = 8;        // a sample of each frame would cost a fourth of its time
 constexpr uint64_t kWrittenAtOnceBytes = 1u << 20;
@@ -153,11 +154,16 @@ struct ArchiveWriter::Tools {
         CHECK(zstd && sha);
         CHECK(EVP_DigestInit_ex(sha.get(), EVP_sha256(), nullptr) == 1);
     }
+    void set(ZSTD_cParameter name, int value) {
+        CHECK(!ZSTD_isError(ZSTD_CCtx_setParameter(zstd.get(), name, value)));
+    }
     /// Into the output's room; returns its size.
     size_t pack(ByteView content, int with_level) {
         const MutableBytes room = output.room(ZSTD_compressBound(content.size()));
-        const size_t bytes = ZSTD_compressCCtx(zstd.get(), room.data(), room.size(), content.data(),
-                                               content.size(), with_level);
+        set(ZSTD_c_compressionLevel, with_level);
+        set(ZSTD_c_hashLog, with_level == kHeadersLevel ? kHeadersHashLog : 0);  // 0: as the level has it
+        const size_t bytes =
+            ZSTD_compress2(zstd.get(), room.data(), room.size(), content.data(), content.size());
         CHECK(!ZSTD_isError(bytes));
         return bytes;
     }
@@ -166,7 +172,7 @@ struct ArchiveWriter::Tools {
         if (content.size() < 4 * kSampleBytes) return level;
         const ByteView sample = content.first(kSampleBytes);
         const size_t least = pack(sample, level);
-        for (int quick : kQuickLevels)
+        for (int quick : {kCopyingLevel, kHeadersLevel})
             if (pack(sample, quick) * 8 <= least * 9) return quick;
         return level;
     }
