@@ -33,6 +33,14 @@ bool ReadJob::fail(const std::string& path, uint64_t offset, const std::string& 
     return false;
 }
 
+/// Not much more than is still wanted. A read begins at a mark before its first entry, so even a window of
+/// the size of the request ends a little too early. A second one like it would double what is read.
+uint64_t ReadJob::worth_reading() const {
+    const uint64_t most = std::clamp(request.bytes_max, 2 * kBlockBytes, kReadAtOnceBytes);
+    const uint64_t wanted = request.bytes_max - std::min<uint64_t>(request.bytes_max, bytes);
+    return std::min(most, std::max(wanted, kMarkEveryBytes));
+}
+
 /// True: go on in the next range.
 bool ReadJob::read_range(io::Files& files, const EntryRange& range, bool first_range) {
     std::string path = segment_path(dir, range.key.id);
@@ -44,7 +52,7 @@ bool ReadJob::read_range(io::Files& files, const EntryRange& range, bool first_r
         what = "can't open " + path + ": " + std::strerror(file.error());
         return false;
     }
-    FileWindow window(files, file.id(), std::clamp(request.bytes_max, 2 * kBlockBytes, kReadAtOnceBytes));
+    FileWindow window(files, file.id(), worth_reading());
     if (!first_range && at_ != range.base)
         return fail(path, 0, "the segment doesn't follow the one before it");
     find_start(window, range, first_range);
@@ -79,7 +87,10 @@ void ReadJob::find_start(FileWindow& window, const EntryRange& range, bool first
 std::optional<GroupHeader> ReadJob::next_group(FileWindow& window, const EntryRange& range) {
     GroupHeader header;
     uint64_t place = group_offset_ != 0 ? group_offset_ : offset_;
-    if (is_group(window.at(place, kGroupHeaderBytes), range.key, place, header)) {
+    if (offset_ - place >= kMarkEveryBytes) window.read_ahead(0);  // what follows the header isn't wanted
+    const ByteView head = window.at(place, kGroupHeaderBytes);
+    window.read_ahead(worth_reading());
+    if (is_group(head, range.key, place, header)) {
         if (group_offset_ != 0 || header.before == at_) return header;
         return std::nullopt;
     }
@@ -115,6 +126,7 @@ bool ReadJob::read_entries(FileWindow& window, const EntryRange& range, const st
             at_ = point_after(header);
             offset += encoded_bytes(header);
             if (early) continue;
+            window.read_ahead(worth_reading());
             after = at_;
             if (request.upto_lsn != 0 && raw(after.lsn_next) > request.upto_lsn) return false;
         }

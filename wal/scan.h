@@ -17,6 +17,8 @@ public:
     ByteView at(uint64_t offset, uint64_t bytes);
     uint64_t file_bytes() const { return file_bytes_; }
     uint64_t bytes_read() const { return bytes_read_; }
+    /// For the reads from now on.
+    void read_ahead(uint64_t bytes) { read_ahead_bytes_ = bytes; }
     /// Of the same file.
     FileWindow another(uint64_t read_ahead_bytes) const { return {files_, file_, read_ahead_bytes}; }
     /// Reading failed at this place (a bad sector, say): what at() gave since is not to be judged.
