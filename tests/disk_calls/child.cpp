@@ -16,6 +16,7 @@
 
 #include "base/check.h"
 #include "io/asio/loop.h"
+#include "io/asio/remover.h"
 #include "tests/disk_calls/script.h"
 
 namespace raftd::disk_calls {
@@ -135,8 +136,42 @@ int run_signals() {
     return 0;
 }
 
+/// Writes one block as the log does. Returns the write's errno value, or kNoDirectWrites.
+int run_small_write() {
+    using namespace io::asio;
+    const std::string path = std::string(kFolder) + "/log";
+    if (::open(path.c_str(), O_RDWR | O_CREAT | O_DIRECT, 0600) < 0) return kNoDirectWrites;
+    CompletionQueue done;
+    ThreadStats stats;
+    auto request = std::make_unique<Request>();
+    request->kind = Request::Kind::write;
+    request->file = std::make_shared<OpenFile>(::open(path.c_str(), O_RDWR), path);
+    request->parts = {Slice::copy_of(as_bytes(std::string(io::kDirectAlign, 'x')))};
+    DiskThread(done, stats).put(std::move(request));
+    std::vector<RequestPtr> ended;
+    done.take(ended);
+    return ended.at(0)->error;
+}
+
+/// Removes a file beside a log that is written, and waits until it has shrunk.
+int run_removal() {
+    using namespace io::asio;
+    const std::string path = std::string(kFolder) + "/old";
+    const int file = ::open(path.c_str(), O_WRONLY | O_CREAT, 0600);
+    if (::ftruncate(file, 2 * Remover::kPieceBytes) != 0 || ::close(file) != 0) return errno;
+    const int watched = ::open(path.c_str(), O_PATH);
+    ThreadStats stats;
+    stats.writing = true;
+    Remover remover(stats);
+    if (const int failed = remover.remove(path); failed != 0) return failed;
+    while (posix::size_of(watched).bytes > Remover::kPieceBytes) ::poll(nullptr, 0, 1);
+    return 0;
+}
+
 int run_mode(const std::string& mode) {
     if (mode == "--signals") return run_signals();
+    if (mode == "--small-write") return run_small_write();
+    if (mode == "--removal") return run_removal();
     std::string input;
     Quiet quiet;
     io::asio::LoopOptions options;

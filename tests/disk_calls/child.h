@@ -41,6 +41,9 @@ private:
     int runs_ = 0, child_ = -1;
 };
 
+/// How `--small-write` ends where the file system can't write past the page cache.
+inline constexpr int kNoDirectWrites = 200;
+
 /// What main() does when asked for a mode; its exit code.
 int run_mode(const std::string& mode);
 

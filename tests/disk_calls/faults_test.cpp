@@ -101,7 +101,6 @@ std::vector<Fault> all_faults() {
     return all;
 }
 
-// A check that finds nothing proves nothing: it must see a write that is gone, and one that was never made.
 // A member's SIGTERM may come in the middle of a call that the shim is noting.
 TEST(DiskShim, SignalsMayInterruptAnyCall) {
     const Ended ended = MemberFolder().run("--signals", "", 20'000);
@@ -109,6 +108,31 @@ TEST(DiskShim, SignalsMayInterruptAnyCall) {
     EXPECT_FALSE(ended.too_long);
 }
 
+/// The kinds of its calls, in order.
+std::string kinds_of(const Ended& ended) {
+    std::string kinds;
+    for (const std::string& call : ended.calls) kinds += call.substr(0, call.find('|')) + " ";
+    return kinds;
+}
+
+// Through the cache, only the sync hears of a disk that fails, and ends the process. A small write mustn't
+// end in another way because it went past the cache.
+TEST(DiskShortcuts, ADirectWriteThatFailsIsLeftToTheSync) {
+    const Ended ended = MemberFolder().run("--small-write", "write:1:EIO:once", kTooLongMs);
+    if (ended.exit == kNoDirectWrites) GTEST_SKIP() << "NOT TESTED: direct writes (not on this file system)";
+    EXPECT_EQ(ended.exit, 0);
+    EXPECT_EQ(kinds_of(ended), "create write fault write sync ");
+    EXPECT_EQ(MemberFolder().run("--small-write", "write:1:ENOSPC:once", kTooLongMs).exit, ENOSPC);
+}
+
+// A power cut would bring the name back, with a part of the file.
+TEST(DiskShortcuts, ARemovedFileShrinksOnlyWhenItsNameIsGoneForGood) {
+    const Ended ended = MemberFolder().run("--removal", "", kTooLongMs);
+    EXPECT_EQ(ended.exit, 0);
+    EXPECT_EQ(kinds_of(ended), "create resize remove sync_dir resize ");
+}
+
+// A check that finds nothing proves nothing: it must see a write that is gone, and one that was never made.
 TEST(FaultCheck, SeesWhatIsLost) {
     MemberFolder folder(true);
     const Ended ended = folder.run("--work", "", kTooLongMs);
