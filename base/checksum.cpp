@@ -16,9 +16,9 @@ namespace {
 #ifdef __x86_64__
 [[gnu::target("avx")]] void clear_upper_halves() { _mm256_zeroupper(); }
 
-/// xxHash 0.8.1 returns with the upper halves of the wide registers in use. The processor then puts them away
-/// for the next SSE instruction, and fetches them again for the next checksum. That makes the checksum of a
-/// small record seven times as slow.
+/// xxHash 0.8.1 returns with the upper halves of the wide registers in use. The processor then saves them at
+/// the next SSE instruction, and restores them at the next checksum. That makes the checksum of a small
+/// record seven times as slow.
 void clear_wide_registers() {
     if (__builtin_cpu_supports("avx")) clear_upper_halves();
 }

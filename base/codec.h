@@ -50,6 +50,10 @@ private:
 
 class ByteWriter {
 public:
+    ByteWriter() = default;
+    ByteWriter(const ByteWriter&) = delete;
+    ByteWriter& operator=(const ByteWriter&) = delete;
+
     template <class T>
     requires std::is_trivially_copyable_v<T>
     void put(const T& value) { std::memcpy(room(sizeof(T)), &value, sizeof(T)); }
@@ -67,7 +71,7 @@ public:
     }
 
 private:
-    /// The vector grows ahead of what is written: to insert each field into it costs a call.
+    /// The vector grows in steps, because vector::insert() would cost a function call for each field.
     std::byte* room(size_t bytes) {
         constexpr size_t kAheadBytes = 256;
         if (bytes_.size() < used_ + bytes) bytes_.resize(used_ + bytes + kAheadBytes);

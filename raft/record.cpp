@@ -130,7 +130,7 @@ void fields(Archive& archive, Core::State& s) {
 }
 
 /// The end of a record: a checksum over all before it.
-std::vector<std::byte> sealed(ByteWriter out) {
+std::vector<std::byte> sealed(ByteWriter& out) {
     out.put(checksum(out.view()));
     return out.take();
 }
@@ -148,7 +148,7 @@ std::vector<std::byte> save(const Core& core) {
     Saver saver;
     saver.out.put(kLayout);
     fields(saver, copy);
-    return sealed(std::move(saver.out));
+    return sealed(saver.out);
 }
 
 std::optional<Core> load(ByteView bytes) {
@@ -212,7 +212,7 @@ std::vector<std::byte> encode(const Event& event) {
     saver.out.put(event.now);
     saver.out.put(static_cast<uint8_t>(event.what.index()));
     std::visit([&](const auto& what) { put_what(saver, what); }, event.what);
-    return sealed(std::move(saver.out));
+    return sealed(saver.out);
 }
 
 struct RecordedEvent::Body {

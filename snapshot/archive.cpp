@@ -20,9 +20,9 @@ ByteView view_of(const T& value) {
 }
 
 // Random or encrypted records hardly shrink, whatever time they are given: only the headers between them do.
-// The first of these levels of zstd is hardly slower than copying. The second finds the headers between small
-// records too, in a quarter of the time of level 1. It needn't look further back than a few records, so its
-// table is small enough for the processor's first cache.
+// zstd's kCopyingLevel is hardly slower than copying. kHeadersLevel also finds the headers between small
+// records, in a quarter of the time of level 1. It needn't look further back than a few records, so its table
+// is small enough for the L1 cache.
 constexpr int kCopyingLevel = -100, kHeadersLevel = -8, kHeadersHashLog = 8;
 constexpr size_t kSampleBytes = 16u << 10;  // of a frame, from which the level is chosen
 constexpr size_t kFramesASample = 8;        // a sample of each frame would cost a fourth of its time

@@ -33,12 +33,17 @@ bool ReadJob::fail(const std::string& path, uint64_t offset, const std::string& 
     return false;
 }
 
-/// Not much more than is still wanted. A read begins at a mark before its first entry, so even a window of
-/// the size of the request ends a little too early. A second one like it would double what is read.
-uint64_t ReadJob::worth_reading() const {
-    const uint64_t most = std::clamp(request.bytes_max, 2 * kBlockBytes, kReadAtOnceBytes);
+uint64_t ReadJob::window_bytes() const {
+    return std::clamp(request.bytes_max, 2 * kBlockBytes, kReadAtOnceBytes);
+}
+
+/// A read begins at a mark before its first entry, so a window of the request's size ends a little too early.
+/// The next window is smaller, or the file would be read twice. It stays whole in groups of one block: those
+/// are mostly padding, so a few entries take much of the file.
+uint64_t ReadJob::window_bytes_in(const GroupHeader& group) const {
+    if (group.group_bytes == kBlockBytes) return window_bytes();
     const uint64_t wanted = request.bytes_max - std::min<uint64_t>(request.bytes_max, bytes);
-    return std::min(most, std::max(wanted, kMarkEveryBytes));
+    return std::min(window_bytes(), std::max(wanted, kMarkEveryBytes));
 }
 
 /// True: go on in the next range.
@@ -52,7 +57,7 @@ bool ReadJob::read_range(io::Files& files, const EntryRange& range, bool first_r
         what = "can't open " + path + ": " + std::strerror(file.error());
         return false;
     }
-    FileWindow window(files, file.id(), worth_reading());
+    FileWindow window(files, file.id(), window_bytes());
     if (!first_range && at_ != range.base)
         return fail(path, 0, "the segment doesn't follow the one before it");
     find_start(window, range, first_range);
@@ -87,10 +92,8 @@ void ReadJob::find_start(FileWindow& window, const EntryRange& range, bool first
 std::optional<GroupHeader> ReadJob::next_group(FileWindow& window, const EntryRange& range) {
     GroupHeader header;
     uint64_t place = group_offset_ != 0 ? group_offset_ : offset_;
-    if (offset_ - place >= kMarkEveryBytes) window.read_ahead(0);  // what follows the header isn't wanted
-    const ByteView head = window.at(place, kGroupHeaderBytes);
-    window.read_ahead(worth_reading());
-    if (is_group(head, range.key, place, header)) {
+    if (offset_ - place >= kMarkEveryBytes) window.read_ahead(kBlockBytes);  // only the header is wanted
+    if (is_group(window.at(place, kGroupHeaderBytes), range.key, place, header)) {
         if (group_offset_ != 0 || header.before == at_) return header;
         return std::nullopt;
     }
@@ -109,6 +112,7 @@ bool ReadJob::read_entries(FileWindow& window, const EntryRange& range, const st
         const uint64_t group_end = group->file_offset + group->group_bytes;
         uint64_t offset = group_offset_ != 0 ? offset_ : group->file_offset + kGroupHeaderBytes;
         while (at_.index < group_last && at_.index < range.last) {
+            window.read_ahead(window_bytes_in(*group));
             EntryHeader header;
             ByteView entry;
             EntryFault fault = EntryFault::none;
@@ -126,7 +130,6 @@ bool ReadJob::read_entries(FileWindow& window, const EntryRange& range, const st
             at_ = point_after(header);
             offset += encoded_bytes(header);
             if (early) continue;
-            window.read_ahead(worth_reading());
             after = at_;
             if (request.upto_lsn != 0 && raw(after.lsn_next) > request.upto_lsn) return false;
         }

@@ -46,7 +46,8 @@ private:
     bool read_entries(FileWindow& window, const EntryRange& range, const std::string& path);
     std::optional<GroupHeader> next_group(FileWindow& window, const EntryRange& range);
     void find_start(FileWindow& window, const EntryRange& range, bool first_range);
-    uint64_t worth_reading() const;
+    uint64_t window_bytes() const;
+    uint64_t window_bytes_in(const GroupHeader& group) const;
     bool too_early(const EntryHeader& header) const;
     bool take(const EntryHeader& header, ByteView entry);
     bool fail(const std::string& path, uint64_t offset, const std::string& why);

@@ -17,7 +17,7 @@ public:
     ByteView at(uint64_t offset, uint64_t bytes);
     uint64_t file_bytes() const { return file_bytes_; }
     uint64_t bytes_read() const { return bytes_read_; }
-    /// For the reads from now on.
+    /// Sets how much later reads take from the file at least.
     void read_ahead(uint64_t bytes) { read_ahead_bytes_ = bytes; }
     /// Of the same file.
     FileWindow another(uint64_t read_ahead_bytes) const { return {files_, file_, read_ahead_bytes}; }

@@ -136,11 +136,12 @@ int run_signals() {
     return 0;
 }
 
-/// Writes one block as the log does. Returns the write's errno value, or kNoDirectWrites.
+/// Writes one block as the log does. Returns an errno value or 0; kNotHere without direct writes.
 int run_small_write() {
     using namespace io::asio;
     const std::string path = std::string(kFolder) + "/log";
-    if (::open(path.c_str(), O_RDWR | O_CREAT | O_DIRECT, 0600) < 0) return kNoDirectWrites;
+    if (::open(path.c_str(), O_RDWR | O_CREAT | O_DIRECT, 0600) < 0)
+        return errno == EINVAL ? kNotHere : errno;
     CompletionQueue done;
     ThreadStats stats;
     auto request = std::make_unique<Request>();
@@ -153,11 +154,12 @@ int run_small_write() {
     return ended.at(0)->error;
 }
 
-/// Removes a file beside a log that is written, and waits until it has shrunk.
+/// Removes a file beside a log that is written, and waits until it has shrunk. kNotHere without leases.
 int run_removal() {
     using namespace io::asio;
     const std::string path = std::string(kFolder) + "/old";
     const int file = ::open(path.c_str(), O_WRONLY | O_CREAT, 0600);
+    if (::fcntl(file, F_SETLEASE, F_WRLCK) != 0) return kNotHere;
     if (::ftruncate(file, 2 * Remover::kPieceBytes) != 0 || ::close(file) != 0) return errno;
     const int watched = ::open(path.c_str(), O_PATH);
     ThreadStats stats;

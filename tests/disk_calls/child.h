@@ -41,8 +41,8 @@ private:
     int runs_ = 0, child_ = -1;
 };
 
-/// How `--small-write` ends where the file system can't write past the page cache.
-inline constexpr int kNoDirectWrites = 200;
+/// The exit code of a mode that needs something which this file system lacks.
+inline constexpr int kNotHere = 200;
 
 /// What main() does when asked for a mode; its exit code.
 int run_mode(const std::string& mode);

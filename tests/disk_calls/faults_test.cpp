@@ -115,11 +115,10 @@ std::string kinds_of(const Ended& ended) {
     return kinds;
 }
 
-// Through the cache, only the sync hears of a disk that fails, and ends the process. A small write mustn't
-// end in another way because it went past the cache.
+// It is repeated through the cache, so that the sync reports a failing disk and ends the process.
 TEST(DiskShortcuts, ADirectWriteThatFailsIsLeftToTheSync) {
     const Ended ended = MemberFolder().run("--small-write", "write:1:EIO:once", kTooLongMs);
-    if (ended.exit == kNoDirectWrites) GTEST_SKIP() << "NOT TESTED: direct writes (not on this file system)";
+    if (ended.exit == kNotHere) GTEST_SKIP() << "NOT TESTED: direct writes (not on this file system)";
     EXPECT_EQ(ended.exit, 0);
     EXPECT_EQ(kinds_of(ended), "create write fault write sync ");
     EXPECT_EQ(MemberFolder().run("--small-write", "write:1:ENOSPC:once", kTooLongMs).exit, ENOSPC);
@@ -128,6 +127,8 @@ TEST(DiskShortcuts, ADirectWriteThatFailsIsLeftToTheSync) {
 // A power cut would bring the name back, with a part of the file.
 TEST(DiskShortcuts, ARemovedFileShrinksOnlyWhenItsNameIsGoneForGood) {
     const Ended ended = MemberFolder().run("--removal", "", kTooLongMs);
+    if (ended.exit == kNotHere)
+        GTEST_SKIP() << "NOT TESTED: files that shrink (no leases on this file system)";
     EXPECT_EQ(ended.exit, 0);
     EXPECT_EQ(kinds_of(ended), "create resize remove sync_dir resize ");
 }

@@ -163,6 +163,18 @@ TEST_F(Archive, PacksSmallRandomRecordsQuickly) {
     EXPECT_LT(bytes, log.bytes.size() * 85 / 100);
 }
 
+// The small table of a quick level would have forgotten a record before it comes again.
+TEST_F(Archive, FindsRecordsThatComeAgainMuchLater) {
+    ArchiveLog log({Index{1000}, Term{2}, 42, Lsn{500}, 1000});
+    for (uint64_t i = 0; i < 1000; ++i) {
+        Random random(i % 40);
+        std::string digits(1000, 0);
+        for (char& digit : digits) digit = static_cast<char>('0' + random.below(10));
+        log.batch({digits}, Term{2}, 1001);
+    }
+    EXPECT_LT(write(log, 1).file_bytes, log.bytes.size() / 5);
+}
+
 TEST_F(Archive, NoticesWhenRecordsBeginToShrink) {
     ArchiveLog log = long_log(1500, 600);
     const uint64_t random_bytes = log.bytes.size();

@@ -268,31 +268,41 @@ TEST(WalRead, EndsWhereItsMemoryDoesHoweverMuchIsAskedFor) {
     rig.expect_entries(got);
 }
 
-// Archiving reads the whole log in such pieces, and each begins somewhere behind a mark.
-TEST(WalRead, PiecesCostLittleMoreThanTheirBytes) {
-    constexpr uint64_t kPieceBytes = 256u << 10;
-    WalRig rig;
-    rig.options.first_segment_bytes = rig.options.segment_bytes = 8u << 20;
-    rig.options.group_bytes_max = 1u << 20;
-    rig.init();
-    ASSERT_TRUE(rig.start());
-    rig.write(0, 0, {Term{1}, NodeId{1}});
-    for (int i = 0; i < 8; ++i) ASSERT_TRUE(rig.until_durable(rig.append(500, 1000)));
-    uint64_t from_disk = 0, given = 0;
-    rig.storage.fault = [&](uint64_t, const sim::DiskCall& call) {
-        if (call.op == sim::DiskOp::read) from_disk += call.bytes;
-        return sim::Verdict{};
-    };
-    for (Index last{}; last < rig.model.end().index;) {
-        const ReadResult got = rig.read({By::index, raw(last) + 1, kPieceBytes, kAll});
-        ASSERT_EQ(got.code, ReadCode::ok);
-        given += got.entries.size();
-        last = got.last;
+/// What it costs to read a whole log in pieces of 256 KiB, as archiving does.
+struct PieceCosts {
+    static constexpr uint64_t kPieceBytes = 256u << 10;
+    uint64_t calls = 0, from_disk = 0, given = 0;
+
+    PieceCosts(int groups, uint64_t entries_each) {
+        WalRig rig;
+        rig.options.first_segment_bytes = rig.options.segment_bytes = 8u << 20;
+        rig.options.group_bytes_max = 1u << 20;
+        rig.init();
+        EXPECT_TRUE(rig.start());
+        rig.write(0, 0, {Term{1}, NodeId{1}});
+        for (int i = 0; i < groups; ++i) EXPECT_TRUE(rig.until_durable(rig.append(entries_each, 1000)));
+        rig.storage.fault = [this](uint64_t, const sim::DiskCall& call) {
+            if (call.op == sim::DiskOp::read) ++calls, from_disk += call.bytes;
+            return sim::Verdict{};
+        };
+        for (ReadResult got; got.last < rig.model.end().index && !testing::Test::HasFailure();) {
+            got = rig.read({By::index, raw(got.last) + 1, kPieceBytes, kAll});
+            EXPECT_EQ(got.code, ReadCode::ok);
+            given += got.entries.size();
+        }
     }
-    rig.storage.fault = nullptr;
-    EXPECT_GT(given, 8 * kPieceBytes);
-    EXPECT_GE(from_disk, given);
-    EXPECT_LT(from_disk, given * 3 / 2);
+};
+
+TEST(WalRead, PiecesCostLittleMoreThanTheirBytes) {
+    const PieceCosts costs(8, 500);
+    EXPECT_GT(costs.given, 8 * PieceCosts::kPieceBytes);
+    EXPECT_GE(costs.from_disk, costs.given);
+    EXPECT_LT(costs.from_disk, costs.given * 3 / 2);
+}
+
+TEST(WalRead, GroupsOfOneBlockAreReadManyAtATime) {
+    const PieceCosts costs(1000, 1);
+    EXPECT_GT(costs.from_disk / costs.calls, PieceCosts::kPieceBytes * 3 / 4);
 }
 
 // Such an entry takes two reads, and the second one must not forget the cut.
