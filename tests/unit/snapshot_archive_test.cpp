@@ -5,7 +5,7 @@
 
 #include "base/checksum.h"
 #include "snapshot/archive_reader.h"
-#include "tests/support/archive_log.h"
+#include "tests/support/archive_fixture.h"
 #include "tests/support/hex.h"
 #include "tests/support/memory_files.h"
 #include "tests/support/short_files.h"
@@ -16,44 +16,11 @@ namespace {
 using raftd::fakes::MemoryFiles;
 using By = ArchiveSeek::By;
 
-class Archive : public ::testing::Test {
-protected:
-    Archive() { files.make_dir("/s"); }
-
-    /// Archives the whole log, giving the writer `piece` entries at a time.
-    ArchiveInfo write(const ArchiveLog& log, int level = 1, size_t piece = 5) {
-        ArchiveWriter writer("/s", log.before, level);
-        for (size_t at = 0; at < log.ends.size();) {
-            const uint64_t from = at == 0 ? 0 : log.ends[at - 1];
-            at = std::min(at + piece, log.ends.size());
-            auto added = writer.add(files, log.view().subspan(from, log.ends[at - 1] - from));
-            EXPECT_TRUE(added) << added.error().what;
-        }
-        auto info = writer.finish(files);
-        EXPECT_TRUE(info) << info.error().what;
-        return *info;
-    }
-    std::string path(const ArchiveInfo& info) const { return "/s/" + info.name(); }
-    Result<ArchiveInfo> verify(const std::string& content, const std::string& name) {
-        files.put("/s/" + name, content);
-        return verify_archive(files, "/s", name);
-    }
-
-    MemoryFiles files;
-};
-
 ArchiveLog small_log() {
     ArchiveLog log({Index{16}, Term{3}, 0x1122334455667788, Lsn{9}, 1'700'000'000'000});
     log.add(EntryKind::noop, 0, {}, Term{4}, 1'700'000'000'100);
     log.batch({"hello", "", "world"}, Term{4}, 1'700'000'000'200);
     log.batch({"again"}, Term{5}, 1'700'000'000'300);
-    return log;
-}
-
-ArchiveLog long_log(uint64_t entries, uint64_t bytes_each, uint64_t seed = 7) {
-    ArchiveLog log({Index{1000}, Term{2}, 42, Lsn{500}, 1000});
-    Random random(seed);
-    log.random(random, entries, bytes_each);
     return log;
 }
 
@@ -130,63 +97,6 @@ TEST_F(Archive, HasAHashOfItsEntriesAlone) {
     }
     EXPECT_TRUE(is_archive_name(info.name()));
     EXPECT_NE(write(long_log(701, 900)).hash, info.hash);
-}
-
-// Time isn't spent on records that don't shrink: a harder level then changes nothing. Those that do get it.
-TEST_F(Archive, PacksOnlyWhatShrinksAsHardAsAsked) {
-    const ArchiveLog random = long_log(3000, 600);
-    auto first_frame = [&](int level) {
-        return ArchiveReader::open(files, path(write(random, level)))->frames().front().packed_bytes;
-    };
-    EXPECT_EQ(first_frame(9), first_frame(1));
-    ArchiveLog text({Index{1000}, Term{2}, 42, Lsn{500}, 1000});
-    for (int i = 0; i < 3000; ++i)
-        text.batch({"user " + std::to_string(i * 7919 % 1000) + " bought item " + std::to_string(i % 317) +
-                    " and left a long and friendly comment about the shop"},
-                   Term{2}, 1001);
-    const uint64_t hard = write(text, 9).file_bytes;
-    EXPECT_LT(hard, write(text, 1).file_bytes);
-    EXPECT_LT(hard * 3, text.bytes.size());
-}
-
-// Between small random records the headers shrink, and a quick level finds them as well as a hard one.
-TEST_F(Archive, PacksSmallRandomRecordsQuickly) {
-    ArchiveLog log({Index{1000}, Term{2}, 42, Lsn{500}, 1000});
-    Random random(7);
-    for (int i = 0; i < 3000; ++i) {
-        std::string record(200, 0);
-        for (char& byte : record) byte = static_cast<char>(random.next());
-        log.batch({record}, Term{2}, 1001);
-    }
-    const uint64_t bytes = write(log, 1).file_bytes;
-    EXPECT_EQ(write(log, 3).file_bytes, bytes);
-    EXPECT_LT(bytes, log.bytes.size() * 85 / 100);
-}
-
-// The small table of a quick level would have forgotten a record before it comes again.
-TEST_F(Archive, FindsRecordsThatComeAgainMuchLater) {
-    ArchiveLog log({Index{1000}, Term{2}, 42, Lsn{500}, 1000});
-    for (uint64_t i = 0; i < 1000; ++i) {
-        Random random(i % 40);
-        std::string digits(1000, 0);
-        for (char& digit : digits) digit = static_cast<char>('0' + random.below(10));
-        log.batch({digits}, Term{2}, 1001);
-    }
-    EXPECT_LT(write(log, 1).file_bytes, log.bytes.size() / 5);
-}
-
-TEST_F(Archive, NoticesWhenRecordsBeginToShrink) {
-    ArchiveLog log = long_log(1500, 600);
-    const uint64_t random_bytes = log.bytes.size();
-    Random random(7);
-    while (log.bytes.size() < random_bytes + 16 * kFrameContentBytes) {
-        std::string digits(4096, 0);
-        for (char& digit : digits) digit = static_cast<char>('0' + random.below(10));
-        log.batch({digits}, log.end.term, log.end.timestamp_ms);
-    }
-    const auto reader = ArchiveReader::open(files, path(write(log)));
-    const FrameRecord& late = reader->frames().at(reader->frames().size() - 2);
-    EXPECT_LT(late.packed_bytes, late.content_bytes * 6 / 10);
 }
 
 TEST_F(Archive, IsKnownByItsName) {
