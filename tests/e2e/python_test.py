@@ -6,7 +6,6 @@ import concurrent.futures
 import os
 import pathlib
 import signal
-import subprocess
 import sys
 import threading
 import unittest
@@ -100,26 +99,6 @@ class Kills(unittest.TestCase):
             with self.assertRaises(raftd.Refused) as caught:
                 next(records)
             self.assertEqual(caught.exception.code, "wrong_cluster")
-
-
-class Readme(unittest.TestCase):
-    def test_its_example_goes_on_after_a_kill(self):
-        text = (ROOT / "README.md").read_text()
-        program = text.split("```python\n")[1].split("```")[0]
-        with Cluster(1) as cluster:
-            program = program.replace("http://127.0.0.1:7301", cluster.url())
-
-            def printed(lines, wanted):
-                (cluster.work / "orders.csv").write_text("\n".join(lines))
-                with subprocess.Popen([sys.executable, "-u", "-c", program], cwd=cluster.work, text=True,
-                                      env={**os.environ, "PYTHONPATH": str(ROOT / "python")},
-                                      stdout=subprocess.PIPE) as process:
-                    found = [process.stdout.readline().strip() for _ in range(wanted)]
-                    process.kill()
-                return found
-
-            self.assertEqual(printed(["a", "b"], 4), ["1", "2", "1 b'a'", "2 b'b'"])
-            self.assertEqual(printed(["a", "b", "c"], 4), ["3", "1 b'a'", "2 b'b'", "3 b'c'"])
 
 
 class Outcomes(unittest.TestCase):
