@@ -50,6 +50,10 @@ Core::State::State(const Options& options_in, NodeId self_in, const Restart& res
         hard_dirty = true;
     }
     become_follower(hard.term, NodeId{});
+    // A sole voter has no leader to wait for. One that restarts with learners waits all the same, because
+    // they need time to connect and to report a data directory that was rolled back (H6).
+    if (voters_of(membership()) == std::vector{self} && (is_fresh() || membership().now.size() == 1))
+        as<Follower>()->election_at = now;
     config_told = log.config_version();
     role_told = {hard.term, NodeId{}, false};
 #ifdef RAFTD_DCHECK
@@ -148,16 +152,22 @@ void Core::State::on(const ev::Peer& event) {
     unfit_peers.push_back(event.id);
 }
 
+// The members of a new cluster have no leader to wait for, so each new connection schedules an early
+// election. If a leader does exist, the other members refuse the pre-vote.
+//
 // A closed connection of the leader most often means that its process is gone. Stickiness ends here, so that
 // this member grants a pre-vote; those that still hear the leader refuse, so a mere reset changes nothing.
 void Core::State::on(const ev::Link& event) {
     if (event.up) meet(event.peer);
     auto* follower = as<Follower>();
+    if (event.up && is_fresh() && leader() == NodeId{} && is_member(membership(), event.peer)) {
+        if (follower != nullptr)
+            follower->election_at = std::min(follower->election_at, early_election_time());
+        if (auto* pre = as<PreCandidate>()) pre->retry_at = std::min(pre->retry_at, early_election_time());
+    }
     if (follower == nullptr || event.up || event.peer != follower->leader || follower->link_lost) return;
     follower->link_lost = true;
-    const auto within = static_cast<uint64_t>((options.election_timeout / 10).ns);
-    follower->election_at =
-        std::min(follower->election_at, now + Duration{static_cast<int64_t>(random.below(within))});
+    follower->election_at = std::min(follower->election_at, early_election_time());
 }
 
 // The source's snapshot may end with an old entry that was committed in its present term (figure 8). A leader

@@ -4,9 +4,13 @@
 
 namespace raftd::raft {
 
+Instant Core::State::early_election_time() {
+    const auto within = static_cast<uint64_t>((options.election_timeout / 10).ns);
+    return now + Duration{static_cast<int64_t>(random.below(within))};
+}
+
 bool Core::State::may_campaign() const {
-    const bool untouched = log.last() == log.base().index && hard.term == log.base().term;
-    if (untouched && met_peers.size() + 1 < options.min_members) return false;
+    if (is_fresh() && met_peers.size() + 1 < options.min_members) return false;
     return needed() && may_lead() && health.may_vote && hard.term + 1 < kTermMax &&
            !disk_stalled(options.disk_stall_max);
 }
@@ -149,9 +153,13 @@ void Core::State::on_vote(NodeId from, const msg::Vote& vote) {
             send_when_durable(from, msg::VoteOk{vote.term, true, true, Index{}});
         else
             send_when_durable(from, msg::VoteOk{hard.term, false, true, removed_at(from)});
-        // Another member is campaigning: no need to campaign soon as well.
-        if (auto* follower = as<Follower>(); granted && follower != nullptr && follower->link_lost)
-            follower->election_at = now + draw();
+        // Another member is campaigning, so an early election of this member would only split the vote.
+        if (auto* follower = as<Follower>(); granted && follower != nullptr) {
+            if (follower->link_lost)
+                follower->election_at = now + draw();
+            else if (is_fresh())
+                follower->election_at = follower->heard_at + follower->timeout;
+        }
         return;
     }
     if (!granted) {

@@ -194,6 +194,10 @@ struct Core::State {
                             random.below(static_cast<uint64_t>((options.election_timeout - half()).ns)))};
     }
     Duration half() const { return options.election_timeout / 2; }
+    /// Returns a random time within the next tenth of the election timeout.
+    Instant early_election_time();
+    /// Returns true if this member has seen no election and no entry after its genesis or snapshot.
+    bool is_fresh() const { return log.last() == log.base().index && hard.term == log.base().term; }
     bool may_campaign() const;
     bool needed() const;
     bool may_lead() const { return health.may_lead && health.hole_first == Index{}; }

@@ -344,6 +344,7 @@ TEST_F(DiskWatchTest, StatusSaysWhenAppendsAreRefused) {
 TEST(HungDisk, ALeaderThatCannotReadItsLogHandsOver) {
     Stage stage;
     stage.options.settings.log.buffer_bytes = 64u << 10;
+    stage.options.settings.log.scrub_rate = 0;  // only the tail below may read the disk
     stage.start();
     ASSERT_TRUE(stage.lead());
     for (int i = 0; i < 40; ++i)

@@ -40,6 +40,47 @@ TEST(RaftFollower, AStrangerDoesNotCountForTheFirstElection) {
     EXPECT_EQ(role_after_a_timeout(one), Role::pre_candidate);
 }
 
+// Returns true if the member has started an election after `wait`, which is less than any election timeout.
+bool campaigns_within(OneCore& one, Duration wait) {
+    one.tick_after(wait);
+    return one.core.role() != Role::follower;
+}
+
+TEST(RaftFollower, ASoleVoterCampaignsImmediately) {
+    for (const bool is_new : {true, false}) {
+        OneCore alone({.members = members_named({1}), .term = Term{is_new ? 0u : 2u}});
+        EXPECT_TRUE(campaigns_within(alone, {}));
+        OneCore with_learner({.members = members_named({1}, {2}), .term = Term{is_new ? 0u : 2u}});
+        EXPECT_EQ(campaigns_within(with_learner, {}), is_new);
+    }
+}
+
+TEST(RaftFollower, OnlyANewClusterElectsEarlyWhenAMemberConnects) {
+    for (const bool is_new : {true, false}) {
+        OneCore one({.term = Term{is_new ? 0u : 2u}});
+        EXPECT_FALSE(campaigns_within(one, milliseconds(100)));
+        one.step(ev::Link{NodeId{2}, true});
+        EXPECT_EQ(campaigns_within(one, milliseconds(100)), is_new);
+    }
+}
+
+TEST(RaftFollower, AnUnansweredFirstPreVoteIsRepeatedWhenAMemberConnects) {
+    OneCore one({.term = Term{}});
+    ASSERT_EQ(role_after_a_timeout(one), Role::pre_candidate);
+    one.turn();
+    one.step(ev::Link{NodeId{2}, true});
+    one.tick_after(milliseconds(100));
+    one.turn();
+    EXPECT_EQ(one.sent_to<msg::Vote>(2).size(), 1u);
+}
+
+TEST(RaftFollower, GrantingAPreVoteCancelsTheEarlyFirstElection) {
+    OneCore one({.term = Term{}});
+    one.step(ev::Link{NodeId{2}, true});
+    one.from(2, msg::Vote{Term{1}, {}, true, false});
+    EXPECT_FALSE(campaigns_within(one, milliseconds(100)));
+}
+
 // The request came twice, and between the two this member began to ask for pre-votes itself.
 TEST(RaftFollower, AVoteIsRepeatedDuringItsOwnPreVote) {
     OneCore one;

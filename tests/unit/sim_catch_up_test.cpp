@@ -233,6 +233,7 @@ TEST(SimCatchUp, AConnectionOutlivesTheMembersOwnPauses) {
     CatchUp cluster(41, options, milliseconds(500));
     const uint32_t member = cluster.follower();
     cluster.fall_behind(member);
+    cluster.run_for(milliseconds(600));  // makes the snapshot large enough for many pauses
     cluster.writer->set_appending(false);
     cluster.run_for(seconds(3));
     int manifests = 0, parts = 0;

@@ -21,6 +21,12 @@ TEST(SimRepair, AFollowersLogIsRepairedFromTheOthersUnderLoad) {
     Rotting world;
     const uint32_t member = world.follower();
     world.stop(member);
+    // The test corrupts the ninth group from the end, which must be in the active segment.
+    for (int attempt = 0; attempt < 20 && world.places(member).end()[-9].sealed; ++attempt) {
+        world.cluster.start(member);
+        world.run_for(milliseconds(300));
+        world.stop(member);
+    }
     const std::vector<GroupPlace> places = world.places(member);
     ASSERT_GT(places.size(), 100u);
     // Sealed segments whose footer is whole aren't read at a start: those of the active one are found there.
