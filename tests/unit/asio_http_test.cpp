@@ -184,6 +184,8 @@ TEST_F(HttpOverSockets, WhatHasGoneDoesntStay) {
     constexpr uint64_t kQueued = 8u << 20, kStreamed = 96u << 20;  // the kernel takes a few MiB at once
     silent = true;
     RawSocket client(server->address());
+    const int receive_buffer = 1 << 20;  // otherwise the kernel may grow the buffer beyond kQueued
+    ASSERT_EQ(::setsockopt(client.descriptor, SOL_SOCKET, SO_RCVBUF, &receive_buffer, sizeof(int)), 0);
     client.write("GET / HTTP/1.1\r\nHost: x\r\n\r\n");
     ASSERT_TRUE(run([&] { return !requests.empty(); }));
     const HttpId id = requests[0].id;
