@@ -4,7 +4,9 @@ system of its own, where the members' unit runs them and the daemon's tests.
 usage: package_test.py TREE PRESET
 """
 
+import os
 import pathlib
+import platform
 import re
 import shutil
 import subprocess
@@ -142,19 +144,37 @@ def check_removal(members):
     members.system.run("test", "-e", f"{HOME}/n1/data/identity.toml")
 
 
-def check_image(folder):
-    """A cluster in a container of the image that debian/Containerfile makes of the packages in `folder`."""
-    tool = shutil.which("podman") or shutil.which("buildah")
-    if tool is None:
-        print("NOT TESTED: debian/Containerfile (neither podman nor buildah is here)")
+def check_image(packages):
+    """Builds debian/Containerfile with the packages in the directory `packages`, and runs a cluster in the image.
+
+    The base image is bootstrapped from Debian's archive instead of being pulled, so the test needs no registry."""
+    if os.getuid() != 0 or not (shutil.which("buildah") and shutil.which("mmdebstrap")):
+        print("NOT TESTED: debian/Containerfile (requires root, buildah and mmdebstrap)")
         return
-    step("an image of the package, and a cluster in it")
-    text = (TREE / "debian" / "Containerfile").read_text() + f"RUN {FIVE_MINUTES}\n"
-    image = "localhost/raftd-test"
-    done = subprocess.run([tool, "build", "--tag", image, "--file", "-", folder], input=text, text=True,
-                          stdout=subprocess.PIPE, stderr=subprocess.STDOUT, check=False)
-    assert done.returncode == 0, done.stdout
-    subprocess.run([tool, "rmi", image], stdout=subprocess.DEVNULL, check=True)
+    step("a container image, and a cluster in it")
+    with tempfile.TemporaryDirectory(dir="/var/tmp") as work:
+        def run(*command, stdin=""):
+            done = subprocess.run(command, input=stdin, text=True, capture_output=True, check=False)
+            if done.returncode != 0:
+                raise OSError(f"{command[0]} failed: {done.stdout[-2000:]}{done.stderr[-2000:]}")
+            return done.stdout.strip()
+
+        buildah = ("buildah", "--root", f"{work}/storage", "--runroot", f"{work}/run", "--storage-driver", "vfs")
+        build = (*buildah, "build", "--isolation", "chroot", "--from", "base", "--file", "-", packages)
+        try:
+            apt_options = run("apt-config", "dump", "--no-empty", "Acquire::http", "Acquire::Check-Valid-Until")
+            run("mmdebstrap", "--variant=apt", "--dpkgopt=force-unsafe-io",
+                *(f"--aptopt={line}" for line in apt_options.splitlines()),
+                platform.freedesktop_os_release()["VERSION_CODENAME"], f"{work}/base.tar")
+            container = run(*buildah, "from", "scratch")
+            run(*buildah, "add", container, f"{work}/base.tar", "/")
+            run(*buildah, "commit", "--rm", container, "base")
+            run(*build, stdin="FROM base\nRUN true\n")
+        except OSError as error:
+            print(error)
+            print("NOT TESTED: debian/Containerfile (this machine cannot create and run a Debian base image)")
+            return
+        run(*build, stdin=(TREE / "debian" / "Containerfile").read_text() + f"RUN {FIVE_MINUTES}\n")
 
 
 def main():
