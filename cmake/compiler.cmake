@@ -1,5 +1,5 @@
 # Warnings, hardening, sanitizers and speed-ups of the build that all targets share. Presets set the options.
-option(RAFTD_WERROR "Warnings are errors" OFF)
+option(RAFTD_WERROR "Treat warnings as errors if the compiler is GCC 12, which CI uses" OFF)
 option(RAFTD_DCHECK "Checks that cost linear time" OFF)
 option(RAFTD_HARDEN "Hardening that costs a few percent (releases)" OFF)
 option(RAFTD_COVERAGE "Count the lines and branches that are taken (clang)" OFF)
@@ -17,10 +17,10 @@ if(CCACHE)
     set(CMAKE_C_COMPILER_LAUNCHER ${launcher})
     set(CMAKE_CXX_COMPILER_LAUNCHER ${launcher})
 endif()
-find_program(LLD ld.lld)
-# A cross compiler doesn't find it, and a release is the same code on a machine without it.
-if(LLD AND NOT CMAKE_CROSSCOMPILING AND NOT RAFTD_HARDEN)
-    add_link_options(-fuse-ld=lld)
+find_program(MOLD ld.mold)
+# A cross compiler cannot find mold, and a release build must not depend on whether mold is installed.
+if(MOLD AND NOT CMAKE_CROSSCOMPILING AND NOT RAFTD_HARDEN)
+    add_link_options(-fuse-ld=mold)
 endif()
 add_link_options($<$<STREQUAL:$<TARGET_PROPERTY:TYPE>,EXECUTABLE>:-pie> -Wl,-z,relro,-z,now)
 
@@ -48,7 +48,9 @@ if(CMAKE_CXX_COMPILER_ID STREQUAL GNU)
 else()
     raftd_compile(-Wthread-safety -Wno-unused-private-field -Wno-shadow)  # GCC checks shadowing
 endif()
-if(RAFTD_WERROR)
+# Another compiler or architecture may have new warnings, which must not stop a user's build.
+if(RAFTD_WERROR AND "${CMAKE_CXX_COMPILER_ID} ${CMAKE_CXX_COMPILER_VERSION}" MATCHES "^GNU 12\\."
+   AND NOT CMAKE_CROSSCOMPILING)
     raftd_compile(-Werror)
 endif()
 if(RAFTD_DCHECK)

@@ -11,11 +11,10 @@ function(raftd_fuzz name)
     endif()
     set(targets "${targets}#define LLVMFuzzerTestOneInput fuzz_${name}\n#include \"${source}\"\n" PARENT_SCOPE)
     set(names "${names} X(${name})" PARENT_SCOPE)
-    add_test(NAME fuzz.${name} COMMAND fuzz_replay ${name} ${CMAKE_SOURCE_DIR}/tests/fuzz/corpus/${name})
-    set_tests_properties(fuzz.${name} PROPERTIES LABELS unit)
+    raftd_cpu_test(fuzz.${name} unit fuzz_replay ${name} ${CMAKE_SOURCE_DIR}/tests/fuzz/corpus/${name})
 endfunction()
 
-# Of the daemon, a fuzz build has only what reads foreign bytes: scripts/test waits for it each time.
+# Of the daemon, a fuzz build has only what reads foreign bytes: the long tier waits for it each time.
 set(decoders raftd_daemon)
 set(http raftd_asio)
 if(RAFTD_FUZZ)
@@ -44,6 +43,7 @@ raftd_fuzz(restore raftd_snapshot)
 raftd_fuzz(http raftd_gate ${http})
 
 if(NOT RAFTD_FUZZ)
+    set_tests_properties(fuzz.save PROPERTIES LABELS "unit;long")
     string(REPLACE "#define" "#undef LLVMFuzzerTestOneInput\n#define" targets "${targets}")
     file(GENERATE OUTPUT ${CMAKE_BINARY_DIR}/generated/fuzz_targets.inc
          CONTENT "${targets}#define FUZZ_TARGETS(X)${names}\n")

@@ -96,19 +96,21 @@ if(RAFTD_TESTS)
     add_test(NAME install.application
         COMMAND ${Python3_EXECUTABLE} ${CMAKE_SOURCE_DIR}/tests/install/application_test.py ${prefix}
             ${CMAKE_CXX_COMPILER} ${CMAKE_SOURCE_DIR})
-    set_tests_properties(install.application PROPERTIES LABELS install FIXTURES_REQUIRED installed)
-    set_tests_properties(install.examples PROPERTIES LABELS install FIXTURES_REQUIRED installed FIXTURES_SETUP examples)
+    set_tests_properties(install.application PROPERTIES LABELS "install;long" FIXTURES_REQUIRED installed)
+    set_tests_properties(install.examples PROPERTIES LABELS "install;long" FIXTURES_REQUIRED installed
+        FIXTURES_SETUP examples)
     add_test(NAME install.election
         COMMAND ${Python3_EXECUTABLE} ${CMAKE_SOURCE_DIR}/tests/install/election_test.py
             ${CMAKE_BINARY_DIR}/examples/election)
-    set_tests_properties(install.election PROPERTIES LABELS install FIXTURES_REQUIRED examples TIMEOUT 120)
+    set_tests_properties(install.election PROPERTIES LABELS "install;long" FIXTURES_REQUIRED examples TIMEOUT 120)
     string(REPLACE ${CMAKE_SOURCE_DIR}/build- "" preset ${CMAKE_BINARY_DIR})
     foreach(name package machines)
         add_test(NAME install.${name} COMMAND ${Python3_EXECUTABLE} ${CMAKE_SOURCE_DIR}/tests/install/${name}_test.py
             ${CMAKE_SOURCE_DIR} ${preset})
-        set_tests_properties(install.${name} PROPERTIES LABELS install RUN_SERIAL ON TIMEOUT 900
-            ENVIRONMENT PYTHONDONTWRITEBYTECODE=1)
+        set_tests_properties(install.${name} PROPERTIES LABELS "install;long" TIMEOUT 1800
+            RESOURCE_LOCK package_directory ENVIRONMENT PYTHONDONTWRITEBYTECODE=1)
     endforeach()
+    set_property(TEST install.package APPEND PROPERTY RESOURCE_LOCK default_ports)  # for the cluster in the image
     # Its servers are programs of examples/.
     if(TEST e2e.kv)
         set_tests_properties(e2e.kv e2e.chaos PROPERTIES FIXTURES_REQUIRED examples)

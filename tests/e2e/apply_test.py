@@ -9,7 +9,7 @@ import signal
 import subprocess
 import unittest
 
-from cluster import BASE_PORT, ENVIRONMENT, PATIENCE, Cluster, Load, main, raftctl, until, verify
+from cluster import BASE_PORT, ENVIRONMENT, PATIENCE, Cluster, Load, long_tier, main, raftctl, until, verify
 
 
 def members(cluster):
@@ -61,6 +61,7 @@ class Apply(unittest.TestCase):
         self.assertEqual(call.returncode, 0, said)
         return said
 
+    @long_tier
     def test_one_to_three_to_five_and_back_by_the_file_alone(self):
         with Cluster(1) as cluster, Load(cluster) as load:
             file = File(cluster)
@@ -176,6 +177,7 @@ class Apply(unittest.TestCase):
             file.write(old.replace('data = "n1"', 'data = "x"').replace('data = "n3"', 'data = "n1"'))
             self.assertIn("the folder of n1", cluster.run("member", "apply", check=2).stderr)
 
+    @long_tier
     def test_no_restart_takes_the_quorum_away(self):
         with Cluster(3) as cluster:
             file, before = File(cluster), members(cluster)
@@ -206,6 +208,7 @@ class Apply(unittest.TestCase):
             file.write(old)
             self.assertIn("is behind the cluster: raftctl member apply --rebase", cluster.run("status").stderr)
 
+    @long_tier
     def test_interrupted_anywhere_the_same_command_finishes(self):
         with Cluster(1) as cluster:
             file = File(cluster)

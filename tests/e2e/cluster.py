@@ -1,5 +1,7 @@
-"""Clusters of real processes for the end-to-end tests: made, started, hurt and looked at by raftctl and signals, as a
-user would. Everything lies in a temporary folder and on loopback, and is gone at the end."""
+"""Runs clusters of real processes for the end-to-end tests, using raftctl and signals as a user would.
+
+Each cluster lives in a temporary directory and listens on loopback. Test programs run in parallel, so a program may
+listen only on the ports from BASE_PORT to BASE_PORT + 299."""
 
 import contextlib
 import json
@@ -8,6 +10,7 @@ import pathlib
 import re
 import shutil
 import signal
+import socket
 import subprocess
 import sys
 import tempfile
@@ -16,7 +19,6 @@ import time
 import unittest
 
 BUILD = pathlib.Path(os.environ.get("RAFTD_BUILD", pathlib.Path(__file__).resolve().parents[2] / "build-dev"))
-BASE_PORT = 10000 + os.getpid() % 100 * 200  # clients' ports are 100 above: two test programs don't race for them
 PATIENCE = 60  # seconds until a condition that must come true is taken for one that never will
 # Coverage counts are written, and leaks are looked for, only when a process ends by itself.
 STOP_GENTLY = bool(os.environ.get("RAFTD_STOP_GENTLY"))
@@ -26,10 +28,44 @@ ENVIRONMENT = {key: value for key, value in os.environ.items() if not key.starts
 ENVIRONMENT["PATH"] = f"{BUILD}:{ENVIRONMENT['PATH']}"
 
 
+def lease_ports():
+    """Reserves 300 ports below the ephemeral range, for peers, clients (100 higher) and gateways (200 higher).
+
+    Returns the first port and the socket that holds the lease. The socket has an abstract name, so the lease covers all
+    users and checkouts in this network namespace, and the kernel releases it however the process exits."""
+    ranges = list(range(10000, 32000, 300))
+    first = os.getpid() % len(ranges)  # avoids the range that the previous program has just released
+    for port in ranges[first:] + ranges[:first]:
+        lease = socket.socket(socket.AF_UNIX)
+        try:
+            lease.bind(f"\0raftd-test-ports-{port}")
+            return port, lease
+        except OSError:
+            lease.close()
+    raise AssertionError(f"all {len(ranges)} port ranges are in use; run fewer tests at once")
+
+
+BASE_PORT, _PORT_LEASE = lease_ports()
+
+
+def long_tier(test):
+    """Marks a test method or class to be run by `scripts/test --long` instead of `scripts/test`."""
+    test.is_long = True
+    return test
+
+
+def with_own_ports(words):
+    """Adds --base-port to a command that would otherwise create a cluster on the default ports."""
+    creates = words[:1] in (["init"], ["recover"]) or words[:2] == ["snapshot", "restore"]
+    if creates and not {"--base-port", "--member", "--config", "--help"} & set(words):
+        return [*words, "--base-port", str(BASE_PORT + 70)]
+    return words
+
+
 def raftctl(*arguments, cwd=None, stdin="", check=True, timeout=PATIENCE):
-    """Runs raftctl to its end; `check` demands exit code 0 or, given a number, that one."""
-    done = subprocess.run(["raftctl", *map(str, arguments)], cwd=cwd, input=stdin, env=ENVIRONMENT, text=True,
-                          capture_output=True, timeout=timeout, check=False)
+    """Runs raftctl and returns the completed process. `check` is the required exit code: True for 0, False for any."""
+    done = subprocess.run(["raftctl", *with_own_ports([*map(str, arguments)])], cwd=cwd, input=stdin, env=ENVIRONMENT,
+                          text=True, capture_output=True, timeout=timeout, check=False)
     wanted = 0 if check is True else check
     if wanted is not False and done.returncode != wanted:
         raise AssertionError(f"raftctl {' '.join(map(str, arguments))}: exit {done.returncode}, not {wanted}\n"
@@ -38,13 +74,13 @@ def raftctl(*arguments, cwd=None, stdin="", check=True, timeout=PATIENCE):
 
 
 def until(condition, what):
-    """Waits until condition() is true, and returns what it gave."""
-    end = time.monotonic() + PATIENCE
-    while time.monotonic() < end:
+    """Polls until condition() returns a true value, and returns that value."""
+    start = time.monotonic()
+    while (waited := time.monotonic() - start) < PATIENCE:
         found = condition()
         if found:
             return found
-        time.sleep(0.02)
+        time.sleep(min(0.02 + waited / 5, 0.25))  # most conditions start a raftctl, which costs CPU time
     raise AssertionError(f"waited {PATIENCE} s in vain: {what}")
 
 
@@ -60,19 +96,19 @@ class Cluster:
 
     def __enter__(self):
         raftctl("init", "demo", "--nodes", len(self.names), "--base-port", BASE_PORT, *self._flags, cwd=self.work)
-        if self._start:
-            self.run("start")
+        try:
+            for file in self.folder.glob("*/raftd.toml"):
+                # Each member fills a segment with zeros when it starts, and the default size is 64 MiB.
+                self.configure(file.parent.name, "log", segment_bytes="4MiB")
+            if self._start:
+                self.run("start")
+        except BaseException:
+            self.__exit__(*sys.exc_info())
+            raise
         return self
 
     def __exit__(self, kind, error, trace):
-        pids = []
-        for name in self.names:
-            with contextlib.suppress(OSError, ValueError, IndexError):
-                pids.append(self.pid(name))
-        for note in self.folder.glob("n*/raftgate.pid"):
-            with contextlib.suppress(OSError, ValueError):
-                pids.append(int(note.read_text()))
-        end_all(pids)
+        stop_processes_in(self.work, self.folder)
         bugs = list(self.bugs())
         if kind is not None:
             for log in sorted(self.folder.glob("n*/raftd.log")):
@@ -150,6 +186,25 @@ class Cluster:
         return [(record["lsn"], record["data"]) for record in map(json.loads, lines)]
 
 
+def stop_processes_in(*directories):
+    """Stops every raftd, raftgate and raftctl that runs in or was given a path in one of the directories."""
+    prefixes = [os.fsencode(os.path.realpath(directory)) + b"/" for directory in directories]
+
+    def is_inside(process):
+        try:
+            if (process / "comm").read_text().strip() not in ("raftd", "raftgate", "raftctl"):
+                return False
+            paths = os.readlink(bytes(process / "cwd")) + b"/" + (process / "cmdline").read_bytes()
+        except OSError:
+            return False
+        return any(prefix in paths for prefix in prefixes)
+
+    # A raftctl can start a daemon between the scan and the signal, so scan until no process is left.
+    while pids := [int(process.name) for process in pathlib.Path("/proc").glob("[0-9]*") if is_inside(process)]:
+        end_all(pids)
+        until(lambda: not any(map(running, pids)), f"processes {pids} exit")
+
+
 def end_all(pids):
     """Ends what a test has left running."""
     def send(number):
@@ -193,6 +248,7 @@ class Writer(threading.Thread):
     because an outcome is unknown or nobody leads is followed by another; no record is ever sent twice."""
 
     ALLOWED_ENDS = {0, 3, 4, 5}
+    PAUSE = 0.02  # seconds after each window of records
 
     def __init__(self, cluster, name, newest, in_flight=16):
         super().__init__(daemon=True)
@@ -230,6 +286,9 @@ class Writer(threading.Thread):
                 if not line:
                     break
                 self._acknowledge(open_records.pop(0), int(line))
+                # With an unpaced writer the test spends most of its CPU time on records that prove nothing more.
+                if len(self.acknowledged) % self.in_flight == 0:
+                    self.stopping.wait(self.PAUSE)
         except BrokenPipeError:
             pass
         with contextlib.suppress(BrokenPipeError):
@@ -254,6 +313,12 @@ class Writer(threading.Thread):
             raise AssertionError(f"writer {self.name_} does not end")
         if self.failure:
             raise AssertionError(f"writer {self.name_}: {self.failure}")
+
+
+class UnpacedWriter(Writer):
+    """Always has appends in flight, for tests in which a member must die in the middle of one."""
+
+    PAUSE = 0
 
 
 class SteadyWriter(Writer):
@@ -327,5 +392,27 @@ def verify(cluster, writers):
     return len(at)
 
 
+class TierLoader(unittest.TestLoader):
+    """Loads the tests of the tier that RAFTD_TIER names (`fast` or `long`), or all tests if the variable is unset."""
+
+    def getTestCaseNames(self, case):
+        def tier(name):
+            return "long" if hasattr(case, "is_long") or hasattr(getattr(case, name), "is_long") else "fast"
+
+        return [name for name in super().getTestCaseNames(case) if os.environ.get("RAFTD_TIER") in (None, tier(name))]
+
+
+class TimedResult(unittest.TextTestResult):
+    """Prints the duration of each test, which shows what to shorten or move to the long tier."""
+
+    def startTest(self, test):
+        self.started = time.monotonic()
+        super().startTest(test)
+
+    def stopTest(self, test):
+        super().stopTest(test)
+        self.stream.writeln(f"    {time.monotonic() - self.started:.1f} s: {test.id().partition('.')[2]}")
+
+
 def main():
-    unittest.main(verbosity=2)
+    unittest.main(testLoader=TierLoader(), testRunner=unittest.TextTestRunner(verbosity=2, resultclass=TimedResult))

@@ -12,7 +12,7 @@ import tempfile
 import time
 import unittest
 
-from cluster import ENVIRONMENT, PATIENCE, main, raftctl
+from cluster import ENVIRONMENT, PATIENCE, long_tier, main, raftctl
 
 CLUSTER = """format = 1
 [cluster]
@@ -133,6 +133,7 @@ class EveryShell(unittest.TestCase):
                     wanted = f"-l {flag[2:]}" if shell == "fish" else flag
                     self.assertIn(wanted, text, f"{shell}: {command} {flag}")
 
+    @long_tier
     def test_zsh_finds_it_in_its_path(self):
         """As it is installed: the file's first use must complete already."""
         if shutil.which("zsh") is None:
@@ -147,35 +148,15 @@ class EveryShell(unittest.TestCase):
                                   stdin=subprocess.DEVNULL, capture_output=True, timeout=PATIENCE)
         self.assertIn("found", done.stdout)
 
+    @long_tier
     def test_syntax(self):
-        checks = {"bash": ["bash", "-n"], "zsh": ["zsh", "-n"], "fish": ["fish", "--no-execute"]}
-        checked = []
-        for shell, command in checks.items():
-            if shutil.which(shell) is None:
-                self.check_structure(script(shell), shell)
-                continue
-            with tempfile.NamedTemporaryFile("w", suffix=f".{shell}") as file:
+        for shell, flag in (("bash", "-n"), ("zsh", "-n"), ("fish", "--no-execute")):
+            with self.subTest(shell), tempfile.NamedTemporaryFile("w", suffix=f".{shell}") as file:
+                if shutil.which(shell) is None:
+                    self.skipTest(f"NOT TESTED: the syntax of the completion script ({shell} is not installed)")
                 file.write(script(shell))
                 file.flush()
-                subprocess.run([*command, file.name], check=True, timeout=PATIENCE)
-            checked.append(shell)
-        self.assertIn("bash", checked)
-
-    def check_structure(self, text, shell):
-        """Without the shell: quotes and blocks are balanced, line by line."""
-        depth = 0
-        for number, line in enumerate(text.splitlines(), 1):
-            bare = re.sub(r"\\.", "", line) if shell == "fish" else line.replace("'\\''", "")
-            self.assertEqual(bare.count("'") % 2, 0, f"{shell}, line {number}: {line}")
-            bare = re.sub(r"'[^']*'", "''", bare)
-            if shell == "fish":
-                depth += len(re.findall(r"^\s*(function|for|while|switch|if)\b", bare)) - len(
-                    re.findall(r"^\s*end\b", bare))
-            else:
-                depth += len(re.findall(r"\b(case|if|do)\b(?= |$)", bare))
-                depth -= len(re.findall(r"\b(esac|fi|done)\b", bare))
-            self.assertGreaterEqual(depth, 0, f"{shell}, line {number}: {line}")
-        self.assertEqual(depth, 0, shell)
+                subprocess.run([shell, flag, file.name], check=True, timeout=PATIENCE)
 
     def test_another_shell_is_refused(self):
         done = raftctl("completion", "tcsh", check=2)

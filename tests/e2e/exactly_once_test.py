@@ -9,7 +9,7 @@ import subprocess
 import threading
 import unittest
 
-from cluster import ENVIRONMENT, PATIENCE, Cluster, main, raftctl, until
+from cluster import ENVIRONMENT, PATIENCE, Cluster, long_tier, main, raftctl, until
 
 
 def popen(cluster, *arguments, **options):
@@ -108,10 +108,19 @@ class Repeated:
 
 
 class ExactlyOnce(unittest.TestCase):
+    def test_three_leaders_die_under_two_deep_pipelines(self):
+        self.kill_leaders(kills=3, pipelines=2)
+
+    @long_tier
     def test_twenty_leaders_die_under_eight_deep_pipelines(self):
+        repeated = self.kill_leaders(kills=20, pipelines=8)
+        self.assertGreater(repeated, 0, "no retry was a duplicate, so deduplication was not tested")
+
+    def kill_leaders(self, kills, pipelines):
+        """Checks that each record is in the log once and in order. Returns the number of deduplicated retries."""
         with Cluster(3) as cluster:
             flood = threading.Event()
-            producers = [Producer(cluster, f"p{i}", flood) for i in range(1, 9)]
+            producers = [Producer(cluster, f"p{i + 1}", flood) for i in range(pipelines)]
             for producer in producers:
                 producer.start()
             repeated = Repeated(cluster)
@@ -122,7 +131,7 @@ class ExactlyOnce(unittest.TestCase):
                       all(p.acknowledged >= mark for p, mark in zip(producers, marks)), "progress of all producers")
                 self.assertEqual([p.failure for p in producers if p.failure], [])
 
-            for _ in range(20):
+            for _ in range(kills):
                 dead = cluster.wait_leader()
                 repeated.look()
                 flood.set()
@@ -147,12 +156,11 @@ class ExactlyOnce(unittest.TestCase):
                 mine = [record for _, record in streams[0] if record.startswith(producer.name_ + "-")]
                 self.assertEqual(mine, [f"{producer.name_}-{i}" for i in range(1, len(mine) + 1)])
                 self.assertEqual(len(mine), producer.acknowledged)
-            print(f"20 leaders killed under 8 producers: {len(streams[0])} records, each once and in order; "
+            print(f"{kills} leaders killed under {pipelines} producers: {len(streams[0])} records, each once; "
                   f"{sum(p.restarts for p in producers)} appenders ended early, "
                   f"{sum(p.doubted for p in producers)} outcomes in doubt, all resolved; "
                   f"{repeated.count} retries met what had landed")
-            # Else nothing of all this was put to the test.
-            self.assertGreater(repeated.count, 0)
+            return repeated.count
 
     def test_of_two_processes_with_one_name_the_older_is_fenced(self):
         with Cluster(3) as cluster:

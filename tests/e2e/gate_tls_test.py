@@ -13,7 +13,7 @@ import sys
 import unittest
 
 from browser import PROGRAM, Browser
-from cluster import ENVIRONMENT, PATIENCE, Cluster, main, until
+from cluster import ENVIRONMENT, PATIENCE, Cluster, long_tier, main, until
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "python"))
 import raftd  # noqa: E402
@@ -231,6 +231,7 @@ class BeyondLoopback(unittest.TestCase):
             cluster.run("tls", "gate", "n1", "--host", "a:7301", check=2)
 
 
+@long_tier
 class ExactlyOnce(unittest.TestCase):
     def test_python_through_kills(self):
         with Cluster(3, flags=["--tls"]) as cluster:
@@ -251,6 +252,7 @@ class ExactlyOnce(unittest.TestCase):
             self.assertEqual(read, [(i, b"%d" % i) for i in range(1, RECORDS + 1)])
 
 
+@long_tier
 @unittest.skipUnless(PROGRAM, "NOT TESTED: the page over HTTPS (chromium-headless-shell isn't installed)")
 class Page(unittest.TestCase):
     def test_it_asks_for_a_token_once(self):

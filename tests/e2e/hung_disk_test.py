@@ -11,7 +11,7 @@ import subprocess
 import unittest
 
 import stopped_thread
-from cluster import ENVIRONMENT, PATIENCE, Cluster, Load, main, until, verify
+from cluster import ENVIRONMENT, PATIENCE, Cluster, Load, long_tier, main, until, verify
 
 MIB = 1 << 20
 DISK = "raftd-disk"
@@ -72,6 +72,7 @@ class HungDisk(unittest.TestCase):
         self.assertEqual(len(self.events_of(old, "disk_stalled")), 1)
         self.assertEqual(len(self.events_of(old, "disk_moves_again")), 1)
 
+    @long_tier
     def test_a_follower_hangs_under_a_flood(self):
         cluster, hung = self.cluster, self.others[0]
         term = cluster.status()["term"]

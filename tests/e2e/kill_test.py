@@ -3,12 +3,12 @@
 
 import unittest
 
-from cluster import Cluster, Load, main, verify
+from cluster import Cluster, Load, UnpacedWriter, long_tier, main, verify
 
 
 class Kill(unittest.TestCase):
     def leaders_die(self, nodes, times):
-        with Cluster(nodes) as cluster, Load(cluster) as load:
+        with Cluster(nodes) as cluster, Load(cluster, writer_type=UnpacedWriter) as load:
             for _ in range(times):
                 load.progress()
                 dead = cluster.wait_leader()
@@ -21,14 +21,19 @@ class Kill(unittest.TestCase):
             print(f"{nodes} nodes, {times} leaders killed: {count} records, "
                   f"{load.unknown()} of unknown outcome")
 
+    def test_leader_of_three_dies_5_times(self):
+        self.leaders_die(3, 5)
+
+    @long_tier
     def test_leader_of_three_dies_20_times(self):
         self.leaders_die(3, 20)
 
+    @long_tier
     def test_leader_of_five_dies_10_times(self):
         self.leaders_die(5, 10)
 
     def all_die(self, nodes, times):
-        with Cluster(nodes) as cluster, Load(cluster) as load:
+        with Cluster(nodes) as cluster, Load(cluster, writer_type=UnpacedWriter) as load:
             for _ in range(times):
                 load.progress()
                 cluster.kill(*cluster.names)
@@ -45,6 +50,7 @@ class Kill(unittest.TestCase):
     def test_all_of_three_die_at_once(self):
         self.all_die(3, 5)
 
+    @long_tier
     def test_all_of_five_die_at_once(self):
         self.all_die(5, 3)
 

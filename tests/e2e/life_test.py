@@ -15,7 +15,7 @@ import tempfile
 import unittest
 
 import small_disk
-from cluster import BASE_PORT, ENVIRONMENT, PATIENCE, Cluster, main, raftctl
+from cluster import BASE_PORT, ENVIRONMENT, PATIENCE, Cluster, long_tier, main, raftctl
 
 SOURCES = pathlib.Path(__file__).resolve().parents[2]
 LONG = "600s"  # a command that waits for what will never come is caught by PATIENCE
@@ -266,6 +266,7 @@ class Files(unittest.TestCase):
         done = self.cluster.run("snapshot", "restore", "../backup.tar", "gone/x", check=6)
         self.assertEqual(hints_of(done), [f"mkdir -p {self.cluster.folder}/gone"])
 
+    @long_tier
     def test_a_disk_of_its_own(self):
         if why := small_disk.why_no_mounts():
             self.skipTest(f"NOT TESTED: a restore into a mount point ({why})")
@@ -280,6 +281,7 @@ class Files(unittest.TestCase):
         finally:
             subprocess.run(["umount", "-l", at], check=False)
 
+    @long_tier
     def test_a_disk_that_is_too_small(self):
         if why := small_disk.why_no_mounts():
             self.skipTest(f"NOT TESTED: a backup that doesn't fit ({why})")

@@ -7,7 +7,7 @@ import socket
 import subprocess
 import unittest
 
-from cluster import ENVIRONMENT, Cluster, Load, SteadyWriter, main, raftctl, start_alone, until, verify
+from cluster import ENVIRONMENT, Cluster, Load, SteadyWriter, long_tier, main, raftctl, start_alone, until, verify
 
 
 def steady_load(cluster):
@@ -43,6 +43,7 @@ class Members(unittest.TestCase):
         cluster.names.remove(name)
         self.assertFalse(cluster.alive(name))
 
+    @long_tier
     def test_grows_from_one_to_five_and_shrinks_back_under_load(self):
         with Cluster(1) as cluster, steady_load(cluster) as load:
             for name in ("n2", "n3", "n4", "n5"):
@@ -58,6 +59,7 @@ class Members(unittest.TestCase):
             load.finish()
             print(f"1 to 5 members and back: {verify(cluster, load.writers)} records")
 
+    @long_tier
     def test_the_leader_is_removed_again_and_again(self):
         with Cluster(3) as cluster, steady_load(cluster) as load:
             for number in range(4, 10):

@@ -11,7 +11,7 @@ import tempfile
 import unittest
 import urllib.request
 
-from cluster import PATIENCE, Cluster, main
+from cluster import PATIENCE, Cluster, long_tier, main
 
 DOCS = pathlib.Path(__file__).resolve().parents[2] / "docs"
 NAMES = re.compile(r"\braft(?:d|gate)_[a-z0-9_]+")
@@ -45,6 +45,7 @@ class Metrics(unittest.TestCase):
             self.assertGreater(len(named), 5, file)
             self.assertEqual(named - there, set(), file)
 
+    @long_tier
     @unittest.skipUnless(shutil.which("promtool"), "NOT TESTED: metrics and alerts by promtool (package prometheus)")
     def test_prometheus_takes_them(self):
         self.assertTrue(self.type.startswith("text/plain; version=0.0.4"), self.type)

@@ -6,7 +6,7 @@ import subprocess
 import sys
 import unittest
 
-from cluster import ENVIRONMENT, PATIENCE, Cluster, main
+from cluster import ENVIRONMENT, PATIENCE, Cluster, long_tier, main
 
 # A process with a hosts file of its own: this machine's stays as it is.
 PREFIX = ["unshare", "--mount", "--map-root-user", "sh", "-c", 'mount --bind "$0" /etc/hosts && exec "$@"']
@@ -20,6 +20,7 @@ COMMANDS = ["append one two", "tail", "get 1", "status", "wait healthy", "why", 
 
 
 class Names(unittest.TestCase):
+    @long_tier
     def test_every_command_tries_all_addresses_of_a_name(self):
         with Cluster(3) as cluster:
             hosts = cluster.work / "hosts"

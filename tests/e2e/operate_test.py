@@ -11,7 +11,7 @@ import subprocess
 import tempfile
 import unittest
 
-from cluster import ENVIRONMENT, PATIENCE, Cluster, Load, main, raftctl, until, verify
+from cluster import BASE_PORT, ENVIRONMENT, PATIENCE, Cluster, Load, main, raftctl, until, verify
 
 
 def shell(command, cwd):
@@ -27,14 +27,11 @@ def hint_of(done):
 
 class Init(unittest.TestCase):
     def test_skips_busy_ports(self):
-        with tempfile.TemporaryDirectory(prefix="raftd-e2e-") as work, socket.socket() as taken:
-            port = next(p for p in range(21000, 32000) if not taken.connect_ex(("127.0.0.1", p)) == 0)
-            with socket.socket() as listener:
-                listener.bind(("127.0.0.1", port))
-                listener.listen()
-                done = raftctl("init", "x", "--nodes", 1, "--base-port", port, "-o", "json", cwd=work)
+        with tempfile.TemporaryDirectory(prefix="raftd-e2e-") as work:
+            with socket.create_server(("127.0.0.1", BASE_PORT)):
+                done = raftctl("init", "x", "--nodes", 1, "--base-port", BASE_PORT, "-o", "json", cwd=work)
             member = json.loads(done.stdout)["members"][0]
-            self.assertNotEqual(member["peer"], f"127.0.0.1:{port}")
+            self.assertNotEqual(member["peer"], f"127.0.0.1:{BASE_PORT}")
 
     def test_what_cannot_be_leaves_nothing(self):
         with tempfile.TemporaryDirectory(prefix="raftd-e2e-") as work:
@@ -48,7 +45,8 @@ class Init(unittest.TestCase):
 
     def test_members_on_several_machines_begin_alike(self):
         with tempfile.TemporaryDirectory(prefix="raftd-e2e-") as work:
-            done = raftctl("init", "x", "--member", "a=127.0.0.1:23101", "--member", "b=240.0.0.1:23102", cwd=work)
+            done = raftctl("init", "x", "--member", f"a=127.0.0.1:{BASE_PORT}", "--member", "b=240.0.0.1:23102",
+                           cwd=work)
             self.assertIn("move x/b", done.stderr)  # no machine has that address
             self.assertNotIn("move x/a", done.stderr)
             manifests = {name: pathlib.Path(work, "x", name, "data", "snapshot", "manifest-0.json").read_bytes()
@@ -213,7 +211,7 @@ class Looking(unittest.TestCase):
 
     def test_inside(self):
         self.assertIn("member=n1", self.cluster.run("debug", "dump", "n1").stdout)
-        segment = next((self.cluster.folder / "n1" / "data" / "wal").glob("*.wal"))
+        segment = min((self.cluster.folder / "n1" / "data" / "wal").glob("*.wal"))
         self.assertIn("entries=1", self.cluster.run("debug", "wal", segment).stdout)
         findings = json.loads(self.cluster.run("doctor", "-o", "json", check=False).stdout)["findings"]
         self.assertIn("clock", [finding["subject"] for finding in findings])

@@ -11,7 +11,7 @@ import threading
 import unittest
 import unittest.mock
 
-from cluster import PATIENCE, Cluster, main, until
+from cluster import PATIENCE, Cluster, long_tier, main, until
 from lossy import Lossy
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
@@ -36,6 +36,7 @@ def started_with_gates(cluster):
 
 
 class Kills(unittest.TestCase):
+    @long_tier
     def test_each_record_once_and_in_order(self):
         """Eight writers of numbered batches and a reader, through three gates, while gates and leaders are killed."""
         with Cluster(3, start=False) as cluster:

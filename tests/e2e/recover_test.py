@@ -5,7 +5,7 @@ import json
 import shutil
 import unittest
 
-from cluster import BASE_PORT, Cluster, Load, main, raftctl, until, verify
+from cluster import BASE_PORT, Cluster, Load, long_tier, main, raftctl, until, verify
 
 
 class Recover(unittest.TestCase):
@@ -75,6 +75,7 @@ class Recover(unittest.TestCase):
         cluster.folder = into
         cluster.run("start")
 
+    @long_tier
     def test_archives_are_taken_over_again_and_again(self):
         with Cluster(3) as cluster:
             for begin in (0, 100):
@@ -145,7 +146,7 @@ class Recover(unittest.TestCase):
                 done = cluster.run(*command, check=6)  # the whole cluster: no hint may say to remove it
                 self.assertIn("is not a data directory", done.stderr)
             cluster.kill(*cluster.names)
-            segment = next((cluster.folder / "n1" / "data" / "wal").glob("*01.wal"))
+            segment = min((cluster.folder / "n1" / "data" / "wal").glob("*01.wal"))
             content = bytearray(segment.read_bytes())
             content[content.index(b"a record to be hurt")] ^= 1
             segment.write_bytes(content)

@@ -2,33 +2,21 @@
 """Runs the blocks of docs/running.md that are marked `run=`, each on a cluster of its own, and demands that every
 line of them succeeds."""
 
-import contextlib
 import pathlib
 import re
-import socket
 import subprocess
 import unittest
 
-from cluster import ENVIRONMENT, PATIENCE, Cluster, main, raftctl
+from cluster import BASE_PORT, ENVIRONMENT, PATIENCE, Cluster, main, raftctl
 
 PAGE = pathlib.Path(__file__).resolve().parents[2] / "docs" / "running.md"
 BLOCKS = dict(re.findall(r"^```sh run=(\w+)\n(.*?)^```", PAGE.read_text(), re.M | re.S))
 
 
-def free_port():
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return probe.getsockname()[1]
-
-
 class Running(unittest.TestCase):
     def run_block(self, name, ends_in="demo"):
-        with Cluster(3) as cluster, contextlib.ExitStack() as ending:
-            # A block may leave a folder behind in which daemons run.
-            ending.callback(subprocess.run, ["raftctl", "--cluster", str(cluster.work / ends_in), "stop", "--kill"],
-                            env=ENVIRONMENT, capture_output=True, check=False)
-            cluster.names += ["n4", "n5"]  # so that whatever the block starts is ended
-            environment = dict(ENVIRONMENT, PORT=str(free_port()))
+        with Cluster(3) as cluster:
+            environment = dict(ENVIRONMENT, PORT=str(BASE_PORT + 20))
             done = subprocess.run(["bash", "-euxc", BLOCKS[name]], cwd=cluster.folder, env=environment, text=True,
                                   stdout=subprocess.PIPE, stderr=subprocess.STDOUT, stdin=subprocess.DEVNULL,
                                   timeout=2 * PATIENCE, check=False)

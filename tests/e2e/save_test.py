@@ -15,7 +15,7 @@ import tarfile
 import unittest
 import unittest.mock
 
-from cluster import BASE_PORT, BUILD, ENVIRONMENT, Cluster, Load, main, raftctl, start_alone, until
+from cluster import BASE_PORT, BUILD, ENVIRONMENT, Cluster, Load, long_tier, main, raftctl, start_alone, until
 
 PORTS = BASE_PORT + 40  # of restored clusters, beside the first one's
 
@@ -84,6 +84,7 @@ class Save(unittest.TestCase):
                 self.assertIn("audit", new.run("cursor", "list").stdout)
                 self.assertEqual(new.run("append", "next").stdout.split()[-1], "301")
 
+    @long_tier
     def test_under_load_from_a_follower_and_restored_to_one_and_back_to_three(self):
         with Cluster(3, start=False) as cluster:
             for name in cluster.names:
@@ -380,6 +381,7 @@ class Save(unittest.TestCase):
             cluster.run("checkpoint", "put", state, "--upto", 1)
             self.assertIn("not a regular file", cluster.run("checkpoint", "get", device, check=2).stderr)
 
+    @long_tier
     def test_files_that_are_no_saves_are_refused(self):
         with Cluster(1) as cluster:
             cluster.run("append", stdin="".join(f"{n}\n" for n in range(50)))

@@ -11,7 +11,7 @@ import subprocess
 import tarfile
 import unittest
 
-from cluster import BUILD, ENVIRONMENT, PATIENCE, Cluster, Load, SteadyWriter, main, until, verify
+from cluster import BUILD, ENVIRONMENT, PATIENCE, Cluster, Load, SteadyWriter, long_tier, main, until, verify
 from service_manager import ServiceManager
 
 OLDER = pathlib.Path(os.environ.get("RAFTD_OLDER", BUILD))
@@ -179,6 +179,7 @@ class Service(unittest.TestCase):
                       self.cluster.run("member", "remove", "n2", "--yes").stderr)
 
 
+@long_tier
 class Upgrade(unittest.TestCase):
     """As a package does it: the programs are replaced under members that run, and the operator restarts them.
     RAFTD_OLDER=FOLDER begins with the programs of an older build."""

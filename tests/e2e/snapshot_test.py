@@ -8,7 +8,7 @@ import subprocess
 import threading
 import unittest
 
-from cluster import Cluster, Load, main, until
+from cluster import Cluster, Load, long_tier, main, until
 from damage import SMALL_LOG_FILES, archives, small_log
 
 
@@ -36,6 +36,7 @@ class Snapshot(unittest.TestCase):
         self.assertEqual(len({(m["index"], m["lsn"], m["hash"], m["bytes"]) for m in taken["members"]}), 1, taken)
         return taken["members"]
 
+    @long_tier
     def test_taken_compared_and_read_back(self):
         with Cluster(3, start=False) as cluster:
             small_log(cluster)
@@ -100,6 +101,7 @@ class Snapshot(unittest.TestCase):
                 left = list((cluster.folder / name / "data" / "snapshot").glob("*.tmp"))
                 self.assertEqual(left, [])
 
+    @long_tier
     def test_damage_is_named_never_delivered_and_repaired(self):
         with Cluster(3, start=False) as cluster:
             small_log(cluster)

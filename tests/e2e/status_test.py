@@ -15,7 +15,7 @@ import subprocess
 import termios
 import unittest
 
-from cluster import BASE_PORT, ENVIRONMENT, PATIENCE, Cluster, main, raftctl, until
+from cluster import BASE_PORT, ENVIRONMENT, PATIENCE, Cluster, long_tier, main, raftctl, until
 
 TERMINAL = dict(ENVIRONMENT, TERM="xterm")
 
@@ -171,6 +171,7 @@ class Status(unittest.TestCase):
             self.assertIn("hint: the members run without certificates: leave out --credentials", said)
         self.assertIn("it speaks TLS", (cluster.folder / "n1/raftd.log").read_text())
 
+    @long_tier
     def test_no_command_waits_for_a_leader_that_cannot_come(self):
         cluster = self.cluster()
         cluster.run("append", "x")

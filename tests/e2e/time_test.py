@@ -7,7 +7,7 @@ import json
 import subprocess
 import unittest
 
-from cluster import ENVIRONMENT, Cluster, main
+from cluster import ENVIRONMENT, Cluster, long_tier, main
 
 RECORD_BYTES = 150_000
 ROUNDS = 30
@@ -19,10 +19,7 @@ class TailByTime(unittest.TestCase):
         cls.cluster = Cluster(3, start=False)
         cls.cluster.__enter__()
         for name in cls.cluster.names:  # so that the records fill several segments
-            path = cls.cluster.folder / name / "raftd.toml"
-            text = path.read_text()
-            path.write_text(text.replace("[log]\n", '[log]\nsegment_bytes = "1MiB"\n', 1) if "\n[log]\n" in text
-                            else text + '\n[log]\nsegment_bytes = "1MiB"\n')
+            cls.cluster.configure(name, "log", segment_bytes="1MiB")
         cls.cluster.run("start")
         # Small batches of one stamp, and large ones, each a command of its own so that stamps differ.
         for i in range(ROUNDS):
@@ -69,10 +66,12 @@ class TailByTime(unittest.TestCase):
         self.assertEqual(self.stamps[0], self.stamps[1])
         self.assertGreater(len(set(self.stamps)), ROUNDS)
 
+    @long_tier
     def test_1_from_memory(self):
         self.check_all()
         self.check_all("--local", "--node", "n2")
 
+    @long_tier
     def test_2_from_files(self):
         self.assertGreater(len(list((self.cluster.folder / "n1/data/wal").glob("*.wal"))), 2)
         self.cluster.run("stop")

@@ -16,7 +16,7 @@ import tempfile
 import time
 import unittest
 
-from cluster import BUILD, ENVIRONMENT, PATIENCE, main, raftctl, until
+from cluster import BUILD, ENVIRONMENT, PATIENCE, main, raftctl, stop_processes_in, until
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 DEFAULT_PORTS = [*range(7101, 7105), *range(7201, 7205), 7301]
@@ -70,16 +70,12 @@ class Examples(unittest.TestCase):
         if busy := list(filter(is_listening, DEFAULT_PORTS)):
             self.skipTest(f"NOT TESTED: the examples in README.md (another program listens on port {busy[0]})")
         self.work = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory(prefix="raftd-e2e-")))
-        self.addCleanup(self.stop_clusters)
+        self.addCleanup(stop_processes_in, self.work)
         # The work directory stands in for a clone in which scripts/demo has run.
         (self.work / "build-dev").symlink_to(BUILD.resolve())
         (self.work / "python").symlink_to(ROOT / "python")
         self.variables = {**ENVIRONMENT, "PATH": os.environ["PATH"], "PWD": str(self.work), "TMPDIR": str(self.work),
                           "PYTHONDONTWRITEBYTECODE": "1", "no_proxy": "127.0.0.1"}
-
-    def stop_clusters(self):
-        for file in [*self.work.glob("*/cluster.toml"), *self.work.glob("tmp*/*/cluster.toml")]:
-            raftctl("stop", "--kill", cwd=file.parent, check=False)
 
     def shell(self, command, stdin=""):
         """Runs `command` in bash and returns its exit code and output lines. Variables and the working directory carry

@@ -11,7 +11,7 @@ import subprocess
 import tempfile
 import unittest
 
-from cluster import ENVIRONMENT, PATIENCE, Cluster, main, raftctl, until
+from cluster import BASE_PORT, ENVIRONMENT, PATIENCE, Cluster, main, raftctl, until
 
 
 def hint_of(done):
@@ -89,8 +89,8 @@ class Folders(unittest.TestCase):
     def test_of_several_inits_at_once_one_wins(self):
         for turn in range(12):
             folder = self.work / f"new{turn}"
-            calls = [subprocess.Popen(["raftctl", "init", folder], env=ENVIRONMENT, stderr=subprocess.PIPE, text=True)
-                     for _ in range(4)]
+            calls = [subprocess.Popen(["raftctl", "init", folder, "--base-port", str(BASE_PORT)], env=ENVIRONMENT,
+                                      stderr=subprocess.PIPE, text=True) for _ in range(4)]
             said = [call.communicate()[1] for call in calls]
             self.assertEqual(sorted(call.returncode for call in calls), [0, 7, 7, 7], said)
             self.assertEqual(sorted(os.listdir(folder)), ["cluster.toml", "n1", "n2", "n3"])

@@ -154,17 +154,18 @@ class Why(unittest.TestCase):
         self.heals(cluster)
 
     def test_the_new_half_of_a_change_is_down(self):
-        cluster = self.cluster(5)
+        cluster = self.cluster(5, election_timeout="6s")
         leader, others = self.followers(cluster)
         goes, stays, lost = others[:1], others[1:2], others[2:]
-        # From {leader, goes, stays, two} to {leader, two}: what the two say comes late, and they die before it does.
-        for name in lost:
-            cluster.run("fault", "delay", name, "800ms", "--to", leader, "--for", "10m")
+        # The voters change from {leader, goes, stays, lost} to {leader, lost}. The leader accepts the change because it
+        # has heard from the lost members within the election timeout, but never receives their acknowledgments.
+        cluster.run("fault", "drop", leader, "100", "--from", lost[0], "--from", lost[1], "--for", "10m")
         change = subprocess.Popen(["raftctl", "member", "remove", *goes, *stays, "--timeout", "60s"],
                                   cwd=cluster.folder, env=ENVIRONMENT, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
         self.addCleanup(change.communicate)
         until(lambda: cluster.status().get("config", {}).get("phase") == "joint", "the change has begun")
         cluster.kill(*lost)
+        cluster.run("fault", "clear", leader)
         code, one = self.finding(cluster, "joint_half")
         self.assertEqual((code, one["blocks"]), (4, True))
         self.assertIn("new half; missing: " + ", ".join(lost), one["what"])

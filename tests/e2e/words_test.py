@@ -10,7 +10,7 @@ import subprocess
 import tarfile
 import unittest
 
-from cluster import ENVIRONMENT, PATIENCE, Cluster, main, raftctl, until
+from cluster import ENVIRONMENT, PATIENCE, Cluster, long_tier, main, raftctl, until
 from terminal import at_a_terminal
 
 AWKWARD = ["[1,2]", "[INFO] port 80, ok [x]", "[]", "{}", "a,b", "a=b", "=", "x y", " ", "", "'", '"q"', "\\n", "a\nb",
@@ -56,6 +56,7 @@ class Texts(unittest.TestCase):
         self.ctl("append", "--", *AWKWARD, *DASHED)
         self.assertEqual(self.back(len(AWKWARD + DASHED)), [as_bytes(text) for text in AWKWARD + DASHED])
 
+    @long_tier
     def test_so_is_a_name(self):
         for text in AWKWARD + DASHED:
             if text == "" or len(text) > 100:
@@ -137,7 +138,7 @@ class Meanings(unittest.TestCase):
                     done = cluster.run(*line.split(), check=2)
                     self.assertIn("did you mean ", done.stderr)
                     hint = done.stderr.split("hint: ")[1].strip()
-                    self.assertEqual(hint, f"raftctl {meant}")
+                    self.assertEqual(hint.partition(" --base-port")[0], f"raftctl {meant}")
                     if "--watch" in hint:
                         hint = f"{hint} | head -1"
                     again = subprocess.run(["bash", "-c", hint], cwd=cluster.folder, env=ENVIRONMENT, text=True,
@@ -339,6 +340,7 @@ class Said(unittest.TestCase):
 
 
 class Documents(unittest.TestCase):
+    @long_tier
     def test_a_document_is_written_as_it_grows_and_ends_with_what_failed(self):
         with Cluster(1) as cluster:
             cluster.run("append", "-q", stdin=("x" * 999 + "\n") * 40_000)

@@ -141,6 +141,24 @@ def promise_without_test(tree):
                 yield path, number, f"{mark} names no test"
 
 
+@rule("fast-tier", "scripts/test checks every guarantee against real processes",
+      {"docs/guarantees.md": "## P1 A\n**Tested by** `e2e.chaos`, `e2e.kill.test_slow`.\n",
+       "cmake/e2e.cmake": "set(long_programs chaos)\n",
+       "tests/e2e/kill_test.py": "    @long_tier\n    def test_slow(self):\n"})
+def guarantee_without_fast_test(tree):
+    listed = re.search(r"set\(long_programs ([^)]*)\)", tree.text.get("cmake/e2e.cmake", ""))
+    long_programs = listed[1].split() if listed else []
+
+    def is_fast_end_to_end(name):
+        kind, program, case, *_ = *name.split("."), "", ""
+        source = tree.text.get(f"tests/e2e/{program}_test.py", "")
+        return kind == "e2e" and program not in long_programs and f"@long_tier\n    def {case}(" not in source
+
+    for mark, (number, tests) in sections(tree, "docs/guarantees.md").items():
+        if not any(is_fast_end_to_end(name) for _, name in tests):
+            yield "docs/guarantees.md", number, f"{mark} names no end-to-end test of the fast tier"
+
+
 class Tests:
     """The tests of the tree, by the names that docs/guarantees.md explains."""
 

@@ -2,7 +2,7 @@
 
 The files *.txt here hold the mutants of a folder, apart by empty lines:
 
-    * name: what goes wrong            with a star: scripts/test runs it each time
+    * name: what goes wrong            with a star: the long tier runs it each time
     folder/file.cpp
       a line before or after, where the broken one stands there more than once
     - the line as it is
@@ -133,7 +133,7 @@ class Runs:
     def __init__(self, build):
         self.build = build
         self.sound, self.lock = {}, threading.Lock()
-        self.alone = threading.Lock()  # clusters of real processes have ports and a machine to themselves
+        self.default_ports = threading.Lock()  # held by the tests that run commands from the documentation
 
     def run(self, test, folder):
         """None: it took too long. Else its exit code and the end of what it printed."""
@@ -143,7 +143,7 @@ class Runs:
             words = [sys.executable, str(ROOT / "tests/e2e" / f"{words[1]}_test.py"), *words[2:]]
         else:
             words[0] = str(folder / words[0])
-        with self.alone if test.startswith("e2e") else threading.Lock():
+        with self.default_ports if test.startswith(("e2e running", "e2e transcript")) else threading.Lock():
             try:
                 done = subprocess.run(words, cwd=self.build.folder, env=environment, capture_output=True, text=True,
                                       errors="replace", timeout=LONGEST, stdin=subprocess.DEVNULL, check=False)
