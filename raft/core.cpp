@@ -50,9 +50,9 @@ Core::State::State(const Options& options_in, NodeId self_in, const Restart& res
         hard_dirty = true;
     }
     become_follower(hard.term, NodeId{});
-    // A sole voter has no leader to wait for. One that restarts with learners waits all the same, because
-    // they need time to connect and to report a data directory that was rolled back (H6).
-    if (voters_of(membership()) == std::vector{self} && (is_fresh() || membership().now.size() == 1))
+    // The only member of a cluster campaigns immediately. A sole voter with learners waits, so that the
+    // learners can connect and report a data directory that was rolled back (H6).
+    if (membership().now.size() == 1 && voters_of(membership()) == std::vector{self})
         as<Follower>()->election_at = now;
     config_told = log.config_version();
     role_told = {hard.term, NodeId{}, false};

@@ -196,7 +196,7 @@ struct Core::State {
     Duration half() const { return options.election_timeout / 2; }
     /// Returns a random time within the next tenth of the election timeout.
     Instant early_election_time();
-    /// Returns true if this member has seen no election and no entry after its genesis or snapshot.
+    /// Returns true if no entry and no term follow the base of the log, as in a new or restored cluster.
     bool is_fresh() const { return log.last() == log.base().index && hard.term == log.base().term; }
     bool may_campaign() const;
     bool needed() const;

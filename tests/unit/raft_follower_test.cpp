@@ -46,12 +46,12 @@ bool campaigns_within(OneCore& one, Duration wait) {
     return one.core.role() != Role::follower;
 }
 
-TEST(RaftFollower, ASoleVoterCampaignsImmediately) {
+TEST(RaftFollower, TheOnlyMemberCampaignsImmediately) {
     for (const bool is_new : {true, false}) {
         OneCore alone({.members = members_named({1}), .term = Term{is_new ? 0u : 2u}});
         EXPECT_TRUE(campaigns_within(alone, {}));
         OneCore with_learner({.members = members_named({1}, {2}), .term = Term{is_new ? 0u : 2u}});
-        EXPECT_EQ(campaigns_within(with_learner, {}), is_new);
+        EXPECT_FALSE(campaigns_within(with_learner, {}));
     }
 }
 
