@@ -7,7 +7,7 @@ say() { printf '%s\n' "$*" >&2; }
 die() { say "${0##*/}: $*"; exit 1; }
 
 # The comment at the head of a script is its help.
-help() { sed -n '2,/^[^#]/{/^#/s/^# \{0,1\}//p}' "$0"; }
+help() { sed -n '2,/^[^#]/{/^#/s/^# \{0,1\}//p}' "$root/scripts/${0##*/}"; }
 usage_error() { say "${0##*/}: $*"; say "hint: scripts/${0##*/} --help"; exit 2; }
 
 # Seconds since the epoch with milliseconds, and the difference to now in seconds with one decimal.

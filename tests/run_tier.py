@@ -1,15 +1,17 @@
 """Runs one tier of tests in an existing build, and prints a summary. scripts/test calls this program.
 
-usage: run_tier.py BUILD_DIR [--long] [--require-all] [PATTERN]
+usage: run_tier.py BUILD_DIR START_TIME [--long] [--require-all] [PATTERN]
 """
 
 import argparse
 import collections
+import contextlib
 import ctypes
+import fcntl
 import os
 import pathlib
 import re
-import resource
+import signal
 import subprocess
 import sys
 import time
@@ -19,6 +21,7 @@ ROOT = pathlib.Path(__file__).resolve().parents[1]
 PR_SET_CHILD_SUBREAPER = 36
 # End-to-end tests spend most of their time waiting. Each needs one of the 74 port ranges of tests/e2e/cluster.py.
 JOBS = min(4 * len(os.sched_getaffinity(0)), 32)
+CPU_SECONDS_OF_BUILD = sum(os.times()[2:4])  # scripts/test replaces itself with this program after the build
 
 Result = collections.namedtuple("Result", "name seconds has_passed output")
 
@@ -36,11 +39,37 @@ def run(command, **options):
             return process.returncode
 
 
+def children():
+    """Returns the process IDs of this process's children, after reaping those that have exited."""
+    with contextlib.suppress(ChildProcessError):
+        while os.waitpid(-1, os.WNOHANG)[0]:
+            pass
+    pids = []
+    for status in pathlib.Path("/proc").glob("[0-9]*/status"):
+        with contextlib.suppress(OSError):
+            if f"\nPPid:\t{os.getpid()}\n" in status.read_text(errors="replace"):
+                pids.append(int(status.parent.name))
+    return pids
+
+
+def stop_descendants():
+    """Stops what an interrupted run has left. Tests get SIGTERM and five seconds to clean up, and then SIGKILL."""
+    deadline, signaled = time.monotonic() + 5, set()
+    while pids := children():
+        for pid in pids:
+            if time.monotonic() > deadline:
+                os.kill(pid, signal.SIGKILL)
+            elif pid not in signaled:
+                os.kill(pid, signal.SIGTERM)
+        signaled.update(pids)
+        time.sleep(0.05)
+
+
 def run_ctest(options):
     """Returns ctest's exit code and one Result for each test."""
     report = options.build / "Testing" / "results.xml"
     report.unlink(missing_ok=True)
-    code = run(["ctest", "--preset", "dev", "--parallel", str(JOBS), "--timeout", "600", "--no-label-summary",
+    code = run(["ctest", "--preset", "dev", "--parallel", str(JOBS), "--no-label-summary",
                 "-L" if options.long else "-LE", "long", "-R", options.pattern or ".", "--output-junit", report,
                 "--test-output-size-passed", "10000000"])
     cases = ElementTree.parse(report).iter("testcase") if report.exists() else []
@@ -70,25 +99,19 @@ def print_summary(results, skipped):
         print("== skipped on this machine", *skipped, sep="\n")
     kinds = collections.Counter(result.name.split(".")[0] for result in results)
     failed = [result.name for result in results if not result.has_passed]
-    usage = resource.getrusage(resource.RUSAGE_CHILDREN)
     print("== summary")
     print(f"{len(results)} tests ({', '.join(f'{count} {kind}' for kind, count in sorted(kinds.items()))}) "
           f"with {sum(map(count_cases, results))} cases")
     print(f"{len(results) - len(failed)} passed, {len(failed)} failed{': ' if failed else ''}{' '.join(failed)}")
-    print(f"CPU time of the tests: {usage.ru_utime + usage.ru_stime:.0f} s", flush=True)
+    print(f"CPU time of the tests: {sum(os.times()[2:4]) - CPU_SECONDS_OF_BUILD:.0f} s")
 
 
-def main():
-    parser = argparse.ArgumentParser()
-    parser.add_argument("build", type=pathlib.Path)
-    parser.add_argument("--long", action="store_true")
-    parser.add_argument("--require-all", action="store_true")
-    parser.add_argument("pattern", nargs="?")
-    options = parser.parse_intermixed_args()
-    ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
+def run_tier(options):
+    """Runs the tests and prints the summary. Returns True if all tests passed."""
     code, results = run_ctest(options)
     if not results:
-        sys.exit(f"no test ran in the {'long' if options.long else 'fast'} tier; `ctest --preset dev -N` lists tests")
+        other = "without" if options.long else "with"
+        sys.exit(f"test: no test ran (ctest exited with {code}); if the pattern did not match, try {other} --long")
     if options.long and not options.pattern:
         results.append(run_script(options.build, "mutants", "--always"))
         # A fixed seed makes the result depend on the change alone. scripts/soak uses random seeds.
@@ -96,12 +119,34 @@ def main():
     skipped = sorted({line.rstrip("'\"") for result in results for line in re.findall("NOT TESTED: .*", result.output)})
     print_summary(results, skipped)
     if skipped and options.require_all:
-        sys.exit("some checks were skipped, and --require-all was given")
-    return 0 if code == 0 and all(result.has_passed for result in results) else 1
+        print("some checks were skipped, and --require-all was given")
+        return False
+    return code == 0 and all(result.has_passed for result in results)
+
+
+def main():
+    parser = argparse.ArgumentParser()
+    parser.add_argument("build", type=pathlib.Path)
+    parser.add_argument("start_time", type=float)
+    parser.add_argument("--long", action="store_true")
+    parser.add_argument("--require-all", action="store_true")
+    parser.add_argument("pattern", nargs="?")
+    options = parser.parse_intermixed_args()
+    os.environ.pop("RAFTD_TIER", None)  # cmake/e2e.cmake sets the variable for the tests that need it
+    ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
+    for number in (signal.SIGTERM, signal.SIGHUP):
+        signal.signal(number, signal.default_int_handler)
+    try:
+        # Two runs in one build directory would share result files and raftctl's default ports, so the second waits.
+        fcntl.flock(os.open(options.build, os.O_RDONLY), fcntl.LOCK_EX)
+        has_passed = run_tier(options)
+    except KeyboardInterrupt:
+        return 130
+    finally:
+        stop_descendants()
+    print(f"{'passed in' if has_passed else 'FAILED after'} {time.time() - options.start_time:.0f} s")
+    return 0 if has_passed else 1
 
 
 if __name__ == "__main__":
-    try:
-        sys.exit(main())
-    except KeyboardInterrupt:
-        sys.exit(130)
+    sys.exit(main())
