@@ -49,8 +49,8 @@ else()
     raftd_compile(-Wthread-safety -Wno-unused-private-field -Wno-shadow)  # GCC checks shadowing
 endif()
 # Another compiler or architecture may have new warnings, which must not stop a user's build.
-if(RAFTD_WERROR AND "${CMAKE_CXX_COMPILER_ID} ${CMAKE_CXX_COMPILER_VERSION}" MATCHES "^GNU 12\\."
-   AND NOT CMAKE_CROSSCOMPILING)
+if(RAFTD_WERROR
+   AND "${CMAKE_SYSTEM_PROCESSOR} ${CMAKE_CXX_COMPILER_ID} ${CMAKE_CXX_COMPILER_VERSION}" MATCHES "^x86_64 GNU 12\\.")
     raftd_compile(-Werror)
 endif()
 if(RAFTD_DCHECK)

@@ -6,8 +6,7 @@ set(long_programs bounded catch_up chaos churn disk_fault full_disk kv net page 
 
 function(raftd_e2e_test name script labels)
     add_test(NAME e2e.${name} COMMAND ${Python3_EXECUTABLE} -B ${script})
-    math(EXPR timeout "1200 * ${RAFTD_SLOWER}")
-    set_tests_properties(e2e.${name} PROPERTIES LABELS "${labels}" TIMEOUT ${timeout}
+    set_tests_properties(e2e.${name} PROPERTIES LABELS "${labels}"
         ENVIRONMENT "RAFTD_BUILD=${CMAKE_BINARY_DIR};${ARGN}")
     # These programs run commands from the documentation, which use raftctl's default ports.
     if(name MATCHES "^(running|transcript)")

@@ -14,7 +14,7 @@ function(raftd_fuzz name)
     raftd_cpu_test(fuzz.${name} unit fuzz_replay ${name} ${CMAKE_SOURCE_DIR}/tests/fuzz/corpus/${name})
 endfunction()
 
-# Of the daemon, a fuzz build has only what reads foreign bytes: the long tier waits for it each time.
+# A fuzz build compiles only the daemon's decoders, which keeps the long tier short.
 set(decoders raftd_daemon)
 set(http raftd_asio)
 if(RAFTD_FUZZ)

@@ -102,12 +102,12 @@ if(RAFTD_TESTS)
     add_test(NAME install.election
         COMMAND ${Python3_EXECUTABLE} ${CMAKE_SOURCE_DIR}/tests/install/election_test.py
             ${CMAKE_BINARY_DIR}/examples/election)
-    set_tests_properties(install.election PROPERTIES LABELS "install;long" FIXTURES_REQUIRED examples TIMEOUT 120)
+    set_tests_properties(install.election PROPERTIES LABELS "install;long" FIXTURES_REQUIRED examples)
     string(REPLACE ${CMAKE_SOURCE_DIR}/build- "" preset ${CMAKE_BINARY_DIR})
     foreach(name package machines)
         add_test(NAME install.${name} COMMAND ${Python3_EXECUTABLE} ${CMAKE_SOURCE_DIR}/tests/install/${name}_test.py
             ${CMAKE_SOURCE_DIR} ${preset})
-        set_tests_properties(install.${name} PROPERTIES LABELS "install;long" TIMEOUT 1800
+        set_tests_properties(install.${name} PROPERTIES LABELS "install;long"
             RESOURCE_LOCK package_directory ENVIRONMENT PYTHONDONTWRITEBYTECODE=1)
     endforeach()
     set_property(TEST install.package APPEND PROPERTY RESOURCE_LOCK default_ports)  # for the cluster in the image

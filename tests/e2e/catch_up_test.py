@@ -45,7 +45,7 @@ class CatchUp(unittest.TestCase):
     def test_killed_in_the_middle(self):
         with Cluster(3, start=False) as cluster:
             for name in cluster.names:
-                cluster.configure(name, "log", segment_bytes="4MiB", buffer_bytes="4MiB")
+                cluster.configure(name, "log", buffer_bytes="4MiB")
                 cluster.configure(name, "snapshot", wal_keep_bytes="0", transfer_rate="48MiB")
             cluster.run("start")
             leader = cluster.wait_leader()

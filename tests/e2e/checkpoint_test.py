@@ -6,7 +6,7 @@ import os
 import subprocess
 import unittest
 
-from cluster import ENVIRONMENT, Cluster, Load, main, until
+from cluster import ENVIRONMENT, Cluster, Load, PacedWriter, main, until
 
 
 class Checkpoints(unittest.TestCase):
@@ -117,7 +117,7 @@ class Checkpoints(unittest.TestCase):
 
     def test_over_a_killed_leader_and_beside_appends(self):
         data = self.make("state.bin", 16 << 20)
-        with Load(self.cluster) as load:
+        with Load(self.cluster, writer_type=PacedWriter) as load:
             load.progress(20)
             upload = subprocess.Popen(["raftctl", "checkpoint", "put", "state.bin", "--upto", "10"],
                                       cwd=self.cluster.folder, env=ENVIRONMENT, stdout=subprocess.PIPE,

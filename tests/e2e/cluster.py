@@ -110,7 +110,7 @@ class Cluster:
     def __exit__(self, kind, error, trace):
         stop_processes_in(self.work, self.folder)
         bugs = list(self.bugs())
-        if kind is not None:
+        if kind not in (None, KeyboardInterrupt):
             for log in sorted(self.folder.glob("n*/raftd.log")):
                 print(f"--- {log.parent.name}/raftd.log, its end ---", file=sys.stderr)
                 print("\n".join(log.read_text(errors="replace").splitlines()[-15:]), file=sys.stderr)
@@ -248,7 +248,6 @@ class Writer(threading.Thread):
     because an outcome is unknown or nobody leads is followed by another; no record is ever sent twice."""
 
     ALLOWED_ENDS = {0, 3, 4, 5}
-    PAUSE = 0.02  # seconds after each window of records
 
     def __init__(self, cluster, name, newest, in_flight=16):
         super().__init__(daemon=True)
@@ -286,9 +285,6 @@ class Writer(threading.Thread):
                 if not line:
                     break
                 self._acknowledge(open_records.pop(0), int(line))
-                # With an unpaced writer the test spends most of its CPU time on records that prove nothing more.
-                if len(self.acknowledged) % self.in_flight == 0:
-                    self.stopping.wait(self.PAUSE)
         except BrokenPipeError:
             pass
         with contextlib.suppress(BrokenPipeError):
@@ -315,10 +311,13 @@ class Writer(threading.Thread):
             raise AssertionError(f"writer {self.name_}: {self.failure}")
 
 
-class UnpacedWriter(Writer):
-    """Always has appends in flight, for tests in which a member must die in the middle of one."""
+class PacedWriter(Writer):
+    """Pauses after each window of records to save CPU time. Use Writer if a fault must find appends in flight."""
 
-    PAUSE = 0
+    def _acknowledge(self, record, lsn):
+        super()._acknowledge(record, lsn)
+        if len(self.acknowledged) % self.in_flight == 0:
+            self.stopping.wait(0.02)
 
 
 class SteadyWriter(Writer):
@@ -415,4 +414,14 @@ class TimedResult(unittest.TextTestResult):
 
 
 def main():
+    signals = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+
+    def interrupt(*_):
+        """Unwinds the running test, which stops its clusters. A second signal must not interrupt that cleanup."""
+        for number in signals:
+            signal.signal(number, lambda *_: None)
+        raise KeyboardInterrupt
+
+    for number in signals:
+        signal.signal(number, interrupt)
     unittest.main(testLoader=TierLoader(), testRunner=unittest.TextTestRunner(verbosity=2, resultclass=TimedResult))

@@ -8,7 +8,7 @@ import socket
 import subprocess
 import unittest
 
-from cluster import BASE_PORT, ENVIRONMENT, Cluster, Load, main, raftctl, start_alone, until, verify
+from cluster import BASE_PORT, ENVIRONMENT, Cluster, Load, PacedWriter, main, raftctl, start_alone, until, verify
 
 
 def copy(source, target):
@@ -40,7 +40,7 @@ class Directories(unittest.TestCase):
         return follower, cluster.folder / follower / "data"
 
     def test_wiped(self):
-        with Cluster(3) as cluster, Load(cluster) as load:
+        with Cluster(3) as cluster, Load(cluster, writer_type=PacedWriter) as load:
             follower, data = self.settle(cluster, load)
             cluster.kill(follower)
             shutil.rmtree(data)
@@ -51,7 +51,7 @@ class Directories(unittest.TestCase):
             load.finish()
 
     def test_log_removed(self):
-        with Cluster(3) as cluster, Load(cluster) as load:
+        with Cluster(3) as cluster, Load(cluster, writer_type=PacedWriter) as load:
             follower, data = self.settle(cluster, load)
             cluster.kill(follower)
             shutil.rmtree(data / "wal")
@@ -61,7 +61,7 @@ class Directories(unittest.TestCase):
 
     def test_removed_under_a_running_leader(self):
         """What it would write goes with the process: it acknowledges nothing, and another one leads."""
-        with Cluster(3) as cluster, Load(cluster) as load:
+        with Cluster(3) as cluster, Load(cluster, writer_type=PacedWriter) as load:
             load.progress()
             leader = cluster.wait_leader()
             gone = cluster.folder / "gone"
@@ -75,7 +75,7 @@ class Directories(unittest.TestCase):
             self.end_without(cluster, load, leader)
 
     def test_of_another_member(self):
-        with Cluster(3) as cluster, Load(cluster) as load:
+        with Cluster(3) as cluster, Load(cluster, writer_type=PacedWriter) as load:
             follower, data = self.settle(cluster, load)
             other = next(n for n in cluster.names if n not in (follower, cluster.wait_leader()))
             cluster.kill(follower, other)
@@ -129,7 +129,7 @@ class Directories(unittest.TestCase):
         verify(cluster, load.writers)
 
     def test_put_back_from_an_image(self):
-        with Cluster(3) as cluster, Load(cluster) as load:
+        with Cluster(3) as cluster, Load(cluster, writer_type=PacedWriter) as load:
             follower, data = self.settle(cluster, load)
             cluster.kill(follower)
             image = cluster.work / "image"
@@ -147,7 +147,7 @@ class Directories(unittest.TestCase):
             self.end_without(cluster, load, follower)
 
     def test_copied_and_started_twice(self):
-        with Cluster(3) as cluster, Load(cluster) as load:
+        with Cluster(3) as cluster, Load(cluster, writer_type=PacedWriter) as load:
             follower, data = self.settle(cluster, load)
             cluster.kill(follower)
             twin = cluster.work / "twin"

@@ -3,12 +3,12 @@
 
 import unittest
 
-from cluster import Cluster, Load, UnpacedWriter, long_tier, main, verify
+from cluster import Cluster, Load, long_tier, main, verify
 
 
 class Kill(unittest.TestCase):
     def leaders_die(self, nodes, times):
-        with Cluster(nodes) as cluster, Load(cluster, writer_type=UnpacedWriter) as load:
+        with Cluster(nodes) as cluster, Load(cluster) as load:
             for _ in range(times):
                 load.progress()
                 dead = cluster.wait_leader()
@@ -33,7 +33,7 @@ class Kill(unittest.TestCase):
         self.leaders_die(5, 10)
 
     def all_die(self, nodes, times):
-        with Cluster(nodes) as cluster, Load(cluster, writer_type=UnpacedWriter) as load:
+        with Cluster(nodes) as cluster, Load(cluster) as load:
             for _ in range(times):
                 load.progress()
                 cluster.kill(*cluster.names)

@@ -11,7 +11,7 @@ import sys
 import unittest
 
 import netspaces
-from cluster import ENVIRONMENT, PATIENCE, Cluster, Load, main, raftctl, until, verify
+from cluster import ENVIRONMENT, PATIENCE, Cluster, Load, PacedWriter, main, raftctl, until, verify
 
 TERMS_MAX = 3  # by which a cut and its healing may raise the term
 CUT_MS = 1500  # how long a cut lasts: three election timeouts
@@ -91,7 +91,7 @@ class Net(unittest.TestCase):
         return grown
 
     def each_way(self, nodes):
-        with NetCluster(nodes) as cluster, Load(cluster) as load:
+        with NetCluster(nodes) as cluster, Load(cluster, writer_type=PacedWriter) as load:
             load.progress()
             grown = [self.bear(cluster, load, f"no way from {one} to {other}", [(one, other)])
                      for one, other in itertools.permutations(cluster.names, 2)]
@@ -108,7 +108,7 @@ class Net(unittest.TestCase):
 
     def shape(self, nodes, links, what):
         """Only these pairs can talk."""
-        with NetCluster(nodes) as cluster, Load(cluster) as load:
+        with NetCluster(nodes) as cluster, Load(cluster, writer_type=PacedWriter) as load:
             load.progress()
             apart = [pair for pair in itertools.permutations(cluster.names, 2)
                      if pair not in links and pair[::-1] not in links]
@@ -132,7 +132,7 @@ class Net(unittest.TestCase):
 
     def test_links_that_flap(self):
         """Each member's link to the leader comes and goes, faster than an election."""
-        with NetCluster(3) as cluster, Load(cluster) as load:
+        with NetCluster(3) as cluster, Load(cluster, writer_type=PacedWriter) as load:
             load.progress()
             before = cluster.term()
             for _ in range(8):
@@ -155,7 +155,7 @@ class Net(unittest.TestCase):
                    "two pairs with a bridge")
 
     def test_the_leaders_host_is_unplugged(self):
-        with NetCluster(3) as cluster, Load(cluster) as load:
+        with NetCluster(3) as cluster, Load(cluster, writer_type=PacedWriter) as load:
             for _ in range(3):
                 load.progress()
                 leader = cluster.wait_leader()

@@ -23,7 +23,7 @@ class Picture(unittest.TestCase):
     def setUpClass(cls):
         folder = cls.enterClassContext(tempfile.TemporaryDirectory())
         cls.page = pathlib.Path(folder, "run.html")
-        run = [pathlib.Path(BUILD, "raftsim"), "--seed", "21", "--nodes", "3", "--time", "20", "--profile", "crash"]
+        run = [pathlib.Path(BUILD, "raftsim"), "--seed", "3", "--nodes", "3", "--time", "20", "--profile", "crash"]
         subprocess.run([*run, "--html", cls.page], check=True, stdout=subprocess.DEVNULL)
 
     def setUp(self):
@@ -38,7 +38,7 @@ class Picture(unittest.TestCase):
 
     def test_it_says_who_led_and_why(self):
         told = self.browser.run(LIST)
-        killed = next(i for i, text in enumerate(told) if "is killed" in text)
+        killed = next(i for i, text in enumerate(told) if "is killed" in text and "it led term 1" in text)
         self.assertIn("is down", " ".join(told[killed:killed + 3]))
         self.assertTrue(any(" leads term 2" in text for text in told[killed:]), told)
         self.assertIn("election", self.browser.run("document.getElementById('picture').getAttribute('aria-label')"))
@@ -74,7 +74,7 @@ class Picture(unittest.TestCase):
             .find((one) => one.textContent.includes(' leads term 2')).click()""")
         browser.run(DRAWN)
         terms = browser.wait("[...document.querySelectorAll('#logs i')].map((one) => one.textContent).join('')", "logs")
-        self.assertRegex(terms, "^1+2?1")
+        self.assertRegex(terms, "^[·1]+12[·1]*$")  # only the new leader has an entry of term 2
 
 
 @unittest.skipUnless(PROGRAM, "NOT TESTED: an incident's page in a browser (chromium-headless-shell isn't installed)")

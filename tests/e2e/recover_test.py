@@ -5,7 +5,7 @@ import json
 import shutil
 import unittest
 
-from cluster import BASE_PORT, Cluster, Load, long_tier, main, raftctl, until, verify
+from cluster import BASE_PORT, Cluster, Load, PacedWriter, long_tier, main, raftctl, until, verify
 
 
 class Recover(unittest.TestCase):
@@ -15,7 +15,7 @@ class Recover(unittest.TestCase):
 
     def test_a_new_cluster_goes_on_behind_all_that_the_survivor_had(self):
         with Cluster(3) as cluster:
-            with Load(cluster) as load:
+            with Load(cluster, writer_type=PacedWriter) as load:
                 load.progress(200)
                 cluster.run("member", "set", "n1", "--priority", "3")  # a configuration in the log
                 load.progress()
@@ -55,7 +55,7 @@ class Recover(unittest.TestCase):
             self.assertEqual(done.returncode, 7, done.stderr)
             self.assertIn("of another cluster", done.stderr)
 
-            load = Load(cluster)
+            load = Load(cluster, writer_type=PacedWriter)
             for writer in load.writers:
                 writer.name_ = "new-" + writer.name_
             with load:

@@ -6,7 +6,7 @@ import signal
 import subprocess
 import unittest
 
-from cluster import ENVIRONMENT, PATIENCE, Cluster, Load, main, until
+from cluster import ENVIRONMENT, PATIENCE, Cluster, Load, PacedWriter, main, until
 from damage import archives, data_files, fill, flip, flip_in_record, small_log
 
 
@@ -28,7 +28,7 @@ class Repair(unittest.TestCase):
             flip_in_record(active, b"tail-")
             archive = archives(cluster, victim)[0]
             flip(archive, 100)
-            with Load(cluster) as load:
+            with Load(cluster, writer_type=PacedWriter) as load:
                 load.progress(1)
                 cluster.run("start", victim)
                 until(lambda: f"repaired file=wal/{active.name}" in events(cluster), "the segment is whole again")

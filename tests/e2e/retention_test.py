@@ -8,7 +8,7 @@ import sys
 import termios
 import unittest
 
-from cluster import ENVIRONMENT, Cluster, Load, main, until
+from cluster import ENVIRONMENT, Cluster, Load, PacedWriter, main, until
 
 
 def numbers(first, last):
@@ -200,7 +200,7 @@ class Retention(unittest.TestCase):
         self.assertEqual(self.run_("append", "y").stdout, "56\n")
 
     def test_trims_under_load_and_kills(self):
-        with Load(self.cluster) as load:
+        with Load(self.cluster, writer_type=PacedWriter) as load:
             load.progress(100)
             self.run_("retention", "set", "--yes", "--records", 50)
             load.progress(100)

@@ -70,7 +70,7 @@ class SmallDisks(Cluster):
             os.chmod(disk / "data", 0o700)
             shutil.rmtree(data)
             data.symlink_to(disk / "data")
-            self.configure(name, "log", segment_bytes="4MiB", disk_free_min="12MiB", disk_free_reserve=self.reserve)
+            self.configure(name, "log", disk_free_min="12MiB", disk_free_reserve=self.reserve)
             self.configure(name, "snapshot", wal_keep_bytes="4MiB")
             # So that an end of the mount isn't missed: what isn't the disk's fault is not to look like it.
             self.configure(name, "raft", election_timeout="1s")

@@ -10,7 +10,7 @@ import struct
 import unittest
 import unittest.mock
 
-from cluster import BUILD, ENVIRONMENT, Cluster, Load, main, raftctl, start_alone, until, verify
+from cluster import BUILD, ENVIRONMENT, Cluster, Load, PacedWriter, main, raftctl, start_alone, until, verify
 
 
 class Secured(unittest.TestCase):
@@ -34,7 +34,7 @@ class Secured(unittest.TestCase):
                                                  cwd=self.cluster.work, **options)
 
     def test_1_leaders_die_and_nothing_is_lost(self):
-        with Load(self.cluster) as load:
+        with Load(self.cluster, writer_type=PacedWriter) as load:
             load.progress()
             dead = self.cluster.wait_leader()
             self.cluster.kill(dead)

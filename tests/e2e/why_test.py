@@ -11,7 +11,7 @@ import signal
 import subprocess
 import unittest
 
-from cluster import ENVIRONMENT, PATIENCE, Cluster, main, until
+from cluster import ENVIRONMENT, PATIENCE, Cluster, long_tier, main, until
 
 
 class Why(unittest.TestCase):
@@ -223,6 +223,7 @@ class Why(unittest.TestCase):
             cluster.signal(name, signal.SIGHUP)
         self.heals(cluster)
 
+    @long_tier
     def test_the_disk_hangs(self):
         cluster = self.cluster()
         _, others = self.followers(cluster)

@@ -152,7 +152,9 @@ def guarantee_without_fast_test(tree):
     def is_fast_end_to_end(name):
         kind, program, case, *_ = *name.split("."), "", ""
         source = tree.text.get(f"tests/e2e/{program}_test.py", "")
-        return kind == "e2e" and program not in long_programs and f"@long_tier\n    def {case}(" not in source
+        # The decorator is on the case itself or on the case's class.
+        marked = rf"^(    @long_tier\n(    @.*\n)*|@long_tier\n(@.*\n)*class .*\n(( .*)?\n)*)    def {case}\("
+        return kind == "e2e" and program not in long_programs and not re.search(marked, source, re.M)
 
     for mark, (number, tests) in sections(tree, "docs/guarantees.md").items():
         if not any(is_fast_end_to_end(name) for _, name in tests):
