@@ -6,6 +6,7 @@ A rule is a function of the tree that yields (path, line number, what), with its
 import fnmatch
 import pathlib
 import re
+import shutil
 import subprocess
 
 
@@ -25,12 +26,15 @@ class Tree:
                     pass  # a binary fixture
 
     def _names(self):
-        if (self.root / ".git").exists():
+        """Returns the paths of the source files, without build directories and other ignored files."""
+        if (self.root / ".git").exists() and shutil.which("git"):
             listed = subprocess.run(
                 ["git", "-C", self.root, "ls-files", "--cached", "--others", "--exclude-standard"],
-                check=True, capture_output=True, text=True).stdout
-            return sorted(set(listed.splitlines()))
-        return sorted(str(p.relative_to(self.root)) for p in self.root.rglob("*") if p.is_file())
+                check=False, capture_output=True, text=True)
+            if listed.returncode == 0:  # git refuses a clone that belongs to another user
+                return sorted(set(listed.stdout.splitlines()))
+        tops = [top for top in self.root.iterdir() if not re.fullmatch(r"\.git|\.cache|build|build-.*", top.name)]
+        return sorted(str(p.relative_to(self.root)) for top in tops for p in (top, *top.rglob("*")) if p.is_file())
 
     def matching(self, *patterns):
         for path, text in self.text.items():
