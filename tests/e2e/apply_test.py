@@ -302,7 +302,7 @@ class Apply(unittest.TestCase):
         with Cluster(3) as cluster:
             file, old = File(cluster), str(File(cluster))
             cluster.run("member", "remove", "n3", "--yes")
-            file.write(str(file) + '\n[[member]]\nid = 3\nname = "n9"\npeer = "127.0.0.1:1"\ndata = "n9"\n')
+            file.write(f'{file}\n[[member]]\nid = 3\nname = "n9"\npeer = "127.0.0.1:{BASE_PORT + 9}"\ndata = "n9"\n')
             self.assertIn("former member", cluster.run("member", "apply", check=7).stderr)
             self.assertFalse((cluster.folder / "n9").exists())
             file.write(str(file).replace('name = "n2"', 'name = "x2"'))
