@@ -55,6 +55,15 @@ Result<std::vector<LocalMember>> make_sure(const Context& context, const Located
     return members;
 }
 
+/// Returns true if the member reports that it leads or follows the current leader. Requires a healthy view.
+///
+/// A healthy view alone is not enough after a restart: for one election timeout, the leader still counts its
+/// last contact with the member's previous process.
+bool has_rejoined(const ClusterView& view, const LocalMember& member) {
+    const MemberView* seen = view.find(member.spec.name);
+    return seen == nullptr || seen->status->leader() == view.leader->id;
+}
+
 /// One document for all of them: what is printed of each is shown only if it is an error.
 Exit restart_one(const Context& context, const LocatedCluster& found, const LocalMember& member) {
     const ClusterView before = observe(found, kRestartAskTimeout);
@@ -79,11 +88,14 @@ Exit restart_one(const Context& context, const LocatedCluster& found, const Loca
     const Deadline deadline(context.timeout);
     while (true) {
         const ClusterView after = observe(found, kRestartAskTimeout);
-        if (after.state == ClusterState::healthy) return Exit::done;
-        if (deadline.over())
-            return fail(context, error(Errc::degraded,
-                                       member.spec.name + " was restarted, but " + closing_sentence(after),
+        const bool is_healthy = after.state == ClusterState::healthy;
+        if (is_healthy && has_rejoined(after, member)) return Exit::done;
+        if (deadline.over()) {
+            const std::string problem =
+                is_healthy ? "has not heard from the leader" : closing_sentence(after);
+            return fail(context, error(Errc::degraded, member.spec.name + " was restarted, but " + problem,
                                        "raftctl why"));
+        }
         if (!pause_for(kRestartInterval)) return Exit::interrupted;
     }
 }

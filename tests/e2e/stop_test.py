@@ -36,6 +36,20 @@ class Stop(unittest.TestCase):
                 cluster.run("start", old)
             self.appends_never_fail(cluster, load)
 
+    def test_rolling_restart_waits_until_the_member_follows_the_leader(self):
+        """The leader's last contact with the old process is recent, but says nothing about the new process."""
+        with Cluster(3, start=False) as cluster:
+            for name in cluster.names:
+                cluster.configure(name, "debug", faults=True)
+                cluster.configure(name, "raft", election_timeout="6s")
+            cluster.run("start", "--timeout", "30s")
+            cluster.run("wait", "healthy")
+            leader = cluster.wait_leader()
+            follower = next(name for name in cluster.names if name != leader)
+            cluster.run("fault", "drop", leader, "100", "--to", follower)
+            done = cluster.run("restart", "--rolling", follower, "--timeout", "2s", check=False)
+            self.assertIn(done.returncode, (4, 10), done.stderr)
+
     def test_rolling_restart_under_load(self):
         with Cluster(3) as cluster, Load(cluster) as load:
             load.progress()
