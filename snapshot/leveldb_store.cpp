@@ -4,6 +4,7 @@
 #include <leveldb/cache.h>
 #include <leveldb/db.h>
 #include <leveldb/env.h>
+#include <leveldb/helpers/memenv.h>
 #include <leveldb/write_batch.h>
 
 #include <unordered_map>
@@ -66,6 +67,25 @@ public:
         options_.block_cache = cache_.get();
         options_.info_log = &no_logger_;
         if (env != nullptr) options_.env = env;
+    }
+
+    /// Opens an in-memory copy of the database, because LevelDB rewrites files whenever it opens a database.
+    Result<void> open_copy() {
+        memory_env_.reset(leveldb::NewMemEnv(leveldb::Env::Default()));
+        std::vector<std::string> names;
+        leveldb::Status status = options_.env->GetChildren(path_, &names);
+        for (const std::string& name : names) {
+            const bool is_data = name == "CURRENT" || name.starts_with("MANIFEST-") ||
+                                 name.ends_with(".log") || name.ends_with(".ldb");
+            if (!is_data || !status.ok()) continue;
+            const std::string file = path_ + "/" + name;
+            std::string bytes;
+            status = leveldb::ReadFileToString(options_.env, file, &bytes);
+            if (status.ok()) status = leveldb::WriteStringToFile(memory_env_.get(), bytes, file);
+        }
+        if (!status.ok()) return error_of(status, path_);
+        options_.env = memory_env_.get();
+        return open(false);
     }
 
     Result<void> open(bool create) {
@@ -172,6 +192,7 @@ private:
 
     std::string path_;
     NoLogger no_logger_;
+    std::unique_ptr<leveldb::Env> memory_env_;  // set by open_copy()
     leveldb::Options options_;
     std::unique_ptr<leveldb::Cache> cache_;
     std::unordered_map<std::string, uint64_t> hashes_;  // of each key with its value
@@ -183,18 +204,18 @@ private:
 
 }  // namespace
 
-Result<std::unique_ptr<Store>> LevelDbMaker::open(bool create) {
+Result<std::unique_ptr<Store>> LevelDbMaker::open() {
     auto store = std::make_unique<LevelDbStore>(path_, env_);
-    TRY_VOID(store->open(create));
+    TRY_VOID(store->open(true));
     return std::unique_ptr<Store>(std::move(store));
 }
-
-Result<std::unique_ptr<Store>> LevelDbMaker::open() { return open(true); }
 
 Result<std::unique_ptr<Store>> LevelDbMaker::open_existing() {
     leveldb::Env* env = env_ != nullptr ? env_ : leveldb::Env::Default();
     if (!env->FileExists(path_ + "/CURRENT")) return error(Errc::not_found, path_ + ": no state there");
-    return open(false);
+    auto store = std::make_unique<LevelDbStore>(path_, env_);
+    TRY_VOID(store->open_copy());
+    return std::unique_ptr<Store>(std::move(store));
 }
 
 Result<void> LevelDbMaker::remove() {

@@ -19,13 +19,12 @@ public:
         : path_(std::move(path)), env_(env) {}
     /// Reads and verifies all there is.
     Result<std::unique_ptr<Store>> open() override;
-    /// Like open, but never makes one. Errors besides: not_found, io (also if another process has it open).
+    /// Opens and verifies an in-memory copy of the store, so no file is created or changed. The caller must
+    /// hold the data directory's lock. Errors: not_found if there is no store, damaged, io.
     Result<std::unique_ptr<Store>> open_existing();
     Result<void> remove() override;
 
 private:
-    Result<std::unique_ptr<Store>> open(bool create);
-
     std::string path_;
     leveldb::Env* env_;
 };

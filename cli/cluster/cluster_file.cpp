@@ -70,38 +70,24 @@ void keep_http(const conf::ClusterSpec& before, conf::ClusterSpec& spec) {
             member.http = old->http;
 }
 
-Result<void> write_file(const std::string& path, const FileText& before, conf::ClusterSpec spec) {
+Result<std::string> render_edit(const FileText& before, conf::ClusterSpec spec) {
     keep_http(before.spec, spec);
-    TRY(edited, conf::edit_cluster_toml(before.text, spec));
+    return conf::edit_cluster_toml(before.text, spec);
+}
+
+Result<void> write_file(const std::string& path, const FileText& before, conf::ClusterSpec spec) {
+    TRY(edited, render_edit(before, std::move(spec)));
     return edited == before.text ? Result<void>() : replace_file(path, edited);
 }
 
-}  // namespace
-
-Result<void> write_new_members(LocatedCluster& found, const pb::MemberList& list, const MemberEdit& edit) {
-    if (!found.spec) return {};
-    TRY(lock, FolderLock::take(found.folder, kFileLockPatience));
-    TRY(file, read_file(found.file));
-    conf::ClusterSpec spec = file.spec;
-    for (const conf::MemberSpec& member : edit.put) {
-        if (find_name(list, member.name) != nullptr) continue;
-        std::erase_if(spec.members, [&](const conf::MemberSpec& other) { return other.name == member.name; });
-        spec.members.push_back(member);
-    }
-    TRY_VOID(write_file(found.file, file, spec));
-    found.spec = std::move(spec);
-    return {};
-}
-
-Result<void> update_cluster_file(const LocatedCluster& found, const pb::MemberList& before,
-                                 const pb::MemberList& after, const std::vector<conf::MemberSpec>& made) {
-    if (!found.spec) return {};
-    TRY(lock, FolderLock::take(found.folder, kFileLockPatience));
-    TRY(file, read_file(found.file));
+/// Returns what the file should contain after the membership changed from `before` to `after`.
+conf::ClusterSpec merge_change(const LocatedCluster& found, const FileText& file,
+                               const pb::MemberList& before, const pb::MemberList& after,
+                               const std::vector<conf::MemberSpec>& made) {
     // Of two commands at once, the one whose change came later may write first.
     const uint64_t index =
         std::max<uint64_t>(after.config_index(), 1);  // what init writes stands for the first
-    if (index < file.spec.config_index) return {};
+    if (index < file.spec.config_index) return file.spec;
     const bool in_step = file.spec.config_index >= before.config_index();
     const std::vector<conf::MemberSpec> was = specs_of(before), is = specs_of(after);
     conf::ClusterSpec spec = file.spec;
@@ -130,7 +116,39 @@ Result<void> update_cluster_file(const LocatedCluster& found, const pb::MemberLi
         if (fresh && std::none_of(spec.members.begin(), spec.members.end(), taken))
             spec.members.push_back(member);
     }
-    return write_file(found.file, file, spec);
+    return spec;
+}
+
+/// Returns a membership that is newer than any file, so that merge_change() discards unapplied edits.
+pb::MemberList make_newest_list() {
+    pb::MemberList list;
+    list.set_config_index(UINT64_MAX);
+    return list;
+}
+
+}  // namespace
+
+Result<void> write_new_members(LocatedCluster& found, const pb::MemberList& list, const MemberEdit& edit) {
+    if (!found.spec) return {};
+    TRY(lock, FolderLock::take(found.folder, kFileLockPatience));
+    TRY(file, read_file(found.file));
+    conf::ClusterSpec spec = file.spec;
+    for (const conf::MemberSpec& member : edit.put) {
+        if (find_name(list, member.name) != nullptr) continue;
+        std::erase_if(spec.members, [&](const conf::MemberSpec& other) { return other.name == member.name; });
+        spec.members.push_back(member);
+    }
+    TRY_VOID(write_file(found.file, file, spec));
+    found.spec = std::move(spec);
+    return {};
+}
+
+Result<void> update_cluster_file(const LocatedCluster& found, const pb::MemberList& before,
+                                 const pb::MemberList& after, const std::vector<conf::MemberSpec>& made) {
+    if (!found.spec) return {};
+    TRY(lock, FolderLock::take(found.folder, kFileLockPatience));
+    TRY(file, read_file(found.file));
+    return write_file(found.file, file, merge_change(found, file, before, after, made));
 }
 
 Result<void> check_editable(const LocatedCluster& found, const pb::MemberList& list, const MemberEdit& edit) {
@@ -156,9 +174,12 @@ Result<void> confirm_file(const LocatedCluster& found, const pb::MemberList& lis
 }
 
 Result<void> rebase_file(const LocatedCluster& found, const pb::MemberList& list) {
-    pb::MemberList newer;
-    newer.set_config_index(UINT64_MAX);
-    return update_cluster_file(found, newer, list);
+    return update_cluster_file(found, make_newest_list(), list);
+}
+
+Result<std::string> render_rebased_file(const LocatedCluster& found, const pb::MemberList& list) {
+    TRY(file, read_file(found.file));
+    return render_edit(file, merge_change(found, file, make_newest_list(), list, {}));
 }
 
 std::string file_hint(const LocatedCluster& found, const ClusterView& view) {

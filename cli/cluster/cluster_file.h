@@ -26,6 +26,8 @@ Result<void> confirm_file(const LocatedCluster& found, const pb::MemberList& lis
 /// Takes the cluster's members into a file that is behind. Each keeps its `data`; blocks of members that are
 /// yet to join stay.
 Result<void> rebase_file(const LocatedCluster& found, const pb::MemberList& list);
+/// Returns the text that rebase_file() would write, without changing the file.
+Result<std::string> render_rebased_file(const LocatedCluster& found, const pb::MemberList& list);
 /// For `status`: whether this machine's file is behind, or has edits that wait, and the command for it. Else
 /// empty.
 std::string file_hint(const LocatedCluster& found, const ClusterView& view);

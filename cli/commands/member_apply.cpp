@@ -79,8 +79,21 @@ Result<void> check_in_step(const Context& context, const Wish& wish) {
         "raftctl member apply --rebase takes the cluster's members into the file; then edit it again");
 }
 
-Exit rebase(const Context& context, Wish& wish) {
+/// Prints the contents that --rebase would give the file.
+Exit preview_rebase(const Context& context, const Wish& wish) {
+    const auto text = render_rebased_file(wish.found, wish.list);
+    if (!text) return fail(context, text.error());
+    if (context.output == Output::text)
+        write_out(*text);
+    else
+        print_json(Json::object().add("dry_run", true).add("file", wish.path).add("contents", *text));
+    note(context, "dry run: " + wish.path + " was not changed");
+    return finish_output(context, Exit::done);
+}
+
+Exit rebase(const Context& context, Wish& wish, bool is_dry_run) {
     wish.found.file = wish.path;
+    if (is_dry_run) return preview_rebase(context, wish);
     if (auto written = rebase_file(wish.found, wish.list); !written) return fail(context, written.error());
     note(context, wish.path + " has the cluster's members now");
     if (context.output != Output::text) print_members(context, wish.list);
@@ -114,7 +127,7 @@ Exit member_apply(const Context& context, const MemberFileOptions& options) {
     if (!begun) return fail_change(context, begun.error());
     auto wish = load(context, std::move(begun->found), options.file, options.rebase);
     if (!wish) return fail_change(context, wish.error());
-    if (options.rebase) return rebase(context, *wish);
+    if (options.rebase) return rebase(context, *wish, options.consent.dry_run);
     if (auto in_step = check_in_step(context, *wish); !in_step) return fail_change(context, in_step.error());
     const bool own_file = wish->path == wish->found.file;
     begun->found = std::move(wish->found);
@@ -140,7 +153,8 @@ void add_member_apply(Command& member) {
                     .examples = "raftctl member apply --dry-run\nraftctl member apply"});
     MemberFileOptions& options = apply.runs(member_apply);
     apply.text("FILE", options.file, "another file of that form");
-    apply.flag("--dry-run", options.consent.dry_run, "only show the steps, and what each survives");
+    apply.flag("--dry-run", options.consent.dry_run,
+               "change nothing; show the steps or, with --rebase, the resulting file");
     apply.flag("--yes", options.consent.yes, "don't ask for confirmation; needed where there is no terminal");
     apply.flag("--rebase", options.rebase, "change only the file: take the cluster's members into it");
 }

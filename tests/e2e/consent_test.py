@@ -1,7 +1,9 @@
 """Commands ask before something is lost for good: at a terminal, else they need --yes; never when nothing would be
 lost. And no forgotten variable makes a command remove something elsewhere."""
 
+import hashlib
 import json
+import re
 import shutil
 import subprocess
 import unittest
@@ -76,6 +78,50 @@ class Records(unittest.TestCase):
             self.assertRegex(cluster.run(*limited, check=2).stderr, r"LSN 1 to 2980\b")
             self.assertRegex(cluster.run(*limited, "--dry-run").stdout, r"LSN 1 to 2980\b")
             cluster.run("cursor", "set", "audit", 1, "--hold-max", "1GiB")
+
+
+class DryRun(unittest.TestCase):
+    def read_files(self, cluster):
+        return {file: hashlib.sha256(file.read_bytes()).digest() for file in cluster.work.rglob("*")
+                if file.is_file() and file.name != "LOCK"}
+
+    def read_last_index(self, cluster):
+        return re.search(r"^raftd_last_index.*", cluster.run("debug", "metrics").stdout, re.M)[0]
+
+    def test_no_dry_run_changes_the_log_or_cluster_toml(self):
+        with Cluster(1) as cluster:
+            file = cluster.folder / "cluster.toml"
+            stale = file.read_text()
+            cluster.run("append", "--no-producer", "one", "two")
+            cluster.run("cursor", "set", "audit", 1, "--hold")
+            cluster.run("member", "set", "n1", "--priority", 4)
+            last_index = self.read_last_index(cluster)
+            names = sorted(cluster.folder.iterdir())
+            file.write_text(stale)
+            preview = cluster.run("member", "apply", "--rebase", "--dry-run").stdout
+            document = json.loads(cluster.run("member", "apply", "--rebase", "--dry-run", "-o", "json").stdout)
+            self.assertEqual(file.read_text(), stale)
+            cluster.run("member", "apply", "--rebase")
+            self.assertEqual((preview, document["contents"]), (file.read_text(),) * 2)
+            edited = file.read_text().replace("priority = 4", "priority = 5")
+            file.write_text(edited)
+            for line in ("member apply", "member replace n1 --local", "member remove n1", "trim --before 2",
+                         "retention set --records 1", "cursor set audit 2", "cursor delete audit", "bench failover",
+                         "checkpoint put cluster.toml --upto 1 --trim"):
+                cluster.run(*line.split(), "--dry-run", "--yes", check=False if "remove" in line else 0)
+                self.assertEqual(self.read_last_index(cluster), last_index, line)
+                self.assertEqual((file.read_text(), sorted(cluster.folder.iterdir())), (edited, names), line)
+
+    def test_no_dry_run_changes_the_files_of_a_stopped_member(self):
+        with Cluster(1) as cluster:
+            cluster.run("append", "one")
+            cluster.run("snapshot", "save", "../backup.tar")
+            cluster.run("stop")
+            before = self.read_files(cluster)
+            for line in ("destroy", "snapshot restore ../backup.tar ../new", "snapshot restore n1 ../new",
+                         "recover --force-new-cluster n1"):
+                cluster.run(*line.split(), "--dry-run", "--yes")
+                self.assertEqual(self.read_files(cluster), before, line)
 
 
 class Clusters(unittest.TestCase):
