@@ -1,48 +1,92 @@
 #include "view/events.h"
 
-#include <google/protobuf/struct.pb.h>
-#include <google/protobuf/util/json_util.h>
-
 #include <algorithm>
-#include <map>
+#include <charconv>
 
 #include "view/place.h"
 
 namespace raftd::view {
 namespace {
 
-/// `event key=value`, and the time: of a line as `[logging] format = "json"` writes it.
-std::pair<std::string, std::string> from_json(const std::string& line) {
-    google::protobuf::Struct parts;
-    if (!google::protobuf::util::JsonStringToMessage(line, &parts).ok()) return {};
-    std::string time, event, rest;
-    for (const auto& [key, value] : std::map(parts.fields().begin(), parts.fields().end())) {
-        std::string text = value.string_value();
-        if (value.has_number_value()) text = std::to_string(static_cast<int64_t>(value.number_value()));
-        if (value.has_bool_value()) text = value.bool_value() ? "true" : "false";
-        if (key == "time")
-            time = text;
-        else if (key == "event")
-            event = text;
-        else if (key != "level")
-            rest += " " + key + "=" + (value.has_string_value() ? json_text(text) : text);
+/// Removes one JSON string, number or boolean from the front of `rest` and returns its text. The daemon
+/// escapes only quotes, backslashes and single bytes (as \u00XX).
+std::string pop_json_value(std::string_view& rest) {
+    const bool is_quoted = rest.starts_with('"');
+    std::string value;
+    size_t at = is_quoted;
+    for (; at < rest.size() && (is_quoted ? rest[at] != '"' : rest[at] != ',' && rest[at] != '}'); ++at) {
+        unsigned char byte = 0;
+        if (rest.substr(at).starts_with("\\u00") && at + 6 <= rest.size()) {
+            std::from_chars(&rest[at + 4], &rest[at + 4] + 2, byte, 16);
+            value += static_cast<char>(byte);
+            at += 5;
+            continue;
+        }
+        if (rest[at] == '\\' && at + 1 < rest.size()) ++at;
+        value += rest[at];
     }
-    return {event + rest, time};
+    rest.remove_prefix(std::min(at + is_quoted, rest.size()));
+    return value;
+}
+
+/// Returns `value` as LogLine writes it in the text format.
+std::string quote_log_value(const std::string& value) {
+    std::string quoted;
+    for (const char c : value) {
+        const auto byte = static_cast<unsigned char>(c);
+        if (c == '"' || c == '\\') quoted += '\\';
+        if (byte < ' ' || byte == 0x7f)
+            quoted += {'\\', 'x', "0123456789abcdef"[byte >> 4], "0123456789abcdef"[byte & 15]};
+        else
+            quoted += c;
+    }
+    const bool is_plain = !value.empty() && quoted == value && value.find_first_of(" =") == std::string::npos;
+    return is_plain ? value : '"' + quoted + '"';
+}
+
+struct LogLineParts {
+    std::string time;
+    std::string event;  // `event key=value ...`
+};
+
+/// Reverses format_log_line() for `[logging] format = "json"`. Returns empty parts if the line is incomplete.
+LogLineParts split_json_line(std::string_view rest) {
+    LogLineParts parts;
+    while (rest.starts_with('{') || rest.starts_with(',')) {
+        rest.remove_prefix(1);
+        const std::string key = pop_json_value(rest);
+        if (!rest.starts_with(':')) return {};
+        rest.remove_prefix(1);
+        std::string value = pop_json_value(rest);
+        // The event's own fields follow its name, and one of them may be called "level".
+        if (!parts.event.empty())
+            parts.event += " " + key + "=" + quote_log_value(value);
+        else if (key == "time")
+            parts.time = std::move(value);
+        else if (key == "event")
+            parts.event = std::move(value);
+    }
+    return rest == "}" ? parts : LogLineParts{};
+}
+
+LogLineParts split_log_line(const std::string& line) {
+    if (line.starts_with('{')) return split_json_line(line);
+    const size_t end = line.find(' '), begin = line.find(' ', end + 1);  // TIME LEVEL EVENT KEY=VALUE ...
+    if (begin == std::string::npos) return {};
+    return {line.substr(0, end), line.substr(begin + 1)};
 }
 
 }  // namespace
 
+std::string parse_log_event(const std::string& line) { return split_log_line(line).event; }
+
+std::string_view event_name(std::string_view event) { return event.substr(0, event.find(' ')); }
+
 std::optional<EventEntry> event_of_log(const std::string& member, const std::string& line) {
-    std::string event, time;
-    if (line.starts_with('{')) {
-        std::tie(event, time) = from_json(line);
-    } else if (const size_t end = line.find(' '), begin = line.find(' ', end + 1);
-               begin != std::string::npos) {
-        time = line.substr(0, end), event = line.substr(begin + 1);  // TIME LEVEL EVENT KEY=VALUE ...
-    }
-    const auto ms = parse_time(time);
-    if (!ms || event.empty()) return std::nullopt;
-    return EventEntry{*ms, member, event};
+    LogLineParts parts = split_log_line(line);
+    const auto ms = parse_time(parts.time);
+    if (!ms || parts.event.empty()) return std::nullopt;
+    return EventEntry{*ms, member, std::move(parts.event)};
 }
 
 std::vector<std::pair<std::string, std::string>> event_fields(const std::string& line) {

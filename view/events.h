@@ -16,6 +16,14 @@ struct EventEntry {
     std::string member, line;
 };
 
+/// Returns the `event key=value ...` part of a log line in text or JSON format, or "" if there is none. Code
+/// that interprets log lines must use this function or event_of_log(), because the operator chooses the
+/// format.
+std::string parse_log_event(const std::string& line);
+
+/// Returns the first word of `event key=value ...`.
+std::string_view event_name(std::string_view event);
+
 /// From a line of a member's log, as text or JSON. Nothing: it has no time.
 std::optional<EventEntry> event_of_log(const std::string& member, const std::string& line);
 

@@ -24,24 +24,21 @@ Ending ending_in(const std::string& event) {
 
 Ending ending_of(const std::vector<std::string>& lines) {
     for (auto line = lines.rbegin(); line != lines.rend(); ++line) {
-        for (const char* event : {" fatal ", " start_failed ", " check_failed "}) {
-            size_t at = line->find(event);
-            if (at != std::string::npos) return ending_in(line->substr(at + 1));
-        }
-        bool alive =
-            line->find(" stopped ") != std::string::npos || line->find(" recovered ") != std::string::npos;
-        if (alive) return {};  // the lines before are of an earlier run, or it stopped as asked
+        const std::string event = parse_log_event(*line);
+        const std::string_view name = event_name(event);
+        if (name == "fatal" || name == "start_failed" || name == "check_failed") return ending_in(event);
+        // Either the member stopped on request, or the preceding lines belong to an earlier run.
+        if (name == "stopped" || name == "recovered") return {};
     }
     return {};
 }
 
 Ending refusal_in(const std::vector<std::string>& lines) {
     for (auto line = lines.rbegin(); line != lines.rend(); ++line) {
-        if (line->find(" peer_linked ") != std::string::npos) return {};
-        for (const char* event : {" refused_by_peer ", " peer_refused "}) {
-            size_t at = line->find(event);
-            if (at != std::string::npos) return ending_in(line->substr(at + 1));
-        }
+        const std::string event = parse_log_event(*line);
+        const std::string_view name = event_name(event);
+        if (name == "peer_linked") return {};
+        if (name == "refused_by_peer" || name == "peer_refused") return ending_in(event);
     }
     return {};
 }

@@ -11,7 +11,8 @@ namespace raftd::cli {
 
 using view::Ending;
 
-/// `lines`: the last ones of a raftd.log, in text.
+/// Returns why the daemon exited, given the last lines of its log in text or JSON format. The result is empty
+/// if the last run logged no error on exit.
 Ending ending_of(const std::vector<std::string>& lines);
 /// Why another member and this one don't get along, when that is the last that was heard of any; empty: they
 /// do.

@@ -9,6 +9,7 @@
 #include "cli/files/tls_files.h"
 #include "cli/text/deadline.h"
 #include "conf/units.h"
+#include "view/events.h"
 
 namespace raftd::cli {
 namespace {
@@ -60,7 +61,7 @@ Result<void> start_gate(const Context& context, const LocatedCluster& found, con
         look_after(launched);
         const std::vector<std::string> lines = its_log(launched, kGateLogLines);
         const bool started = std::ranges::any_of(
-            lines, [](const std::string& line) { return line.find(" info started ") != std::string::npos; });
+            lines, [](const std::string& line) { return event_name(parse_log_event(line)) == "started"; });
         if ((launched.service ? serves(gate) : started) && !launched.exit) return {};
         if (launched.exit || deadline.over()) {
             std::string text = launched.exit ? "ended at once" : "doesn't listen yet";

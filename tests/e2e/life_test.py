@@ -139,6 +139,17 @@ class Start(unittest.TestCase):
             self.assertNotIn("n1 started", done.stderr)
             self.assertIn("n2 started", done.stderr)
 
+    def test_start_and_why_read_a_json_log(self):
+        with Cluster(1, start=False) as cluster:
+            (cluster.folder / "n1" / "data" / "snapshot" / "CURRENT").write_text("corrupt")
+            results = []
+            for old_line, log_format in (('# format = "text"', "text"), ('format = "text"', "json")):
+                edit(cluster.folder / "n1" / "raftd.toml", old_line, f'format = "{log_format}"')
+                (cluster.folder / "n1" / "raftd.log").unlink(missing_ok=True)
+                results.append((hints_of(cluster.run("start", check=1)), cluster.run("why", check=False).stdout))
+            self.assertIn("CURRENT", results[0][1])
+            self.assertEqual(results[1], results[0])
+
     def test_a_port_of_another_cluster(self):
         with Cluster(1) as cluster:
             raftctl("init", "second", "--nodes", 1, "--base-port", BASE_PORT + 50, cwd=cluster.work)

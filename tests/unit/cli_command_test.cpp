@@ -3,6 +3,7 @@
 #include <gtest/gtest.h>
 
 #include "cli/cluster/ending.h"
+#include "io/asio/log_file.h"
 
 namespace raftd::cli {
 namespace {
@@ -91,6 +92,25 @@ TEST(Ending, IsThatOfTheLastLife) {
     EXPECT_EQ(ending_of({"T error fatal why=\"no room\" exit=20", "T info recovered member=n1"}).why, "");
     EXPECT_EQ(ending_of({"T error check_failed left=1 right=2"}).why, "check_failed left=1 right=2");
     EXPECT_EQ(ending_of({}).why, "");
+}
+
+TEST(Ending, IsTheSameInBothLogFormats) {
+    for (const bool is_json : {false, true}) {
+        const auto format = [is_json](std::string_view event) {
+            std::string line = io::asio::format_log_line(is_json, 0, LogLevel::error, event);
+            line.pop_back();
+            return line;
+        };
+        const std::string fatal = format("fatal why=\"no /d\xc3\xa4ta,} \\\\ \\x0a\" hint=mount exit=20");
+        EXPECT_EQ(ending_of({fatal}).why, "no /d\xc3\xa4ta,} \\ \\x0a (exit code 20)");
+        EXPECT_EQ(ending_of({fatal}).hint, "mount");
+        EXPECT_EQ(ending_of({fatal, format("recovered member=n1")}).why, "");
+        EXPECT_EQ(ending_of({format("reload_failed why=\"a fatal typo\"")}).why, "");
+        EXPECT_EQ(ending_of({format("check_failed right=2 level=1")}).why, "check_failed right=2 level=1");
+        const std::string refused = format("refused_by_peer why=\"another cluster\"");
+        EXPECT_EQ(refusal_in({refused}).why, "another cluster");
+        EXPECT_EQ(refusal_in({refused, format("peer_linked peer=n2")}).why, "");
+    }
 }
 
 TEST(Exit, FollowsTheErrorCode) {
