@@ -114,6 +114,8 @@ int main(int count, char** arguments) {
         if (exit == cli::Exit::interrupted) cli::end_by_interrupt();
         return static_cast<int>(exit);
     } catch (const std::exception& e) {  // such as a working folder that was removed
-        return static_cast<int>(cli::fail({}, error(Errc::failed, e.what())));
+        cli::Context context;
+        context.output = cli::output_of({arguments + 1, arguments + count});
+        return static_cast<int>(cli::fail(context, error(Errc::failed, e.what())));
     }
 }

@@ -63,6 +63,7 @@ MemberAnswer told_by(const std::string& endpoint, client::Reply reply, Duration 
     else
         told.failure = hung.try_emplace(endpoint, told.failure + " within " + text_of_duration(timeout))
                            .first->second.failure;
+    record_endpoint_result(endpoint, told.answer ? "ok" : told.failure);
     if (told.answer) remember_denial(*told.answer);
     if (reply.code == Errc::denied)
         denial = error(Errc::denied, endpoint + " " + told.failure, way_in(told.failure));

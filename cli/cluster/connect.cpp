@@ -71,7 +71,7 @@ Exit fail_with_cluster(const Context& context, const Connected& connected, Error
     error.what = before + error.what;
     std::vector<Tried> tried;
     for (const auto& member : connected.client.cluster().members)
-        tried.push_back({member.address, member.result.empty() ? "not asked" : member.result});
+        tried.push_back({member.address, member.result});
     bool nobody = error.code == Errc::unavailable || error.code == Errc::unreachable;
     if (nobody && error.hint.empty()) error.hint = "raftctl why";
     return fail(context, error, {}, tried);

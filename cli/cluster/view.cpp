@@ -58,6 +58,7 @@ ClusterView observe(const LocatedCluster& found, const AskStatus& ask) {
         answers = ask(endpoints);
         view = view_of(answers, found.spec);
     }
+    if (view.state == ClusterState::unavailable) record_no_leader(closing_sentence(view));
     return view;
 }
 

@@ -22,6 +22,8 @@ int interrupt_pipe[2] = {-1, -1};
 int output_error = 0;  // errno of the first failed write to standard output
 bool output_begun = false;
 std::string* kept_output = nullptr;  // of the PrintedText that lives
+std::vector<Tried> endpoint_results;
+std::string no_leader_summary;
 
 void on_interrupt(int signal) {
     interrupt_seen = signal;
@@ -99,6 +101,18 @@ std::string hint_for(const Context& context, const std::string& hint) {
     }
     return named;
 }
+
+/// Returns `tried`, completed with the recorded results for the endpoints that it has no result for.
+std::vector<Tried> add_recorded_results(std::vector<Tried> tried) {
+    for (const Tried& recorded : endpoint_results) {
+        const auto known = std::ranges::find(tried, recorded.endpoint, &Tried::endpoint);
+        if (known == tried.end())
+            tried.push_back(recorded);
+        else if (known->result.empty())
+            *known = recorded;
+    }
+    return tried;
+}
 }  // namespace
 
 std::string (*denied_hint)() = [] { return std::string(); };
@@ -106,6 +120,16 @@ std::string (*denied_hint)() = [] { return std::string(); };
 Errc code_of(const Error& error) {
     return error.what.ends_with(std::strerror(EACCES)) ? Errc::denied : error.code;
 }
+
+void record_endpoint_result(const std::string& endpoint, std::string result) {
+    const auto known = std::ranges::find(endpoint_results, endpoint, &Tried::endpoint);
+    if (known == endpoint_results.end())
+        endpoint_results.push_back({endpoint, std::move(result)});
+    else
+        known->result = std::move(result);
+}
+
+void record_no_leader(std::string summary) { no_leader_summary = std::move(summary); }
 
 Exit fail(const Context& context, const Error& given, std::string_view word,
           const std::vector<Tried>& tried) {
@@ -122,9 +146,14 @@ Exit fail(const Context& context, const Error& given, std::string_view word,
         if (!error.hint.empty()) to_stderr("hint: " + shown_message(error.hint));
         return exit;
     }
+    if (word.empty() && error.code == Errc::unavailable && !no_leader_summary.empty() &&
+        error.what.find(no_leader_summary) != std::string::npos)
+        word = "no_leader";
     Json endpoints = Json::array();
-    for (const Tried& one : tried)
-        endpoints.add(Json::object().add("endpoint", one.endpoint).add("result", one.result));
+    for (const Tried& one : add_recorded_results(tried))
+        endpoints.add(Json::object()
+                          .add("endpoint", one.endpoint)
+                          .add("result", one.result.empty() ? "not asked" : one.result));
     print_json(Json::object().add("error", Json::object()
                                                .add("code", word.empty() ? name_of(error.code) : word)
                                                .add("message", error.what)

@@ -191,6 +191,23 @@ class Status(unittest.TestCase):
             said = cluster.run(*line.split(), "--timeout", "1h", check=3).stderr
             self.assertIn("no member of the cluster answered", said)
 
+    def test_json_errors_have_a_specific_code_and_list_the_endpoints(self):
+        cluster = self.cluster(start=False)
+        endpoints = re.findall(r'^client = "(.*?)"', (cluster.folder / "cluster.toml").read_text(), re.M)
+
+        def check(lines, exit_code, code):
+            for line in lines:
+                with self.subTest(line, code=code):
+                    error = json.loads(cluster.run(*line.split(), "-o", "json", check=exit_code).stdout)["error"]
+                    self.assertEqual(error["code"], code)
+                    results = {one["endpoint"]: one["result"] for one in error["endpoints"]}
+                    self.assertLessEqual(set(endpoints), set(results))
+                    self.assertIn("refused", results[endpoints[2]])
+
+        check(["append x", "member list", "events", "verify", "snapshot save x.tar"], 3, "unreachable")
+        cluster.run("start", "n1", "--wait", "ready")
+        check(["append x", "member list", "wait leader --timeout 2s"], 4, "no_leader")
+
     def test_a_directory_that_was_moved_is_missed_though_nothing_is_written(self):
         cluster = self.cluster(1)
         (cluster.folder / "n1/data").rename(cluster.work / "moved")

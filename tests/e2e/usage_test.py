@@ -3,6 +3,7 @@
 command is run here, as it is printed."""
 
 import contextlib
+import json
 import os
 import pathlib
 import pty
@@ -97,6 +98,8 @@ class Folders(unittest.TestCase):
             raftctl("fsck", cwd=folder)
 
     def test_a_working_folder_that_was_removed(self):
+        done = follow("mkdir gone && cd gone && rmdir ../gone && raftctl init x -o json", self.work)
+        self.assertEqual(json.loads(done.stdout)["error"]["exit"], done.returncode)
         done = follow("mkdir gone && cd gone && rmdir ../gone && raftctl init x", self.work)
         self.assertEqual((done.returncode, done.stderr[:9]), (1, "raftctl: "), done.stderr)
 
