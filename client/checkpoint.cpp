@@ -1,5 +1,6 @@
 // Client: checkpoints up and down. An upload is one part at a time, each acknowledged when it is committed,
 // so appends of others find their place between; what was lost with an answer is sent again.
+#include <algorithm>
 #include <cstring>
 
 #include "client/client_parts.h"
@@ -32,6 +33,55 @@ Result<Checkpoint> only(const LeaderAnswer& answer) {
     return checkpoint_of(answer.retained->checkpoints(0));
 }
 
+/// Passes the stored parts of a checkpoint or an unfinished upload to `write`, up to the part that ends at
+/// byte `length`.
+Result<void> download(Client& client, const Checkpoint& checkpoint, uint64_t length,
+                      const std::function<Result<void>(ByteView)>& write) {
+    TailOptions wanted;
+    wanted.from = From::chunks;
+    wanted.value = checkpoint.id;
+    Tail stream = client.tail(wanted);
+    uint64_t at = 0;
+    while (at < length) {
+        Record some[32];
+        const size_t count = stream.next(some, milliseconds(100));
+        for (size_t i = 0; i < count && at < length; ++i) {
+            pb::Command command;
+            if (!command.ParseFromArray(some[i].data.data(), static_cast<int>(some[i].data.size()))) continue;
+            // Other commands lie between. The parts are taken as the members took them.
+            const pb::CheckpointPart& part = command.request().put_checkpoint();
+            const uint64_t end = part.offset() + part.data().size();
+            if (part.upto() != raw(checkpoint.upto) || part.size() != checkpoint.size ||
+                part.sha256() != as_text(ByteView(checkpoint.sha256)) || part.offset() > at || end <= at ||
+                end > checkpoint.size)
+                continue;
+            const ByteView data = as_bytes(part.data()).subspan(at - part.offset());
+            TRY_VOID(write(data));
+            at += data.size();
+        }
+        if (count != 0 || !stream.ended()) continue;
+        if (auto why = stream.failure()) return *why;
+        return error(Errc::damaged, "the log ends before the checkpoint does");
+    }
+    return {};
+}
+
+/// Compares the stored bytes of an upload with the next bytes from `read`. The members never check the
+/// SHA-256, so another client may have uploaded different bytes under the same one.
+Result<void> compare_stored(Client& client, const Checkpoint& upload,
+                            const std::function<Result<void>(MutableBytes)>& read) {
+    std::vector<std::byte> expected;
+    return download(client, upload, upload.received, [&](ByteView stored) -> Result<void> {
+        expected.resize(stored.size());
+        TRY_VOID(read(expected));
+        if (std::ranges::equal(stored, expected)) return {};
+        return error(Errc::damaged,
+                     "cannot store the checkpoint for LSN " + std::to_string(raw(upload.upto)) +
+                         ": an earlier upload has the same SHA-256 but different bytes",
+                     "store a checkpoint for a later LSN");
+    });
+}
+
 }  // namespace
 
 Result<Checkpoint> Client::put_checkpoint(Lsn upto, uint64_t size, const std::array<std::byte, 32>& sha256,
@@ -44,13 +94,17 @@ Result<Checkpoint> Client::put_checkpoint(Lsn upto, uint64_t size, const std::ar
     part.set_sha256(std::string(as_text(ByteView(sha256))));
     const uint64_t most = std::min(kPartBytesMax, cluster().limits.batch_bytes_max - kPartHeadBytes);
     Checkpoint there;
-    for (uint64_t at = 0; at < size || there.id == 0;) {
+    TRY(stored, checkpoints());
+    for (const Checkpoint& one : stored)
+        if (one.upto == upto && one.size == size && one.sha256 == sha256) there = one;
+    if (there.received > 0) TRY_VOID(compare_stored(*this, there, read));
+    for (uint64_t at = there.received; at < size || there.id == 0;) {
         std::string& data = *part.mutable_data();
         data.resize(std::min(most, size - at));
         if (!data.empty()) TRY_VOID(read({reinterpret_cast<std::byte*>(data.data()), data.size()}));
         part.set_offset(at);
         at += data.size();
-        if (there.id != 0 && at <= there.received) continue;  // of an upload that broke off
+        if (there.id != 0 && at <= there.received) continue;  // a concurrent upload is further along
         TRY(answer, parts_->ask(request.SerializeAsString(), {}));
         TRY(kept, only(answer));
         there = kept;
@@ -70,33 +124,7 @@ Result<std::vector<Checkpoint>> Client::checkpoints() {
 
 Result<void> Client::get_checkpoint(const Checkpoint& checkpoint,
                                     const std::function<Result<void>(ByteView)>& write) {
-    TailOptions wanted;
-    wanted.from = From::chunks;
-    wanted.value = checkpoint.id;
-    Tail stream = tail(wanted);
-    uint64_t at = 0;
-    while (at < checkpoint.size) {
-        Record some[32];
-        const size_t count = stream.next(some, milliseconds(100));
-        for (size_t i = 0; i < count && at < checkpoint.size; ++i) {
-            pb::Command command;
-            if (!command.ParseFromArray(some[i].data.data(), static_cast<int>(some[i].data.size()))) continue;
-            // Other commands lie between. The parts are taken as the members took them.
-            const pb::CheckpointPart& part = command.request().put_checkpoint();
-            const uint64_t end = part.offset() + part.data().size();
-            if (part.upto() != raw(checkpoint.upto) || part.size() != checkpoint.size ||
-                part.sha256() != as_text(ByteView(checkpoint.sha256)) || part.offset() > at || end <= at ||
-                end > checkpoint.size)
-                continue;
-            const ByteView data = as_bytes(part.data()).subspan(at - part.offset());
-            TRY_VOID(write(data));
-            at += data.size();
-        }
-        if (count != 0 || !stream.ended()) continue;
-        if (auto why = stream.failure()) return *why;
-        return error(Errc::damaged, "the log ends before the checkpoint does");
-    }
-    return {};
+    return download(*this, checkpoint, checkpoint.size, write);
 }
 
 }  // namespace raftd::client

@@ -117,10 +117,15 @@ public:
     Result<void> delete_cursor(std::string_view name);
 
     // Checkpoints (client/checkpoint.cpp).
-    /// Uploads `size` bytes that `read` gives in order: it fills its argument, all of it, and must give the
-    /// very bytes of that SHA-256. An upload of them that broke off is continued, and its parts aren't
-    /// compared. The checkpoint isn't visible before it is complete. Errors besides: not_found (`upto` is
-    /// beyond the end, or trimmed past), conflict (there is one for as many records), and those of `read`.
+    /// Uploads a checkpoint of `size` bytes, which becomes visible when it is complete. Each call to `read`
+    /// must fill its argument with the next bytes of the data that has the given SHA-256.
+    ///
+    /// An earlier upload with the same LSN, size and SHA-256 is compared with the data and then resumed.
+    /// Parts from a concurrent upload are not compared, so verify the result with get_checkpoint() before
+    /// trimming.
+    ///
+    /// Fails with not_found if `upto` is beyond the end or was trimmed, with conflict if a checkpoint for
+    /// `upto` or a later LSN exists, with damaged if the earlier upload differs, or with the error of `read`.
     Result<Checkpoint> put_checkpoint(Lsn upto, uint64_t size, const std::array<std::byte, 32>& sha256,
                                       const std::function<Result<void>(MutableBytes)>& read);
     /// Oldest first; uploads too.

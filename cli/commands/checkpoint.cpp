@@ -86,9 +86,8 @@ std::string hex_of(const Sha256& sum) {
     return text;
 }
 
-/// A file that gives the bytes that were hashed, or none. An upload that broke off goes on after the parts
-/// that the cluster has: if one of them came from another content, the checkpoint would never match its
-/// SHA-256. So each block is compared before any of it is sent.
+/// A file that is hashed first and then read again. A read fails if the file has changed in between, because
+/// the uploaded checkpoint would not match its SHA-256.
 class HashedFile {
 public:
     static Result<HashedFile> open(const std::string& path) {
@@ -170,6 +169,25 @@ void tell_progress(const Context& context, uint64_t& done, uint64_t more, uint64
         progress(context, text_of_bytes(done) + " of " + text_of_bytes(all));
 }
 
+/// Passes the stored bytes of a checkpoint to `write`, and fails if they do not match its SHA-256.
+Result<void> download_verified(const Context& context, client::Client& client,
+                               const client::Checkpoint& wanted,
+                               const std::function<Result<void>(ByteView)>& write) {
+    snapshot::Sha256Hasher hasher;
+    uint64_t fetched = 0;
+    TRY_VOID(client.get_checkpoint(wanted, [&](ByteView bytes) -> Result<void> {
+        if (interrupted()) return interrupted_error();
+        tell_progress(context, fetched, bytes.size(), wanted.size);
+        hasher.add(bytes);
+        return write(bytes);
+    }));
+    if (hasher.result() == wanted.sha256) return {};
+    return error(Errc::damaged,
+                 "the checkpoint for LSN " + std::to_string(raw(wanted.upto)) +
+                     " doesn't match its SHA-256: it was damaged before it was uploaded",
+                 "store a checkpoint for a later LSN");
+}
+
 /// Into a temporary file, renamed once it is complete and correct; or to standard output.
 Result<void> fetch(const Context& context, client::Client& client, const client::Checkpoint& wanted,
                    const std::string& path) {
@@ -179,20 +197,11 @@ Result<void> fetch(const Context& context, client::Client& client, const client:
         TRY(begun, NewContent::begin(path));
         file.emplace(std::move(begun));
     }
-    snapshot::Sha256Hasher hasher;
-    uint64_t fetched = 0;
-    auto got = client.get_checkpoint(wanted, [&](ByteView bytes) -> Result<void> {
-        if (interrupted()) return interrupted_error();
-        tell_progress(context, fetched, bytes.size(), wanted.size);
-        hasher.add(bytes);
+    TRY_VOID(download_verified(context, client, wanted, [&](ByteView bytes) -> Result<void> {
         if (!file && !write_out(as_text(bytes))) return error(Errc::closed, "the reader has gone");
         return file ? file->add(bytes) : Result<void>();
-    });
-    Result<void> done = got;
-    if (done && hasher.result() != wanted.sha256)
-        done = error(Errc::damaged, "the checkpoint for LSN " + std::to_string(raw(wanted.upto)) +
-                                        " doesn't match its SHA-256: it was damaged before it was uploaded");
-    return done && file ? file->finish() : done;
+    }));
+    return file ? file->finish() : Result<void>();
 }
 
 Exit checkpoint_put(const Context& context, const CheckpointOptions& options) {
@@ -216,6 +225,10 @@ Exit checkpoint_put(const Context& context, const CheckpointOptions& options) {
     if (!done && interrupted()) return Exit::interrupted;
     if (!done) return fail_with_cluster(context, *connected, done.error());
     if (options.trim) {
+        // The records cannot be brought back, so first read back the bytes that will replace them.
+        auto verified = download_verified(context, client, *done, [](ByteView) { return Result<void>(); });
+        if (!verified)
+            return fail_with_cluster(context, *connected, verified.error(), "nothing was trimmed: ");
         auto trimmed = client.trim(Lsn{options.upto + 1});
         if (!trimmed) return fail_with_cluster(context, *connected, trimmed.error());
         if (trimmed->first <= Lsn{options.upto})
@@ -304,7 +317,8 @@ void add_checkpoint(Command& raftctl) {
     CheckpointOptions& options = put.runs(checkpoint_put);
     put.text("FILE", options.file, "file with the state, or `-` for standard input").required();
     put.number("--upto LSN", options.upto, "the last record that the state includes", {1}).required();
-    put.flag("--trim", options.trim, "then delete the records up to there, after asking");
+    put.flag("--trim", options.trim,
+             "then verify the stored checkpoint and, after confirmation, delete the records up to LSN");
     put.consent(options.consent);
     Command& get =
         checkpoint.add({.name = "get",

@@ -82,7 +82,8 @@ Result<Lsn> upload(Client& client, const Store& store, Lsn upto, Lsn unless) {
         left.remove_prefix(into.size());
         return Result<void>();
     }));
-    TRY_VOID(client.trim(upto + 1));  // it stands for them
+    if (auto stored = load(client, put); !stored) return stored.error();  // verifies the SHA-256
+    TRY_VOID(client.trim(upto + 1));                                      // it stands for them
     return put.upto;
 }
 

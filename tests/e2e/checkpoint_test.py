@@ -6,6 +6,7 @@ import os
 import subprocess
 import unittest
 
+import wire
 from cluster import ENVIRONMENT, Cluster, Load, PacedWriter, main, until
 
 
@@ -66,6 +67,23 @@ class Checkpoints(unittest.TestCase):
         self.run_("wait", "healthy")
         self.assertEqual(self.fetched(), other)
         self.assertEqual([c["upto"] for c in self.listed()], [30])
+
+    def test_a_wrong_upload_with_the_same_hash_is_not_resumed_and_nothing_is_trimmed(self):
+        self.run_("append", "one", "two")
+        data = self.make("state.bin", 1000)
+        for upto, stored in ((1, 400), (2, 1000)):  # an unfinished upload, and a complete one
+            def upload_zeros(upto=upto, stored=stored):
+                members = json.loads(self.run_("member", "list", "-o", "json").stdout)["members"]
+                host, port = next(one["client"] for one in members if one["leader"]).split(":")
+                with wire.greet((host, int(port))) as connection:
+                    connection.sendall(wire.put_checkpoint(1, upto, 1000, hashlib.sha256(data).digest(), bytes(stored)))
+                    wire.receive(connection)
+                return any(one["upto"] == upto for one in self.listed())
+            until(upload_zeros, "the wrong upload")
+            done = self.run_("checkpoint", "put", "state.bin", "--upto", upto, "--trim", "--yes", check=8)
+            self.assertIn("different bytes", done.stderr)
+            self.assertEqual(self.listed()[-1]["received"], stored)
+            self.assertEqual(self.run_("tail", "-n", "all").stdout, "one\ntwo\n")
 
     def test_a_dash_is_a_pipe(self):
         self.run_("append", stdin="one\ntwo\nthree\n")

@@ -5,6 +5,7 @@ import socket
 import struct
 
 HELLO_OK = 2
+PUT_CHECKPOINT = 86  # field number in the message Request
 COMMITTED, BAD_BATCH = 0, 5
 
 _xxhash = ctypes.CDLL("libxxhash.so.0")
@@ -39,6 +40,17 @@ def greet(where):
 def status(stream):
     """The shortest question there is; its answer has some KiB."""
     return frame(40, stream, struct.pack("<I", 6) + bytes.fromhex("0a00"))
+
+
+def varint(number):
+    return bytes([number]) if number < 128 else bytes([number & 127 | 128]) + varint(number >> 7)
+
+
+def put_checkpoint(stream, upto, size, sha256, data):
+    """Returns a request that uploads the first part of a checkpoint."""
+    part = b"\x08" + varint(upto) + b"\x10" + varint(size) + b"\x1a\x20" + sha256 + b"\x2a" + varint(len(data)) + data
+    message = varint(PUT_CHECKPOINT << 3 | 2) + varint(len(part)) + part
+    return frame(40, stream, struct.pack("<I", 4 + len(message)) + message)
 
 
 def follow(stream):
