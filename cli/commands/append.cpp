@@ -76,11 +76,8 @@ public:
         else
             for (const std::string& file : options_.files) take_file(file);
         if (passed_over_.left() > 0 && !stop() && !input_error_ && !given_up_)
-            other_input(
-                error(Errc::bad_input, "the input ends after " + std::to_string(passed_over_.passed()) +
-                                           " records, and " + options_.producer + " has appended " +
-                                           std::to_string(passed_over_.passed() + passed_over_.left()) +
-                                           " before: this is a different input"));
+            other_input(error(Errc::bad_input,
+                              "the input ends after " + shortfall() + ": this is a different input"));
         flush_batch();
         while (!interrupted() && client_.open_appends() > 0) turn(-1);
         return finish();
@@ -244,6 +241,7 @@ private:
             if (ready || client_.open_appends() > 0) busy_at = client_.now();
             if (unread_ && client_.now() > busy_at + kUnreadPatience) given_up_ = true;
             if (given_up_) return;
+            if (!ready && passed_over_.left() > 0) report_short_input(client_.now() - busy_at);
             if (!ready) continue;
             ssize_t count = ::read(input, buffer.data(), buffer.size());
             if (count < 0 && (errno == EINTR || errno == EAGAIN)) continue;
@@ -260,6 +258,19 @@ private:
             if (!cut) return bad_input(cut.error());
             if (count == 0) return;
         }
+    }
+
+    std::string shortfall() const { return passed_over_.describe_shortfall(options_.producer); }
+
+    /// Warns while --resume waits for input to skip, and fails once the input has been idle for --timeout.
+    /// The first record may take any time, because a program such as sort(1) starts its output late.
+    void report_short_input(Duration idle) {
+        if (passed_over_.passed() > 0 && idle > context_.timeout)
+            return other_input(
+                error(Errc::bad_input, "the input stalled for --timeout after " + shortfall()));
+        if (client_.now() < warn_at_) return;
+        warn_at_ = client_.now() + seconds(60);
+        note(context_, "warning: --resume is still skipping: the input has only " + shortfall());
     }
 
     void add(const std::vector<ByteView>& records) {
@@ -400,7 +411,7 @@ private:
     bool unread_ = false;       // nobody reads them
     bool given_up_ = false;     // nor did more input come: the rest of it isn't read
     uint64_t input_bytes_, taken_bytes_ = 0;
-    Instant told_at_ = client_.now();
+    Instant told_at_ = client_.now(), warn_at_ = told_at_ + seconds(1);
     uint64_t committed_ = 0, batches_ = 0, producer_ = 0;
     PassedOver passed_over_;
     Doubt doubt_;

@@ -1,12 +1,18 @@
 #include "cli/text/passed_over.h"
 
 #include "client/batch.h"
+#include "view/text.h"
 
 namespace raftd::cli {
 
 PassedOver::PassedOver(uint64_t records, std::vector<client::BatchFacts> batches)
     : records_(records), compared_(records), batches_(std::move(batches)) {
     for (const client::BatchFacts& batch : batches_) compared_ -= std::min<uint64_t>(compared_, batch.count);
+}
+
+std::string PassedOver::describe_shortfall(const std::string& producer) const {
+    return view::counted(passed_, "record") + ", and " + producer + " has appended " +
+           std::to_string(records_) + " before";
 }
 
 Result<void> PassedOver::pass(ByteView record) {

@@ -17,6 +17,8 @@ public:
 
     uint64_t passed() const { return passed_; }
     uint64_t left() const { return records_ - passed_; }
+    /// Returns the end of a message, such as "3 records, and job has appended 10 before".
+    std::string describe_shortfall(const std::string& producer) const;
     /// The next record of the input, which is in the log already. Requires: left() > 0. Errors: bad_input,
     /// when something else is.
     Result<void> pass(ByteView record);

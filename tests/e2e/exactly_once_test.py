@@ -216,6 +216,23 @@ class ExactlyOnce(unittest.TestCase):
             self.assertEqual(cluster.run(*command, stdin=lines("monday", 1001)).stdout, "1001\n")
             self.assertEqual(len(cluster.records("n1")), 1001)
 
+    def test_an_open_pipe_with_too_few_records_is_reported(self):
+        with Cluster(1) as cluster:
+            command = ("append", "--producer", "job", "--resume")
+            cluster.run(*command, "a", "b", "c")
+            with popen(cluster, *command, "--timeout", "1h") as slow:
+                watchdog = threading.Timer(PATIENCE, slow.kill)
+                watchdog.start()
+                self.addCleanup(watchdog.cancel)
+                self.assertIn("resuming job", slow.stderr.readline())
+                self.assertIn("the input has only 0 records, and job has appended 3", slow.stderr.readline())
+                self.assertEqual(slow.communicate("a\nb\nc\nd\n")[0], "4\n")
+            with popen(cluster, *command, "-q", "--timeout", "3s") as rotated:
+                print("first line of the new file", file=rotated.stdin, flush=True)
+                self.assertEqual(rotated.wait(PATIENCE), 2)
+                self.assertIn("after 1 record, and job has appended 4", rotated.stderr.read())
+            self.assertEqual(len(cluster.records("n1")), 4)
+
     def test_a_number_is_an_id_whatever_names_there_are(self):
         with Cluster(1) as cluster:
             process = popen(cluster, "append", "-o", "jsonl")
