@@ -3,6 +3,7 @@
 there."""
 
 import pathlib
+import re
 import subprocess
 import tempfile
 import unittest
@@ -124,6 +125,24 @@ class Incident(unittest.TestCase):
         self.assertIn("connection refused", cluster.run("events", "--html", page).stderr)
         self.assertIn(f"{leader} leads term {term}", " ".join(self.open(page)))
         self.assertEqual(cluster.run("events", "--html", "-").stdout[:15], "<!doctype html>")
+
+    def test_only_measured_log_lengths_are_drawn(self):
+        cluster = self.enterContext(Cluster(1))
+        cluster.run("append", "--batch", 1, stdin="x\n" * 50)
+        cluster.run("restart")
+        page = cluster.folder / "page.html"
+        cluster.run("events", "--html", page)
+        self.open(page)
+        calls = self.browser.run("""(() => {
+            const calls = [], pen = new Proxy({}, {get: (_, name) => (...values) => calls.push([name, ...values])});
+            draw_lane(pen, members[0], 0, 100, 0, 100);
+            return calls;
+        })()""")
+        self.assertNotIn("fill", [call[0] for call in calls])  # a filled area would connect the points
+        # There is one point for the current status, and at most one for each event that reports the length.
+        log = (cluster.folder / "n1" / "raftd.log").read_text()
+        events = re.findall(r" info (?:recovered|became_leader|following) ", log)
+        self.assertIn(len([call for call in calls if call[3:] == [4, 4]]), range(3, len(events) + 2))
 
     def test_what_can_t_be_drawn_or_written_changes_nothing(self):
         cluster = self.enterContext(Cluster(1))

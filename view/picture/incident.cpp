@@ -62,8 +62,7 @@ private:
     struct State {
         bool down = false, assumed = false;  // what it is, only others said
         Timeline::Role role = Timeline::Role::outsider;
-        uint64_t term = 0, last = 0;
-        std::optional<Instant> ended{};
+        uint64_t term = 0;
         std::map<std::string, size_t> alarms{};  // their places in troubles
         std::string complaint{};                 // the last one, which is often repeated
     };
@@ -76,7 +75,6 @@ private:
     void add(const Happening& one, Kind kind, std::string text, std::string why = {});
     void set_role(Instant at, uint32_t who, Timeline::Role role, uint64_t term);
     void extend(Instant at, uint32_t who, uint64_t last) {
-        states_[who].last = last;
         timeline_.extents.push_back({at, who, last, last, last});
     }
 
@@ -174,10 +172,7 @@ void Chronicle::begin(uint32_t who, const std::set<uint32_t>& changed) {
 
 void Chronicle::starts(const Happening& one) {
     const uint64_t boot = one.number("boot"), last = one.number("last");
-    State& state = states_[one.who];
-    state.down = false;
-    if (state.ended)
-        extend(*std::exchange(state.ended, std::nullopt), one.who, last);  // it got no longer since
+    states_[one.who].down = false;
     add(one, Kind::starts, name(one.who) + (boot > 1 ? " is back" : " starts"),
         last == 0 ? "" : "with its log up to entry " + std::to_string(last));
     set_role(at(one), one.who, Role::pre_candidate, one.term);
@@ -203,7 +198,6 @@ void Chronicle::ends(const Happening& one) {
         const Pair pair = (lost++)->first;
         if (pair.first == one.who || pair.second == one.who) heal(pair, at(one));
     }
-    state.ended = at(one);
     set_role(at(one), one.who, Role::down, one.term);
 }
 
@@ -227,8 +221,6 @@ void Chronicle::role(const Happening& one) {
         leads(one, one.who);
     else if (knows && !elected_.contains(one.term))
         leads(one, number_of(leader));
-    if (state.role == Role::pre_candidate)  // nobody has sent it anything
-        extend(at(one) - microseconds(1), one.who, state.last);
     const MemberView* member = view_.find(name(one.who));
     set_role(at(one), one.who,
              leading                               ? Role::leader
