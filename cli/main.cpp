@@ -25,7 +25,8 @@ void add_global_flags(Command& raftctl, Context& context) {
                      "give up after this long without progress; default 10s", milliseconds(1));
     raftctl.choice("--progress", context.progress, when, "auto, always or never");
     raftctl.choice("--color", context.color, when, "auto, always or never");
-    raftctl.flag("-q,--quiet", context.quiet, "print errors only");
+    raftctl.flag("-q,--quiet", context.quiet,
+                 "print only errors and data, such as LSNs, records, reports and JSON");
     raftctl.flag("-v,--verbose", context.verbose, "also say how the cluster was found");
     raftctl.version_flag();
 }

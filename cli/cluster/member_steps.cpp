@@ -43,7 +43,8 @@ public:
             auto asked = plan_for(context_, found_, list_, edit_);
             if (!asked) return fail_change(context_, asked.error());
             plan = std::move(*asked);
-            if (context_.output == Output::text || options_.consent.dry_run) print_plan(context_, *plan);
+            if ((context_.output == Output::text && !context_.quiet) || options_.consent.dry_run)
+                print_plan(context_, *plan);
             if (auto refusal = refusal_of(*plan)) return fail(context_, *refusal);
             if (options_.consent.dry_run) return finish_output(context_, Exit::done);
             if (auto confirmed = options_.own_file ? confirm_file(found_, list_) : Result<void>(); !confirmed)

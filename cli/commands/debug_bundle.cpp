@@ -164,8 +164,8 @@ void print(const Context& context, const std::string& path, uint64_t bytes, cons
                        .add("left_out", left_out));
         return;
     }
-    write_out(table_text(rows, "lr") + path + ": " + counted(bundle.parts().size(), "file") + ", " +
-              text_of_bytes(bytes) + "\n");
+    write_summary(context, table_text(rows, "lr") + path + ": " + counted(bundle.parts().size(), "file") +
+                               ", " + text_of_bytes(bytes) + "\n");
     note(context, "hint: names and addresses are in it, records and keys aren't: tar xOf " +
                       shell_word(path) + " | less");
 }

@@ -118,10 +118,10 @@ Exit worsen(const Context& context, const FaultOptions& options) {
             {}, {{*address, answer.failure}});
     if (!answer.answer->has_faults()) return fail(context, error_of(answer.answer->error()));
     const pb::Faults& faults = answer.answer->faults();
-    if (context.output == Output::text)
-        write_text(text_of(options.node, options.word, faults));
-    else
+    if (context.output != Output::text)
         print_json(json_of(options.node, faults));
+    else if (options.word == FaultWord::show || !context.quiet)
+        write_text(text_of(options.node, options.word, faults));
     return finish_output(context, Exit::done);
 }
 

@@ -77,7 +77,7 @@ Exit feature_raise(const Context& context, const FeatureOptions& options) {
     if (context.output != Output::text)
         print_json(json_of(*features));
     else
-        write_text(sentence_of(*features) + "\n");
+        write_summary(context, sentence_of(*features) + "\n");
     if (!features->raised() && context.output == Output::text) note(context, "nothing to raise");
     return finish_output(context, Exit::done);
 }

@@ -66,7 +66,8 @@ std::string help_all(const Commands& commands) {
            "  -o, --output text|json|jsonl  form of the result\n"
            "  --timeout DUR                 give up after this long without progress (10s)\n"
            "  --progress auto|always|never  and --color auto|always|never\n"
-           "  -q, --quiet                   print errors only\n"
+           "  -q, --quiet                   print only errors and data, such as LSNs,\n"
+           "                                records, reports and JSON\n"
            "  -v, --verbose                 also say how the cluster was found\n"
            "  -V, --version                 like `raftctl version`\n"
            "  -h, --help                    of the command, with examples\n";

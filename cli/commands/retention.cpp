@@ -112,7 +112,7 @@ Exit retention_set(const Context& context, const RetentionOptions& options) {
     if (auto ended = refused(context, *connected, options.consent, loss)) return *ended;
     auto facts = connected->client.set_retention(*change);
     if (!facts) return fail_with_cluster(context, *connected, facts.error());
-    show(context, *facts, loss ? *loss : std::string());
+    if (context.output != Output::text || !context.quiet) show(context, *facts, loss ? *loss : std::string());
     return finish_output(context, Exit::done);
 }
 

@@ -104,7 +104,7 @@ void print_taken(const Context& context, const std::vector<Asked>& members, bool
         if (member.archive != nullptr)
             line += "  " + text_of_bytes(member.archive->bytes()) + "  " +
                     member.archive->hash().substr(0, kShownHashDigits);
-        write_text(line + "\n");
+        write_summary(context, line + "\n");
     }
 }
 
@@ -124,9 +124,10 @@ Exit finish_take(const Context& context, const std::vector<Asked>& members, bool
     }
     if (missing == 0) {
         if (context.output == Output::text)
-            write_out(members.size() == 1 ? "taken on " + members.front().name + "; nothing was compared\n"
-                      : named             ? "identical on these members\n"
-                                          : "identical on all members\n");
+            write_summary(context, members.size() == 1
+                                       ? "taken on " + members.front().name + "; nothing was compared\n"
+                                   : named ? "identical on these members\n"
+                                           : "identical on all members\n");
         return finish_output(context, Exit::done);
     }
     for (const Asked& member : members)

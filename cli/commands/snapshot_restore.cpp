@@ -248,7 +248,8 @@ std::string line_of(const Source& member) {
 /// Shows what the member has, and asks: only the cluster itself could say what it lacks. Nothing: go on.
 std::optional<Exit> shown_and_refused(const Context& context, const Source& member,
                                       const RestoreOptions& options, const std::string& folder) {
-    if (context.output == Output::text) write_text(line_of(member));
+    const bool is_summary = options.yes && !options.dry_run;  // otherwise the user decides based on this line
+    if (context.output == Output::text && !(is_summary && context.quiet)) write_text(line_of(member));
     if (options.dry_run) {
         if (context.output != Output::text) print_json(facts_of(member).null("folder"));
         return finish_output(context, Exit::done);

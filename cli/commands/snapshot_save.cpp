@@ -121,7 +121,7 @@ void print(const Context& context, const std::string& path, const pb::SaveBegun&
         if (path == "-")
             note(context, line);
         else
-            write_text(line + "\n");
+            write_summary(context, line + "\n");
 }
 
 Exit failed(const Context& context, const Error& why) {

@@ -34,7 +34,7 @@ Exit trim(const Context& context, const TrimOptions& options) {
                   "raftctl cursor set " + shell_word(done->held_by) +
                       " LSN moves it; without --hold it keeps nothing"));
     if (context.output == Output::text)
-        write_out("the first record is " + std::to_string(raw(done->first)) + "\n");
+        write_summary(context, "the first record is " + std::to_string(raw(done->first)) + "\n");
     else
         print_json(Json::object().add("first_lsn", raw(done->first)));
     return finish_output(context, Exit::done);

@@ -213,6 +213,9 @@ void finish_interrupted(const Context& context) {
     if (context.output == Output::json && !output_begun) print_json(interrupted_document());
 }
 bool write_text(std::string_view text) { return write_out(printable_lines(text, "\n")); }
+void write_summary(const Context& context, std::string_view text) {
+    if (!context.quiet) write_text(text);
+}
 
 Exit finish_output(const Context&, Exit exit) {
     clear_progress();

@@ -108,6 +108,9 @@ extern std::string (*denied_hint)();
 /// Writes text for people: as printable(), but with our own line breaks. Text that others can influence must
 /// go through printable() before it becomes part of several lines.
 bool write_text(std::string_view text);
+/// Writes the summary of a completed action as write_text() does, unless -q was given. Use write_text() or
+/// write_out() for data that the user requested, which -q never suppresses.
+void write_summary(const Context& context, std::string_view text);
 
 /// Help for a terminal of 80 columns. What describes a word stands from `column` on, and goes on there;
 /// examples stay as they are.

@@ -201,6 +201,32 @@ class Running(unittest.TestCase):
         self.assertTrue(drawn.startswith(b"\x1b[?1049h") and drawn.endswith(b"\x1b[?1049l"), drawn)
 
 
+class Quiet(unittest.TestCase):
+    def test_actions_print_nothing_and_data_is_still_printed(self):
+        with Cluster(1, start=False) as cluster:
+            cluster.configure("n1", "debug", faults=True)
+
+            def check_silent(*lines):
+                for line in lines:
+                    with self.subTest(line):
+                        done = cluster.run(*line.split(), "-q")
+                        self.assertEqual(done.stdout + done.stderr, "")
+
+            check_silent("start")
+            self.assertEqual(cluster.run("append", "-q", "a", "b").stdout, "1\n2\n")
+            for line in ("tail", "retention show", "fault show n1", "trim --before 2 --dry-run",
+                         "trim --before 1 -o json", "retention set --age 7d -o json"):
+                self.assertNotEqual(cluster.run(*line.split(), "-q").stdout, "", line)
+            file = cluster.folder / "cluster.toml"
+            file.write_text(file.read_text().replace("priority = 0", "priority = 1"))
+            check_silent("member apply --yes", "member apply --rebase", "member set n1 --priority 2", "snapshot take",
+                         "snapshot save ../backup.tar", "trim --before 2 --yes", "retention set --age 8d",
+                         "cursor set audit 2", "cursor delete audit", "checkpoint put cluster.toml --upto 2",
+                         "checkpoint get ../state", "feature raise", "fault clear n1", "debug bundle ../bundle.tar",
+                         "events --html ../page.html", "wait healthy", "stop", "snapshot restore ../backup.tar ../new",
+                         "recover --force-new-cluster n1 --yes", "tls init", "tls renew", "destroy --yes")
+
+
 class Trouble(unittest.TestCase):
     def test_a_log_without_records_says_so(self):
         with Cluster(1) as cluster:
