@@ -21,6 +21,10 @@ constexpr Unit kDurationUnits[] = {
     {"m", 60'000'000'000}, {"h", 3'600'000'000'000}, {"d", 86'400'000'000'000}};
 constexpr Unit kSizeUnits[] = {
     {"", 1}, {"KiB", 1ull << 10}, {"MiB", 1ull << 20}, {"GiB", 1ull << 30}, {"TiB", 1ull << 40}};
+// These units are accepted but never written, because older versions cannot read them.
+constexpr Unit kDurationInputUnits[] = {{"w", 7 * 86'400'000'000'000}, {"y", 365 * 86'400'000'000'000}};
+constexpr Unit kSizeInputUnits[] = {{"B", 1},          {"kB", 1'000},         {"KB", 1'000},
+                                    {"MB", 1'000'000}, {"GB", 1'000'000'000}, {"TB", 1'000'000'000'000}};
 
 std::optional<uint64_t> parse_with_unit(std::string_view text, std::span<const Unit> units) {
     uint64_t count = 0;
@@ -66,10 +70,14 @@ bool is_alphanumeric(char c) {
 std::optional<Duration> parse_duration(std::string_view text) {
     if (text == "0") return Duration{};
     auto ns = parse_with_unit(text, kDurationUnits);
+    if (!ns) ns = parse_with_unit(text, kDurationInputUnits);
     if (!ns) return std::nullopt;
     return Duration{static_cast<int64_t>(*ns)};
 }
-std::optional<uint64_t> parse_bytes(std::string_view text) { return parse_with_unit(text, kSizeUnits); }
+std::optional<uint64_t> parse_bytes(std::string_view text) {
+    const auto bytes = parse_with_unit(text, kSizeUnits);
+    return bytes ? bytes : parse_with_unit(text, kSizeInputUnits);
+}
 
 std::string text_of(Duration duration) {
     return duration.ns <= 0 ? "0" : text_with_unit(static_cast<uint64_t>(duration.ns), kDurationUnits);

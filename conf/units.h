@@ -11,9 +11,11 @@
 
 namespace raftd::conf {
 
-/// Whole numbers with one unit of us, ms, s, m, h, d. Nothing for anything else, or beyond 292 years.
+/// Parses an integer with one of the units us, ms, s, m, h, d, w (7 days) and y (365 days). Returns
+/// std::nullopt for any other text and for more than 292 years.
 std::optional<Duration> parse_duration(std::string_view text);
-/// A whole number, alone or with KiB, MiB, GiB, TiB.
+/// Parses an integer number of bytes, optionally with the unit B, a binary unit (KiB, MiB, GiB, TiB) or a
+/// decimal unit (kB or KB, MB, GB, TB). Returns std::nullopt for any other text.
 std::optional<uint64_t> parse_bytes(std::string_view text);
 /// The shortest exact form, which the functions above read back.
 std::string text_of(Duration duration);

@@ -132,14 +132,17 @@ void add_retention(Command& raftctl) {
         .runs(retention_show);
     Command& set = command.add(
         {.name = "set",
-         .summary = "set limits: records beyond any of them are deleted, now and from then on. You are asked "
-                    "only about those that are deleted now",
+         .summary = "set limits; a record is deleted as soon as it exceeds any one of them. Confirmation is "
+                    "required only if records are deleted now",
          .examples =
              "raftctl retention set --bytes 10GiB --age 7d\nraftctl retention set --records 1000 --yes"});
     RetentionOptions& options = set.runs(retention_set);
-    set.text("--bytes SIZE", options.bytes, "keep at least this much of the newest records");
-    set.text("--age DUR", options.age, "keep all records younger than this");
-    set.text("--records N", options.records, "keep this many of the newest records");
+    set.text("--bytes SIZE", options.bytes,
+             "delete the oldest records beyond this size, such as 10GiB or 10GB; `off` removes the limit");
+    set.text(
+        "--age DUR", options.age,
+        "delete records older than this, such as 12h, 7d, 1w or 1y; another limit may delete them sooner");
+    set.text("--records N", options.records, "delete the oldest records beyond this count");
     set.consent(options.consent);
 }
 

@@ -57,6 +57,10 @@ class Retention(unittest.TestCase):
         self.assertEqual(self.run_("append", "x").stdout, "21\n")
         self.assertEqual(self.run_("tail", "-n", "all").stdout, "x\n")
 
+    def test_years_and_decimal_sizes_are_accepted(self):
+        policy = json.loads(self.cluster.run("retention", "set", "--age", "1y", "--bytes", "10GB", "-o", "json").stdout)
+        self.assertEqual((policy["age_ms"], policy["bytes"]), (365 * 86_400_000, 10**10))
+
     def test_holds_and_cursors(self):
         self.run_("append", stdin=numbers(1, 20))
         self.assertEqual(self.document("cursor", "list")["cursors"], [])

@@ -15,8 +15,17 @@ TEST(Units, ReadDurationsAndSizes) {
         EXPECT_FALSE(parse_duration(bad)) << bad;
     EXPECT_EQ(parse_bytes("512"), 512u);
     EXPECT_EQ(parse_bytes("2GiB"), uint64_t{2} << 30);
-    for (const char* bad : {"", "1GB", "1k", "-1", "0x10", "1 MiB", "99999999999TiB"})
+    for (const char* bad : {"", "1Gb", "9999999TB", "1k", "-1", "0x10", "1 MiB", "99999999999TiB"})
         EXPECT_FALSE(parse_bytes(bad)) << bad;
+}
+
+TEST(Units, WeeksYearsAndDecimalSizesAreReadButNotWritten) {
+    EXPECT_EQ(parse_duration("2w"), parse_duration("14d"));
+    EXPECT_EQ(parse_duration("1y"), parse_duration("365d"));
+    EXPECT_FALSE(parse_duration("293y"));
+    EXPECT_EQ(parse_bytes("10GB"), 10'000'000'000u);
+    EXPECT_EQ(text_of(seconds(7 * 86400)), "7d");
+    EXPECT_EQ(text_of_bytes(1000), "1000");
 }
 
 // A value that is written must be read back as the same value, or a rewritten file changes a cluster.
