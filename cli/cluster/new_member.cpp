@@ -72,8 +72,9 @@ Result<void> choose_ports(const LocatedCluster& found, conf::MemberSpec& member)
             host = address->host;
             first = std::max(first, address->port + 1u);
         }
-    TRY(peer, free_port(host, first));
-    TRY(client, free_port(host, peer + conf::kClientsAbovePeers));
+    PortAllocator ports(host, (fs::path(found.folder) / "").parent_path().parent_path());
+    TRY(peer, ports.allocate(first));
+    TRY(client, ports.allocate(peer + conf::kClientsAbovePeers));
     member.peer = conf::text_of(conf::HostPort{host, peer});
     if (member.client.empty()) member.client = conf::text_of(conf::HostPort{host, client});
     return {};

@@ -141,6 +141,8 @@ Result<conf::ClusterSpec> make_cluster(const InitOptions& options) {
     // Without a certificate it lets in all who can reach it.
     local.http = options.tls || conf::is_loopback(local.host + ":1");
     local.host = without_brackets(local.host);
+    local.parent_directory =
+        (fs::absolute(folder).lexically_normal() / "").parent_path().parent_path().string();
     TRY_VOID(options.members.empty() ? add_local_members(local, spec) : add_named_members(options, spec));
     TRY_VOID(check_bounds(options, spec));
     std::vector<conf::Problem> problems;

@@ -25,10 +25,10 @@ namespace {
 
 struct RestoreOptions {
     std::string from{}, folder{};
-    uint32_t nodes = 0;    // 0: as many voters as there were, unless `config` says
-    std::string config{};  // a cluster.toml
-    std::string to{};      // LSN or @TIME; empty: all
-    uint16_t base_port = 7101;
+    uint32_t nodes = 0;      // 0: as many voters as there were, unless `config` says
+    std::string config{};    // a cluster.toml
+    std::string to{};        // LSN or @TIME; empty: all
+    uint16_t base_port = 0;  // 0: the default
     bool yes = false;
     bool dry_run = false;
     // Of `recover`, which without `nodes` and `config` makes a cluster of that member alone:
@@ -41,7 +41,8 @@ using snapshot::RestoreUpto;
 constexpr Duration kLostAskTimeout = seconds(2);
 
 /// Members on this machine.
-Result<conf::ClusterSpec> local_spec(const Source& source, const RestoreOptions& options) {
+Result<conf::ClusterSpec> local_spec(const Source& source, const RestoreOptions& options,
+                                     const fs::path& directory) {
     conf::ClusterSpec spec;
     spec.name = source.dir.manifest.cluster_name;
     spec.id = {random_number(), random_number()};  // two survivors make two clusters
@@ -56,7 +57,10 @@ Result<conf::ClusterSpec> local_spec(const Source& source, const RestoreOptions&
     }
     NewMembers wanted;
     wanted.voters = options.nodes;
-    wanted.base_port = options.base_port;
+    if (options.base_port != 0) wanted.base_port = options.base_port;
+    wanted.parent_directory = directory.parent_path().string();
+    // The new cluster may take over the original's ports if the original is lost or the user chose the ports.
+    if (options.recover || options.base_port != 0) wanted.replaced = source.dir.manifest.cluster_id;
     wanted.http = true;
     if (wanted.voters == 0)
         for (const Member& member : source.config.membership.now) wanted.voters += !member.learner;
@@ -109,8 +113,11 @@ Result<void> check_target(const Source& source, const RestoredCluster& cluster) 
 
 Result<RestoredCluster> plan(const Source& source, const RestoreOptions& options) {
     RestoredCluster cluster;
+    const fs::path old = fs::path(source.dir.path).parent_path().parent_path();
+    const fs::path folder = options.folder.empty() ? old.string() + "-recovered" : options.folder;
+    cluster.folder = (fs::absolute(folder).lexically_normal() / "").parent_path().string();
     if (options.config.empty()) {
-        TRY(spec, local_spec(source, options));
+        TRY(spec, local_spec(source, options, cluster.folder));
         cluster.spec = std::move(spec);
         raise_ids(cluster.spec, source.next_id);
     } else {
@@ -125,9 +132,6 @@ Result<RestoredCluster> plan(const Source& source, const RestoreOptions& options
         TRY_VOID(check_unused(options.config, cluster.spec));
         if (!raise_ids(cluster.spec, source.next_id)) cluster.cluster_toml = text;
     }
-    const fs::path old = fs::path(source.dir.path).parent_path().parent_path();
-    const fs::path folder = options.folder.empty() ? old.string() + "-recovered" : options.folder;
-    cluster.folder = (fs::absolute(folder).lexically_normal() / "").parent_path().string();
     cluster.settings = new_settings(source, options);
     cluster.salt_seed = random_number();
     cluster.go_on = [] { return !interrupted(); };
@@ -367,7 +371,7 @@ void add_common(Command& command, RestoreOptions& options, const std::string& vo
         .excludes(nodes);
     command.text("--to LSN|@TIME", options.to,
                  "only whole batches up to this LSN or @TIME; of a backup without producers and cursors");
-    command.number("--base-port N", options.base_port, "first port to try for --nodes");
+    command.number("--base-port N", options.base_port, "first port to try for --nodes", {1});
     command.flag("--yes", options.yes, "don't ask for confirmation");
 }
 

@@ -18,10 +18,11 @@ Result<void> add_local_members(const NewMembers& wanted, conf::ClusterSpec& spec
                      "3 survive the loss of one, 5 of two");
     if (count > kMembersMax)
         return error(Errc::bad_input, std::to_string(count) + " members: a cluster has at most 16");
+    PortAllocator ports(wanted.host, wanted.parent_directory, wanted.replaced);
     uint32_t peer = wanted.base_port, client = wanted.base_port + kClientsAbovePeers;
     for (uint32_t i = 1; i <= count; ++i) {
-        TRY(peer_port, free_port(wanted.host, peer));
-        TRY(client_port, free_port(wanted.host, client));
+        TRY(peer_port, ports.allocate(peer));
+        TRY(client_port, ports.allocate(client));
         peer = peer_port + 1u, client = client_port + 1u;
         conf::MemberSpec member;
         member.id = NodeId{i};
@@ -30,7 +31,7 @@ Result<void> add_local_members(const NewMembers& wanted, conf::ClusterSpec& spec
         member.client = conf::text_of(conf::HostPort{wanted.host, client_port});
         member.learner = i > wanted.voters;
         if (i == 1 && wanted.http) {
-            TRY(http_port, free_port(wanted.host, wanted.base_port + 2 * kClientsAbovePeers));
+            TRY(http_port, ports.allocate(wanted.base_port + 2 * kClientsAbovePeers));
             member.http = conf::text_of(conf::HostPort{wanted.host, http_port});
         }
         spec.members.push_back(std::move(member));

@@ -14,6 +14,8 @@ struct NewMembers {
     uint32_t base_port = 7101;  // of peers; clients are kClientsAbovePeers above, and HTTP as much again
     bool http = false;          // the first member gets an address for it
     std::string host = "127.0.0.1";
+    std::string parent_directory;  // absolute; the ports of the clusters in this directory are avoided
+    ClusterId replaced{};          // a cluster whose ports may be reused
 };
 using conf::kClientsAbovePeers;
 

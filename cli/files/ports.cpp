@@ -11,6 +11,7 @@
 #include <set>
 #include <sstream>
 
+#include "conf/load.h"
 #include "conf/units.h"
 
 namespace raftd::cli {
@@ -85,16 +86,43 @@ std::vector<pid_t> all_processes() {
     return processes;
 }
 
-Result<uint16_t> free_port(const std::string& host, uint32_t first) {
+PortAllocator::PortAllocator(std::string host, fs::path directory, ClusterId replaced)
+    : host_(std::move(host)) {
+    std::error_code failure;
+    while (!fs::exists(directory, failure) && directory.has_relative_path())
+        directory = directory.parent_path();
+    reserve_cluster(directory, replaced);
+    for (fs::directory_iterator entry(directory, failure), end; entry != end; entry.increment(failure))
+        reserve_cluster(entry->path(), replaced);
+}
+
+void PortAllocator::reserve_cluster(const fs::path& directory, ClusterId replaced) {
+    const fs::path file = directory / "cluster.toml";
+    if (std::error_code failure; !fs::is_regular_file(file, failure)) return;
+    const auto spec = conf::load_cluster_spec(file.string());
+    if (!spec || spec->id == replaced) return;
+    const bool is_loopback = conf::is_loopback(conf::text_of(conf::HostPort{host_, 1}));
+    for (const conf::MemberSpec& member : spec->members)
+        for (const std::string& text : {member.peer, member.client, member.http}) {
+            const auto address = conf::parse_host_port(text);
+            if (!address) continue;
+            const bool is_wildcard = address->host == "0.0.0.0" || address->host == "::";
+            if (address->host == host_ || is_wildcard || (is_loopback && conf::is_loopback(text)))
+                reserved_.insert(address->port);
+        }
+}
+
+Result<uint16_t> PortAllocator::allocate(uint32_t first) {
     // Of what is no host nothing is free, and another port wouldn't help.
-    if (!conf::parse_host_port(conf::text_of(conf::HostPort{host, 1})))
-        return error(Errc::bad_input, "`" + host + "` is no host name",
+    if (!conf::parse_host_port(conf::text_of(conf::HostPort{host_, 1})))
+        return error(Errc::bad_input, "`" + host_ + "` is no host name",
                      "a name or an address without a port, such as 127.0.0.1, ::1 or db1.example.org");
     for (uint32_t port = first; port < 32768; ++port)
-        if (can_listen(conf::text_of(conf::HostPort{host, static_cast<uint16_t>(port)})))
+        if (can_listen(conf::text_of(conf::HostPort{host_, static_cast<uint16_t>(port)})) &&
+            reserved_.insert(port).second)
             return static_cast<uint16_t>(port);
     return error(Errc::conflict,
-                 "no port of " + host + " from " + std::to_string(first) + " to 32767 is free",
+                 "no port of " + host_ + " from " + std::to_string(first) + " to 32767 is free",
                  "raftctl init --base-port P begins elsewhere");
 }
 

@@ -3,11 +3,14 @@
 
 #include <sys/types.h>
 
+#include <filesystem>
+#include <set>
 #include <span>
 #include <string>
 #include <vector>
 
 #include "base/result.h"
+#include "base/types.h"
 
 namespace raftd::cli {
 
@@ -22,8 +25,23 @@ pid_t listener_among(std::span<const pid_t> processes, const std::string& addres
 /// All processes of this machine that we can see.
 std::vector<pid_t> all_processes();
 
-/// The first free port of `host` at or above `first`, below 32768 (above lie the ports of outgoing
-/// connections). Errors: bad_input (no host name), conflict.
-Result<uint16_t> free_port(const std::string& host, uint32_t first);
+/// Chooses ports for new members. Skips ports that are in use, that it has already returned, or that a
+/// neighboring cluster needs, even if that cluster is stopped.
+class PortAllocator {
+public:
+    /// Reserves the ports in the cluster.toml files of `directory` and its immediate subdirectories, except
+    /// those of the cluster `replaced`. If `directory` does not exist, its nearest existing ancestor is used.
+    PortAllocator(std::string host, std::filesystem::path directory, ClusterId replaced = {});
+
+    /// Returns the first free port at or above `first` and below 32768, where the ephemeral ports begin.
+    /// Errors: bad_input if the host name is invalid, conflict if no port is free.
+    Result<uint16_t> allocate(uint32_t first);
+
+private:
+    void reserve_cluster(const std::filesystem::path& directory, ClusterId replaced);
+
+    std::string host_;
+    std::set<uint32_t> reserved_;
+};
 
 }  // namespace raftd::cli

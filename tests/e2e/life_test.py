@@ -60,6 +60,20 @@ class Init(Work):
         done = self.init("--host", "[::1]", "-o", "json")
         self.assertEqual(json.loads(done.stdout)["members"][0]["peer"].rsplit(":", 1)[0], "[::1]")
 
+    def test_the_ports_of_a_stopped_neighbor_are_not_reused(self):
+        with Cluster(1) as cluster:
+            raftctl("init", "b", "--nodes", 2, "--base-port", BASE_PORT, cwd=cluster.work)
+            raftctl("init", "c/", "--nodes", 1, "--base-port", BASE_PORT, cwd=cluster.work)
+            cluster.run("append", "one")
+            cluster.run("snapshot", "save", "../backup.tar")
+            cluster.run("snapshot", "restore", "../backup.tar", "../restored", "--base-port", BASE_PORT)
+            cluster.names.append("n2")
+            cluster.run("member", "add", "n2", "--local", "--learner")
+            addresses = [address for file in cluster.work.glob("*/cluster.toml")
+                         for address in re.findall(r'^(?:peer|client|http) = "(.*?)"', file.read_text(), re.M)]
+            self.assertEqual(len(addresses), 16)
+            self.assertCountEqual(addresses, set(addresses))
+
     def test_two_voters_bear_no_failure(self):
         self.assertIn("2 voters survive no failure", self.init("--nodes", 2).stderr)
         shutil.rmtree(self.work / "x")
