@@ -6,6 +6,7 @@
 
 #include <functional>
 #include <memory>
+#include <optional>
 
 #include "snapshot/archive_reader.h"
 #include "snapshot/snapshot_dir.h"
@@ -15,6 +16,10 @@ namespace raftd::snapshot {
 
 /// How many bytes a backup's file of this name may have; 0: a backup has no such file.
 uint64_t saved_size_max(std::string_view name);
+
+/// A backup records whether its cluster used TLS in the group name of its tar headers. Older versions ignore
+/// that field, whereas they would reject an additional file.
+inline constexpr std::string_view kTlsBackupGroup = "raftd-tls", kPlainBackupGroup = "raftd-plain";
 
 class Saved {
 public:
@@ -27,6 +32,12 @@ public:
 
     const std::string& path() const { return path_; }
     uint64_t bytes() const { return tar_ ? tar_->bytes() : 0; }  // of the tar
+    /// Returns whether the saved cluster used TLS, or std::nullopt if the backup does not record that.
+    std::optional<bool> has_tls() const {
+        if (!tar_ || (tar_->group() != kTlsBackupGroup && tar_->group() != kPlainBackupGroup))
+            return std::nullopt;
+        return tar_->group() == kTlsBackupGroup;
+    }
     const Manifest& genesis() const { return current_.genesis; }
     const SnapshotManifest& snapshot() const { return *current_.snapshot; }
     /// Archives were removed since the snapshot was taken; a backup never has such a one.

@@ -15,7 +15,8 @@ struct Field {
     size_t at, bytes;
 };
 constexpr Field kNameField{0, 100}, kMode{100, 8}, kUid{108, 8}, kGid{116, 8}, kSize{124, 12}, kTime{136, 12},
-    kSum{148, 8}, kType{156, 1}, kLink{157, 100}, kMagic{257, 6}, kVersion{263, 2}, kPrefix{345, 155};
+    kSum{148, 8}, kType{156, 1}, kLink{157, 100}, kMagic{257, 6}, kVersion{263, 2}, kGroupName{297, 32},
+    kPrefix{345, 155};
 // What GNU tar writes where no extension is used: "ustar  " over magic and version.
 constexpr std::string_view kPosixMagic("ustar\00000", 8), kGnuMagic("ustar  \0", 8);
 /// Zeros after the end that a tool may add, to fill its last record.
@@ -72,12 +73,14 @@ bool has_magic(const TarHeader& header) {
 
 }  // namespace
 
-TarHeader tar_header(std::string_view name, uint64_t bytes, uint64_t mtime_s, std::string_view folder) {
+TarHeader tar_header(std::string_view name, uint64_t bytes, uint64_t mtime_s, std::string_view folder,
+                     std::string_view group) {
     CHECK(!name.empty() && name.find('/') == std::string_view::npos && bytes <= kTarFileBytesMax);
     CHECK_EQ(folder.find('/'), std::string_view::npos);
     TarHeader header{};
     put(header, kNameField, name);
     put(header, kPrefix, folder);
+    put(header, kGroupName, group);
     put_number(header, kMode, 0600);
     put_number(header, kUid, 0);
     put_number(header, kGid, 0);
@@ -101,7 +104,7 @@ Result<void> TarWriter::begin(std::string_view name, uint64_t bytes) {
     CHECK_EQ(left_, 0u);
     left_ = bytes;
     padding_ = tar_padding(bytes);
-    return put(tar_header(name, bytes, mtime_s_, folder_));
+    return put(tar_header(name, bytes, mtime_s_, folder_, group_));
 }
 
 Result<void> TarWriter::add(ByteView bytes) {
@@ -158,6 +161,7 @@ Result<void> TarFiles::read_headers(const SizeMax& size_max) {
                          "raftctl snapshot save FILE makes one");
         if (!whole) return bad(at, "the tar is cut off");
         TRY(next, take(at, header, size_max));
+        if (at == 0) group_ = text_in(header, kGroupName);
         at = next;
     }
 }

@@ -24,7 +24,9 @@ inline constexpr uint64_t kTarEndBytes = 2 * kTarBlockBytes;           // of zer
 using TarHeader = std::array<std::byte, kTarBlockBytes>;
 /// `folder`: that the file lies in; empty: none. Requires: a name of at most 100 bytes and a folder of at
 /// most 155, both without `/`; bytes <= kTarFileBytesMax.
-TarHeader tar_header(std::string_view name, uint64_t bytes, uint64_t mtime_s, std::string_view folder = {});
+/// `group` is the group name of the file, and has fewer than 32 bytes.
+TarHeader tar_header(std::string_view name, uint64_t bytes, uint64_t mtime_s, std::string_view folder = {},
+                     std::string_view group = {});
 /// Zeros after a file's bytes, up to the next block.
 constexpr uint64_t tar_padding(uint64_t bytes) {
     return (kTarBlockBytes - bytes % kTarBlockBytes) % kTarBlockBytes;
@@ -38,6 +40,8 @@ public:
     TarWriter(Sink sink, uint64_t mtime_s, std::string folder = {})
         : sink_(std::move(sink)), mtime_s_(mtime_s), folder_(std::move(folder)) {}
 
+    /// Sets the group name in the headers of all following files.
+    void set_group(std::string_view group) { group_ = group; }
     /// The next file, of exactly `bytes`. Requires: the one before is complete.
     Result<void> begin(std::string_view name, uint64_t bytes);
     Result<void> add(ByteView bytes);
@@ -48,7 +52,7 @@ private:
     Result<void> put(ByteView bytes);
     Sink sink_;
     uint64_t mtime_s_;
-    std::string folder_;
+    std::string folder_, group_;
     uint64_t bytes_ = 0, left_ = 0, padding_ = 0;
 };
 
@@ -67,6 +71,8 @@ public:
     /// Names and sizes, in the order of the names.
     std::map<std::string, uint64_t> sizes() const;
     uint64_t bytes() const { return bytes_; }  // of the tar
+    /// Returns the group name in the first header.
+    const std::string& group() const { return group_; }
 
     io::FileId open(std::string_view path, io::OpenMode mode, int& error) override;
     void close(io::FileId file) override { open_.erase(file); }
@@ -97,7 +103,7 @@ private:
     static io::FileResult refused();
 
     io::Files& files_;
-    std::string path_;
+    std::string path_, group_;
     io::FileId file_;
     uint64_t bytes_ = 0;
     std::map<std::string, Entry, std::less<>> entries_;

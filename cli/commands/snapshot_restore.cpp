@@ -75,14 +75,29 @@ Error same_cluster(const Source& source, const std::string& config) {
                  "give [cluster] id another 32 hex digits, the same on all machines");
 }
 
-/// Those of the stopped member, as far as they are there and fit the new ones.
+Result<conf::NodeSettings> load_member_settings(const Source& source) {
+    return conf::load_node_settings((fs::path(source.dir.path).parent_path() / "raftd.toml").string());
+}
+
+/// Returns whether the original cluster used TLS, or std::nullopt if that cannot be determined.
+std::optional<bool> has_tls(const Source& source) {
+    if (source.has_log) {
+        if (const auto settings = load_member_settings(source)) return !settings->tls.folder.empty();
+    } else if (const auto recorded = source.saved->has_tls()) {
+        return recorded;
+    }
+    const auto here = find_folder_cluster();
+    if (!here || here->spec->id != source.dir.manifest.cluster_id) return std::nullopt;
+    return signing_of(here->folder, *here->spec) != Signing::nowhere;
+}
+
+/// Returns the settings of the new members. They are based on those of the stopped member, if there is one.
 conf::NodeSettings new_settings(const Source& source, const RestoreOptions& options) {
-    if (!source.has_log) return {};
-    auto old = conf::load_node_settings((fs::path(source.dir.path).parent_path() / "raftd.toml").string());
-    if (!old) return {};
-    conf::NodeSettings settings = *old;
+    conf::NodeSettings settings;
+    if (source.has_log)
+        if (auto old = load_member_settings(source)) settings = std::move(*old);
     if (!options.alone()) settings.listen_peer.clear(), settings.listen_client.clear();
-    if (settings.tls.folder.empty()) return settings;
+    if (!has_tls(source).value_or(false)) return settings;
     // Certificates name their cluster, so the new one needs its own: until it has them, it doesn't start. The
     // setting for a time without TLS no longer applies.
     settings.listen_exposure = conf::NodeSettings().listen_exposure;
@@ -280,6 +295,18 @@ Json json_of(const Source& source, const RestoredCluster& cluster, bool recovere
         .add("lsn", raw(source.last.lsn_next) - 1);
 }
 
+void warn_about_tls(const Context& context, const Source& source) {
+    const std::optional<bool> had_tls = has_tls(source);
+    if (!had_tls)
+        note(context,
+             "warning: cannot tell whether the original cluster used TLS. The new cluster does not; to "
+             "enable TLS, run raftctl tls init in its directory before you start it");
+    else if (*had_tls)
+        note(context,
+             "warning: the original cluster used TLS, so the new cluster will not start until raftctl tls "
+             "init has created its certificates. Clients need new certificates and tokens too");
+}
+
 void print(const Context& context, const Source& source, const RestoredCluster& cluster,
            const snapshot::Manifest& made, const RestoreOptions& options) {
     const std::string genesis = to_hex(snapshot::genesis_hash(made));
@@ -293,12 +320,13 @@ void print(const Context& context, const Source& source, const RestoredCluster& 
         }
         Json json = json_of(source, cluster, options.recover);
         print_json(json.add("folder", cluster.folder).add("genesis", genesis).add("members", members));
-        return;
+        return warn_about_tls(context, source);
     }
     note(context, "made " + cluster.folder + ": a new cluster, id " + to_hex(cluster.spec.id) + ", of " +
                       names_of(cluster.spec) + ", with " +
                       text_of_records(raw(source.first_lsn), raw(source.last.lsn_next)) + " of " +
                       source.dir.manifest.cluster_name + " (" + to_hex(source.dir.manifest.cluster_id) + ")");
+    warn_about_tls(context, source);
     const auto here = find_folder_cluster();
     const bool secured =
         !cluster.settings.tls.folder.empty() || (here && here->spec->id == source.dir.manifest.cluster_id &&

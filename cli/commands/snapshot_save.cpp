@@ -80,6 +80,16 @@ Result<Begun> begin_at_any(const Context& context, const LocatedCluster& found, 
     return last;
 }
 
+/// Queries the member, because a client on the admin socket needs no certificate even if the cluster uses
+/// TLS.
+Result<void> record_tls(MemberCall& call, SaveFile& file) {
+    pb::Request request;
+    request.mutable_status();
+    TRY(response, call.ask(request));
+    if (response.has_status()) file.record_tls(response.status().certificates_end_s() != 0);
+    return {};
+}
+
 Result<void> fetch(const Context& context, MemberCall& call, client::SaveFetch& fetch, uint64_t bytes_all) {
     TRY_VOID(fetch.begin());
     uint64_t told = 0;
@@ -180,6 +190,7 @@ Exit snapshot_save(const Context& context, const SaveOptions& options) {
     client::SaveFetch fetching(begun, *file);
     auto done = file->open(options.force);
     if (done && !out) done = check_place(folder_above(path->string()), begun.bytes());
+    if (done) done = record_tls(started->call, *file);
     if (done) done = fetch(context, started->call, fetching, begun.bytes());
     if (done) done = file->finish();
     if (!done) {

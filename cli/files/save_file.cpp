@@ -21,6 +21,10 @@ SaveFile::~SaveFile() {
     if (file_ != io::kNoFile) files_->close(file_);
 }
 
+void SaveFile::record_tls(bool has_tls) {
+    tar_.set_group(has_tls ? snapshot::kTlsBackupGroup : snapshot::kPlainBackupGroup);
+}
+
 void SaveFile::discard() {
     if (made_) files_->remove(temporary_);
     made_ = false;

@@ -25,6 +25,8 @@ public:
     SaveFile(const SaveFile&) = delete;
     SaveFile& operator=(const SaveFile&) = delete;
 
+    /// Records in the backup whether the cluster uses TLS. Must be called before begin().
+    void record_tls(bool has_tls);
     /// Makes the temporary file. Errors: conflict (the name exists, and `force` isn't given), io.
     Result<void> open(bool force);
     Result<void> begin(std::string_view name, uint64_t bytes) override;

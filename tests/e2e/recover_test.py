@@ -3,6 +3,7 @@
 
 import json
 import shutil
+import subprocess
 import unittest
 
 from cluster import BASE_PORT, Cluster, Load, PacedWriter, long_tier, main, raftctl, until, verify
@@ -183,6 +184,26 @@ class Recover(unittest.TestCase):
                                               "--yes", "--into", cluster.work / into, "-o", "json").stdout)
                 ids |= {made["new_cluster_id"], made["cluster_id"]}
             self.assertEqual(len(ids), 3)
+
+    def test_a_restored_tls_cluster_does_not_start_without_tls(self):
+        with Cluster(1, flags=["--tls"]) as cluster:
+            cluster.run("append", "secret")
+            cluster.run("snapshot", "save", "../backup.tar")
+            cluster.run("stop")
+            # Repacking loses the TLS marker, which backups of older versions do not have either.
+            subprocess.run("mkdir files && tar xf backup.tar -C files && cd files && tar cf ../repacked.tar *",
+                           shell=True, cwd=cluster.work, check=True)
+            done = raftctl("snapshot", "restore", "repacked.tar", "unknown", cwd=cluster.work)
+            self.assertIn("cannot tell whether the original cluster used TLS", done.stderr)
+            done = raftctl("snapshot", "restore", "backup.tar", "new", "--base-port", BASE_PORT, "-o", "json",
+                           cwd=cluster.work)
+            self.assertIn("the original cluster used TLS, so", done.stderr)
+            cluster.folder = cluster.work / "new"
+            self.assertIn("tls init", cluster.run("start", check=False).stderr)
+            self.assertFalse(cluster.alive("n1"))
+            cluster.run("tls", "init")
+            cluster.run("start")
+            self.assertEqual(cluster.records("n1"), [(1, "secret")])
 
     def test_a_cluster_with_tls_is_not_opened(self):
         """It once listened in the clear, which says nothing any more since it has certificates."""
