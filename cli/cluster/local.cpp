@@ -171,6 +171,26 @@ Result<std::vector<LocalMember>> local_members(const LocatedCluster& found,
     return members;
 }
 
+Result<std::string> resolve_data_path(const Context& context, const std::string& argument) {
+    const auto exists = [](const fs::path& path) {
+        std::error_code failure;  // a path that cannot be examined may exist
+        return fs::exists(path, failure) || failure;
+    };
+    const fs::path path = argument;
+    const bool has_data = exists(path / "identity.toml") || exists(path / "data");
+    if (argument.empty() || path.is_absolute() || (has_data && context.cluster.empty())) return argument;
+    const auto found = find_by_file(context);
+    if (!found && !context.cluster.empty() && !exists(path)) return found.error();
+    if (!found) return argument;
+    std::error_code failure;
+    if (conf::find_member(*found->spec, argument) != nullptr && !fs::is_regular_file(path, failure)) {
+        TRY(members, local_members(*found, {argument}));
+        return members.front().data_dir;
+    }
+    const fs::path in_cluster = found->folder / path;
+    return !exists(path) && exists(in_cluster) ? in_cluster.string() : argument;
+}
+
 std::vector<LocalMember> members_made_here(const LocatedCluster& found) {
     std::set<std::string> folders;
     for (const conf::MemberSpec& spec : found.spec->members)

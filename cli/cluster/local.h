@@ -27,6 +27,12 @@ struct LocalMember {
 Result<std::vector<LocalMember>> local_members(const LocatedCluster& found,
                                                const std::vector<std::string>& names);
 
+/// Resolves a command-line argument that is a path or a member's name. Returns the member's data directory
+/// for a name, and otherwise the path. A path that does not exist is also looked up in the cluster's
+/// directory. If both interpretations are possible, the name wins only with --cluster. Fails if the member is
+/// not on this machine.
+Result<std::string> resolve_data_path(const Context& context, const std::string& argument);
+
 /// Members whose data directory is here, also those that cluster.toml doesn't have any more, or not yet: id
 /// and name are as the directory says.
 std::vector<LocalMember> members_made_here(const LocatedCluster& found);

@@ -3,6 +3,7 @@
 
 #include "cli/cluster/ask.h"
 #include "cli/cluster/discover.h"
+#include "cli/cluster/local.h"
 #include "cli/cluster/view.h"
 #include "cli/files/files.h"
 #include "cli/text/flags.h"
@@ -48,7 +49,9 @@ Exit debug_wal(const Context& context, const DebugWalOptions& options) {
         return fail(context,
                     error(Errc::bad_input, "a segment is printed as a stream, not as one JSON document",
                           "raftctl debug wal FILE -o jsonl"));
-    auto paths = segments_of(files, options.file);
+    const auto resolved = resolve_data_path(context, options.file);
+    if (!resolved) return fail(context, resolved.error());
+    auto paths = segments_of(files, data_dir_of(*resolved));
     if (!paths) return fail(context, paths.error());
     uint64_t damages = 0;
     for (const std::string& path : *paths) {
@@ -107,7 +110,8 @@ void add_debug(Command& raftctl) {
                                 .summary = "list the groups and entries of a log segment, and any damage",
                                 .examples = "raftctl debug wal n1/data/wal/0000000000000001.wal\n"
                                             "raftctl debug wal FILE -o jsonl"});
-    wal.text("FILE", wal.runs(debug_wal).file, "a file of NODE/data/wal, or NODE/data for all of them")
+    wal.text("FILE", wal.runs(debug_wal).file,
+             "a segment file, or a member name or data directory for all segments")
         .required();
     add_debug_state(command);
 }

@@ -2,6 +2,7 @@
 #include <algorithm>
 
 #include "base/uuid.h"
+#include "cli/cluster/local.h"
 #include "cli/files/files.h"
 #include "cli/files/stored_state.h"
 #include "cli/text/flags.h"
@@ -115,7 +116,9 @@ Exit debug_state(const Context& context, const DebugStateOptions& options) {
     if (context.output == Output::jsonl)
         return fail(context, error(Errc::bad_input, "the state is one JSON document, not a stream",
                                    "raftctl debug state DATA_DIR -o json"));
-    auto state = read_state(data_dir_of(options.data_dir));
+    const auto path = resolve_data_path(context, options.data_dir);
+    if (!path) return fail(context, path.error());
+    auto state = read_state(data_dir_of(*path));
     if (!state) return fail(context, state.error());
     write_out(context.output == Output::text ? text_of(*state) : json_of(*state).line());
     return finish_output(context, Exit::done);
@@ -128,7 +131,8 @@ void add_debug_state(Command& debug) {
         debug.add({.name = "state",
                    .summary = "print the replicated state on a stopped member's disk",
                    .examples = "raftctl debug state n1/data\nraftctl debug state n1/data -o json"});
-    command.text("DATA_DIR", command.runs(debug_state).data_dir, "NODE/data").required();
+    command.text("DATA_DIR", command.runs(debug_state).data_dir, "a member name or data directory")
+        .required();
 }
 
 }  // namespace raftd::cli

@@ -20,7 +20,10 @@ struct FsckOptions {
 
 Result<std::vector<std::string>> chosen(const Context& context, const FsckOptions& options) {
     std::vector<std::string> dirs;
-    for (const std::string& given : options.dirs) dirs.push_back(data_dir_of(given));
+    for (const std::string& given : options.dirs) {
+        TRY(path, resolve_data_path(context, given));
+        dirs.push_back(data_dir_of(path));
+    }
     if (!options.dirs.empty()) return dirs;
     TRY(found, find_local_cluster(context));
     TRY(members, local_members(found, {}));
@@ -164,8 +167,9 @@ void add_fsck(Command& raftctl) {
                                     .summary = "check the files of stopped members",
                                     .examples = "raftctl fsck\nraftctl fsck n1/data --repair"});
     FsckOptions& options = command.runs(fsck);
-    command.text("DIR", options.dirs,
-                 "data directories, such as n1/data; default: those of all members on this machine");
+    command.text(
+        "DIR", options.dirs,
+        "member names or data directories, such as n1 or n1/data; default: all members on this machine");
     command.flag("--repair", options.repair,
                  "rebuild what this directory has the data for (footers, seals, the state's store), and "
                  "remove what crashes left behind; the rest comes from the other members");

@@ -96,7 +96,8 @@ Result<std::vector<Looked>> look_at_all(const Context& context, const SnapshotFi
         std::move(more.begin(), more.end(), std::back_inserter(all));
     };
     std::error_code fault;  // what can't be looked at is an archive that can't be read
-    for (const std::string& file : options.files) {
+    for (const std::string& argument : options.files) {
+        TRY(file, resolve_data_path(context, argument));
         if (std::filesystem::is_directory(file, fault))
             add(look_at_dir(files, data_dir_of(file), whole));
         else if (snapshot::looks_saved(files, file))
@@ -192,7 +193,7 @@ Exit snapshot_verify(const Context& context, const SnapshotFilesOptions& options
 
 void add_snapshot_files(Command& snapshot) {
     const std::string files =
-        "archives, backups or data directories; default: those of all members on this machine";
+        "archives, backups, data directories or member names; default: all members on this machine";
     Command& inspect = snapshot.add(
         {.name = "inspect",
          .summary = "show what archives contain, from their index",

@@ -7,6 +7,7 @@
 #include "base/uuid.h"
 #include "cli/cluster/consent.h"
 #include "cli/cluster/credentials.h"
+#include "cli/cluster/local.h"
 #include "cli/cluster/view.h"
 #include "cli/files/disk_probe.h"
 #include "cli/files/files.h"
@@ -383,7 +384,11 @@ Result<Exit> restore(const Context& context, const RestoreOptions& options, io::
     return finish_output(context, Exit::done);
 }
 
-Exit snapshot_restore(const Context& context, const RestoreOptions& options) {
+Exit snapshot_restore(const Context& context, const RestoreOptions& given) {
+    const auto from = resolve_data_path(context, given.from);
+    if (!from) return fail(context, from.error());
+    RestoreOptions options = given;
+    options.from = *from;
     io::asio::FileTable table;
     OwnersFiles files(table);
     auto done = restore(context, options, files);

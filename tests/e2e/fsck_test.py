@@ -7,7 +7,7 @@ import os
 import struct
 import unittest
 
-from cluster import Cluster, main, until
+from cluster import Cluster, main, raftctl, until
 from damage import flip
 
 
@@ -105,6 +105,26 @@ class Fsck(unittest.TestCase):
         self.assertTrue((self.data / "boots.tmp").exists())
         others = self.cluster.run("fsck", "n2", "n3").stdout
         self.assertEqual(others.count("result    good"), 2)
+
+
+class MemberNames(unittest.TestCase):
+    def test_commands_that_read_a_data_directory_accept_a_member_name(self):
+        with Cluster(1) as cluster, Cluster(1, start=False) as other:
+            cluster.run("append", "one")
+            cluster.run("snapshot", "take")
+            cluster.run("stop")
+            for line in ("fsck n1", "fsck n1/data", "snapshot verify n1", "snapshot inspect n1", "debug state n1",
+                         "debug wal n1", "recover --force-new-cluster n1 --dry-run",
+                         "snapshot restore n1 new --dry-run"):
+                with self.subTest(line):
+                    raftctl("--cluster", cluster.folder, *line.split(), cwd=cluster.work)
+            # The name refers to the cluster on the command line, not to the one in the working directory.
+            data = cluster.folder / "n1" / "data"
+            self.assertIn(str(data), other.run("--cluster", cluster.folder, "fsck", "n1").stdout)
+            moved = data.rename(cluster.work / "disk")
+            settings = data.parent / "raftd.toml"
+            settings.write_text(settings.read_text().replace('data_dir = "data"', f'data_dir = "{moved}"'))
+            self.assertIn(str(moved), cluster.run("fsck", "n1").stdout)
 
 
 if __name__ == "__main__":
