@@ -268,6 +268,19 @@ class Apply(unittest.TestCase):
             (cluster.work / "cluster.toml").write_text(rendered)
             self.assertEqual(raftctl("member", "diff", cwd=cluster.work).stdout, "")
 
+    def test_a_file_of_another_cluster_is_rejected(self):
+        with Cluster(1) as cluster:
+            before = members(cluster)
+            foreign = cluster.work / "foreign.toml"
+            text = re.sub(r'id = "\w{32}"', f'id = "{"ab" * 16}"', str(File(cluster)))
+            text = text.replace("priority = 0", "priority = 7")
+            foreign.write_text(text)
+            for words in (["apply", "--yes"], ["apply", "--rebase"], ["diff"]):
+                self.assertIn("ab" * 16, cluster.run("member", *words, foreign, check=7).stderr)
+                # Without a cluster.toml to compare with, the members reject the ID in the handshake.
+                raftctl("--endpoint", before["n1"]["client"], "member", *words, foreign, cwd=cluster.work, check=7)
+            self.assertEqual((members(cluster), foreign.read_text()), (before, text))
+
     def test_another_machines_file_learns_of_a_replacement(self):
         """The new member has another id, which no edit of that file could have meant."""
         with Cluster(3) as cluster:

@@ -74,6 +74,17 @@ TEST_F(FileServerTest, HangsUpOnWhatIsNoQuestion) {
     EXPECT_TRUE(stage.until([&] { return stage.closed.contains(conn); }));
 }
 
+// The checks for a stale data directory run when the message connection is established. A member that is not
+// connected has not passed them.
+TEST_F(FileServerTest, RejectsAMemberThatIsNotConnected) {
+    stage.hang_up(stage.peer(3));
+    stage.run_for(milliseconds(1));
+    const io::ConnId rejected = stage.connect_bulk(stage.peer(3));
+    stage.run_for(milliseconds(10));
+    EXPECT_TRUE(stage.closed.contains(rejected));
+    EXPECT_FALSE(stage.closed.contains(conn));
+}
+
 /// n1 wants a snapshot of the leader, member 2, whose log begins after n1's end.
 struct FileFetchTest : testing::Test {
     using Lie = std::function<void(proto::FilePart& part)>;
