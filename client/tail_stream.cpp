@@ -88,7 +88,10 @@ void TailStream::open(Links::Link& link) {
     ask.to_lsn = tail_.to ? raw(*tail_.to) : 0;
     ask.max_lag_ms = tail_.follow || !tail_.linearizable ? tail_.max_lag_ms : 0;
     ask.credit = tail_.window_bytes - std::min(queued_bytes_, tail_.window_bytes);
-    send(network_, conn_, proto::FrameType::tail_open, stream_, ask);
+    ask.size = sizeof(proto::TailOpenWithOptions);
+    const proto::TailOpenWithOptions request{ask, proto::kTailCanWait};
+    Slice frame = proto::make_frame(proto::FrameType::tail_open, stream_, proto::fixed_bytes(request));
+    network_.send(conn_, {&frame, 1});
 }
 
 void TailStream::close() {
@@ -199,6 +202,12 @@ void TailStream::settle_start(const proto::TailData& data) {
 void TailStream::take_data(Slice payload, Instant now) {
     proto::TailData data;
     if (!proto::read_fixed(payload.view(), data)) return distrust("malformed frame", now);
+    if ((data.flags & proto::kTailWaiting) != 0) {
+        commit_lsn_ = data.commit_lsn;
+        caught_up_ = true;
+        damaged_since_ = Instant{INT64_MIN};
+        return;
+    }
     if (const char* fault = check_place(data)) return distrust(fault, now);
     uint32_t head = proto::fixed_size(payload.view());
     ByteView entries = payload.view().subspan(head);

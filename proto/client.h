@@ -92,6 +92,12 @@ struct TailOpen {
     uint64_t to_lsn;  // last LSN wanted; 0: no end
     uint64_t credit;  // bytes of entries that may be sent; the frame that uses it up may exceed it
 };
+/// A TailOpen followed by options. Older members ignore the options, whereas they reject an unknown flag.
+struct TailOpenWithOptions {
+    TailOpen open;  // `size` includes the options
+    uint64_t options;
+};
+inline constexpr uint64_t kTailCanWait = 1;  // option: the client understands kTailWaiting
 struct TailCredit {
     uint32_t size;
     uint32_t reserved;
@@ -102,6 +108,9 @@ struct TailClose {
     uint32_t reserved;
 };
 inline constexpr uint32_t kTailCaughtUp = 1;  // all that is committed here has been sent
+/// The requested LSN or time is in the future, and the entries before it will not be sent. The frame has no
+/// entries and does not set the stream's position, so the next frame counts as the first.
+inline constexpr uint32_t kTailWaiting = 2;
 
 /// Whole entries as they stand in the log, end to end, internal ones too: the receiver can recompute the
 /// chain from `before_chain` on. A batch that begins before the requested LSN is sent whole. The first frame

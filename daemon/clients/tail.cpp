@@ -64,6 +64,8 @@ bool Tails::open(ClientConn& conn, const io::Frame& frame) {
               .gathers = milliseconds(follow ? open.max_lag_ms : 0),
               .stop_at = kNoEnd,
               .read_bytes = kFirstReadBytes};
+    if (proto::TailOpenWithOptions extended; proto::read_fixed(frame.bytes.view(), extended))
+        tail.can_wait = (extended.options & proto::kTailCanWait) != 0;
     ++conn.tails, ++conn.share->tails;
     Tail& placed = tails_.emplace(key, tail).first->second;
     if (!well_formed(open)) {
@@ -187,6 +189,7 @@ bool Tails::serve(const LogPoint& committed) {
         if (!tail.done) more |= serve_one(tail, budget);
         if (!tail.done) {
             if (tail.phase == Phase::behind || (tail.follow && tail.next > committed_.index)) waiting_ = true;
+            if (tail.phase == Phase::early) waiting_ = true;
             ++at;
             continue;
         }
@@ -206,6 +209,7 @@ bool Tails::serve_one(Tail& tail, uint64_t& budget) {
             confirm(tail);
         return !tail.done;
     }
+    if (tail.phase == Phase::early && !is_early(tail)) place(tail);
     if (tail.phase == Phase::behind && tail.read_index <= committed_.index) place(tail);
     if (tail.done) return false;
     // It may lack what was confirmed for long, as with a full disk: another member has it.
@@ -237,9 +241,33 @@ bool Tails::serve_one(Tail& tail, uint64_t& budget) {
     return false;
 }
 
+/// Returns true if the tail follows the log from a future LSN or time. The client would discard every entry
+/// that is committed before then.
+bool Tails::is_early(const Tail& tail) const {
+    const uint64_t lsn_end = raw(committed_.lsn_next);
+    if (!tail.follow || !tail.can_wait || (tail.to_lsn != 0 && tail.to_lsn < lsn_end)) return false;
+    if (tail.from == TailFrom::lsn) return tail.value > lsn_end;
+    return tail.from == TailFrom::time_ms && tail.value > committed_.timestamp_ms;
+}
+
+/// Tells the client where the log ends. No further frame is sent until is_early() returns false.
+void Tails::wait_for_start(Tail& tail) {
+    tail.phase = Phase::early;
+    proto::TailData fixed{};
+    fixed.size = sizeof fixed;
+    fixed.flags = proto::kTailCaughtUp | proto::kTailWaiting;
+    fixed.commit_lsn = raw(committed_.lsn_next) - 1;
+    fixed.commit_index = raw(committed_.index);
+    fixed.first_lsn = raw(first_lsn());
+    clients_.send(tail.key.first,
+                  proto::make_frame(proto::FrameType::tail_data, tail.key.second, proto::fixed_bytes(fixed)));
+    ++context_.counters.tail_frames;
+}
+
 /// Turns what was asked for into the index of the first entry. Everything up to the read index is committed
 /// here.
 void Tails::place(Tail& tail) {
+    if (is_early(tail)) return wait_for_start(tail);
     if (!tail.follow) tail.stop_at = committed_.index;
     uint64_t lsn_end = raw(committed_.lsn_next), lsn_first = raw(first_lsn());
     uint64_t lsn = tail.value;

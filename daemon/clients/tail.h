@@ -49,6 +49,7 @@ private:
     enum class Phase : uint8_t {
         confirming,  // a ReadIndex is under way
         behind,      // until everything up to read_index is committed here
+        early,       // until the log reaches the requested LSN or time
         locating,    // the first entry is looked up in files
         streaming,
         reading,  // entries come from files
@@ -72,6 +73,7 @@ private:
         uint64_t read_bytes;          // of the next read from files, at most
         uint64_t placed_lsn_end = 1;  // after the committed end when it was placed
         bool announced = false;       // the first frame has gone
+        bool can_wait = false;        // the client sent kTailCanWait
         bool done = false;
     };
 
@@ -80,6 +82,8 @@ private:
     bool too_old(const Tail& tail) const;
     Duration age(const Moment& since) const;
     void place(Tail& tail);
+    bool is_early(const Tail& tail) const;
+    void wait_for_start(Tail& tail);
     void begin(Tail& tail, Index next);
     void from_first(Tail& tail);
     void locate(Tail& tail, wal::ReadRequest::By by, uint64_t value);

@@ -81,6 +81,19 @@ TEST_F(TailTest, ATimeThatOnlyMemoryHoldsIsFound) {
     EXPECT_LT(whole.stamps[before - 1], from_ms) << "begins too late";
 }
 
+TEST_F(TailTest, AFollowerFromAFutureTimeStartsWithTheFirstRecordAtThatTime) {
+    start_loaded(seconds(2));
+    const uint64_t from_ms = cluster.truth().committed_time_ms() + 1000;
+    Reader reader(kernel, network, Cluster::name_of(follower()),
+                  {.from = client::From::time_ms, .value = from_ms, .follow = true, .linearizable = false});
+    until([&] { return reader.lsns.size() > 10 || reader.failed(); });
+    ASSERT_FALSE(reader.failed()) << reader.why();
+    Reader all(kernel, network, Cluster::name_of(leader()), {.from = client::From::first});
+    until([&] { return all.ended(); });
+    const auto first = std::ranges::lower_bound(all.stamps, from_ms) - all.stamps.begin();
+    EXPECT_EQ(reader.lsns.front(), all.lsns.at(static_cast<size_t>(first)));
+}
+
 // A member that has just started knows of no commit, and may hear of one while it looks in its files. What
 // was committed with that was skipped, silently.
 TEST_F(TailTest, ATimeIsFoundWhileTheCommitComes) {
