@@ -90,6 +90,10 @@ void Truth::started(uint32_t number, const daemon::Node& node) {
     raft::View view = node.core().view();
     check_promises(number, {view.term, view.vote}, end);
     if (member.chains.size() - 1 > raw(end.index) || member.chains.back() != end.chain) {
+        // A member that joined a restored cluster may have installed its first snapshot just before it
+        // crashed. The entries before the restore point are unknown, so the search below must stop there.
+        if (end.index >= base_.index && member.chains.size() <= raw(base_.index))
+            member.chains.resize(raw(base_.index) + 1, base_.chain);
         // What was lost was never acknowledged, or never cut on the disk: follow the chain down to what is
         // known.
         std::vector<uint64_t> chains(raw(end.index) + 1);

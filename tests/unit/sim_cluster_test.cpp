@@ -3,6 +3,7 @@
 
 #include "sim/actors/client.h"
 #include "sim/actors/cluster.h"
+#include "sim/actors/former_cluster.h"
 #include "sim/actors/progress.h"
 #include "sim/actors/rot.h"
 #include "sim/trial.h"
@@ -227,6 +228,24 @@ TEST(Reach, ABatchNamesWhatItMissed) {
     EXPECT_EQ(reached.missing(Profile::quiet), "read_confirmed");
     reached.hit(Reach::read_confirmed);
     EXPECT_EQ(reached.missing(Profile::quiet), "");
+}
+
+// The checker sees this if a new member crashes right after it has installed its first snapshot.
+TEST(Truth, ANewMemberOfARestoredClusterMayRestartWithEntries) {
+    sim::Run run(5, 6);
+    ClusterOptions options;
+    options.members = 1;
+    options.state.archive = {.bytes = 16u << 10, .entries = 40};
+    FormerCluster former(run, options, 1, 1);
+    ASSERT_TRUE(former.live(false));
+    former.end();
+    Cluster restored(run, options, former.save(), former.members());
+    const uint32_t member = restored.count();
+    restored.start(member);
+    run.kernel.run_until(run.kernel.now() + seconds(5));
+    ASSERT_EQ(restored.truth().leader(), member);
+    restored.truth().add_member();
+    EXPECT_NO_THROW(restored.truth().started(member + 1, *restored.node(member)));
 }
 
 // Without this no failing seed could be repeated.
