@@ -49,6 +49,7 @@ void Health::update() {
     // Without room for the next segment neither a vote nor entries can become durable. Better to say so than
     // not to answer.
     raft::Health health{.may_vote = !wal_.no_room(), .may_lead = may_lead, .may_ack = wal_.takes_entries()};
+    health.can_accept_appends = !disk_.full() && !disk_.is_removed();
     tell_holes(health, wal_.holes());
     if (health == told_) return;
     told_ = health;
@@ -72,11 +73,7 @@ void Health::watch_clocks() {
 }
 
 proto::Trailer Health::trailer() const {
-    uint32_t flags = 0;
-    if (disk_.full()) flags |= proto::kTrailerFull;
-    if (disk_.stalled()) flags |= proto::kTrailerStalled;
-    if (!wal_.holes().empty()) flags |= proto::kTrailerDamaged;
-    if (context_.stopping) flags |= proto::kTrailerStopping;
+    uint32_t flags = disk_.unfit_flags();
     if (compaction_.far_behind()) flags |= proto::kTrailerBehind;
     if (compaction_.room() == 0) flags |= proto::kTrailerPause;
     proto::Trailer trailer{static_cast<uint64_t>(std::max<int64_t>(context_.world.clock.wall_ms(), 0)),

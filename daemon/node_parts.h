@@ -37,7 +37,7 @@ struct Node::Parts {
     Tails tails{context, replica, reader, clients, applier.state()};
     FollowerTimes follower_times;
     Pump pump{context, replica, *wal, reader, applier, peers, chains, appends, tails, health, follower_times};
-    MemberChanges changes{context, replica, peers, clients};
+    MemberChanges changes{context, replica, peers, clients, disk};
     Installer installer{context, replica, peers, applier, compaction, chains};
     Repair repair{context, replica, *wal, reader, peers, compaction};
     FileServer file_server{context, replica, peers, transfer_pin, reader, compaction, repair};

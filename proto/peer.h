@@ -27,9 +27,11 @@ inline constexpr uint32_t kTrailerStopping = 8;  // asked to stop: won't become 
 /// Tells the sender of entries (of this message's term) that they don't continue this log: chain_index and
 /// chain are those of the entry that they should follow. Without this flag, chain_index is committed there.
 inline constexpr uint32_t kTrailerDisputes = 16;
-inline constexpr uint32_t kTrailerBehind = 32;  // its archives are far behind: its log should grow slowly
-inline constexpr uint32_t kTrailerPause = 64;   // its log shouldn't grow until it has archived more
-inline constexpr uint32_t kTrailerUnfit = kTrailerFull | kTrailerStalled | kTrailerDamaged | kTrailerStopping;
+inline constexpr uint32_t kTrailerBehind = 32;    // its archives are far behind: its log should grow slowly
+inline constexpr uint32_t kTrailerPause = 64;     // its log shouldn't grow until it has archived more
+inline constexpr uint32_t kTrailerRemoved = 128;  // the sender's data directory was removed
+inline constexpr uint32_t kTrailerUnfit =
+    kTrailerFull | kTrailerStalled | kTrailerDamaged | kTrailerStopping | kTrailerRemoved;
 
 struct AppendEntries {  // then the encoded entries, end to end
     uint32_t size;

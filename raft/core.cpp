@@ -273,6 +273,7 @@ void Core::State::collect(Output& output) {
     output.clear();
     if (leads()) drive_handover();  // may step down
     if (auto* leader = as<Leader>()) {
+        advance_write_check();
         want_entries(output);
         start_reads(*leader);
     } else {
@@ -388,6 +389,10 @@ std::optional<Index> Core::keep_upto(const msg::Append& append, std::span<const 
 }
 bool Core::may_install(EntryId at) const { return at.index > state_->commit && !state_->in_doubt(at); }
 std::optional<Refusal> Core::may_change(const Membership& target) const { return state_->may_change(target); }
+bool Core::is_checking_writes() const {
+    const auto* leader = state_->as<Leader>();
+    return leader != nullptr && leader->write_check.has_value();
+}
 NodeId Core::ids_used_upto() const { return state_->log.ids_used_upto(); }
 Role Core::role() const { return Role{static_cast<uint8_t>(state_->role.index())}; }
 Term Core::term() const { return state_->hard.term; }

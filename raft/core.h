@@ -66,6 +66,9 @@ public:
     bool may_install(EntryId at) const;
     /// Whether a change to `target` (not joint; its `next` is empty) may begin now.
     std::optional<Refusal> may_change(const Membership& target) const;
+    /// Returns true while this leader waits for the new voters of a change to sync a fresh entry. The check
+    /// ends with a request for the joint configuration, or without one after two election timeouts.
+    bool is_checking_writes() const;
     /// The highest id that a member ever had here: a new one must be above it.
     NodeId ids_used_upto() const;
 

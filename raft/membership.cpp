@@ -31,6 +31,18 @@ bool Core::State::half_answers(const std::vector<Member>& half, bool near) const
            }) == 1;
 }
 
+/// Returns true if the member responds and reports no disk problem that prevents clients' appends.
+bool Core::State::can_accept_appends(NodeId id) const {
+    if (id == self) return health.can_accept_appends && !disk_stalled(options.disk_stall_max);
+    return answers(std::get<Leader>(role).follower(id), options.election_timeout) && peer_may_lead(id);
+}
+
+/// Returns true if a majority of the voters in `half` can accept appends.
+bool Core::State::has_append_quorum(const std::vector<Member>& half) const {
+    return quorum_reaches({half, {}, false}, [&](NodeId id) -> uint64_t { return can_accept_appends(id); }) ==
+           1;
+}
+
 // --- changes
 
 // A change of voters takes two entries: (1 2 3) -> (1 2 3)&&(3 4 5) -> (3 4 5). In between, both halves must
@@ -42,12 +54,17 @@ Membership enter_joint(const Membership& present, const std::vector<Member>& tar
 Membership leave_joint(const Membership& joint) { return {joint.next, {}, false}; }
 }  // namespace
 
+/// Returns true from the request for a membership change or leadership transfer until its end.
+bool Core::State::is_changing() const {
+    const auto& leader = std::get<Leader>(role);
+    if (leader.write_check || leader.wanted || leader.handover) return true;
+    return log.config().index > commit || membership().joint();
+}
+
 std::optional<Refusal> Core::State::may_change(const Membership& target) const {
-    const auto* leader = as<Leader>();
-    if (leader == nullptr) return Refusal::not_leading;
+    if (!leads()) return Refusal::not_leading;
     if (log.term_at(commit) != hard.term) return Refusal::no_own_commit;
-    if (log.config().index > commit || membership().joint() || leader->wanted || leader->handover)
-        return Refusal::in_progress;
+    if (is_changing()) return Refusal::in_progress;
     if (target.joint() || !well_formed(target)) return Refusal::malformed;
     const std::vector<Member>& present = membership().now;
     const std::vector<NodeId> voters = voters_of(target.now), voters_now = voters_of(present);
@@ -56,17 +73,29 @@ std::optional<Refusal> Core::State::may_change(const Membership& target) const {
         return Refusal::too_many;
     for (const Member& member : target.now)
         if (!is_member(membership(), member.id) && member.id <= log.ids_used_upto()) return Refusal::id_used;
-    if (voters == voters_now) return std::nullopt;
-    for (NodeId id : voters) {
+    return voters == voters_now ? std::nullopt : check_new_voters(target.now);
+}
+
+/// Returns why the voters must not change to those of `target`, judging by the members' latest responses.
+std::optional<Refusal> Core::State::check_new_voters(const std::vector<Member>& target) const {
+    const auto& leader = std::get<Leader>(role);
+    const std::vector<Member>& present = membership().now;
+    bool can_added_voters_append = true;
+    for (NodeId id : voters_of(target)) {
         if (is_voter(membership(), id)) continue;
         auto ready = [&](const Progress& to) {
             return to.id == id && answers(to, options.election_timeout) && near_end(to);
         };
-        if (std::none_of(leader->followers.begin(), leader->followers.end(), ready))
+        if (std::none_of(leader.followers.begin(), leader.followers.end(), ready))
             return Refusal::not_caught_up;
+        can_added_voters_append &= can_accept_appends(id);
     }
     // Each half must be able to decide from the first moment, and must stay so.
-    if (!half_answers(present, false) || !half_answers(target.now, true)) return Refusal::would_lose_quorum;
+    if (!half_answers(present, false) || !half_answers(target, true)) return Refusal::would_lose_quorum;
+    // If appends are refused already, as when all disks are full, the change cannot make that worse and may
+    // be the remedy (P8).
+    if (has_append_quorum(present) && !(can_added_voters_append && has_append_quorum(target)))
+        return Refusal::would_stop_appends;
     return std::nullopt;
 }
 
@@ -77,10 +106,35 @@ void Core::State::on(const ev::ProposeMembership& event) {
 void Core::State::begin_change(const std::vector<Member>& target) {
     auto& leader = std::get<Leader>(role);
     // A change of learners alone moves no quorum and needs no joint step.
-    if (voters_of(target) == voters_of(membership().now))
+    if (voters_of(target) == voters_of(membership().now)) {
         leader.wanted = Membership{target, {}, false};
-    else
+    } else if (!options.check_writes) {
         leader.wanted = enter_joint(membership(), target);
+    } else {
+        leader.write_check = Leader::WriteCheck{{target, {}, false}, now + options.election_timeout * 2};
+        leader.check_index = log.last() + 1;
+    }
+}
+
+// A joint configuration takes effect when it is appended and cannot be withdrawn. If the new voters cannot
+// commit it, they cannot elect a leader either. Heartbeats prove nothing here, because a member with a broken
+// disk responds to them. So the joint configuration waits until an entry that was appended after the request
+// is committed and synced by a majority of the new voters, including every added voter (H30).
+void Core::State::advance_write_check() {
+    auto& leader = std::get<Leader>(role);
+    if (!leader.write_check) return;
+    if (now >= leader.write_check->ends_at) return leader.write_check.reset();
+    if (leader.handover || commit < leader.check_index) return;
+    const Membership& target = leader.write_check->target;
+    const auto has_synced = [&](NodeId id) -> uint64_t {
+        return (id == self ? own_match() : leader.follower(id).match) >= leader.check_index;
+    };
+    if (quorum_reaches(target, has_synced) == 0) return;
+    for (NodeId id : voters_of(target))
+        if (!is_voter(membership(), id) && !has_synced(id)) return;
+    if (check_new_voters(target.now)) return;  // the responses may have reported a new problem
+    leader.wanted = enter_joint(membership(), target.now);
+    leader.write_check.reset();
 }
 
 /// At each heartbeat: what the configuration in force asks its leader to do by itself.
@@ -103,12 +157,16 @@ void Core::State::follow_up() {
 // are promoted together, so that growing from one to three doesn't stop at two.
 void Core::State::promote_learners() {
     const auto& leader = std::get<Leader>(role);
+    // After a failed write check, its entry serves as the test for the next attempt. Otherwise a broken disk
+    // would cause an endless series of checks, which would fill the log and block other changes.
+    if (commit < leader.check_index) return;
     std::vector<NodeId> ready;
     for (const Member& member : membership().now) {
         const Progress* to = member.learner && member.promote ? follower(member.id) : nullptr;
-        if (to != nullptr && to->near_rounds >= 2) ready.push_back(member.id);
+        if (to == nullptr || to->near_rounds < 2 || to->match < leader.check_index) continue;
+        if (can_accept_appends(member.id) || !has_append_quorum(membership().now)) ready.push_back(member.id);
     }
-    for (; !ready.empty() && !leader.wanted; ready.pop_back()) {
+    for (; !ready.empty() && !is_changing(); ready.pop_back()) {
         Membership target{membership().now, {}, false};
         for (Member& member : target.now)
             if (std::find(ready.begin(), ready.end(), member.id) != ready.end())
@@ -122,6 +180,7 @@ void Core::State::promote_learners() {
 void Core::State::configuration_changed() {
     auto& leader = std::get<Leader>(role);
     leader.wanted.reset();
+    leader.write_check.reset();
     for (const auto* half_of : {&membership().now, &membership().next})
         for (const Member& member : *half_of) follow(member.id);
 }
@@ -148,11 +207,11 @@ void Core::State::follow(NodeId id) {
               [](const Progress& a, const Progress& b) { return a.id < b.id; });
 }
 
-/// The no-op that opens a term, and membership entries that are due: a change that begins, or C_new, which
-/// ends a joint configuration once that is committed. The caller builds and proposes them.
+/// Requests the entry that is due: the no-op that opens a term or serves a write check, the first
+/// configuration of a change, or C_new once the joint configuration is committed. The caller proposes it.
 void Core::State::want_entries(Output& output) {
     auto& leader = std::get<Leader>(role);
-    if (log.last_id().term != hard.term) {
+    if (log.last_id().term != hard.term || log.last() < leader.check_index) {
         output.want = Output::Want{hard.term, EntryKind::noop, {}};
     } else if (leader.wanted) {
         output.want = Output::Want{hard.term, EntryKind::membership, *leader.wanted};
@@ -199,8 +258,7 @@ NodeId Core::State::best_successor() const {
 void Core::State::prefer_higher_priority() {
     auto& leader = std::get<Leader>(role);
     const Member* me = member_of(membership(), self);
-    if (me == nullptr || now < leader.preference_at || leader.handover || leader.wanted ||
-        membership().joint() || log.config().index > commit || log.term_at(commit) != hard.term)
+    if (me == nullptr || now < leader.preference_at || is_changing() || log.term_at(commit) != hard.term)
         return;
     const NodeId best = best_successor();
     if (best == NodeId{} || member_of(membership(), best)->priority <= me->priority) return;

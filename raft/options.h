@@ -19,6 +19,8 @@ struct Options {
     uint32_t min_members = 0;
     bool pre_vote = true;  // mixed sets are simulated; always on in production
     bool check_quorum = true;
+    /// Whether a write check precedes each joint configuration (raft/README.md). Always true in production.
+    bool check_writes = true;
 };
 
 }  // namespace raftd::raft

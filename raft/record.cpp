@@ -10,7 +10,7 @@ namespace raftd::raft {
 
 namespace {
 // Changes with the layout of what is saved; beside it, the size of the state tells builds apart.
-constexpr uint64_t kLayout = 0x7261'6674'6262'0004u ^ (uint64_t{sizeof(Core::State)} << 16);
+constexpr uint64_t kLayout = 0x7261'6674'6262'0005u ^ (uint64_t{sizeof(Core::State)} << 16);
 
 template <class T>
 struct IsVector : std::false_type {};

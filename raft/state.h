@@ -106,11 +106,23 @@ struct Leader {
         }
     };
     std::optional<Handover> handover;
+    /// A change of voters that waits until the new voters have synced the entry at `check_index`.
+    struct WriteCheck {
+        Membership target;
+        Instant ends_at;
+        template <class Archive>
+        void fields(Archive& archive) {
+            archive(target, ends_at);
+        }
+    };
+    std::optional<WriteCheck> write_check;
+    Index check_index{};  // the fresh entry of the latest write check, even after that check has ended
     std::optional<Membership> wanted;  // asked for, or due by intent; not in the log yet
     Instant preference_at;             // no handover for priority before this
     template <class Archive>
     void fields(Archive& archive) {
-        archive(followers, round, heartbeat_at, reads, handover, wanted, preference_at);
+        archive(followers, round, heartbeat_at, reads, handover, write_check, check_index, wanted,
+                preference_at);
     }
 };
 
@@ -270,6 +282,11 @@ struct Core::State {
     bool answers(const Progress& to, Duration within) const;
     bool near_end(const Progress& to) const;
     bool half_answers(const std::vector<Member>& half, bool near) const;
+    bool can_accept_appends(NodeId id) const;
+    bool has_append_quorum(const std::vector<Member>& half) const;
+    bool is_changing() const;
+    std::optional<Refusal> check_new_voters(const std::vector<Member>& target) const;
+    void advance_write_check();
     void begin_change(const std::vector<Member>& target);
     void follow_up();
     void promote_learners();

@@ -31,6 +31,7 @@ struct Health {
     bool may_vote = true, may_lead = true, may_ack = true;
     Index hole_first{};
     Index known_from{};
+    bool can_accept_appends = true;  // false if the disk is too full for clients' appends or the log is gone
     bool operator==(const Health&) const = default;
 };
 /// What a member finds on its disk at a start, all of it durable. `base` is the entry before the log's first
@@ -58,7 +59,8 @@ struct Tick {};
 struct Propose {
     std::span<const EntryMeta> entries;
 };
-/// Ask may_change() first; answered by Output::want.
+/// Begins a membership change. Call may_change() first. The core requests the entries through Output::want.
+/// If the voters change, a write check comes first, and the change is dropped if that check fails.
 struct ProposeMembership {
     Membership target;
 };
@@ -211,13 +213,14 @@ struct Output {
 /// Why a change of membership can't begin now.
 enum class Refusal : uint8_t {
     not_leading,
-    no_own_commit,      // nothing of the present term is committed yet
-    in_progress,        // another change, or a transfer of leadership
-    would_lose_quorum,  // too few voters answer, of the present configuration or of the new one
-    not_caught_up,      // a new voter lags, or doesn't answer
-    id_used,            // a new member's id isn't above all that were ever used
-    too_many,           // grows beyond voters_max or members_max
-    malformed,          // not in order of id, no voter, a voter to be promoted, already joint
+    no_own_commit,       // nothing of the present term is committed yet
+    in_progress,         // another change, or a transfer of leadership
+    would_lose_quorum,   // too few voters answer, of the present configuration or of the new one
+    not_caught_up,       // a new voter lags, or doesn't answer
+    id_used,             // a new member's id isn't above all that were ever used
+    too_many,            // grows beyond voters_max or members_max
+    malformed,           // not in order of id, no voter, a voter to be promoted, already joint
+    would_stop_appends,  // appends work now, but would depend on a voter that cannot accept them
 };
 
 }  // namespace raftd::raft

@@ -109,7 +109,7 @@ struct EventText {
     }
     std::string operator()(const Health& e) const {
         return std::string("health") + (e.may_vote ? "" : " no-vote") + (e.may_lead ? "" : " no-lead") +
-               (e.may_ack ? "" : " no-ack") +
+               (e.may_ack ? "" : " no-ack") + (e.can_accept_appends ? "" : " no-appends") +
                (e.hole_first == Index{} ? "" : " hole=" + number(e.hole_first)) +
                (e.known_from == Index{} ? "" : " known-from=" + number(e.known_from));
     }
@@ -158,6 +158,7 @@ std::string text(Refusal refusal) {
         case Refusal::id_used: return "id-used";
         case Refusal::too_many: return "too-many";
         case Refusal::malformed: return "malformed";
+        case Refusal::would_stop_appends: return "would-stop-appends";
     }
     return "?";
 }

@@ -137,15 +137,36 @@ std::vector<std::string> describe(const pb::MemberList& list, const MemberEdit& 
     return lines;
 }
 
-std::string loss_by(const pb::MemberList& list, const MemberEdit& edit) {
-    size_t before = 0, after = 0;
-    for (const pb::MemberInfo& member : list.members()) before += member.voter();
-    for (const pb::MemberInfo& member : as_wanted(list, edit)) {
-        const pb::MemberInfo* now = find_id(list, NodeId{member.id()});
-        after += member.voter() || (now != nullptr && now->voter());  // who becomes a learner can vote again
+std::string tolerance_warning(const pb::MemberList& list, const Wanted& after, const Impairments& impaired) {
+    constexpr size_t kVotersToSurviveOne = 3;
+    size_t voters_before = 0, able_before = 0, voters = 0, able = 0;
+    for (const pb::MemberInfo& member : list.members()) {
+        voters_before += member.voter();
+        able_before += member.voter() && !impaired.contains(NodeId{member.id()});
     }
-    if (before < kVotersToSurviveOne || after >= kVotersToSurviveOne) return {};
-    return "leave " + view::counted(after, "voter") + ": the cluster no longer survives the loss of one";
+    std::string causes;
+    for (const pb::MemberInfo& member : after) {
+        if (!member.voter()) continue;
+        ++voters;
+        if (const auto cause = impaired.find(NodeId{member.id()}); cause != impaired.end())
+            causes += (causes.empty() ? " (" : "; ") + cause->second;
+        else
+            ++able;
+    }
+    const bool is_too_small = voters < kVotersToSurviveOne;
+    const bool loses_spare = able < able_before && able <= voters / 2 + 1;
+    if (voters_before < kVotersToSurviveOne || !(is_too_small || loses_spare)) return {};
+    if (!causes.empty()) causes = ", of which " + std::to_string(able) + " can accept appends" + causes + ")";
+    return view::counted(voters, "voter") + causes + ": the cluster no longer survives the loss of one";
+}
+
+std::string loss_by(const pb::MemberList& list, const MemberEdit& edit, const Impairments& impaired) {
+    Wanted after = as_wanted(list, edit);
+    for (pb::MemberInfo& member : after)
+        if (const pb::MemberInfo* now = find_id(list, NodeId{member.id()}); now != nullptr && now->voter())
+            member.set_voter(true);
+    const std::string warning = tolerance_warning(list, after, impaired);
+    return warning.empty() ? warning : "leave " + warning;
 }
 
 Result<MemberEdit> onto(const pb::MemberList& base, const pb::MemberList& now, const MemberEdit& edit) {

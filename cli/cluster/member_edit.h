@@ -3,6 +3,7 @@
 // leads on from where it stopped. Pure.
 #pragma once
 
+#include <map>
 #include <set>
 #include <string>
 #include <vector>
@@ -34,9 +35,15 @@ std::vector<std::string> would_undo(const Wanted& before, const pb::MemberList& 
                                     const conf::ClusterSpec& file);
 /// One line for each difference: "~ n2: peer 127.0.0.1:7102 -> 10.0.0.2:7102".
 std::vector<std::string> describe(const pb::MemberList& list, const MemberEdit& edit);
-inline constexpr uint64_t kVotersToSurviveOne = 3;
-/// "leave 1 voter: ..." if a cluster that survives the loss of one wouldn't afterwards; else empty.
-std::string loss_by(const pb::MemberList& list, const MemberEdit& edit);
+/// For each member that cannot help to commit an append, a sentence that says why.
+using Impairments = std::map<NodeId, std::string>;
+/// Returns a warning such as "2 voters: the cluster no longer survives the loss of one" if changing the
+/// voters of `list` to those of `after` uses up the cluster's fault tolerance. Otherwise returns an empty
+/// string.
+std::string tolerance_warning(const pb::MemberList& list, const Wanted& after, const Impairments& impaired);
+/// Returns the text for the confirmation prompt ("leave 2 voters: ...") if the removals in `edit` use up the
+/// cluster's fault tolerance. Otherwise returns an empty string. Demotions are reversible and do not count.
+std::string loss_by(const pb::MemberList& list, const MemberEdit& edit, const Impairments& impaired = {});
 
 /// The edit for a list that others changed meanwhile: of present members only the fields that it was about.
 /// `base`: the list that it was worked out from. Errors: conflict (somebody else has a new member's id by

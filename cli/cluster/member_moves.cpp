@@ -47,14 +47,6 @@ Result<void> check_one(const LocatedCluster& found, const LocalMember* local, co
                  "give " + member.name + " another address");
 }
 
-bool may_stop(const ClusterView& view, uint64_t id, bool last) {
-    constexpr size_t kSurvivesOne = 3;
-    const VoterCount linked = view.voters([](const MemberView& member) { return member.linked; });
-    const VoterCount others =
-        view.voters([id](const MemberView& member) { return member.linked && member.id != id; });
-    return others.decide() || (last && linked.all < kSurvivesOne && linked.counted == linked.all);
-}
-
 }  // namespace
 
 std::optional<LocalMember> local_member(const LocatedCluster& found, const std::string& name) {
@@ -92,8 +84,18 @@ Result<bool> restart_there(const Context& context, const LocatedCluster& found, 
     const bool runs = running_process(*local) != 0;
     // The one before was restarted just now, and may not be linked again.
     const Deadline linked(last ? kLinkedAgainTime : Duration{});
-    while (runs && !may_stop(observe(found, kMoveLookTimeout), raw(member.id), last)) {
-        if (linked.over()) return false;
+    while (runs) {
+        const std::string obstacle = restart_obstacle(observe(found, kMoveLookTimeout), raw(member.id), last);
+        if (obstacle.empty()) break;
+        if (!last) return false;
+        if (linked.over())
+            return error(
+                Errc::unavailable,
+                member.name +
+                    " stays at its old address: it has to be restarted, and without it too few voters are "
+                    "connected and able to write: " +
+                    obstacle,
+                "start or repair those members (raftctl why shows how), then run the same command again");
         if (!pause_for(kLinkedAgainInterval)) return error(Errc::failed, "interrupted");
     }
     pb::MemberList moved = list;

@@ -16,8 +16,9 @@ Result<void> check_addresses(const LocatedCluster& found, const pb::MemberList& 
 /// Whether `member` listens at its new addresses by now.
 bool listens_there(const LocatedCluster& found, const conf::MemberSpec& member);
 
-/// Restarts a member of this machine at its new addresses. False: not now, since the others couldn't decide
-/// without it. `last`: also where they never could, with one voter or two. Errors: those of stopping and
+/// Restarts a member of this machine at its new addresses, unless appends would stop meanwhile. In that case
+/// it returns false if `last` is false, and otherwise an `unavailable` error that names the cause. If `last`
+/// is true, a healthy cluster of one or two voters may pause. Also returns the errors of stopping and
 /// starting.
 Result<bool> restart_there(const Context& context, const LocatedCluster& found, const pb::MemberList& list,
                            const conf::MemberSpec& member, bool last);

@@ -70,15 +70,18 @@ void print_plan(const Context& context, const MemberPlan& plan) {
                    .add("missing", Json::list(plan.steps.missing())));
 }
 
-std::optional<Error> refusal_of(const MemberPlan& plan) {
+std::optional<Error> refusal_of(const MemberPlan& plan, bool is_printed) {
     if (plan.steps.refused().empty()) return std::nullopt;
-    std::string missing;
+    std::string what = plan.steps.refused() + "; nothing was changed", missing;
+    if (is_printed) what = "step " + std::to_string(plan.steps.steps_size()) + " can't be taken: " + what;
     for (const std::string& name : plan.steps.missing()) missing += (missing.empty() ? "" : ", ") + name;
+    if (missing.empty())
+        return error(Errc::conflict, what, "correct the file, or change the members in smaller steps");
     return error(
-        Errc::conflict,
-        "step " + std::to_string(plan.steps.steps_size()) + " can't be taken: " + plan.steps.refused() +
-            (missing.empty() ? "" : " (" + missing + ")") + "; nothing was changed",
-        "start the missing members, or change the members in smaller steps; raftctl status shows who is up");
+        Errc::conflict, what,
+        "start or repair " + missing +
+            " (raftctl why shows how) and try again; if a member is lost, run raftctl member replace " +
+            plan.steps.missing(0));
 }
 
 }  // namespace raftd::cli

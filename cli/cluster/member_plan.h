@@ -15,7 +15,8 @@ struct MemberPlan {
 Result<MemberPlan> plan_for(const Context& context, const LocatedCluster& found, const pb::MemberList& list,
                             const MemberEdit& edit);
 void print_plan(const Context& context, const MemberPlan& plan);
-/// Why the last step can't be taken; nothing if all can.
-std::optional<Error> refusal_of(const MemberPlan& plan);
+/// Returns why the last step of `plan` cannot be taken, or std::nullopt if all steps can. The message refers
+/// to the step's number if `is_printed` says that the user sees the plan.
+std::optional<Error> refusal_of(const MemberPlan& plan, bool is_printed);
 
 }  // namespace raftd::cli

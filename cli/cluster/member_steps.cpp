@@ -45,14 +45,13 @@ public:
             plan = std::move(*asked);
             if ((context_.output == Output::text && !context_.quiet) || options_.consent.dry_run)
                 print_plan(context_, *plan);
-            if (auto refusal = refusal_of(*plan)) return fail(context_, *refusal);
+            if (auto refusal = refusal_of(*plan, true)) return fail(context_, *refusal);
             if (options_.consent.dry_run) return finish_output(context_, Exit::done);
             if (auto confirmed = options_.own_file ? confirm_file(found_, list_) : Result<void>(); !confirmed)
                 return fail(context_, confirmed.error());
         }
-        if (!options_.plans)  // a question that needs the same right, before anything is made here
-            if (auto allowed = plan_for(context_, found_, list_, edit_); !allowed)
-                if (allowed.error().code == Errc::denied) return fail_change(context_, allowed.error());
+        if (auto why = options_.plans ? std::nullopt : early_refusal()) return fail_change(context_, *why);
+        find_impairments();
         if (auto ended = refused(context_, found_, options_.consent, loss())) return *ended;
         auto done = carry_out();
         if (!done) return fail_half_way(done.error());
@@ -61,6 +60,24 @@ public:
     }
 
 private:
+    /// Requests a plan before anything is created or confirmed. Returns an error if the caller lacks the
+    /// permission, or if the leader would refuse a removal because of impaired members.
+    std::optional<Error> early_refusal() const {
+        const auto plan = plan_for(context_, found_, list_, edit_);
+        if (!plan) return plan.error().code == Errc::denied ? std::optional(plan.error()) : std::nullopt;
+        return edit_.put.empty() && plan->steps.missing_size() != 0 ? refusal_of(*plan, false) : std::nullopt;
+    }
+
+    /// Fills impaired_ if the edit can reduce the number of voters.
+    void find_impairments() {
+        if (edit_.gone.empty() && std::ranges::none_of(edit_.put, &conf::MemberSpec::learner)) return;
+        const ClusterView view = access_to(context_, found_).look();
+        if (view.leader == nullptr) return;
+        for (const MemberView& member : view.members)
+            if (std::string cause = impairment_of(view, member); !cause.empty())
+                impaired_[NodeId{member.id}] = std::move(cause);
+    }
+
     bool joins(const conf::MemberSpec& member) const { return find_id(list_, member.id) == nullptr; }
     /// It takes the place of one that is still there.
     bool replaces(const conf::MemberSpec& member) const {
@@ -113,7 +130,7 @@ private:
             if (known != nullptr && !known->data.empty() && !has_data) continue;
             return "remove " + member.name + " for good; its data directory can't be used again";
         }
-        return loss_by(list_, edit_);
+        return loss_by(list_, edit_, impaired_);
     }
 
     Result<NodeId> identify(const conf::MemberSpec& member, Duration patience) const {
@@ -280,7 +297,7 @@ private:
             if (!listens_there(found_, *member)) {
                 TRY(moved,
                     here ? restart_there(context_, found_, list_, *member, last) : Result<bool>(false));
-                if (!moved && last) return stays(*member, here);
+                if (!moved && last) return stays(*member);
                 if (!moved) {
                     ++member;
                     continue;
@@ -302,14 +319,7 @@ private:
         return {};
     }
 
-    static Error stays(const conf::MemberSpec& member, bool here) {
-        if (here)
-            return error(
-                Errc::unavailable,
-                member.name +
-                    " stays at its old address: it has to be restarted, and without it too few "
-                    "voters are connected",
-                "raftctl status shows who is missing; once they are up, give the same command again");
+    static Error stays(const conf::MemberSpec& member) {
         return error(Errc::unavailable,
                      member.name + " doesn't listen at " + member.client + " yet, and stays where it is",
                      "on its machine: raftctl member apply --rebase; set its address in cluster.toml; "
@@ -334,12 +344,8 @@ private:
 
     /// A demotion isn't asked about, since its member can vote again. But who does it may not have counted.
     void warn_of_few_voters() const {
-        const auto voters = [](const pb::MemberList& list) {
-            return static_cast<uint64_t>(std::ranges::count_if(list.members(), &pb::MemberInfo::voter));
-        };
-        if (voters(base_) >= kVotersToSurviveOne && voters(list_) < kVotersToSurviveOne)
-            note(context_, "warning: with " + counted(voters(list_), "voter") +
-                               ", the cluster no longer survives the loss of one");
+        const std::string warning = tolerance_warning(base_, members_of(list_), impaired_);
+        if (!warning.empty()) note(context_, "warning: with " + warning);
     }
 
     Exit finish(const std::optional<MemberPlan>& plan) const {
@@ -355,6 +361,7 @@ private:
     pb::MemberList list_;        // the newest one
     MemberEdit edit_;
     std::vector<conf::MemberSpec> moves_;  // present members, at the addresses that they are to have
+    Impairments impaired_;                 // as observed before the change
     const ChangeOptions& options_;
     bool begun_ = false;     // by an earlier call
     bool accepted_ = false;  // the last step, by the leader

@@ -45,6 +45,21 @@ Error interrupted_change() {
     return error(Errc::failed, "interrupted; a change that has begun continues without raftctl");
 }
 
+/// Returns the error for a change that has timed out, and names any learner that cannot be promoted.
+Error unfinished_change(const ClusterView& view, const Wanted& wanted) {
+    const std::string what = "the change has begun and isn't done yet";
+    for (const MemberView& member : view.members) {
+        const auto info = std::ranges::find(wanted, member.id, &pb::MemberInfo::id);
+        if (view.leader == nullptr || info == wanted.end() || !info->promote()) continue;
+        if (const std::string cause = impairment_of(view, member); !cause.empty())
+            return error(Errc::unavailable, what + ": " + cause,
+                         "start or repair " + member.name +
+                             " (raftctl why shows how); the leader then promotes it automatically");
+    }
+    return error(Errc::unavailable, what,
+                 "raftctl wait members-stable waits for it; raftctl status shows who is behind");
+}
+
 void show_progress(const Context& context, const ClusterView& view, const Wanted& wanted,
                    std::string& shown) {
     if (!shows_progress(context) || view.leader == nullptr) return;
@@ -165,9 +180,7 @@ Result<pb::MemberList> change_members(const Context& context, const ClusterAcces
         ClusterView view = cluster.look();
         patience.saw(progress_of(view));
         show_progress(context, view, target, shown);
-        if (patience.over())
-            return error(Errc::unavailable, "the change has begun and isn't done yet",
-                         "raftctl wait members-stable waits for it; raftctl status shows who is behind");
+        if (patience.over() && !conflict) return unfinished_change(view, target);
         if (!pause_for(kChangeInterval)) return interrupted_change();
     }
 }

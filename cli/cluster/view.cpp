@@ -100,6 +100,38 @@ bool leader_wont_come(const LocatedCluster& found) {
     });
 }
 
+std::string impairment_of(const ClusterView& view, const MemberView& member) {
+    if (!member.linked) return member.name + " is not connected to the leader";
+    if (!member.status) return {};
+    for (const std::string& text : member.status->alarms()) {
+        const Alarm* alarm = find_alarm(text);
+        if (alarm == nullptr || (alarm->word.starts_with("disk_full") && view.refused == "disk_full"))
+            continue;
+        if (alarm->cant_write != nullptr || alarm->word == "damaged" || alarm->word == "chain_mismatch")
+            return member.name + " " + alarm->what;
+    }
+    return {};
+}
+
+std::string restart_obstacle(const ClusterView& view, uint64_t id, bool can_pause) {
+    constexpr size_t kSurvivesOne = 3;
+    if (view.leader == nullptr) return "the cluster has no leader";
+    std::string problems;
+    VoterCount others;
+    for (const MemberView& member : view.members) {
+        if (!member.voter) continue;
+        std::string problem = impairment_of(view, member);
+        for (const pb::FollowerStatus& follower : view.leader->status->followers())
+            if (problem.empty() && follower.id() == member.id && !follower.caught_up())
+                problem = member.name + " has not caught up";
+        ++others.all;
+        others.counted += problem.empty() && member.id != id;
+        if (!problem.empty()) problems += (problems.empty() ? "" : "; ") + problem;
+    }
+    if (others.decide() || (can_pause && others.all < kSurvivesOne && problems.empty())) return {};
+    return problems.empty() ? "the cluster has fewer than three voters" : problems;
+}
+
 Errc trouble_of(const ClusterView& view) {
     const auto any = [&](bool MemberView::*what) { return std::ranges::any_of(view.members, what); };
     switch (view.state) {

@@ -28,6 +28,14 @@ bool happens_soon(const LocatedCluster& found,
 /// there.
 bool leader_wont_come(const LocatedCluster& found);
 
+/// Returns why `member` cannot help to commit an append, such as "n2 is not connected to the leader", or an
+/// empty string if it can. A full disk is ignored while the cluster refuses appends for lack of space anyway.
+std::string impairment_of(const ClusterView& view, const MemberView& member);
+/// Returns why appends would stop while member `id` restarts, or an empty string if the other voters can
+/// commit them. With fewer than three voters a pause is unavoidable: if `can_pause` is true, it is then
+/// enough that no voter is impaired or behind.
+std::string restart_obstacle(const ClusterView& view, uint64_t id, bool can_pause);
+
 /// What the state is as an error; ok: healthy.
 Errc trouble_of(const ClusterView& view);
 

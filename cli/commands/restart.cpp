@@ -64,6 +64,22 @@ bool has_rejoined(const ClusterView& view, const LocalMember& member) {
     return seen == nullptr || seen->status->leader() == view.leader->id;
 }
 
+/// Waits until the other voters can commit appends without `member`. A healthy cluster is not enough, because
+/// the member that was restarted before may still be catching up.
+Result<void> wait_until_dispensable(const Context& context, const LocatedCluster& found,
+                                    const LocalMember& member) {
+    for (const Deadline deadline(context.timeout);;) {
+        const std::string obstacle =
+            restart_obstacle(observe(found, kRestartAskTimeout), raw(member.spec.id), true);
+        if (obstacle.empty()) return {};
+        if (deadline.over() || !pause_for(kRestartInterval))
+            return error(Errc::degraded,
+                         "not restarting " + member.spec.name + " because appends would stop: " + obstacle,
+                         "raftctl status shows the progress; run the same command again when all voters have "
+                         "caught up");
+    }
+}
+
 /// One document for all of them: what is printed of each is shown only if it is an error.
 Exit restart_one(const Context& context, const LocatedCluster& found, const LocalMember& member) {
     const ClusterView before = observe(found, kRestartAskTimeout);
@@ -75,6 +91,8 @@ Exit restart_one(const Context& context, const LocatedCluster& found, const Loca
                                    : step.starts_with("raftctl start") ? step + " && raftctl wait healthy"
                                                                        : step));
     }
+    if (auto ready = wait_until_dispensable(context, found, member); !ready)
+        return interrupted() ? Exit::interrupted : fail(context, ready.error());
     std::string said;
     Exit exit = Exit::done;
     {

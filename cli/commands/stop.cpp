@@ -20,7 +20,13 @@ struct StopOptions {
 void say_cost(const Context& context, const LocatedCluster& found) {
     const ClusterView view = observe(found, kStopAskTimeout);
     const VoterCount up = view.voters_up();
-    if (up.counted == 0 || up.decide()) return;  // all are to stop, or enough run
+    if (up.counted == 0) return;  // the whole cluster was stopped
+    if (up.decide()) {
+        if (view.voters([](const MemberView& one) { return one.status && !cant_write(one); }).decide())
+            return;
+        note(context, "warning: too few of the running voters can accept appends: " + cant_write_text(view));
+        return note(context, "hint: raftctl why");
+    }
     const size_t needed = up.needed() - up.counted;
     note(context, std::to_string(up.counted) + " of " + std::to_string(up.all) +
                       (up.counted == 1 ? " voters runs" : " voters run") + ": appends wait until " +

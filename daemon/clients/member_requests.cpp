@@ -4,8 +4,8 @@
 #include <set>
 
 #include "conf/units.h"
-#include "daemon/clients/membership_plan.h"
 #include "proto/control.pb.h"
+#include "raft/quorum.h"
 
 namespace raftd::daemon {
 namespace {
@@ -26,9 +26,12 @@ Error error_of(raft::Refusal refusal) {
             return error(Errc::conflict, "another change of the members is under way",
                          "raftctl wait members-stable, then try again");
         case Refusal::would_lose_quorum:
-            return error(Errc::conflict,
-                         "fewer than a majority of the wanted voters can be reached: the cluster would stop",
-                         "raftctl status shows who is missing; start it, or remove it instead");
+            return error(
+                Errc::conflict, "fewer than a majority of the voters could write, so the cluster would stop",
+                "raftctl status shows which members are down or behind; try again when they have caught up");
+        case Refusal::would_stop_appends:
+            return error(Errc::conflict, "appends would depend on a member that cannot accept them",
+                         "raftctl why shows the cause; correct it and try again");
         case Refusal::not_caught_up:
             return error(Errc::unavailable, "a member that is to vote isn't caught up yet",
                          "add it as a learner first; it becomes a voter by itself once it has caught up");
@@ -42,6 +45,16 @@ Error error_of(raft::Refusal refusal) {
                          "raftctl stop && raftctl destroy removes a whole cluster");
     }
     return error(Errc::failed, "refused");
+}
+
+/// Describes the most serious problem in a member's trailer flags. Returns nullptr if there is none.
+const char* describe_problem(uint32_t flags) {
+    if ((flags & proto::kTrailerRemoved) != 0) return "cannot write because its data directory was removed";
+    if ((flags & proto::kTrailerStalled) != 0) return "has a disk that does not complete writes";
+    if ((flags & proto::kTrailerDamaged) != 0) return "is repairing a corrupt log";
+    if ((flags & proto::kTrailerStopping) != 0) return "is shutting down";
+    if ((flags & proto::kTrailerFull) != 0) return "has too little disk space";
+    return nullptr;
 }
 
 void put_info(const MemberInfo& info, const Member& member, pb::MemberInfo& to) {
@@ -71,8 +84,9 @@ std::optional<Error> check_one(const MemberInfo& info) {
 
 }  // namespace
 
-MemberChanges::MemberChanges(Context& context, Replica& replica, Peers& peers, Clients& clients)
-    : Part(context), context_(context), replica_(replica), peers_(peers), clients_(clients) {}
+MemberChanges::MemberChanges(Context& context, Replica& replica, Peers& peers, Clients& clients,
+                             const DiskWatch& disk)
+    : Part(context), context_(context), replica_(replica), peers_(peers), clients_(clients), disk_(disk) {}
 
 void MemberChanges::list(const Requester& from, const pb::Request& request) {
     pb::Answer said;
@@ -99,7 +113,8 @@ void MemberChanges::fill(pb::MemberList& list) const {
     const auto& wanted = joint ? now.membership.next : now.membership.now;
     list.set_config_index(raw(now.index));
     list.set_joint(joint);
-    list.set_settled(!joint && replica_.members().settled().index == now.index);
+    const bool is_committed = replica_.members().settled().index == now.index;
+    list.set_settled(!joint && is_committed && !replica_.core().is_checking_writes());
     for (const Member& member : wanted) put_info(now.infos.at(member.id), member, *list.add_members());
     for (const Member& member : now.membership.now) {
         auto stays = [&](const Member& other) { return other.id == member.id; };
@@ -192,19 +207,82 @@ std::optional<Error> MemberChanges::too_many(const MemberInfos& wanted) const {
                  "raftctl member remove makes room for another one");
 }
 
-std::optional<MemberChanges::Objection> MemberChanges::why_not(const Pending& pending) const {
-    if (auto refusal = replica_.core().may_change(pending.target))
-        return Objection{error_of(*refusal), *refusal == raft::Refusal::would_lose_quorum ||
-                                                 *refusal == raft::Refusal::not_caught_up ||
-                                                 *refusal == raft::Refusal::no_own_commit};
-    // A member killed just now was still heard within the election timeout: a closed connection says more.
-    size_t voters = 0, reachable = 0;
-    for (const Member& member : pending.target.now) {
-        if (member.learner) continue;
-        ++voters;
-        reachable += member.id == context_.dir.identity.id || peers_.linked(member.id);
+/// Classifies the current members by their connections and their latest responses.
+MemberChanges::Abilities MemberChanges::assess_members() const {
+    Abilities known;
+    known.given.ids_used_upto = replica_.core().ids_used_upto();
+    const auto add_by_flags = [&](NodeId id, uint32_t flags) {
+        if (const char* problem = describe_problem(flags)) known.problems[id] = problem;
+        const uint32_t unfit = flags & proto::kTrailerUnfit;
+        if (unfit == proto::kTrailerFull) known.given.full.insert(id);
+        if (unfit == proto::kTrailerFull || unfit == 0) known.given.up.insert(id);
+    };
+    add_by_flags(context_.dir.identity.id, disk_.unfit_flags());
+    for (const auto& follower : replica_.core().view().followers) {
+        const auto& trailer = peers_.trailer(follower.id);
+        if (!peers_.linked(follower.id))
+            known.problems[follower.id] = "is not connected to the leader";
+        else if (context_.now - follower.heard_at >= context_.options.settings.raft.election_timeout)
+            known.problems[follower.id] = "does not respond";
+        else if (follower.regressed)
+            known.problems[follower.id] = "has lost entries that it had acknowledged";
+        else
+            add_by_flags(follower.id, trailer ? trailer->flags : 0);
     }
-    if (reachable * 2 <= voters) return Objection{error_of(raft::Refusal::would_lose_quorum), true};
+    return known;
+}
+
+std::string MemberChanges::name_of(const Pending& pending, NodeId id) const {
+    const auto wanted = pending.infos.find(id);
+    return wanted != pending.infos.end() ? wanted->second.name : context_.name_of(id);
+}
+
+/// Adds the known problems of `suspects` to the message of `why`. If there are any, the hint names the first
+/// impaired member.
+Error MemberChanges::explain(Error why, const Pending& pending, const Abilities& known,
+                             const std::vector<NodeId>& suspects) const {
+    std::string first;
+    for (NodeId id : suspects) {
+        const auto problem = known.problems.find(id);
+        if (problem == known.problems.end()) continue;
+        why.what += (first.empty() ? ": " : ", ") + name_of(pending, id) + " " + problem->second;
+        if (first.empty()) first = name_of(pending, id);
+    }
+    if (!first.empty())
+        why.hint = "start or repair " + first +
+                   " (raftctl why shows how) and try again; if it is lost, run raftctl member replace " +
+                   first;
+    return why;
+}
+
+/// Returns an error if the change depends on members that are known to be unable to write. The core has less
+/// information: it does not see closed connections or distinguish a full disk from a broken one.
+std::optional<Error> MemberChanges::check_ability(const Pending& pending, const Abilities& known) const {
+    const Membership& present = replica_.members().in_force().membership;
+    const auto missing = missing_voters({pending.target.now, present.now, false}, known.given.up);
+    if (!missing.empty()) return explain(error_of(raft::Refusal::would_lose_quorum), pending, known, missing);
+    // The core would postpone the promotion of an impaired learner indefinitely, so report the cause now.
+    const bool can_append = missing_voters(present, accepting_members(known.given)).empty();
+    for (const Member& member : pending.target.now) {
+        const Member* before = raft::member_of(present, member.id);
+        if (!member.promote || before == nullptr || before->promote || !peers_.linked(member.id)) continue;
+        if (!known.given.up.contains(member.id) || (can_append && known.given.full.contains(member.id)))
+            return explain(error(Errc::conflict, "cannot promote a learner that cannot accept appends"),
+                           pending, known, {member.id});
+    }
+    return std::nullopt;
+}
+
+std::optional<MemberChanges::Objection> MemberChanges::why_not(const Pending& pending) const {
+    using raft::Refusal;
+    const std::optional<Refusal> refusal = replica_.core().may_change(pending.target);
+    if (refusal && refusal != Refusal::would_lose_quorum && refusal != Refusal::would_stop_appends)
+        return Objection{error_of(*refusal),
+                         refusal == Refusal::not_caught_up || refusal == Refusal::no_own_commit};
+    const Abilities known = assess_members();
+    if (auto unable = check_ability(pending, known)) return Objection{*unable, true};
+    if (refusal)
+        return Objection{explain(error_of(*refusal), pending, known, raft::voters_of(pending.target)), true};
     if (pending.expected != replica_.members().in_force().index)
         return Objection{error(Errc::conflict,
                                "the members changed meanwhile: configuration " +
@@ -218,7 +296,7 @@ std::optional<MemberChanges::Objection> MemberChanges::why_not(const Pending& pe
 /// An objection that may pass gets one election timeout to do so: a live member is heard within it.
 void MemberChanges::try_to_begin(Pending pending) {
     auto objection = why_not(pending);
-    if (!objection) return begin(pending);
+    if (!objection) return begin(std::move(pending));
     if (pending.give_up_at == kNever)
         pending.give_up_at = context_.now + context_.options.settings.raft.election_timeout;
     if (!objection->passing || context_.now >= pending.give_up_at)
@@ -229,6 +307,8 @@ void MemberChanges::try_to_begin(Pending pending) {
 void MemberChanges::begin_turn() {
     while (auto ended = peers_.take_probed()) probed(*ended);
     if (!pending_ || !pending_->probes.empty()) return;
+    // Proposed addresses last for one turn, and the write check may end in any turn.
+    if (pending_->first_entry) return replica_.members().propose(pending_->infos);
     Pending again = std::move(*pending_);
     pending_.reset();
     try_to_begin(std::move(again));
@@ -260,24 +340,11 @@ void MemberChanges::probed(const Peers::Probed& probed) {
 /// Answers with the steps that the change would take, and what each needs and survives. The last one may be
 /// one that can't be taken.
 void MemberChanges::tell_plan(const Pending& pending) {
-    PlanGiven given;
-    given.ids_used_upto = replica_.core().ids_used_upto();
-    given.up.insert(context_.dir.identity.id);
+    Abilities known = assess_members();
     const Configuration& now = replica_.members().in_force();
-    for (const auto& [id, info] : pending.infos) {
-        bool is_new = !now.infos.contains(id);
-        if (is_new ? !pending.absent.contains(id) : peers_.linked(id)) given.up.insert(id);
-    }
-    for (const auto& [id, info] : now.infos)
-        if (peers_.linked(id)) given.up.insert(id);
-    auto name_of = [&](NodeId id) {
-        auto wanted = pending.infos.find(id);
-        auto known = now.infos.find(id);
-        return wanted != pending.infos.end() ? wanted->second.name
-               : known != now.infos.end()    ? known->second.name
-                                             : "member " + text_of(id);
-    };
-    Plan made = plan(now.membership, pending.target, given);
+    for (const auto& [id, info] : pending.infos)
+        if (!now.infos.contains(id) && !pending.absent.contains(id)) known.given.up.insert(id);
+    Plan made = plan(now.membership, pending.target, known.given);
     pb::Answer answer_to;
     pb::MemberPlan& told = *answer_to.mutable_member_plan();
     told.set_config_index(raw(now.index));
@@ -289,7 +356,8 @@ void MemberChanges::tell_plan(const Pending& pending) {
         auto names = [&](const std::vector<Member>& half) {
             std::string text;
             for (const Member& member : half)
-                text += (text.empty() ? "" : " ") + name_of(member.id) + (member.learner ? "(learner)" : "");
+                text += (text.empty() ? "" : " ") + name_of(pending, member.id) +
+                        (member.learner ? "(learner)" : "");
             return text;
         };
         to.set_members(names(step.after.now) +
@@ -298,21 +366,56 @@ void MemberChanges::tell_plan(const Pending& pending) {
             to.add_needs(std::to_string(half.majority) + " of " + std::to_string(half.voters));
     }
     if (made.refused) {
-        told.set_refused(error_of(made.refused->why).what);
-        for (NodeId id : made.refused->missing) told.add_missing(name_of(id));
+        told.set_refused(explain(error_of(made.refused->why), pending, known, made.refused->missing).what);
+        for (NodeId id : made.refused->missing) told.add_missing(name_of(pending, id));
     }
     answer(clients_, pending.from, answer_to);
 }
 
-/// The core wants the entry in this very turn; the answer says that the change goes on from here.
-void MemberChanges::begin(const Pending& pending) {
+/// Passes the change to the core. The response follows in end_turn().
+void MemberChanges::begin(Pending pending) {
     context_.log(LogLevel::info, "members_change")("expected", raw(pending.expected))("wanted",
                                                                                       pending.infos.size());
     replica_.members().propose(pending.infos);
     replica_.step(context_.now, raft::ev::ProposeMembership{pending.target});
-    pb::Answer answer_to;
-    fill(*answer_to.mutable_member_list());
-    answer(clients_, pending.from, answer_to);
+    pending.first_entry = replica_.core().next_id();
+    pending.give_up_at = kNever;  // the core limits the wait from here on
+    pending_ = std::move(pending);
+}
+
+void MemberChanges::end_turn() {
+    const raft::Core& core = replica_.core();
+    if (!pending_ || !pending_->first_entry || core.is_checking_writes()) return;
+    const Pending ended = *std::exchange(pending_, std::nullopt);
+    if (core.role() != raft::Role::leader || core.term() != ended.first_entry->term)
+        return refuse(ended.from, error_of(raft::Refusal::not_leading));
+    if (replica_.members().in_force().index < ended.first_entry->index) {
+        const Error why = explain_failed_check(ended);
+        context_.log(LogLevel::warn, "members_change_failed")("why", why.what);
+        return refuse(ended.from, why);
+    }
+    pb::Answer response;
+    fill(*response.mutable_member_list());
+    answer(clients_, ended.from, response);
+}
+
+/// Returns the error for a change that the core dropped because its write check timed out.
+Error MemberChanges::explain_failed_check(const Pending& pending) const {
+    Abilities known = assess_members();
+    const raft::View view = replica_.core().view();
+    const auto note_progress = [&](NodeId id, Index synced) {
+        if (synced < pending.first_entry->index)
+            known.problems.emplace(id, "did not sync a test entry in time");
+    };
+    note_progress(context_.dir.identity.id, view.durable);
+    for (const auto& follower : view.followers) note_progress(follower.id, follower.match);
+    // If the test entry is committed, the old voters are not the cause.
+    Membership needed = pending.target;
+    if (view.commit < pending.first_entry->index) needed.next = view.membership.members.now;
+    return explain(
+        error(Errc::conflict, "the membership was not changed because the voters failed a write check",
+              kRetryHint),
+        pending, known, raft::voters_of(needed));
 }
 
 void MemberChanges::transfer(const Requester& from, const pb::Request& request) {

@@ -2,11 +2,14 @@
 // first asked for its identity at its address, so that a dead or wrong one costs nothing. Loop thread only.
 #pragma once
 
+#include <map>
 #include <optional>
 #include <set>
 #include <string>
 
+#include "daemon/clients/membership_plan.h"
 #include "daemon/clients/replies.h"
+#include "daemon/log/disk_watch.h"
 #include "daemon/log/replica.h"
 #include "daemon/peers/peers.h"
 
@@ -20,7 +23,7 @@ namespace raftd::daemon {
 
 class MemberChanges final : public Part {
 public:
-    MemberChanges(Context& context, Replica& replica, Peers& peers, Clients& clients);
+    MemberChanges(Context& context, Replica& replica, Peers& peers, Clients& clients, const DiskWatch& disk);
 
     void list(const Requester& from, const pb::Request& request);
     void genesis(const Requester& from, const pb::Request& request);
@@ -28,6 +31,8 @@ public:
     void transfer(const Requester& from, const pb::Request& request);
     /// Takes the probes that have ended, and looks again at a change that waits: once a turn.
     void begin_turn() override;
+    /// Responds to the pending change once the core has appended its first configuration or dropped it.
+    void end_turn() override;
     /// The latest time for the next turn.
     Instant deadline() const override { return pending_ ? pending_->give_up_at : kNever; }
 
@@ -41,6 +46,7 @@ private:
         bool dry_run = false;
         std::set<NodeId> absent;  // of a dry run: new, and not at their addresses
         Instant give_up_at = kNever;
+        std::optional<EntryId> first_entry;  // the next entry at the time when the core received the change
     };
     /// `passing`: it may pass by itself. A link that comes back is silent for a moment, and a new leader
     /// hasn't heard from any member yet.
@@ -49,12 +55,25 @@ private:
         bool passing;
     };
 
+    /// The leader's knowledge of which members can write.
+    struct Abilities {
+        PlanGiven given;
+        std::map<NodeId, std::string>
+            problems;  // for each impaired member, a phrase such as "is shutting down"
+    };
+
+    Abilities assess_members() const;
+    std::string name_of(const Pending& pending, NodeId id) const;
+    Error explain(Error why, const Pending& pending, const Abilities& known,
+                  const std::vector<NodeId>& suspects) const;
+    std::optional<Error> check_ability(const Pending& pending, const Abilities& known) const;
+    Error explain_failed_check(const Pending& pending) const;
     std::optional<Error> take_target(const pb::ChangeMembers& wanted, Pending& into) const;
     std::optional<Error> too_many(const MemberInfos& wanted) const;
     std::optional<Objection> why_not(const Pending& pending) const;
     void probed(const Peers::Probed& probed);
     void try_to_begin(Pending pending);
-    void begin(const Pending& pending);
+    void begin(Pending pending);
     void tell_plan(const Pending& pending);
     NodeId next_id() const;
     void fill(pb::MemberList& list) const;
@@ -64,7 +83,8 @@ private:
     Replica& replica_;
     Peers& peers_;
     Clients& clients_;
-    std::optional<Pending> pending_;  // waits for probes or for what passes; one at a time
+    const DiskWatch& disk_;
+    std::optional<Pending> pending_;  // waits for probes, for an objection to pass, or for the write check
 };
 
 }  // namespace raftd::daemon

@@ -11,15 +11,17 @@ bool holds(const std::vector<Member>& members, NodeId id) {
     return std::any_of(members.begin(), members.end(), [&](const Member& member) { return member.id == id; });
 }
 
-PlanStep step_to(PlanStep::Kind kind, Membership after) {
-    PlanStep step{kind, std::move(after), {}, 0};
+PlanStep step_to(PlanStep::Kind kind, Membership after, const std::set<NodeId>& accepting) {
+    PlanStep step{kind, std::move(after), {}, SIZE_MAX};
     for (const auto* half : {&step.after.now, &step.after.next}) {
-        const size_t voters = raft::voters_of(*half).size();
-        if (!half->empty()) step.halves.push_back({voters, voters / 2 + 1});
+        if (half->empty()) continue;
+        const std::vector<NodeId> voters = raft::voters_of(*half);
+        const size_t majority = voters.size() / 2 + 1;
+        size_t able = 0;
+        for (NodeId id : voters) able += accepting.count(id);
+        step.halves.push_back({voters.size(), majority});
+        step.any_failures = std::min(step.any_failures, able - std::min(able, majority));
     }
-    step.any_failures = SIZE_MAX;
-    for (const PlanStep::Half& half : step.halves)
-        step.any_failures = std::min(step.any_failures, half.voters - half.majority);
     return step;
 }
 
@@ -36,16 +38,13 @@ std::vector<Member> with_learners(const Membership& from, const Membership& to) 
     return members;
 }
 
-/// The voters of the first half in which too few are up.
-std::vector<NodeId> missing_voters(const Membership& members, const std::set<NodeId>& up) {
-    for (const auto* half : {&members.now, &members.next}) {
-        const std::vector<NodeId> voters = raft::voters_of(*half);
-        std::vector<NodeId> missing;
-        for (NodeId id : voters)
-            if (up.count(id) == 0) missing.push_back(id);
-        if (!voters.empty() && voters.size() - missing.size() < voters.size() / 2 + 1) return missing;
-    }
-    return {};
+/// Returns the voters that `step` adds to `before` and that are not in `able`.
+std::vector<NodeId> unable_added_voters(const PlanStep& step, const Membership& before,
+                                        const std::set<NodeId>& able) {
+    std::vector<NodeId> unable;
+    for (NodeId id : raft::voters_of(step.after.next))
+        if (!raft::is_voter(before, id) && !able.contains(id)) unable.push_back(id);
+    return unable;
 }
 
 std::optional<Plan::Refused> wrong_from_the_start(const Membership& from, const Membership& to,
@@ -66,34 +65,54 @@ std::optional<Plan::Refused> wrong_from_the_start(const Membership& from, const 
 /// Why the step can't be taken, as things are.
 std::optional<Plan::Refused> refusal(const PlanStep& step, size_t number, const Membership& before,
                                      const PlanGiven& given) {
-    if (step.kind == PlanStep::Kind::joint) {
-        std::vector<NodeId> absent;  // a voter that never catches up would hold up every decision
-        for (NodeId id : raft::voters_of(step.after.next))
-            if (!raft::is_voter(before, id) && given.up.count(id) == 0) absent.push_back(id);
-        if (!absent.empty()) return Plan::Refused{number, raft::Refusal::not_caught_up, absent};
-    }
+    // A voter that never catches up would hold up every decision.
+    if (auto absent = unable_added_voters(step, before, given.up); !absent.empty())
+        return Plan::Refused{number, raft::Refusal::not_caught_up, absent};
     for (const Membership* members : {&before, &step.after}) {
         const std::vector<NodeId> missing = missing_voters(*members, given.up);
         if (!missing.empty()) return Plan::Refused{number, raft::Refusal::would_lose_quorum, missing};
     }
+    const std::set<NodeId> accepting = accepting_members(given);
+    if (!missing_voters(before, accepting).empty()) return std::nullopt;  // appends are refused already
+    for (const auto& unable :
+         {unable_added_voters(step, before, accepting), missing_voters(step.after, accepting)})
+        if (!unable.empty()) return Plan::Refused{number, raft::Refusal::would_stop_appends, unable};
     return std::nullopt;
 }
 
 }  // namespace
+
+std::vector<NodeId> missing_voters(const Membership& members, const std::set<NodeId>& able) {
+    for (const auto* half : {&members.now, &members.next}) {
+        const std::vector<NodeId> voters = raft::voters_of(*half);
+        std::vector<NodeId> missing;
+        for (NodeId id : voters)
+            if (!able.contains(id)) missing.push_back(id);
+        if (!voters.empty() && voters.size() - missing.size() < voters.size() / 2 + 1) return missing;
+    }
+    return {};
+}
+
+std::set<NodeId> accepting_members(const PlanGiven& given) {
+    std::set<NodeId> accepting = given.up;
+    for (NodeId id : given.full) accepting.erase(id);
+    return accepting;
+}
 
 Plan plan(const Membership& from, const Membership& to, const PlanGiven& given) {
     using Kind = PlanStep::Kind;
     Plan result;
     result.refused = wrong_from_the_start(from, to, given);
     if (result.refused || from.now == to.now) return result;
+    const std::set<NodeId> accepting = accepting_members(given);
     std::vector<PlanStep> steps;
     if (raft::voters_of(from.now) == raft::voters_of(to.now)) {
-        steps.push_back(step_to(Kind::settle, {to.now, {}, false}));
+        steps.push_back(step_to(Kind::settle, {to.now, {}, false}, accepting));
     } else {
         std::vector<Member> all = with_learners(from, to);
-        if (all != from.now) steps.push_back(step_to(Kind::add_learners, {all, {}, false}));
-        steps.push_back(step_to(Kind::joint, {all, to.now, true}));
-        steps.push_back(step_to(Kind::leave_joint, {to.now, {}, false}));
+        if (all != from.now) steps.push_back(step_to(Kind::add_learners, {all, {}, false}, accepting));
+        steps.push_back(step_to(Kind::joint, {all, to.now, true}, accepting));
+        steps.push_back(step_to(Kind::leave_joint, {to.now, {}, false}, accepting));
     }
     const Membership* before = &from;
     for (PlanStep& step : steps) {

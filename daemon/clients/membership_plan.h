@@ -25,7 +25,7 @@ struct PlanStep {
         size_t voters, majority;
     };
     std::vector<Half> halves;  // one, or two while joint
-    size_t any_failures;       // of voters that may be lost, whichever they are
+    size_t any_failures;       // how many more voters may fail, whichever they are, before appends stop
 };
 
 struct Plan {
@@ -40,7 +40,8 @@ struct Plan {
 
 /// What is known of the members now.
 struct PlanGiven {
-    std::set<NodeId> up;     // answered within T, the leader among them; a new one: at its address
+    std::set<NodeId> up;     // members that respond and can write to their logs, including the leader
+    std::set<NodeId> full;   // members in `up` that have too little disk space for clients' appends
     NodeId ids_used_upto{};  // raft::Core::ids_used_upto()
     size_t voters_max = 9, members_max = 16;
 };
@@ -48,6 +49,12 @@ struct PlanGiven {
 /// From the configuration in force to the members wanted. Neither may be joint: a change that is under way
 /// has to end first (Refusal::in_progress, malformed).
 Plan plan(const Membership& from, const Membership& to, const PlanGiven& given);
+
+/// Returns the voters that are not in `able`, from the first half of `members` that has no majority in
+/// `able`. Returns an empty vector if each half has such a majority.
+std::vector<NodeId> missing_voters(const Membership& members, const std::set<NodeId>& able);
+/// Returns the members that can accept clients' appends.
+std::set<NodeId> accepting_members(const PlanGiven& given);
 
 /// Whether the rest can still decide when these are lost.
 bool survives(const Membership& members, std::span<const NodeId> lost);

@@ -2,6 +2,8 @@
 
 #include <algorithm>
 
+#include "proto/peer.h"
+
 namespace raftd::daemon {
 namespace {
 
@@ -69,8 +71,18 @@ Duration DiskWatch::unsynced() const {
     return oldest ? context_.now - *oldest : Duration{};
 }
 
+uint32_t DiskWatch::unfit_flags() const {
+    uint32_t flags = 0;
+    if (full()) flags |= proto::kTrailerFull;
+    if (stalled()) flags |= proto::kTrailerStalled;
+    if (!wal_.holes().empty()) flags |= proto::kTrailerDamaged;
+    if (is_removed()) flags |= proto::kTrailerRemoved;
+    if (context_.stopping) flags |= proto::kTrailerStopping;
+    return flags;
+}
+
 void DiskWatch::add_alarms(std::vector<std::string>& alarms) const {
-    if (wal_.removed() || !context_.world.disk.is_there())
+    if (is_removed())
         alarms.emplace_back("log_removed");
     else if (full())
         alarms.emplace_back(context_.world.disk.has_files() ? "disk_full" : "disk_full no_inodes");

@@ -35,6 +35,10 @@ public:
     uint64_t room() const { return room_for_records(context_, wal_); }
     /// No client's appends are taken.
     bool full() const { return room() == 0; }
+    /// Returns true if the log or the whole data directory was removed while this member was running.
+    bool is_removed() const { return wal_.removed() || !context_.world.disk.is_there(); }
+    /// Returns the flags of proto::kTrailerUnfit that currently apply to this member.
+    uint32_t unfit_flags() const;
     uint64_t free_bytes() const { return context_.world.disk.free_bytes(); }
     /// Age of the oldest write that isn't synced; 0: none waits.
     Duration unsynced() const;

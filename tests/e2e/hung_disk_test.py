@@ -47,6 +47,16 @@ class HungDisk(unittest.TestCase):
         lines = self.cluster.run("events", name, "-n", 200, "-o", "jsonl").stdout.splitlines()
         return [event for event in map(json.loads, lines) if event["event"] == kind]
 
+    def test_a_membership_change_finds_a_hung_disk_in_an_idle_cluster(self):
+        """No alarm is raised before the first write, so only the leader's write check can find the problem."""
+        cluster, (hung, healthy) = self.cluster, self.others
+        cluster.run("wait", "caught-up", hung)
+        before = (cluster.folder / "cluster.toml").read_text()
+        with self.hang(hung):
+            self.assertIn(f"repair {hung}", cluster.run("member", "remove", healthy, "--yes", check=7).stderr)
+            self.assertEqual((cluster.folder / "cluster.toml").read_text(), before)
+            cluster.run("append", "still works")
+
     def test_leadership_leaves_a_leader_whose_disk_hangs(self):
         cluster, old = self.cluster, self.leader
         with Load(cluster) as load:

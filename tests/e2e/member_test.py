@@ -280,6 +280,55 @@ data = "{name}"
             self.assertEqual(voters(cluster), cluster.names)
             cluster.run("append", "still works")
 
+    def remove_data(self, cluster, name):
+        """Removes the data directory of a running member and waits until the status reports it."""
+        shutil.rmtree(cluster.folder / name / "data")
+        until(lambda: any("log_removed" in member["alarms"] for member in cluster.status().get("members", [])),
+              f"the alarm of {name}")
+
+    def write_file_without(self, cluster, name):
+        blocks = (cluster.folder / "cluster.toml").read_text().split("\n[[member]]\n")
+        kept = [block for block in blocks if f'name = "{name}"' not in block]
+        (cluster.folder / "wanted.toml").write_text("\n[[member]]\n".join(kept))
+
+    def test_a_change_that_depends_on_a_member_without_data_is_refused(self):
+        with Cluster(3) as cluster:
+            leader = cluster.wait_leader()
+            broken, healthy = (name for name in cluster.names if name != leader)
+            self.remove_data(cluster, broken)
+            self.write_file_without(cluster, healthy)
+            for words in (("remove", healthy, "--yes"), ("demote", healthy), ("apply", "wanted.toml", "--dry-run")):
+                message = cluster.run("member", *words, check=7).stderr
+                self.assertIn(f"{broken} cannot write because its data directory was removed", message)
+                self.assertIn(f"raftctl member replace {broken}", message)
+            self.assertEqual(voters(cluster), cluster.names)
+            cluster.run("append", "still works")
+            self.assertIn(f"the data directory is gone on {broken}", cluster.run("stop", healthy).stderr)
+            cluster.run("start", healthy)
+            cluster.run("member", "remove", broken, "--yes")
+            cluster.run("append", "works without it")
+
+    def test_prompts_and_plans_count_only_voters_that_can_write(self):
+        with Cluster(5) as cluster:
+            leader = cluster.wait_leader()
+            broken, healthy, *_ = (name for name in cluster.names if name != leader)
+            self.remove_data(cluster, broken)
+            self.write_file_without(cluster, healthy)
+            plan = json.loads(cluster.run("member", "apply", "wanted.toml", "--dry-run", "-o", "json").stdout)
+            self.assertEqual([step["failures"] for step in plan["steps"]], [0, 0])
+            warning = f"4 voters, of which 3 can accept appends ({broken} "
+            self.assertIn(warning, cluster.run("member", "remove", healthy, check=2).stderr)
+            self.assertIn(warning, cluster.run("member", "demote", healthy).stderr)
+
+    def test_a_learner_without_data_is_not_promoted(self):
+        with Cluster(1) as cluster:
+            self.add(cluster, "n2", "--learner")
+            cluster.run("wait", "caught-up", "n2")
+            self.remove_data(cluster, "n2")
+            self.assertIn("n2 cannot write", cluster.run("member", "promote", "n2", check=7).stderr)
+            self.assertEqual(voters(cluster), ["n1"])
+            cluster.run("append", "still works")
+
     def test_a_file_is_compared_planned_and_applied(self):
         with Cluster(3) as cluster:
             self.assertEqual(cluster.run("member", "diff", "cluster.toml").stdout, "")
@@ -315,9 +364,7 @@ data = "{name}"
             others = [name for name in cluster.names if name != leads]
             cluster.kill(others[0])
             text = (cluster.folder / "cluster.toml").read_text()
-            blocks = text.split("\n[[member]]\n")
-            wanted = cluster.folder / "wanted.toml"
-            wanted.write_text("\n[[member]]\n".join(b for b in blocks if f'name = "{others[1]}"' not in b))
+            self.write_file_without(cluster, others[1])
             done = cluster.run("member", "apply", "wanted.toml", "--yes", check=7)
             self.assertIn("step 1 can't be taken", done.stderr)
             self.assertIn(others[0], done.stderr)

@@ -76,6 +76,7 @@ void timeless(Leader& leader, const Options& options) {
     leader.heartbeat_at = kNow + options.heartbeat;
     leader.preference_at = kNever;
     if (leader.handover) leader.handover->ends_at = kNow + options.election_timeout;
+    if (leader.write_check) leader.write_check->ends_at = kNever;
     for (Progress& to : leader.followers) {
         to.heard_at = to.owes_since = kNow;
         to.paused_until = to.paused_until > kNow ? kNow + options.heartbeat : Instant{0};
@@ -345,6 +346,7 @@ Machine Machine::renamed(const Renaming& names) const {
         std::sort(leader->followers.begin(), leader->followers.end(),
                   [](const Progress& a, const Progress& b) { return a.id < b.id; });
         if (leader->handover) name(leader->handover->to);
+        if (auto& pending = leader->write_check) pending->target = model::renamed(pending->target, names);
     }
     out.core_ = Core(std::move(state));
     return out;

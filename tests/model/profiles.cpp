@@ -26,6 +26,9 @@ Bounds base(std::string_view name) {
     bounds.name = name;
     bounds.setting.options.pre_vote = false;
     bounds.setting.options.check_quorum = false;
+    // A write check only adds an ordinary entry and delays a change, so the spaces without it contain every
+    // log that it can produce, and no entry of their bounds is spent on it.
+    bounds.setting.options.check_writes = false;
     bounds.setting.genesis = members_of({1, 2, 3});
     bounds.same = all_alike();
     return bounds;
@@ -89,6 +92,12 @@ const Named kProfiles[] = {
      [](Bounds& b) {
          b.setting.slow_disk = true;
          b.terms = 2, b.entries = 2, b.messages = 3, b.crashes = 1;
+     }},
+    {"write-check",
+     [](Bounds& b) {
+         b.setting.options.check_writes = true;
+         b.targets = {members_of({1, 2}), members_of({1, 3}), members_of({2, 3})};
+         b.terms = 2, b.entries = 4, b.messages = 2;
      }},
     {"remove-late",
      [](Bounds& b) {

@@ -72,6 +72,7 @@ private:
         options.in_flight_bytes_max = command.number("window", 4000);
         options.pre_vote = command.number("pre_vote", 1) != 0;
         options.check_quorum = command.number("check_quorum", 1) != 0;
+        options.check_writes = command.number("check_writes", 1) != 0;
         std::vector<Member> members;
         const uint64_t voters = command.number("nodes", 3), learners = command.number("learners", 0);
         options.min_members = static_cast<uint32_t>(command.number("min", 0));
@@ -211,6 +212,7 @@ private:
         health.may_vote = command.number("vote", 1) != 0;
         health.may_lead = command.number("lead", 1) != 0;
         health.may_ack = command.number("ack", 1) != 0;
+        health.can_accept_appends = command.number("appends", 1) != 0;
         health.hole_first = Index{command.number("hole", 0)};
         health.known_from = Index{command.number("known", 0)};
         cluster().member(node(command.word(1))).health = health;

@@ -129,6 +129,16 @@ TEST(MemberEdit, SaysWhenTheClusterNoLongerSurvivesALoss) {
     EXPECT_EQ(loss_by(list_of({n1, n2}), {{}, {NodeId{2}}}), "") << "there was nothing to lose";
 }
 
+TEST(MemberEdit, AnImpairedVoterDoesNotCountTowardFaultTolerance) {
+    const Impairments impaired{{NodeId{2}, "n2 is down"}};
+    EXPECT_EQ(
+        loss_by(list_of({n1, n2, n3, n4}), {{}, {NodeId{3}}}, impaired),
+        "leave 3 voters, of which 2 can accept appends (n2 is down): the cluster no longer survives the "
+        "loss of one");
+    EXPECT_EQ(loss_by(list_of({n1, n2, n3, n4}), {{}, {NodeId{2}}}, impaired), "");
+    EXPECT_EQ(loss_by(list_of({n1, n2, n3, n4}), {{voter(5, "n5")}, {NodeId{3}}}, impaired), "");
+}
+
 // The cluster has moved on since the file was in step with `before`.
 TEST(FileBehind, WhatOthersChangedIsntUndone) {
     const Wanted before{n1, n2};

@@ -373,5 +373,24 @@ TEST(View, WaitsAMomentForALeaderThatWasElectedJustNow) {
     EXPECT_EQ(asked, 3);
 }
 
+TEST(RestartObstacle, TheOtherVotersMustBeAbleToCommit) {
+    // n1 leads and n3 is to be restarted, so everything depends on n2.
+    const auto obstacle = [](const char* alarm, bool is_caught_up, const char* appends_refused = "") {
+        std::vector answers{says(1, "leader", 1), says(2, "follower", 1), says(3, "follower", 1)};
+        pb::Status& leader = *answers[0].answer->mutable_status();
+        leader.set_appends_refused(appends_refused);
+        leader.mutable_followers(0)->set_caught_up(is_caught_up);
+        leader.mutable_followers(1)->set_caught_up(true);
+        answers[1].answer->mutable_status()->add_alarms(alarm);
+        return restart_obstacle(view_of(answers, three()), 3, true);
+    };
+    EXPECT_EQ(obstacle("clock_skew", true), "");
+    EXPECT_EQ(obstacle("clock_skew", false), "n2 has not caught up");
+    for (const char* alarm : {"log_removed", "disk_stalled", "disk_full", "damaged wal/1", "chain_mismatch"})
+        EXPECT_EQ(obstacle(alarm, true), std::string("n2 ") + find_alarm(alarm)->what);
+    EXPECT_EQ(obstacle("disk_full", true, "disk_full"), "") << "appends are refused anyway";
+    EXPECT_NE(obstacle("log_removed", true, "disk_full"), "");
+}
+
 }  // namespace
 }  // namespace raftd::cli

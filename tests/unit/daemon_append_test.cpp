@@ -200,12 +200,11 @@ TEST_F(AdmissionTest, AMajorityOfEachHalfMustHaveRoom) {
     ASSERT_TRUE(added.has_member_list()) << added.error().what();
     for (uint64_t id : {4, 5}) stage.add_peer(id);
     stage.run_for(seconds(1));
-    for (uint64_t id : {4, 5}) {
-        stage.peer(id).acks_upto = stage.node().core().last();  // so that it stays joint
-        stage.peer(id).flags = proto::kTrailerFull;
-    }
+    // The new voters acknowledge only the write check, so the configuration stays joint.
+    for (uint64_t id : {4, 5}) stage.peer(id).acks_upto = stage.node().core().last() + 1;
     pb::Answer joint = stage.asked(stage.members_wanted({1, 4, 5}, {}));
     ASSERT_TRUE(joint.has_member_list()) << joint.error().what();
+    for (uint64_t id : {4, 5}) stage.peer(id).flags = proto::kTrailerFull;
     stage.run_for(milliseconds(300));
     ASSERT_TRUE(stage.node().core().view().membership.members.joint());
     EXPECT_EQ(code_of(Draft::of({"a"})), AppendCode::disk_full) << "three of five voters aren't enough";

@@ -54,8 +54,22 @@ TEST(MembershipPlan, LearnersAloneNeedNoJointStep) {
     const Plan made = plan(members({1, 2, 3}), members({1, 2, 3, -4}), given({1, 2}, 3));
     ASSERT_EQ(made.steps.size(), 1u);
     EXPECT_EQ(made.steps[0].kind, Kind::settle);
-    EXPECT_EQ(made.steps[0].any_failures, 1u);
+    EXPECT_EQ(made.steps[0].any_failures, 0u) << "member 3 is already down";
     EXPECT_FALSE(made.refused);
+}
+
+TEST(MembershipPlan, AFullDiskBlocksAChangeOnlyWhileAppendsWork) {
+    PlanGiven known = given({1, 2, 3, 4}, 4);
+    known.full = {NodeId{2}};
+    for (const auto& [from, to] : {std::pair{members({1, 2, 3}), members({1, 2})},
+                                   std::pair{members({1, -2, 3, 4}), members({1, 2, 3, 4})}}) {
+        const Plan made = plan(from, to, known);
+        ASSERT_TRUE(made.refused);
+        EXPECT_EQ(made.refused->why, raft::Refusal::would_stop_appends);
+        EXPECT_EQ(made.refused->missing, ids({2}));
+    }
+    known.full = known.up;
+    EXPECT_FALSE(plan(members({1, 2, 3}), members({1, 2}), known).refused);
 }
 
 TEST(MembershipPlan, EachStepMayFollowTheOneBefore) {

@@ -141,6 +141,53 @@ TEST_F(OperatorRequestsTest, AProbeThatEndsAfterItsChangeWasRefusedBeginsNothing
     EXPECT_EQ(last(), before);
 }
 
+TEST_F(OperatorRequestsTest, AChangeThatDependsOnAnImpairedMemberNamesTheCause) {
+    lead();
+    const Index before = last();
+    for (const auto& [flag, cause] :
+         {std::pair{proto::kTrailerFull, "n2 has too little disk space"},
+          {proto::kTrailerStalled, "n2 has a disk that does not complete writes"},
+          {proto::kTrailerDamaged, "n2 is repairing a corrupt log"},
+          {proto::kTrailerStopping, "n2 is shutting down"},
+          {proto::kTrailerRemoved, "n2 cannot write because its data directory"}}) {
+        stage.peer(2).flags = flag;
+        stage.run_for(milliseconds(300));
+        EXPECT_TRUE(refuses(stage.asked(with_new({1, 2}, false)), Errc::conflict, cause));
+        EXPECT_NE(stage.asked(with_new({1, 2}, true)).member_plan().refused().find(cause), std::string::npos);
+    }
+    EXPECT_EQ(last(), before);
+}
+
+TEST_F(OperatorRequestsTest, AFailedWriteCheckNamesTheMemberAndChangesNothing) {
+    lead();
+    stage.peer(2).acks_upto = last();
+    const uint32_t stream = stage.ask(with_new({1, 2}, false));
+    EXPECT_FALSE(asked("list_members {}").member_list().settled());
+    EXPECT_TRUE(refuses(answer_to(stream), Errc::conflict, "write check: n2 did not sync a test entry"));
+    const pb::MemberList list = asked("list_members {}").member_list();
+    EXPECT_TRUE(list.settled());
+    EXPECT_EQ(list.members_size(), 3);
+}
+
+TEST_F(OperatorRequestsTest, AChangeKeepsItsNewAddressesDuringTheWriteCheck) {
+    lead();
+    hold_acks(true);
+    pb::Request request = with_new({1, 2}, false);
+    request.mutable_change_members()->mutable_target(1)->set_client("moved:7002");
+    const uint32_t stream = stage.ask(request);
+    stage.run_for(milliseconds(200));
+    hold_acks(false);
+    const pb::MemberList list = answer_to(stream).member_list();
+    ASSERT_EQ(list.members_size(), 2);
+    EXPECT_EQ(list.members(1).client(), "moved:7002");
+}
+
+TEST_F(OperatorRequestsTest, ALeaderThatStepsDownDuringTheWriteCheckSaysSo) {
+    lead();
+    hold_acks(true);
+    EXPECT_TRUE(refuses(stage.asked(with_new({1, 2}, false)), Errc::unavailable, "doesn't lead"));
+}
+
 TEST_F(OperatorRequestsTest, AMemberWithoutANameIsCalledByItsId) {
     lead();
     EXPECT_TRUE(
@@ -152,7 +199,7 @@ TEST_F(OperatorRequestsTest, AClusterAtItsLimitMayExchangeAMember) {
     stage.manifest.max_members = 3;
     lead();
     stage.add_peer(4);
-    hold_acks(true);
+    for (uint64_t id : {2, 3}) stage.peer(id).acks_upto = last() + 1;  // only the write check
     pb::Request request = stage.members_wanted({1, 2}, {4});
     request.mutable_change_members()->mutable_target(0)->set_promote(true);  // means nothing for a voter
     ASSERT_TRUE(stage.asked(request).has_member_list());

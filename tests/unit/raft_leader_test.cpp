@@ -34,8 +34,10 @@ TEST(RaftLeader, ASecondChangeIsRefusedFromTheRequestToTheEnd) {
     one.step(ev::ProposeMembership{first});
     EXPECT_EQ(one.core.may_change(second), Refusal::in_progress);
     one.step(ev::ProposeMembership{second});
-    one.turn_and_sync();
-    one.acknowledges(2);
+    for (int entry = 0; entry < 2; ++entry) {  // the write check, then the joint configuration
+        one.turn_and_sync();
+        one.acknowledges(2);
+    }
     ASSERT_EQ(one.core.commit(), one.core.last());
     EXPECT_EQ(one.core.may_change(second), Refusal::in_progress);
     one.turn();

@@ -93,9 +93,9 @@ TEST(RaftText, NoTwoValuesHaveTheSameWords) {
         EXPECT_TRUE(words.insert(text).second) << text;
         EXPECT_EQ(text.find('?'), std::string::npos) << text;
     };
-    for (Refusal refusal :
-         {Refusal::not_leading, Refusal::no_own_commit, Refusal::in_progress, Refusal::would_lose_quorum,
-          Refusal::not_caught_up, Refusal::id_used, Refusal::too_many, Refusal::malformed})
+    for (Refusal refusal : {Refusal::not_leading, Refusal::no_own_commit, Refusal::in_progress,
+                            Refusal::would_lose_quorum, Refusal::not_caught_up, Refusal::id_used,
+                            Refusal::too_many, Refusal::malformed, Refusal::would_stop_appends})
         add(text(refusal));
     for (FollowerMode mode : {FollowerMode::probe, FollowerMode::stream, FollowerMode::snapshot})
         add(text(mode));
