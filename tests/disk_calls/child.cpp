@@ -170,7 +170,28 @@ int run_removal() {
     return 0;
 }
 
+/// Recycles a file as the log does with an obsolete segment. Returns an errno value or 0.
+int run_recycle() {
+    struct Outcome final : io::Handler {
+        void handle(io::Event& event) override {
+            if (const auto* done = std::get_if<io::Completed>(&event.what)) error = done->error;
+        }
+        void end_turn(Instant) override {}
+        std::optional<int> error;
+    } outcome;
+    const std::string old = std::string(kFolder) + "/old";
+    const int file = ::open(old.c_str(), O_WRONLY | O_CREAT, 0600);
+    if (::ftruncate(file, 4 * io::kDirectAlign) != 0 || ::close(file) != 0) return errno;
+    Quiet quiet;
+    io::asio::Loop loop({}, quiet);
+    loop.world().disk.renew(old, std::string(kFolder) + "/new", 4 * io::kDirectAlign, 2 * io::kDirectAlign,
+                            io::Token{1});
+    while (!outcome.error) loop.turn(outcome);
+    return *outcome.error;
+}
+
 int run_mode(const std::string& mode) {
+    if (mode == "--recycle") return run_recycle();
     if (mode == "--signals") return run_signals();
     if (mode == "--small-write") return run_small_write();
     if (mode == "--removal") return run_removal();

@@ -133,6 +133,14 @@ TEST(DiskShortcuts, ARemovedFileShrinksOnlyWhenItsNameIsGoneForGood) {
     EXPECT_EQ(kinds_of(ended), "create resize remove sync_dir resize ");
 }
 
+// Without any one of these syncs, a power loss could leave the old header under the new name, or a cleared
+// header under the old name. Recovery would report either as corruption.
+TEST(DiskShortcuts, EachStepOfRecyclingASegmentIsSyncedBeforeTheNext) {
+    const Ended ended = MemberFolder().run("--recycle", "", kTooLongMs);
+    EXPECT_EQ(ended.exit, 0);
+    EXPECT_EQ(kinds_of(ended), "create resize rename sync_dir fill sync rename sync_dir ");
+}
+
 // A check that finds nothing proves nothing: it must see a write that is gone, and one that was never made.
 TEST(FaultCheck, SeesWhatIsLost) {
     MemberFolder folder(true);

@@ -2,7 +2,7 @@
 //   test_disk_calls [--step N] [--seed S] [options of gtest]
 // --step: every Nth place of a fault (default 5; 1: all), from the one that the seed says. Prints fault by
 // outcome. It starts itself with --work, --files or --check FILE, for a member's life over the files of ./d,
-// and with --signals, --small-write or --removal, for a few calls.
+// and with --signals, --small-write, --removal or --recycle, for a few calls.
 #include <gtest/gtest.h>
 
 #include <algorithm>
@@ -36,7 +36,7 @@ void print_outcomes() {
 
 int main(int argc, char** argv) {
     using raftd::disk_calls::faults;
-    for (const char* mode : {"--work", "--files", "--signals", "--small-write", "--removal"})
+    for (const char* mode : {"--work", "--files", "--signals", "--small-write", "--removal", "--recycle"})
         if (argc >= 2 && std::strcmp(argv[1], mode) == 0) return raftd::disk_calls::run_mode(mode);
     if (argc >= 3 && std::strcmp(argv[1], "--check") == 0)
         return raftd::disk_calls::run_mode(std::string("--check=") + argv[2]);
