@@ -42,6 +42,24 @@ void check_known(const EntryHeader& header, ByteView body) {
                                  "members run, then start this one again)");
 }
 
+/// Presents the complete content of the state as a read-only store, so that a snapshot's state file can be
+/// written whether or not `state/` works.
+class ContentView final : public snapshot::Store {
+public:
+    explicit ContentView(const snapshot::StoreBatch& content) : content_(content) {}
+    Result<void> write(const snapshot::StoreBatch&) override { UNREACHABLE(); }
+    Result<void> flush() override { UNREACHABLE(); }
+    Result<std::optional<snapshot::StoreMark>> mark() const override { UNREACHABLE(); }
+    Result<void> for_each(
+        const std::function<void(std::string_view, std::string_view)>& visit) const override {
+        for (const auto& [key, value] : content_.keys) visit(key, value.value());
+        return {};
+    }
+
+private:
+    const snapshot::StoreBatch& content_;
+};
+
 }  // namespace
 
 /// One piece of work for Lane::state; owns the store meanwhile.
@@ -59,8 +77,9 @@ struct Applier::StoreJob {
         if (auto done = write(); !done) {
             error = done.error();
             store.reset();
-        } else if (end) {
-            auto file = snapshot::write_state_file(files, dir, end->at, *store);
+        }
+        if (end) {
+            auto file = snapshot::write_state_file(files, dir, end->at, ContentView(content));
             saved = StateSaved{std::move(*end), std::move(file)};
         }
     }
@@ -218,14 +237,16 @@ bool Applier::flushed() const {
 
 /// An archive's end, and at a stop all that was applied since; after a failure whatever there is.
 Instant Applier::write_at() const {
-    if (write_again_at_ != kNever) return write_again_at_;
+    // A snapshot does not wait for the next attempt to reopen the store.
+    if (write_again_at_ != kNever)
+        return end_ && unsaved_ == 0 ? std::min(write_again_at_, end_due_at_) : write_again_at_;
     if (!flushed()) return context_.now;
     return end_ ? end_due_at_ : kNever;
 }
 
 void Applier::write_due() {
     if (maker_ == nullptr || job_under_way_ || context_.now < write_at()) return;
-    const bool waits = write_again_at_ != kNever;
+    const bool waits = write_again_at_ != kNever && !(end_ && unsaved_ == 0);
     if (waits && context_.world.disk.free_bytes() < context_.options.settings.log.disk_free_reserve) {
         write_again_at_ = context_.now + kWriteAgainAfter;
         return;
@@ -258,25 +279,23 @@ void Applier::replace(State state) {
 void Applier::written(StoreJob& job) {
     job_under_way_ = false;
     store_ = std::move(job.store);
-    if (job.error) {
-        if (job.end && !end_ && job.end->at.index != end_passed_over_)
-            end_ = End{std::move(*job.end), std::move(job.content)};
-        write_again_at_ = context_.now + kWriteAgainAfter * (1 << std::min(failures_, kWriteAgainDoublings));
-        ++failures_;
-        context_.log(LogLevel::warn, "state_store_failed")("why", job.error->what)("failures", failures_)(
-            "hint", "the state stands in memory and the log; the store is tried again");
-        return;
-    }
     // Compaction hears of it, too, and raises the alarm.
     const bool unsaved = job.saved && !job.saved->file && !stopping_;
     if (unsaved && !end_ && job.saved->point.at.index != end_passed_over_)
         end_ = End{job.saved->point, job.content};
     if (job.saved) saved_ = std::move(job.saved);
-    stored_ = job.content.mark.applied.index;
-    if (job.flush) flushed_ = stored_;
-    if (failures_ != 0) context_.log(LogLevel::info, "state_store_opened")("failures", failures_);
-    failures_ = 0;
-    write_again_at_ = kNever;
+    if (job.error) {
+        write_again_at_ = context_.now + kWriteAgainAfter * (1 << std::min(failures_, kWriteAgainDoublings));
+        ++failures_;
+        context_.log(LogLevel::warn, "state_store_failed")("why", job.error->what)("failures", failures_)(
+            "hint", "the state stands in memory and the log; the store is tried again");
+    } else {
+        stored_ = job.content.mark.applied.index;
+        if (job.flush) flushed_ = stored_;
+        if (failures_ != 0) context_.log(LogLevel::info, "state_store_opened")("failures", failures_);
+        failures_ = 0;
+        write_again_at_ = kNever;
+    }
     if (unsaved)
         write_again_at_ = context_.now + kWriteAgainAfter * (1 << std::min(unsaved_++, kWriteAgainDoublings));
     else

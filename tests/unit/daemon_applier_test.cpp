@@ -100,9 +100,9 @@ TEST_F(Applying, NoStateIsSavedWhereASnapshotIsBeingInstalled) {
     EXPECT_EQ(saved(), end.index);
 }
 
-TEST_P(ApplyingFails, TheSameHoldsForASecondTry) {
+TEST_F(Applying, TheSameHoldsForASecondTry) {
     start();
-    fail_once(GetParam());
+    fail_once(false);
     const Index at = hold_archive();
     applier->turn(at);
     applier->pass_over_end(at);
@@ -131,6 +131,19 @@ TEST_P(ApplyingFails, AStopDoesNotWaitForASecondTry) {
     settle();
     apply_upto({});
     EXPECT_TRUE(applier->flushed());
+}
+
+// Otherwise there would be no snapshots or backups, and the log would grow without bound.
+TEST_F(Applying, StateFilesAreWrittenWhileTheStoreKeepsFailing) {
+    start();
+    store.fail_at(1, true);
+    for (int i = 0; i < 3; ++i) {
+        const Index at = hold_archive();
+        applier->turn(at);
+        settle();
+        EXPECT_EQ(saved(), at);
+    }
+    EXPECT_TRUE(has_logged("state_store_failed"));
 }
 
 TEST_F(Applying, WithoutAStoreTheStateStaysInMemory) {
