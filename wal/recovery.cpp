@@ -7,28 +7,18 @@
 #include "base/checksum.h"
 #include "wal/create.h"
 #include "wal/groups.h"
+#include "wal/segment_file.h"
 
 namespace raftd::wal {
 namespace {
 
 constexpr uint64_t kScanAheadBytes = 1u << 20;
 
-/// One file that bears a segment's name.
-struct FileFound {
-    uint64_t id = 0;
-    std::string path;
-    uint64_t bytes = 0;
-    SegmentHeader header{};
-    Form header_form = Form::zero;
-    Seal seal{};
-    Form seal_form = Form::zero;
-    bool finish_seal = false;
-};
-
 class Recovery {
 public:
-    Recovery(io::Files& files, const Options& options, Recovered& into, Repair repair)
-        : files_(files), options_(options), into_(into), repair_(repair) {}
+    /// Segments with an ID below `first_id` are removed without being read.
+    Recovery(io::Files& files, const Options& options, Recovered& into, Repair repair, uint64_t first_id = 0)
+        : files_(files), options_(options), into_(into), repair_(repair), first_id_(first_id) {}
 
     Result<RecoveredFiles> run() {
         TRY_VOID(look());
@@ -57,13 +47,11 @@ public:
 
 private:
     Result<void> look();
-    Result<void> settle(const std::string& path);
-    Result<void> look_at(FileFound& file);
     Result<void> choose();
     Result<void> apply(FileOutcome outcome, FileFound* file);
     NextState state_of(const FileFound& file) const;
     SealState seal_before(const FileFound* next) const;
-    Result<Behind> look_behind(const FileFound& file);
+    Result<Behind> look_behind(FileFound& file);
     Result<void> read_segment(size_t i);
     void set_void_aside();
     Result<void> remove_void();
@@ -82,6 +70,7 @@ private:
     const Options& options_;
     Recovered& into_;
     const Repair repair_;
+    const uint64_t first_id_;
     RecoveredFiles found_;
     std::vector<FileFound> all_;
     std::vector<FileFound*> log_;   // the segments, in order
@@ -92,16 +81,6 @@ private:
     uint64_t torn_end_ = 0;                        // in the last segment: of a group with a good header
 };
 
-/// What is in the page cache may be what the disk never got (after a failed sync pages count as clean):
-/// everything is synced and dropped from the cache before anything is believed.
-Result<void> Recovery::settle(const std::string& path) {
-    OpenFile file(files_, path, io::OpenMode::read_write);
-    if (!file) return io_error(path, "open", file.error());
-    if (int failed = files_.sync(file.id()).error; failed != 0) return io_error(path, "sync", failed);
-    if (int failed = files_.drop_cache(file.id()).error; failed != 0) return io_error(path, "reread", failed);
-    return {};
-}
-
 Result<void> Recovery::look() {
     int failed = 0;
     std::vector<std::string> names = files_.list(options_.dir, failed);
@@ -110,7 +89,8 @@ Result<void> Recovery::look() {
         std::optional<uint64_t> id = segment_id_of(name);
         if (name.ends_with(kRepairSuffix) || name.ends_with(io::kUnfinished))
             remove_.push_back(options_.dir + "/" + name);
-        if (!id) continue;
+        if (id && *id < first_id_) remove_.push_back(segment_path(options_.dir, *id));
+        if (!id || *id < first_id_) continue;
         FileFound file;
         file.id = *id;
         file.path = segment_path(options_.dir, *id);
@@ -123,27 +103,10 @@ Result<void> Recovery::look() {
                      "else put the directory back, or: raftctl member replace NAME --local");
     std::sort(all_.begin(), all_.end(), [](const FileFound& a, const FileFound& b) { return a.id < b.id; });
     found_.next_segment_id = all_.back().id + 1;
-    for (const FileFound& file : all_) TRY_VOID(settle(file.path));
+    for (const FileFound& file : all_) TRY_VOID(settle_file(files_, file.path));
     if (failed = files_.sync_dir(options_.dir).error; failed != 0)
         return io_error(options_.dir, "sync", failed);
-    for (FileFound& file : all_) TRY_VOID(look_at(file));
-    return {};
-}
-
-Result<void> Recovery::look_at(FileFound& file) {
-    OpenFile opened(files_, file.path, io::OpenMode::read);
-    if (!opened) return io_error(file.path, "open", opened.error());
-    FileWindow window(files_, opened.id(), kFirstGroupAt);
-    file.bytes = window.file_bytes();
-    file.header_form = form_of_header(window.at(0, kBlockBytes), file.id, file.header);
-    const uint64_t salt = file.header_form == Form::good ? file.header.salt : 0;
-    file.seal_form = form_of_seal(window.at(kSealAt, kBlockBytes), {file.id, salt}, file.seal);
-    if (file.header_form == Form::good && file.bytes < file.header.file_bytes)
-        return damaged_at(
-            file.path, file.bytes,
-            "the file is shorter than made (" + std::to_string(file.header.file_bytes) + " bytes)");
-    into_.report.bytes_read += window.bytes_read();
-    if (window.error() != 0) return damaged_at(file.path, window.error_offset(), "can't be read");
+    for (FileFound& file : all_) TRY_VOID(read_header_and_seal(files_, file, into_.report.bytes_read));
     return {};
 }
 
@@ -176,7 +139,7 @@ NextState Recovery::state_of(const FileFound& file) const {
 }
 
 /// Only where the header isn't good: else the groups are looked at later, and judged one by one.
-Result<Behind> Recovery::look_behind(const FileFound& file) {
+Result<Behind> Recovery::look_behind(FileFound& file) {
     if (log_.empty() || file.header_form == Form::good) return Behind::nothing;
     OpenFile opened(files_, file.path, io::OpenMode::read);
     if (!opened) return io_error(file.path, "open", opened.error());
@@ -184,14 +147,22 @@ Result<Behind> Recovery::look_behind(const FileFound& file) {
     const SegmentKey key{file.id, salt_after(log_.back()->header.salt, file.id)};
     const auto group = find_later_group(window, key, kSealAt, file.bytes);
     into_.report.bytes_read += window.bytes_read();
-    if (window.error() != 0) return damaged_at(file.path, window.error_offset(), "can't be read");
+    if (window.error() != 0) file.unreadable_at = window.error_offset();
     return group ? Behind::groups : Behind::nothing;
 }
 
 Result<void> Recovery::choose() {
     for (FileFound& file : all_) {
         TRY(behind, look_behind(file));
-        TRY_VOID(apply(decide_file(seal_before(&file), state_of(file), behind), &file));
+        FileOutcome outcome = decide_file(seal_before(&file), state_of(file), behind);
+        if (file.unreadable_at && outcome == FileOutcome::damaged)
+            return damaged_at(file.path, *file.unreadable_at, "can't be read");
+        // No seal names this file, so no group was written to it. Its bad block must not be used later.
+        if (file.unreadable_at && (outcome == FileOutcome::spare || outcome == FileOutcome::remove)) {
+            found_.notes.push_back(file.path + ": the unused segment cannot be read and is discarded");
+            outcome = FileOutcome::remove;
+        }
+        TRY_VOID(apply(outcome, &file));
     }
     return apply(decide_file(seal_before(nullptr), NextState::absent, Behind::nothing), nullptr);
 }
@@ -453,7 +424,12 @@ Result<void> Recovery::remove_files() {
     }
     if (remove_.empty()) return {};
     for (const std::string& path : remove_)
-        if (int failed = files_.remove(path).error; failed != 0) return io_error(path, "remove", failed);
+        if (int failed = files_.remove(path).error; failed != 0) {
+            if (path.ends_with(kRepairSuffix) || path.ends_with(io::kUnfinished))
+                found_.notes.push_back(io_error(path, "remove", failed).what);  // it only takes up space
+            else
+                return io_error(path, "remove", failed);
+        }
     if (int failed = files_.sync_dir(options_.dir).error; failed != 0)
         return io_error(options_.dir, "sync", failed);
     return {};
@@ -494,7 +470,15 @@ Result<void> Recovery::clean_end() {
 }  // namespace
 
 Result<RecoveredFiles> recover(io::Files& files, const Options& options, Recovered& into, Repair repair) {
-    return Recovery(files, options, into, repair).run();
+    Result<RecoveredFiles> found = Recovery(files, options, into, repair).run();
+    if (found || found.error().code != Errc::damaged) return found;
+    // The corruption may be confined to segments that the snapshot has made obsolete.
+    const uint64_t first_id = find_first_needed_segment(files, options);
+    if (first_id == 0) return found;
+    into = Recovered{};
+    Result<RecoveredFiles> retried = Recovery(files, options, into, repair, first_id).run();
+    if (retried) retried->notes.push_back(found.error().what + "; the snapshot replaces this segment");
+    return retried;
 }
 
 }  // namespace raftd::wal

@@ -118,7 +118,10 @@ void report_segments(FsckRun& run, const std::vector<SegmentLooked>& looked,
                      const std::optional<Whole>& whole) {
     for (const SegmentLooked& one : looked) {
         if (whole && whole->torn(run.path(one.file))) {
-            run.add(Weight::leftover, "log", one.file, "a segment whose creation a crash cut short");
+            const bool is_obsolete = one.id < whole->found.segments.front().key.id;
+            run.add(Weight::leftover, "log", one.file,
+                    is_obsolete ? "a segment that the snapshot has made obsolete"
+                                : "a segment whose creation a crash cut short");
             continue;
         }
         if (whole && !one.dumped.unused && whole->segment(one.id) == nullptr) {

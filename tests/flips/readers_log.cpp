@@ -49,7 +49,13 @@ std::string Readers::differs(const wal::Recovered& found, const wal::RecoveredFi
     if (found.hard != truth_.hard)
         return "term " + std::to_string(raw(found.hard.term)) + ", vote " +
                std::to_string(raw(found.hard.vote));
-    if (found.base != truth_.base || found.last != truth_.last) return "the log begins or ends elsewhere";
+    // The segments that the snapshot replaces are discarded if one of them is corrupt.
+    const LogPoint* base = truth_.behind(found.base.index);
+    const bool is_shortened = found.base.index > truth_.base.index &&
+                              found.base.index <= log_options_.base.index && base != nullptr &&
+                              *base == found.base;
+    if ((found.base != truth_.base && !is_shortened) || found.last != truth_.last)
+        return "the log begins or ends elsewhere";
     for (const wal::Hole& hole : files.holes)
         if (!is_true(hole)) return "a hole with other ends: " + text_of(hole);
     auto holed = [&](Index index) {
@@ -59,13 +65,14 @@ std::string Readers::differs(const wal::Recovered& found, const wal::RecoveredFi
     };
     size_t at = 0;
     for (const wal::Recovered::Config& config : truth_.configs) {
+        if (is_shortened && config.index <= found.base.index) continue;
         const bool same = at < found.configs.size() && found.configs[at].index == config.index &&
                           found.configs[at].body == config.body;
         if (!same && !holed(config.index)) return "other configurations";
         at += same;
     }
     if (at != found.configs.size()) return "a configuration that never was";
-    return files.holes.empty() && found.runs != truth_.runs ? "other terms" : "";
+    return files.holes.empty() && !is_shortened && found.runs != truth_.runs ? "other terms" : "";
 }
 
 Verdict Readers::look_at_log(const std::string& path) {

@@ -111,6 +111,68 @@ TEST(WalStart, SaysWhichCallFailedAndTheNextOneFinishes) {
     });
 }
 
+/// Makes every read fail that touches the bytes [from, to) of segment `id`.
+void make_unreadable(WalRig& rig, uint64_t id, uint64_t from, uint64_t to) {
+    rig.storage.fault = [=, path = segment_path("d/wal", id)](uint64_t, const sim::DiskCall& call) {
+        const bool overlaps = call.offset < to && call.offset + call.bytes > from;
+        return sim::Verdict{call.op == sim::DiskOp::read && call.path == path && overlaps ? EIO : 0};
+    };
+}
+
+TEST(WalStart, AnUnreadableSpareIsDiscarded) {
+    const std::pair<uint64_t, uint64_t> ranges[] = {{0, 1},
+                                                    {kSealAt, kSealAt + 1},
+                                                    {kFirstGroupAt, kFirstGroupAt + 1},
+                                                    {40'000, 40'001},
+                                                    {0, UINT64_MAX}};
+    for (const auto& [from, to] : ranges) {
+        SCOPED_TRACE(from);
+        WalRig rig;
+        leave_a_cut(rig);
+        make_unreadable(rig, 3, from, to);
+        expect_a_working_log(rig);
+        EXPECT_EQ(rig.storage.size_of(segment_path("d/wal", 3)), 0u);
+    }
+}
+
+TEST(WalStart, AnUnreadableSegmentWithGroupsIsNeverDiscarded) {
+    for (const bool is_sealed : {true, false}) {
+        WalRig rig;
+        is_sealed ? leave_a_cut(rig) : leave_half_a_roll(rig);
+        make_unreadable(rig, 2, 0, is_sealed ? UINT64_MAX : 1);
+        ASSERT_FALSE(rig.start());
+        EXPECT_EQ(rig.refused.code, Errc::damaged);
+        EXPECT_NE(rig.storage.size_of(segment_path("d/wal", 2)), 0u);
+    }
+}
+
+TEST(WalStart, ACorruptSegmentIsDiscardedOnlyIfTheSnapshotReplacesIt) {
+    WalRig made;
+    made.init();
+    ASSERT_TRUE(made.start()) << made.why();
+    made.write(0, 1, {Term{1}, NodeId{1}});
+    while (made.wal->counters().rolls < 3) ASSERT_TRUE(made.until_durable(made.append(6, 3000)));
+    made.until_quiet();
+    made.crash(sim::CrashPolicy::keep_all());
+    const uint64_t end_of_second = raw(read_back<SegmentHeader>(made.storage, 3, 0).base.index);
+    const std::function<void(WalRig&)> corruptions[] = {
+        [](WalRig& rig) { rig.storage.flip_bit(segment_path("d/wal", 2), 9, 1); },
+        [](WalRig& rig) { make_unreadable(rig, 2, 0, UINT64_MAX); },
+        [](WalRig& rig) { rig.storage.remove(segment_path("d/wal", 2)); }};
+    for (const auto& corrupt : corruptions) {
+        const auto rig = made.copy();
+        corrupt(*rig);
+        rig->options.base = rig->model.at(end_of_second - 1);
+        ASSERT_FALSE(rig->start());
+        EXPECT_EQ(rig->refused.code, Errc::damaged);
+        EXPECT_NE(rig->storage.size_of(segment_path("d/wal", 1)), 0u);
+        rig->kill();
+        rig->options.base = rig->model.at(end_of_second);
+        expect_a_working_log(*rig);
+        EXPECT_EQ(rig->storage.size_of(segment_path("d/wal", 1)), 0u);
+    }
+}
+
 // Every step of a start can be repeated: no order of them leaves files that the next one takes for damage.
 TEST(WalStart, APowerCutAtAnyCallLeavesALogThatStarts) {
     Random random(1);

@@ -1,0 +1,39 @@
+// The first step of recovery: what the header and seal of each segment file say, before the files are put
+// together into a log. Blocking.
+#pragma once
+
+#include <optional>
+#include <string>
+
+#include "wal/recovery.h"
+
+namespace raftd::wal {
+
+/// One file that has the name of a segment.
+struct FileFound {
+    uint64_t id = 0;
+    std::string path;
+    uint64_t bytes = 0;
+    SegmentHeader header{};
+    Form header_form = Form::zero;
+    Seal seal{};
+    Form seal_form = Form::zero;
+    bool finish_seal = false;
+    std::optional<uint64_t> unreadable_at;  // offset of a read error in a file without a good header
+};
+
+/// Syncs a file and drops it from the page cache, so that later reads show what is on the disk. After a
+/// failed sync, the cache may hold clean pages that never reached the disk.
+Result<void> settle_file(io::Files& files, const std::string& path);
+
+/// Reads the header and seal of `file.path` into `file`, and adds to `bytes_read`. An unreadable header
+/// counts as Form::bad. Fails with Errc::damaged if the header is good but the file is truncated or its seal
+/// is unreadable.
+Result<void> read_header_and_seal(io::Files& files, FileFound& file, uint64_t& bytes_read);
+
+/// Returns the ID of the newest segment that begins at or before the snapshot `options.base`. The snapshot
+/// replaces all older segments, and this segment's header repeats their term and vote. Returns 0 if there are
+/// no older segments, or if an intact one shows that they do not belong to the same log.
+uint64_t find_first_needed_segment(io::Files& files, const Options& options);
+
+}  // namespace raftd::wal
