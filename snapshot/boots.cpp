@@ -95,6 +95,26 @@ Result<void> put_copy(io::Files& files, io::FileId file, const std::string& path
 
 }  // namespace
 
+int read_boots(io::Files& files, const std::string& path, std::string& content) {
+    int failed = 0;
+    const io::FileId file = files.open(path, io::OpenMode::read, failed);
+    if (file == io::kNoFile) return failed;
+    const io::FileResult size = files.size(file);
+    failed = size.error == 0 && size.bytes > kBootsBytesMax ? EFBIG : size.error;
+    content.assign(failed == 0 ? size.bytes : 0, '\0');
+    const MutableBytes all(reinterpret_cast<std::byte*>(content.data()), content.size());
+    if (failed == 0 && files.read(file, 0, all).error != 0) {
+        const size_t half = all.size() / 2;
+        const int first_error = files.read(file, 0, all.first(half)).error;
+        const int second_error = files.read(file, half, all.subspan(half)).error;
+        if (first_error != 0) std::ranges::fill(all.first(half), std::byte{});
+        if (second_error != 0) std::ranges::fill(all.subspan(half), std::byte{});
+        if (first_error != 0) failed = second_error;
+    }
+    files.close(file);
+    return failed;
+}
+
 Result<BootsFile> parse_boots(ByteView bytes) {
     if (bytes.size() < 2 * kCopyBytesMin || bytes.size() % (2 * kBootsBlockBytes) != 0)
         return bad_boots("it isn't two copies of whole blocks");
@@ -129,10 +149,10 @@ std::vector<std::byte> encode_boots(const Boots& boots, uint64_t version) {
 Result<void> write_boots(io::Files& files, std::string_view dir, const Boots& boots) {
     const std::string path = std::string(dir) + "/boots";
     std::string content;
-    const io::FileResult got = io::read_file(files, path, kBootsBytesMax, content);
-    if (got.error != 0 && got.error != ENOENT) return boots_error("can't read", path, got.error);
+    const int read_error = read_boots(files, path, content);
+    if (read_error != 0 && read_error != ENOENT) return boots_error("can't read", path, read_error);
     const ByteView bytes = as_bytes(content);
-    auto found = got.error == 0 ? parse_boots(bytes) : Result<BootsFile>(bad_boots("is missing"));
+    auto found = read_error == 0 ? parse_boots(bytes) : Result<BootsFile>(bad_boots("is missing"));
     const uint64_t version = found ? found->version + 1 : 1;
     const std::vector<std::byte> copy = encode_copy(boots, version);
     if (!found || copy.size() > bytes.size() / 2) {

@@ -14,6 +14,9 @@ struct BootsFile {
     uint64_t copies = 0;   // good ones with that version, of two; fewer: a crash, or rot
     size_t newest = 0;     // which copy
 };
+/// Reads the file `path` into `content`. If only one copy is unreadable, it is replaced by zeros, so that
+/// parse_boots() uses the other copy. Returns an errno value or 0.
+int read_boots(io::Files& files, const std::string& path, std::string& content);
 /// Errors: damaged (no copy is good), too_new.
 Result<BootsFile> parse_boots(ByteView bytes);
 

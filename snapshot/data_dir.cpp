@@ -48,6 +48,31 @@ Result<std::string> read_needed(io::Files& files, const std::string& dir, std::s
     return content;
 }
 
+/// Syncs a file, if it exists, and drops it from the page cache, so that later reads show what is on the
+/// disk.
+Result<void> settle_if_present(io::Files& files, const std::string& path) {
+    int failed = 0;
+    const io::FileId file = files.open(path, io::OpenMode::read, failed);
+    if (file == io::kNoFile && (failed == ENOENT || failed == ENOTDIR)) return {};
+    if (file == io::kNoFile) return io_error("can't read", path, failed);
+    failed = files.sync(file).error;
+    if (failed == 0) failed = files.drop_cache(file).error;
+    files.close(file);
+    if (failed != 0) return io_error("can't sync", path, failed);
+    return {};
+}
+
+/// Makes durable what a killed process may have left in the page cache only: a rename of CURRENT or `boots`,
+/// and a copy of `boots` that was written in place. Startup removes files and overwrites the other copy based
+/// on what it reads, so a power loss must not undo it. The other files are synced before they are renamed.
+Result<void> settle_data_dir(io::Files& files, std::string_view path) {
+    for (const std::string& dir : {join(path, "snapshot"), std::string(path)})
+        if (const int failed = files.sync_dir(dir).error;
+            failed != 0 && failed != ENOENT && failed != ENOTDIR)
+            return io_error("can't sync", dir, failed);
+    return settle_if_present(files, join(path, "boots"));
+}
+
 Result<void> make_empty_dir(io::Files& files, const std::string& path) {
     io::FileResult made = files.make_dir(path);
     if (made.error != 0 && made.error != EEXIST) return io_error("can't make", path, made.error);
@@ -146,7 +171,11 @@ Result<DataDir> inspect(io::Files& files, std::string_view path) {
     TRY_VOID(check_same_member(found));
     found.base = found.current.base();
 
-    TRY(bytes, read_needed(files, found.path, "boots"));
+    std::string bytes;
+    const std::string boots_path = join(path, "boots");
+    fault = read_boots(files, boots_path, bytes);
+    if (fault == ENOENT) return error(Errc::damaged, boots_path + " is missing");
+    if (fault != 0) return io_error("can't read", boots_path, fault);
     auto boots = parse_boots(as_bytes(bytes));
     if (!boots) return at_path(boots.error(), path);
     found.boots = std::move(boots->boots);
@@ -160,6 +189,7 @@ Result<DataDir> inspect(io::Files& files, std::string_view path) {
 }
 
 Result<DataDir> prepare(io::Files& files, std::string_view path, uint64_t nonce) {
+    TRY_VOID(settle_data_dir(files, path));
     TRY(found, inspect(files, path));
     if (found.current.snapshot) note_file_sizes(files, join(path, "snapshot"), *found.current.snapshot);
     if (found.boots.mine.number > 0)
@@ -175,6 +205,10 @@ Result<void> begin(io::Files& files, DataDir& dir) {
     TRY_VOID(repair_current(files, snapshots, dir.current));
     const std::set<std::string> incoming = incoming_files(files, snapshots);
     dir.fetching = !incoming.empty();
+    // A state file is written under its final name, and an installation reuses it without another sync.
+    // If the file cannot be opened, the installation fetches it again.
+    for (const std::string& name : incoming)
+        if (is_state_file_name(name)) (void)settle_if_present(files, join(snapshots, name));
     if (auto removed = remove_leftovers(files, snapshots, dir.current, incoming); !removed)
         dir.notes.push_back(removed.error().what);  // they only take room
     // Durable: a peer that has seen this number refuses every lower one, so it must outlive this process.

@@ -100,6 +100,8 @@ Find& FsckRun::add(Weight weight, const char* part, const Error& error) {
 
 void FsckRun::remove(size_t first_find, const std::string& folder) {
     if (!repairs()) return;
+    // A killed daemon may have left an unsynced rename. If a power loss undid it, the leftovers were needed.
+    if (first_find < report.finds.size() && tools.files.sync_dir(folder).error != 0) return;
     bool removed = false;
     for (size_t i = first_find; i < report.finds.size(); ++i) {
         Find& find = report.finds[i];

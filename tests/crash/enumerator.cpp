@@ -158,6 +158,27 @@ bool judge_next(Moment& moment, const Script& script, uint64_t seed, Tally& tall
     return true;
 }
 
+/// Kills the process at each moment instead of cutting the power, restarts it, and only then loses everything
+/// that is unsynced. Whatever the restarted process found must have become durable.
+void judge_kills(const Script& script, Recording& recording, uint64_t seed) {
+    Random random(seed);
+    for (const Moment& moment : recording.moments) {
+        SCOPED_TRACE(script.name + ", killed before call " + std::to_string(moment.call) + " (" +
+                     moment.what + "), restarted, then a power cut");
+        const std::unique_ptr<Life> life = moment.life->copy();
+        guarded([&] {
+            ASSERT_TRUE(life->start());
+            life->end();
+            life->disk().crash(random, sim::CrashPolicy::lose_all());
+            life->lost_power(random);
+            ASSERT_TRUE(life->start());
+            life->end();
+        });
+        recording.tally.starts += 2;
+        if (testing::Test::HasFailure()) return;
+    }
+}
+
 /// Round after round, one disk of each moment, until that many were made or there are no more.
 void judge_all(const Script& script, Recording& recording, const Options& options,
                const std::function<bool()>& failed) {
@@ -200,6 +221,7 @@ Tally enumerate(const Script& script, const Options& options) {
     Recording recording = record(script, 0, options.seed);
     if (!testing::Test::HasFailure())
         judge_all(script, recording, options, [] { return testing::Test::HasFailure(); });
+    if (!testing::Test::HasFailure()) judge_kills(script, recording, options.seed);
     return recording.tally;
 }
 

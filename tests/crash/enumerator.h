@@ -1,7 +1,8 @@
 // Crash enumeration. A script runs once. At each call that changes the disk we keep a moment: what the disk
 // and its cache hold, and what was promised by then. From each moment we make legal disks
 // (tests/crash/disks.h). On each disk comes a start (itself cut now and then), a check that all that was
-// promised is there, some more work, another power cut, and another start. A new script is a Life and one
+// promised is there, some more work, another power cut, and another start. Each moment is also tested as
+// a kill, followed by a start and a power cut. A new script is a Life and one
 // line in a test.
 #pragma once
 

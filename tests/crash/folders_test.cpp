@@ -3,6 +3,7 @@
 // afterwards all of it is there.
 #include <gtest/gtest.h>
 
+#include "snapshot/boots.h"
 #include "snapshot/data_dir.h"
 #include "tests/crash/totals.h"
 #include "tests/support/stopped_member.h"
@@ -117,6 +118,40 @@ private:
     snapshot::Manifest genesis_;
 };
 
+/// A member that was killed after writing one copy of `boots`, before syncing it.
+class KilledInBoots final : public FolderLife {
+public:
+    KilledInBoots() {
+        in_process([this](io::Files& files) {
+            ASSERT_TRUE(snapshot::create(files, kDir, cli::source().genesis, NodeId{1}));
+            snapshot::Boots boots;
+            // Each start shifts this list, so a copy that is only partly written is corrupt.
+            boots.mine = {1, 1};
+            for (uint64_t nonce = 0; nonce < 100; ++nonce) boots.before.push_back(nonce);
+            ASSERT_TRUE(snapshot::write_boots(files, kDir, boots));
+            const auto next = snapshot::prepare(files, kDir, 7);
+            bool is_killed = false;
+            disk_.fault = [&](uint64_t, const sim::DiskCall& call) {
+                const bool is_sync = call.op == sim::DiskOp::sync;
+                is_killed = is_killed || is_sync;
+                return sim::Verdict{.error = is_killed && !is_sync ? EIO : 0, .lie = is_sync};
+            };
+            ASSERT_FALSE(snapshot::write_boots(files, kDir, next->boots));
+            disk_.fault = nullptr;
+        });
+        made();
+    }
+    std::unique_ptr<Life> copy() override { return std::make_unique<KilledInBoots>(*this); }
+    void make(io::Files& files) override { take_boot(files); }
+
+private:
+    static constexpr const char* kDir = "/data";
+
+    bool is_there(io::Files& files) override { return snapshot::inspect(files, kDir).has_value(); }
+    void remove_rest(io::Files&) override {}
+    std::string member_dir() const override { return kDir; }
+};
+
 /// A new cluster of two members in /new.
 class NewCluster : public FolderLife {
 protected:
@@ -206,6 +241,7 @@ Script script(const char* name, double cost = 1) {
 }
 
 TEST(CrashFolders, FirstStart) { look_at(script<FirstStart>("first start")); }
+TEST(CrashFolders, KilledInBoots) { look_at(script<KilledInBoots>("killed in boots")); }
 TEST(CrashFolders, Restore) { look_at(script<Restore>("restore", 4)); }
 TEST(CrashFolders, Recover) { look_at(script<Recover>("recover", 4)); }
 

@@ -170,7 +170,8 @@ bool can_do_without(const Sync& sync) {
         return sync.offset != 0 || sync.before != sim::DiskOp::write || group;
     }
     if (sync.directory)
-        return sync.before == sim::DiskOp::remove || sync.before_path.find(".part") != std::string::npos ||
+        return sync.before_path.empty() || sync.before == sim::DiskOp::remove ||
+               sync.before_path.find(".part") != std::string::npos ||
                sync.before_path.find("/incoming") != std::string::npos;
     return sync.path.find("/incoming") != std::string::npos || sync.path.ends_with("/boots");
 }

@@ -5,6 +5,7 @@
 #include <gtest/gtest.h>
 
 #include "base/checksum.h"
+#include "sim/world/files.h"
 #include "tests/support/short_files.h"
 
 namespace raftd::snapshot {
@@ -31,6 +32,28 @@ Result<BootsFile> boots_forged(size_t at, uint32_t value) {
         std::memcpy(bytes.data() + length - 8, &sum, sizeof sum);
     }
     return parse_boots(bytes);
+}
+
+TEST(BootsFile, OneReadableCopyIsEnough) {
+    for (const bool is_first_readable : {false, true})
+        for (const bool is_second_readable : {false, true}) {
+            sim::SimStorage storage;
+            sim::SimFiles files(storage);
+            ASSERT_EQ(files.make_dir("d").error, 0);
+            ASSERT_TRUE(write_boots(files, "d", boots_with_peers(3)));
+            const uint64_t half = storage.size_of("d/boots") / 2;
+            storage.fault = [&](uint64_t, const sim::DiskCall& call) {
+                const bool fails = (!is_first_readable && call.offset < half) ||
+                                   (!is_second_readable && call.offset + call.bytes > half);
+                return sim::Verdict{call.op == sim::DiskOp::read && fails ? EIO : 0};
+            };
+            std::string content;
+            const bool is_usable = is_first_readable || is_second_readable;
+            ASSERT_EQ(read_boots(files, "d/boots", content), is_usable ? 0 : EIO);
+            EXPECT_EQ(write_boots(files, "d", boots_with_peers(4)).has_value(), is_usable);
+            if (!is_usable) continue;
+            EXPECT_EQ(parse_boots(as_bytes(content)).value().boots.peers.size(), 3u);
+        }
 }
 
 // No count or length may lead outside of the copy, or take more memory than it has bytes.

@@ -172,7 +172,8 @@ TEST(DataDir, ACallThatFailsIsSaid) {
         if (!found.notes.empty()) return error(Errc::io, found.notes.front());  // only room isn't free again
         return {};
     };
-    EXPECT_GT(files.fail_each(opened, 1), 15u);  // what was being fetched is fetched again
+    // An interrupted fetch is restarted, and both reads of `boots` are retried one copy at a time.
+    EXPECT_GT(files.fail_each(opened, 3), 15u);
 }
 
 TEST(DataDir, RemembersTheBootsOfPeers) {
