@@ -21,8 +21,11 @@ import contextlib
 import dataclasses
 import http.client
 import json
+import os
 import secrets
+import socket
 import ssl
+import threading
 import time
 import urllib.parse
 from collections.abc import Iterator
@@ -32,6 +35,7 @@ __all__ = ["Committed", "Error", "Log", "Record", "Refused", "Unknown"]
 _ATTEMPT_S = 10  # then another gate is tried
 _SILENCE_S = 40  # of a stream, which has a comment every 15 s
 _PAUSE_MAX_S = 1.0
+_LOOKUP_S, _FRESH_LOOKUP_S = 2.0, 0.1  # wait for a name without, and with, a last known address
 _LATE_S = 60  # a request without an answer may be carried out for so long, by a gate that was paused
 
 
@@ -86,6 +90,33 @@ class _NoAnswer(Exception):
             raise Refused("bad_input", "the gate speaks plain HTTP", "ask for http:// and not https://")
 
 
+_lookups = {}  # (process ID, host) -> the thread of the latest lookup; a forked child inherits no threads
+_addresses = {}  # host -> the IP addresses from the last successful lookup
+
+
+def _open_socket(address, timeout, *_):
+    """Like socket.create_connection(), but limits the wait for the name lookup and keeps the last known addresses."""
+    host, port = address
+
+    def look_up():
+        with contextlib.suppress(OSError, UnicodeError):
+            _addresses[host] = [found[4][0] for found in socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)]
+
+    lookup = _lookups.get((os.getpid(), host))
+    if lookup is None or not lookup.is_alive():
+        lookup = threading.Thread(target=look_up, daemon=True)
+        lookup.start()
+        _lookups[os.getpid(), host] = lookup
+    lookup.join(min(timeout, _FRESH_LOOKUP_S if host in _addresses else _LOOKUP_S))
+    failure = OSError(f"cannot resolve {host}" + (": no response from the name server" if lookup.is_alive() else ""))
+    for ip in _addresses.get(host, []):
+        try:
+            return socket.create_connection((ip, port), timeout)
+        except OSError as why:
+            failure = why
+    raise failure
+
+
 class _Gates:
     """One connection, to any gate that answers."""
 
@@ -104,6 +135,7 @@ class _Gates:
             connection = http.client.HTTPSConnection(url.hostname, url.port, timeout=timeout, context=self._tls)
         else:
             connection = http.client.HTTPConnection(url.hostname, url.port, timeout=timeout)
+        connection._create_connection = _open_socket
         try:
             connection.connect()
         except OSError as why:

@@ -6,6 +6,7 @@ import concurrent.futures
 import os
 import pathlib
 import signal
+import socket
 import sys
 import threading
 import unittest
@@ -33,6 +34,30 @@ def started_with_gates(cluster):
     file.write_text(text)
     cluster.run("start")
     return urls
+
+
+class Lookups(unittest.TestCase):
+    def test_a_hanging_name_is_skipped_and_the_last_known_address_is_kept(self):
+        real, released, hanging, lookups = socket.getaddrinfo, threading.Event(), {"a.test"}, []
+
+        def look_up(host, *rest, **options):
+            lookups.append(host)
+            if host in hanging:
+                released.wait(PATIENCE)
+                hanging.clear()
+            return real("127.0.0.1" if host.endswith(".test") else host, *rest, **options)
+
+        self.addCleanup(released.set)
+        with Cluster(1) as cluster, unittest.mock.patch("socket.getaddrinfo", look_up):
+            urls = [cluster.url().replace("127.0.0.1", host) for host in ("a.test", "b.test")]
+            with raftd.Log(*urls, headers={"Host": "localhost"}) as log:
+                log.append("one")
+            hanging.add("b.test")
+            for _ in range(2):
+                with raftd.Log(urls[1], headers={"Host": "localhost"}) as log:
+                    log.append("more")
+            self.assertEqual(hanging, {"a.test", "b.test"}, "an append waited for a lookup")
+            self.assertEqual(lookups.count("b.test"), 2)
 
 
 class Kills(unittest.TestCase):
