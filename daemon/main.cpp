@@ -18,6 +18,7 @@
 #include "daemon/node.h"
 #include "daemon/peers/handshake.h"
 #include "daemon/state/members.h"
+#include "io/asio/listen_wait.h"
 #include "io/asio/log_file.h"
 #include "io/asio/loop.h"
 #include "io/asio/process.h"
@@ -307,11 +308,23 @@ std::string in_words(const daemon::Node& node) {
 
 int turn_until_stopped(const Arguments& arguments, io::asio::Loop& loop, daemon::Node& node,
                        io::asio::LogFile& log, io::asio::DirectoryLock& lock) {
+    const auto addresses = node.listen_addresses();
+    if (!addresses) return give_up(log, "start_failed", addresses.error());
+    auto early_events = io::asio::wait_for_listen_addresses(loop, *addresses);
+    if (!early_events) {
+        LogLine(log, LogLevel::info, "stopped")("turns", 0);
+        return 0;
+    }
     if (auto started = node.start(); !started) return give_up(log, "start_failed", started.error());
     lock.keep();
     const bool supervised =
         io::asio::notify_service_manager("READY=1\nMAINPID=" + std::to_string(::getpid()));
     Process process(arguments, loop, node, log);
+    for (io::Event& event : *early_events) process.handle(event);
+    if (!early_events->empty()) {
+        process.end_turn(loop.world().clock.now());
+        loop.turn(process, Instant{});  // sends the queued messages before the first wait
+    }
     // The watchdog hears from the one thread that does all of a member's work, between its turns. A disk that
     // hangs isn't its business: a new process would wait for it, too, and the others go on without this one.
     Instant report_at = supervised ? Instant{} : kNever;
@@ -353,7 +366,7 @@ int run(const Arguments& arguments) {
     dying.folder = std::filesystem::absolute(arguments.config, ignored).parent_path().string();
 
     io::asio::LogFile log(log_options(arguments, settings->logging, dying.folder));
-    if (int why = log.open(); why != 0)
+    if (int why = log.open_or_use_stderr(); why != 0)
         return refuse(
             "can't open the log file " + arguments.log_file + ": " + std::generic_category().message(why), {},
             ExitCode::usage);
@@ -365,6 +378,8 @@ int run(const Arguments& arguments) {
 
     auto lock = io::asio::DirectoryLock::take(settings->data_dir);
     if (!lock) return give_up(log, "start_failed", lock.error());
+    // `raftctl init` or a restore may have been killed before it synced the names of these directories.
+    for (const std::string& directory : {settings->data_dir, dying.folder}) io::asio::sync_path_to(directory);
     io::asio::PidFile pid_file(dying.folder + "/raftd.pid");
 
     io::asio::LoopOptions options;

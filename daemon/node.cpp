@@ -57,31 +57,39 @@ Result<std::unique_ptr<Node>> Node::open(io::World& world, const NodeOptions& op
     return node;
 }
 
-Result<void> Node::start() {
-    Context& context = parts_->context;
+Result<std::vector<std::string>> Node::listen_addresses() const {
     const auto& settings = parts_->options.settings;
-    TRY(me, own_place(context));
-    context.place = me;
+    TRY(me, own_place(parts_->context));
+    std::vector<std::string> addresses{settings.listen_peer.empty() ? me.peer : settings.listen_peer,
+                                       settings.listen_client.empty() ? me.client : settings.listen_client};
     const bool encrypted = !settings.tls.folder.empty();
     const bool exposed = encrypted || settings.listen_exposure == "unencrypted" || parts_->options.simulated;
-    auto listen = [&](io::ConnClass kind, const std::string& address) -> Result<void> {
-        if (!exposed && kind != io::ConnClass::admin && !conf::is_loopback(address))
+    for (const std::string& address : addresses)
+        if (!exposed && !conf::is_loopback(address))
             return error(
                 Errc::bad_input,
                 address + " isn't loopback: anyone who reaches it could read and append, unencrypted",
                 "raftctl tls init makes certificates; or, where the network is trusted, set exposure = "
                 "\"unencrypted\" in [listen] of raftd.toml");
+    return addresses;
+}
+
+Result<void> Node::start() {
+    Context& context = parts_->context;
+    TRY(addresses, listen_addresses());
+    context.place = own_place(context).value();
+    context.now = std::max(context.now, context.world.clock.now());
+    auto listen = [&](io::ConnClass kind, const std::string& address) -> Result<void> {
         int failed = context.world.network.listen(kind, address);
         if (failed == 0) return {};
         return error(Errc::bad_input, "can't listen on " + address + ": " + std::strerror(failed),
                      "stop what uses the address, or set [listen] in raftd.toml");
     };
-    TRY_VOID(
-        listen(io::ConnClass::peer_control, settings.listen_peer.empty() ? me.peer : settings.listen_peer));
-    TRY_VOID(
-        listen(io::ConnClass::client, settings.listen_client.empty() ? me.client : settings.listen_client));
+    TRY_VOID(listen(io::ConnClass::peer_control, addresses[0]));
+    TRY_VOID(listen(io::ConnClass::client, addresses[1]));
     if (!parts_->options.simulated)
-        TRY_VOID(listen(io::ConnClass::admin, "unix:" + context.dir.path + "/admin.sock"));
+        if (auto admin = listen(io::ConnClass::admin, "unix:" + context.dir.path + "/admin.sock"); !admin)
+            context.log(LogLevel::warn, "admin_socket_failed")("why", admin.error().what);
     TRY_VOID(snapshot::begin(context.world.files, context.dir));
     for (const std::string& note : context.dir.notes)
         context.log(LogLevel::warn, "snapshot_leftovers")("why", note);

@@ -46,6 +46,9 @@ public:
     static Result<std::unique_ptr<Node>> open(io::World& world, const NodeOptions& options);
     ~Node() override;
 
+    /// Returns the peer address and the client address that start() listens on. Fails with Errc::conflict if
+    /// this node is no longer a member, or with Errc::bad_input if an address would be exposed without TLS.
+    Result<std::vector<std::string>> listen_addresses() const;
     /// Listens, writes the boot number and dials. Errors: conflict (not a member any more), bad_input
     /// (address in use), io.
     Result<void> start();

@@ -11,6 +11,7 @@
 #include "conf/units.h"
 #include "gate/gate.h"
 #include "io/asio/http.h"
+#include "io/asio/listen_wait.h"
 #include "io/asio/log_file.h"
 #include "io/asio/loop.h"
 #include "io/asio/process.h"
@@ -318,7 +319,7 @@ int run(const Arguments& arguments) {
     log_options.take_stderr = !arguments.folder.empty();
     if (log_options.take_stderr) log_options.path = arguments.folder + "/raftgate.log";
     io::asio::LogFile log(log_options);
-    if (const int why = log.open(); why != 0)
+    if (const int why = log.open_or_use_stderr(); why != 0)
         return refuse(
             error(Errc::io, "can't open " + log_options.path + ": " + std::generic_category().message(why)));
     std::optional<io::asio::DirectoryLock> lock;
@@ -340,6 +341,8 @@ int run(const Arguments& arguments) {
         http.renew(*keys);
         options->certified = (*keys)->self();
     }
+    // The only other early event is SIGHUP, which the gateway ignores.
+    if (!io::asio::wait_for_listen_addresses(loop, {arguments.listen})) return 0;
     if (auto listens = http.listen(arguments.listen); !listens) return refuse(listens.error());
     options->session.seed = loop.world().seed;
     Gate gate(loop.world().network, loop.world().clock, http, *options);

@@ -345,6 +345,9 @@ private:
                              : " runs, and doesn't let this client in: ") +
                         failure,
                     way_in(failure)};
+        if (failure.starts_with(kUnresolved) && (!words.here || words.runs))
+            return {"name_unresolved", name, "cannot reach " + name + " at " + member.client + ": " + failure,
+                    "check the name, the name server and /etc/hosts"};
         if (!words.here) {
             // Nothing came in time: a process may hang there, and start would be content with it.
             const bool hangs = failure.find(" within ") != std::string::npos;

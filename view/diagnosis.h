@@ -33,6 +33,8 @@ struct LastWords {
     bool has_data = true;  // something is in data_dir
 };
 
+/// The start of MemberView::failure if the member's host name has no known address.
+inline constexpr std::string_view kUnresolved = "its name can't be resolved";
 /// What helps if another cluster answers at every address.
 inline constexpr const char* kCorrectId = "correct the id in cluster.toml, or the addresses";
 /// Whether it showed a certificate to a member that runs without.

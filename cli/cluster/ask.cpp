@@ -8,6 +8,7 @@
 #include "cli/text/command.h"
 #include "cli/text/deadline.h"
 #include "client/asio_runner.h"
+#include "io/asio/resolver.h"
 #include "io/network.h"
 #include "view/diagnosis.h"
 
@@ -15,6 +16,7 @@ namespace raftd::cli {
 namespace {
 
 static_assert(kNobodyListens == io::text_of(io::CloseReason::refused));
+static_assert(kUnresolved == io::text_of(io::CloseReason::unresolved));
 static_assert(kNoTls == io::text_of(io::CloseReason::no_tls));
 
 constexpr Duration kUnansweredTime = milliseconds(500), kHungTimeout = milliseconds(250);
@@ -46,6 +48,15 @@ void remember_denial(const pb::Answer& answer) {
     if (static_cast<Errc>(why.code()) == Errc::denied) denial = error(Errc::denied, why.what(), why.hint());
 }
 
+/// Describes a request that timed out. Names the lookup as the cause if the endpoint was never resolved.
+std::string timeout_text(const std::string& endpoint, const std::string& failure, Duration timeout) {
+    if (io::asio::Address address; io::asio::parse_address(endpoint, address) && !address.local)
+        if (const auto found = io::asio::last_resolution(address);
+            found.addresses.empty() && !found.error.empty())
+            return std::string(kUnresolved) + ": " + found.error;
+    return failure + " within " + text_of_duration(timeout);
+}
+
 MemberAnswer told_by(const std::string& endpoint, client::Reply reply, Duration timeout) {
     MemberAnswer told;
     told.endpoint = endpoint;
@@ -61,8 +72,8 @@ MemberAnswer told_by(const std::string& endpoint, client::Reply reply, Duration 
     else if (interrupted())
         told.failure = "interrupted";
     else
-        told.failure = hung.try_emplace(endpoint, told.failure + " within " + text_of_duration(timeout))
-                           .first->second.failure;
+        told.failure =
+            hung.try_emplace(endpoint, timeout_text(endpoint, told.failure, timeout)).first->second.failure;
     record_endpoint_result(endpoint, told.answer ? "ok" : told.failure);
     if (told.answer) remember_denial(*told.answer);
     if (reply.code == Errc::denied)

@@ -6,6 +6,7 @@
 
 #include "cli/files/ports.h"
 #include "conf/load.h"
+#include "io/asio/resolver.h"
 #include "io/asio/tls.h"
 #include "snapshot/identity.h"
 
@@ -95,8 +96,16 @@ struct Listens {
 };
 
 Result<void> check_address(const LocalMember& member, const std::string& cluster_file, const Listens& on,
-                           const std::vector<pid_t>& running) {
+                           const std::vector<pid_t>& running, AddressWait wait) {
+    const Duration timeout = wait == AddressWait::none ? io::asio::kBlockingLookupWait : seconds(1);
+    if (const std::string why = lookup_error(on.address, timeout); !why.empty()) {
+        if (wait != AddressWait::none) return {};
+        return error(Errc::conflict,
+                     member.spec.name + " can't start: cannot resolve " + on.address + ": " + why,
+                     "check the name, the name server and /etc/hosts");
+    }
     const int fault = listen_fault(on.address);
+    if (fault == EADDRNOTAVAIL && wait == AddressWait::unresolved_or_not_local) return {};
     if (fault == 0 || (fault == EADDRINUSE && listener_among(running, on.address) != 0)) return {};
     std::string why = on.address + ": " + std::strerror(fault);
     if (fault == EADDRNOTAVAIL) why = on.address + " is no address of this machine";
@@ -116,8 +125,8 @@ std::string user_of(const std::string& address) {
     return process == 0 ? "another process" : name_of(process);
 }
 
-Result<std::string> ready_to_start(const std::vector<LocalMember>& members,
-                                   const std::vector<pid_t>& running) {
+Result<std::string> ready_to_start(const std::vector<LocalMember>& members, const std::vector<pid_t>& running,
+                                   AddressWait wait) {
     TRY(daemon, find_daemon());
     for (const LocalMember& member : members) {
         TRY(settings, conf::load_node_settings(member.config_file()));
@@ -135,7 +144,7 @@ Result<std::string> ready_to_start(const std::vector<LocalMember>& members,
         for (const Listens& on :
              {Listens{"peer", peer.empty() ? member.spec.peer : peer, !peer.empty()},
               Listens{"client", client.empty() ? member.spec.client : client, !client.empty()}})
-            TRY_VOID(check_address(member, cluster_file, on, running));
+            TRY_VOID(check_address(member, cluster_file, on, running, wait));
     }
     return daemon;
 }

@@ -9,10 +9,13 @@ namespace raftd::cli {
 /// Who listens at an address of this machine: "n2 of prod (/srv/prod)", another program, or "another
 /// process".
 std::string user_of(const std::string& address);
+/// Which unavailable listen addresses ready_to_start() accepts, so that the daemon waits for them.
+enum class AddressWait : uint8_t { none, unresolved, unresolved_or_not_local };
 /// The program raftd, when all of these can start: their settings, cluster.toml, certificates and addresses
 /// are good. Those that run (`running`: their processes) keep their addresses. Errors: the first problem,
 /// with its file or address.
 Result<std::string> ready_to_start(const std::vector<LocalMember>& members,
-                                   const std::vector<pid_t>& running = {});
+                                   const std::vector<pid_t>& running = {},
+                                   AddressWait wait = AddressWait::none);
 
 }  // namespace raftd::cli

@@ -10,6 +10,7 @@
 #include "cli/text/deadline.h"
 #include "cli/text/flags.h"
 #include "conf/units.h"
+#include "io/asio/resolver.h"
 
 namespace raftd::cli {
 namespace {
@@ -34,6 +35,9 @@ Result<void> check_one(const LocatedCluster& found, const LocalMember* local, co
                          " has no certificate: it wouldn't start there; nothing was changed",
                      "raftctl tls init makes certificates; or, where the network is trusted, set exposure = "
                      "\"unencrypted\" in [listen] of its raftd.toml");
+    if (const std::string why = lookup_error(address, io::asio::kBlockingLookupWait); !why.empty())
+        return error(Errc::conflict, "cannot resolve " + address + ": " + why + "; nothing was changed",
+                     "check the name, the name server and /etc/hosts");
     const int fault = listen_fault(address);
     if (fault == EADDRNOTAVAIL)
         return error(

@@ -10,6 +10,7 @@
 #include <fstream>
 #include <sstream>
 
+#include "cli/cluster/address_check.h"
 #include "cli/cluster/local.h"
 #include "cli/files/disk_probe.h"
 #include "cli/files/ports.h"
@@ -34,6 +35,7 @@ using Findings = std::vector<Ailment>;
 
 constexpr size_t kSyncsMax = 1000;
 constexpr Duration kSyncTimeMax = seconds(2), kHangsAfter = seconds(10);
+constexpr Duration kDoctorLookupWait = seconds(2);
 constexpr Duration kTooFast = microseconds(5);  // no disk is so fast, nor a cache with a battery
 
 std::string read_text(const std::string& path) {
@@ -158,9 +160,25 @@ void check_ports(const LocalMember& member, const conf::NodeSettings& settings, 
     for (const std::string& address :
          {settings.listen_peer.empty() ? member.spec.peer : settings.listen_peer,
           settings.listen_client.empty() ? member.spec.client : settings.listen_client}) {
-        bool free = can_listen(address);
+        if (!lookup_error(address, kDoctorLookupWait).empty()) continue;  // see check_addresses()
+        const int fault = listen_fault(address);
+        if (fault == EADDRNOTAVAIL) continue;
+        const bool free = fault == 0;
         findings.push_back({free ? Verdict::good : Verdict::bad, member.spec.name,
                             address + (free ? " is free" : " is in use by another process")});
+    }
+}
+
+void check_addresses(const LocatedCluster& found, const std::vector<LocalMember>& members,
+                     Findings& findings) {
+    for (const AddressProblem& problem : find_address_problems(found, members))
+        findings.push_back({problem.is_harmless ? Verdict::warning : Verdict::bad, problem.member,
+                            problem.what + "; " + problem.hint});
+    for (const conf::MemberSpec& other : found.spec->members) {
+        if (std::ranges::any_of(members, [&](const LocalMember& one) { return one.spec.name == other.name; }))
+            continue;
+        if (const std::string why = lookup_error(other.peer, kDoctorLookupWait); !why.empty())
+            findings.push_back({Verdict::warning, other.name, "cannot resolve " + other.peer + ": " + why});
     }
 }
 
@@ -249,6 +267,7 @@ Exit doctor(const Context& context) {
         {daemon ? Verdict::good : Verdict::bad, "raftd", daemon ? *daemon : daemon.error().what});
     check_clock(findings);
     check_certificates(*found, findings);
+    check_addresses(*found, *members, findings);
     for (const LocalMember& member : *members) check_member(member, findings);
     if (interrupted()) return Exit::interrupted;
     print(context, findings);

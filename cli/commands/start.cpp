@@ -1,6 +1,7 @@
 // `raftctl start`: the daemons of this machine's members.
 #include <algorithm>
 
+#include "cli/cluster/address_check.h"
 #include "cli/cluster/ask.h"
 #include "cli/cluster/before_start.h"
 #include "cli/cluster/ending.h"
@@ -84,7 +85,15 @@ Result<Plan> make_plan(const Context& context, const StartOptions& options) {
         else
             plan.idle.push_back(std::move(member));
     }
-    TRY(daemon, ready_to_start(plan.idle));
+    // With --foreground, a supervisor may be starting the member before the network is up.
+    TRY(daemon,
+        ready_to_start(plan.idle, {},
+                       options.foreground ? AddressWait::unresolved_or_not_local : AddressWait::unresolved));
+    for (const AddressProblem& problem : find_address_problems(plan.found, plan.idle)) {
+        if (problem.is_harmless) continue;
+        note(context, "warning: " + problem.what);
+        note(context, "hint: " + problem.hint);
+    }
     plan.daemon = std::move(daemon);
     return plan;
 }

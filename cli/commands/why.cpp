@@ -5,6 +5,7 @@
 #include <filesystem>
 #include <set>
 
+#include "cli/cluster/address_check.h"
 #include "cli/cluster/ending.h"
 #include "cli/cluster/services.h"
 #include "cli/cluster/view.h"
@@ -65,6 +66,33 @@ std::map<std::string, LastWords> words_of(const LocatedCluster& found, const Clu
     return words;
 }
 
+/// Puts problems with the listen addresses of local members first, in place of the findings and hints that
+/// would blame a slow startup or suggest a restart.
+void add_address_findings(const LocatedCluster& found, const ClusterView& view,
+                          std::vector<Finding>& findings) {
+    if (!found.spec || view.state == ClusterState::healthy) return;
+    const auto local = local_members(found, {});
+    if (!local) return;
+    std::vector<Finding> causes;
+    for (const AddressProblem& problem : find_address_problems(found, *local)) {
+        const bool is_loopback = problem.kind == AddressProblem::Kind::loopback;
+        const MemberView* seen = view.find(problem.member);
+        if (problem.is_harmless || (!is_loopback && seen != nullptr && seen->status)) continue;
+        std::erase_if(findings, [&](const Finding& one) {
+            return one.member == problem.member && one.cause == "member_silent";
+        });
+        for (Finding& one : findings) {
+            const bool is_about_member =
+                (one.hint + " ").find(" " + problem.member + " ") != std::string::npos;
+            if (one.hint.starts_with("raftctl restart") && (is_loopback || is_about_member))
+                one.hint = problem.hint;
+        }
+        causes.push_back({is_loopback ? "listens_on_loopback" : "address_unavailable", problem.member,
+                          problem.what, problem.hint});
+    }
+    findings.insert(findings.begin(), causes.begin(), causes.end());
+}
+
 Exit exit_of(const ClusterView& view, const std::vector<Finding>& findings) {
     if (view.state == ClusterState::unknown) return cli::exit_of(trouble_of(view));
     bool blocked =
@@ -83,6 +111,7 @@ Exit why(const Context& context, const WhyOptions& options) {
     ClusterView view = observe(*found, std::min(context.timeout, kWhyAskTimeout));
     if (interrupted()) return Exit::interrupted;
     std::vector<Finding> findings = diagnose(view, words_of(*found, view), options.lsn);
+    add_address_findings(*found, view, findings);
     if (context.output != Output::text) {
         print_json(json_of(view, findings));
     } else {

@@ -1,28 +1,50 @@
 #include "cli/files/ports.h"
 
-#include <netdb.h>
 #include <sys/socket.h>
 #include <unistd.h>
 
+#include <algorithm>
 #include <cerrno>
 #include <charconv>
+#include <cstring>
 #include <filesystem>
 #include <fstream>
-#include <set>
+#include <map>
 #include <sstream>
 
 #include "conf/load.h"
 #include "conf/units.h"
+#include "io/asio/resolver.h"
 
 namespace raftd::cli {
 namespace fs = std::filesystem;
 namespace {
 
-/// What listens on that port, at any address, as the links in /proc/PROCESS/fd name it.
-std::set<std::string> sockets_listening(uint16_t port) {
-    std::set<std::string> sockets;
-    for (const char* list : {"/proc/net/tcp", "/proc/net/tcp6"}) {
-        std::ifstream file(list);
+/// Parses an IP address in /proc/net/tcp or tcp6: one or four 32-bit words, each in host byte order.
+io::asio::SocketAddress parse_proc_address(const std::string& hex) {
+    constexpr size_t kWordDigits = 8;
+    uint32_t words[4] = {};
+    for (size_t i = 0; i < 4 && (i + 1) * kWordDigits <= hex.size(); ++i)
+        std::from_chars(hex.data() + i * kWordDigits, hex.data() + (i + 1) * kWordDigits, words[i], 16);
+    io::asio::SocketAddress address;
+    if (hex.size() == kWordDigits) {
+        address.storage.ss_family = AF_INET;
+        address.bytes = sizeof(sockaddr_in);
+        reinterpret_cast<sockaddr_in*>(&address.storage)->sin_addr.s_addr = words[0];
+    } else {
+        address.storage.ss_family = AF_INET6;
+        address.bytes = sizeof(sockaddr_in6);
+        std::memcpy(&reinterpret_cast<sockaddr_in6*>(&address.storage)->sin6_addr, words, sizeof words);
+    }
+    return address;
+}
+
+/// Returns the sockets that listen on `port` in the network namespace of `process` (a process ID or "self").
+/// The keys are the targets of the links in /proc/PROCESS/fd.
+std::map<std::string, io::asio::SocketAddress> sockets_listening(const std::string& process, uint16_t port) {
+    std::map<std::string, io::asio::SocketAddress> sockets;
+    for (const char* list : {"/net/tcp", "/net/tcp6"}) {
+        std::ifstream file("/proc/" + process + list);
         // `0: 0100007F:1BBD 00000000:0000 0A 00000000:00000000 00:00000000 00000000 0 0 4711 ...`
         for (std::string line; std::getline(file, line);) {
             std::istringstream words(line);
@@ -31,7 +53,7 @@ std::set<std::string> sockets_listening(uint16_t port) {
                 inode;
             constexpr const char* kListens = "0A";
             if (state == kListens && std::stoul(local.substr(local.rfind(':') + 1), nullptr, 16) == port)
-                sockets.insert("socket:[" + inode + "]");
+                sockets["socket:[" + inode + "]"] = parse_proc_address(local.substr(0, local.rfind(':')));
         }
     }
     return sockets;
@@ -42,19 +64,17 @@ std::set<std::string> sockets_listening(uint16_t port) {
 int listen_fault(const std::string& address) {
     auto parsed = conf::parse_host_port(address);
     if (!parsed) return EINVAL;
-    addrinfo hints{}, *found = nullptr;
-    hints.ai_socktype = SOCK_STREAM;
-    hints.ai_flags = AI_PASSIVE;
-    if (::getaddrinfo(parsed->host.c_str(), std::to_string(parsed->port).c_str(), &hints, &found) != 0)
-        return EADDRNOTAVAIL;
-    int probe = ::socket(found->ai_family, SOCK_STREAM | SOCK_CLOEXEC, 0);
+    const auto found = io::asio::resolve_blocking({false, parsed->host, std::to_string(parsed->port)},
+                                                  io::asio::kBlockingLookupWait);
+    const auto own = std::ranges::find_if(found.addresses, io::asio::is_own_address);
+    if (own == found.addresses.end()) return EADDRNOTAVAIL;
+    int probe = ::socket(own->storage.ss_family, SOCK_STREAM | SOCK_CLOEXEC, 0);
     int on = 1;
     ::setsockopt(probe, SOL_SOCKET, SO_REUSEADDR, &on,
                  sizeof on);  // as the daemon does: TIME_WAIT is no hindrance
-    bool free = ::bind(probe, found->ai_addr, found->ai_addrlen) == 0 && ::listen(probe, 1) == 0;
+    bool free = ::bind(probe, own->get(), own->bytes) == 0 && ::listen(probe, 1) == 0;
     int number = errno;
     ::close(probe);
-    ::freeaddrinfo(found);
     return free ? 0 : number;
 }
 
@@ -66,12 +86,31 @@ bool can_listen(const std::string& address) {
 pid_t listener_among(std::span<const pid_t> processes, const std::string& address) {
     const auto parsed = conf::parse_host_port(address);
     if (!parsed) return 0;
-    const std::set<std::string> sockets = sockets_listening(parsed->port);
+    const auto sockets = sockets_listening("self", parsed->port);
     std::error_code fault;
     for (pid_t process : processes)
         for (const auto& entry : fs::directory_iterator("/proc/" + std::to_string(process) + "/fd", fault))
             if (sockets.contains(fs::read_symlink(entry.path(), fault).string())) return process;
     return 0;
+}
+
+std::optional<io::asio::SocketAddress> bound_address(pid_t process, const std::string& address) {
+    const auto parsed = conf::parse_host_port(address);
+    if (!parsed) return std::nullopt;
+    const auto sockets = sockets_listening(std::to_string(process), parsed->port);
+    std::error_code fault;
+    for (const auto& entry : fs::directory_iterator("/proc/" + std::to_string(process) + "/fd", fault))
+        if (const auto own = sockets.find(fs::read_symlink(entry.path(), fault).string());
+            own != sockets.end())
+            return own->second;
+    return std::nullopt;
+}
+
+std::string lookup_error(const std::string& address, Duration timeout) {
+    io::asio::Address parsed;
+    if (!io::asio::parse_address(address, parsed) || parsed.local) return {};
+    const io::asio::Resolution found = io::asio::resolve_blocking(parsed, timeout);
+    return found.addresses.empty() ? found.error : std::string();
 }
 
 std::vector<pid_t> all_processes() {

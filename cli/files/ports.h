@@ -4,6 +4,7 @@
 #include <sys/types.h>
 
 #include <filesystem>
+#include <optional>
 #include <set>
 #include <span>
 #include <string>
@@ -11,6 +12,7 @@
 
 #include "base/result.h"
 #include "base/types.h"
+#include "io/asio/sockets.h"
 
 namespace raftd::cli {
 
@@ -22,6 +24,12 @@ int listen_fault(const std::string& address);
 bool can_listen(const std::string& address);
 /// The process, one of these, that listens on the port of `address`; 0: none of them, as far as we can see.
 pid_t listener_among(std::span<const pid_t> processes, const std::string& address);
+/// Returns the IP address to which `process` has bound the port of `address`, or std::nullopt if the process
+/// does not listen on that port or cannot be inspected.
+std::optional<io::asio::SocketAddress> bound_address(pid_t process, const std::string& address);
+/// Returns why the host name of `address` does not resolve, or an empty string if it does. Blocks for up to
+/// `timeout`.
+std::string lookup_error(const std::string& address, Duration timeout);
 /// All processes of this machine that we can see.
 std::vector<pid_t> all_processes();
 

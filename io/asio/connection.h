@@ -5,6 +5,7 @@
 #include <boost/asio/posix/stream_descriptor.hpp>
 #include <boost/asio/steady_timer.hpp>
 #include <memory>
+#include <optional>
 #include <vector>
 
 #include "io/asio/frame_reader.h"
@@ -63,6 +64,7 @@ struct Connection {
     uint32_t looks_still = 0, looks_reserved = 0;  // at halves: since it grew, and since it has room
     Instant begun_at{};                            // when it was accepted, or its handshake was done
     int send_error = 0;                            // the sending half is dead; the receiving half will tell
+    std::optional<Address> resolving;              // set while the connection waits for a lookup
     std::vector<SocketAddress> untried;            // addresses left to connect to
     int connect_error = 0;                         // of the last one tried
 };

@@ -12,6 +12,7 @@
 #include <climits>
 #include <cstdio>
 #include <ctime>
+#include <system_error>
 
 namespace raftd::io::asio {
 namespace {
@@ -143,6 +144,14 @@ LogFile::~LogFile() {
 int LogFile::open() {
     std::lock_guard lock(mutex_);
     return open_locked();
+}
+
+int LogFile::open_or_use_stderr() {
+    const int failed = open();
+    if (failed == 0 || failed == ENOENT || failed == ENOTDIR) return failed;
+    LogLine(*this, LogLevel::warn, "log_file_failed")("path", options_.path)(
+        "why", std::generic_category().message(failed));
+    return 0;
 }
 
 int LogFile::reopen() { return open(); }

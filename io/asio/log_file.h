@@ -30,6 +30,9 @@ public:
 
     /// An errno value; lines go to standard error until it is open.
     int open();
+    /// Like open(), but if the file is unusable, logs a warning and writes to standard error instead. Returns
+    /// an errno value only if the file's directory does not exist, which is a configuration error.
+    int open_or_use_stderr();
     /// Opens the path again: another program may have moved the file away (SIGHUP).
     int reopen();
     /// From the next line on.

@@ -6,13 +6,14 @@
 
 #include <array>
 #include <boost/asio/io_context.hpp>
-#include <boost/asio/ip/tcp.hpp>
 #include <deque>
+#include <map>
 #include <memory>
 #include <unordered_map>
 
 #include "io/asio/connection.h"
 #include "io/asio/loop.h"
+#include "io/asio/resolver.h"
 
 namespace raftd::io::asio {
 
@@ -65,14 +66,24 @@ private:
         bool waiting = false;  // for a connection, or for the timer
         Duration pause{};
     };
+    struct HostState {
+        std::optional<uint64_t> awaited_after;  // Resolution::completed_lookups before the awaited lookup
+        bool is_failing = false;                // as last logged
+    };
     using Notice = std::variant<Opened, Closed, Writable>;
     static constexpr size_t kClasses = 4;
 
     static Instant now();
     Connection* find(ConnId conn);
     Connection& add(ConnClass kind, bool accepted);
-    // network_connect.cpp: how connections begin and end
+    // network_resolve.cpp: host name lookups
     void resolve(Connection& conn, const Address& address);
+    int subscribe();
+    void wait_for_lookups();
+    void handle_completed_lookups();
+    void connect_resolved(Connection& conn, CloseReason failure);
+    void log_lookup(const std::string& host, const Resolution& result);
+    // network_connect.cpp: how connections begin and end
     static bool attach(Connection& conn, int socket);
     void try_next_address(Connection& conn);
     void on_connected(Connection& conn);
@@ -130,7 +141,8 @@ private:
     const LoopOptions options_;
     LogSink& log_;
     LoopCounters& counters_;
-    boost::asio::ip::tcp::resolver resolver_;
+    boost::asio::posix::stream_descriptor lookup_signal_;
+    std::map<std::string, HostState> hosts_;
     std::shared_ptr<const TlsKeys> tls_;
     Instant expired_at_{};           // when certificates were last looked at
     std::vector<std::byte> sealed_;  // received into, with TLS

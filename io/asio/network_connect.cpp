@@ -48,12 +48,13 @@ RealNetwork::RealNetwork(boost::asio::io_context& context, const LoopOptions& op
       options_(options),
       log_(log),
       counters_(counters),
-      resolver_(context),
+      lookup_signal_(context),
       tls_(options.tls),
       clients_max_(clients_max(options)),
       halves_timer_(context) {}
 
 RealNetwork::~RealNetwork() {
+    if (lookup_signal_.is_open()) unsubscribe_from_lookups(lookup_signal_.native_handle());
     for (const auto& listener : listeners_)
         if (!listener->unix_path.empty()) ::unlink(listener->unix_path.c_str());
 }
@@ -85,11 +86,7 @@ ConnId RealNetwork::connect(ConnClass kind, std::string_view text) {
             try_next_address(conn);
         }
     } else {
-        conn.untried = look_up(address, false);
-        if (conn.untried.empty())
-            resolve(conn, address);
-        else
-            try_next_address(conn);
+        resolve(conn, address);
     }
     return conn.id;
 }
@@ -102,23 +99,6 @@ bool RealNetwork::attach(Connection& conn, int socket) {
     conn.connect_error = error.value();
     ::close(socket);
     return false;
-}
-
-void RealNetwork::resolve(Connection& conn, const Address& address) {
-    resolver_.async_resolve(address.host, address.service, boost::asio::ip::resolver_base::numeric_service,
-                            [this, id = conn.id](boost::system::error_code error,
-                                                 const boost::asio::ip::tcp::resolver::results_type& found) {
-                                Connection* asked = find(id);
-                                if (asked == nullptr || asked->state != Connection::State::connecting) return;
-                                if (error) return end(*asked, CloseReason::unresolved);
-                                for (const auto& each : found) {
-                                    SocketAddress one;
-                                    one.bytes = static_cast<socklen_t>(each.endpoint().size());
-                                    std::memcpy(&one.storage, each.endpoint().data(), one.bytes);
-                                    asked->untried.push_back(one);
-                                }
-                                try_next_address(*asked);
-                            });
 }
 
 void RealNetwork::try_next_address(Connection& conn) {
@@ -317,7 +297,10 @@ void RealNetwork::set_timer(Connection& conn, Duration after) {
     conn.timer.expires_after(chrono_of(after));
     conn.timer.async_wait([this, id = conn.id](boost::system::error_code cancelled) {
         Connection* late = cancelled ? nullptr : find(id);
-        if (late == nullptr) return;
+        // A timer that was set again after it expired still runs its old handler.
+        if (late == nullptr || late->timer.expiry() > std::chrono::steady_clock::now()) return;
+        if (late->state == Connection::State::connecting && late->resolving)
+            return connect_resolved(*late, CloseReason::timed_out);
         const bool unheard = late->accepted && late->state == Connection::State::securing;
         if (late->state == Connection::State::connecting ||
             (late->state == Connection::State::securing && !unheard))

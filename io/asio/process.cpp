@@ -7,6 +7,7 @@
 #include <sys/resource.h>
 #include <sys/socket.h>
 #include <sys/stat.h>
+#include <sys/statvfs.h>
 #include <sys/un.h>
 #include <unistd.h>
 
@@ -14,8 +15,11 @@
 #include <cerrno>
 #include <cstdlib>
 #include <cstring>
+#include <filesystem>
 #include <fstream>
 #include <system_error>
+
+#include "io/asio/posix.h"
 
 namespace raftd::io::asio {
 namespace {
@@ -88,10 +92,8 @@ Result<DirectoryLock> DirectoryLock::take(const std::string& directory) {
         lock.keep();
         return take(directory);
     }
-    const int why = write_text(descriptor, std::to_string(::getpid()) + "\n");
-    // A full disk: the lock holds all the same, only its note is missing.
-    if (why != 0 && why != ENOSPC && why != EDQUOT)
-        return error(Errc::io, "can't write " + path + ": " + error_text(why));
+    // The process ID is only a note. The lock holds even if the write fails.
+    (void)write_text(descriptor, std::to_string(::getpid()) + "\n");
     return lock;
 }
 
@@ -103,6 +105,21 @@ DirectoryLock::~DirectoryLock() {
         ::futimens(descriptor_, before_.times.data());
     }
     ::close(descriptor_);
+}
+
+void sync_path_to(const std::string& directory) {
+    std::error_code failure;
+    std::filesystem::path path = std::filesystem::canonical(directory, failure);
+    struct stat start {};
+    if (failure || ::stat(path.c_str(), &start) != 0) return;
+    for (struct stat each{}; ::stat(path.c_str(), &each) == 0 && each.st_dev == start.st_dev;
+         path = path.parent_path()) {
+        // A sandbox may show parents read-only, and syncing a read-only mount can fail.
+        struct statvfs mount {};
+        if (::statvfs(path.c_str(), &mount) == 0 && (mount.f_flag & ST_RDONLY) == 0)
+            (void)posix::sync_dir(path.string());
+        if (!path.has_relative_path()) break;
+    }
 }
 
 PidFile::PidFile(std::string path) : path_(std::move(path)) {

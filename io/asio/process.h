@@ -41,6 +41,11 @@ private:
     Before before_;
 };
 
+/// Syncs `directory` and its parents on the same file system, so that a power loss cannot undo the creation
+/// or renaming of any of them. Skips directories that are read-only or cannot be opened. A failed sync is
+/// fatal.
+void sync_path_to(const std::string& directory);
+
 /// A file that holds this process's number while it lives: a note for people and scripts.
 class PidFile {
 public:

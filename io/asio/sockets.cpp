@@ -9,6 +9,8 @@
 #include <cerrno>
 #include <cstring>
 
+#include "io/asio/resolver.h"
+
 namespace raftd::io::asio {
 namespace {
 
@@ -124,11 +126,11 @@ bool parse_address(std::string_view text, Address& address) {
     return !host.empty();
 }
 
-std::vector<SocketAddress> look_up(const Address& address, bool may_block) {
+std::vector<SocketAddress> numeric_addresses(const Address& address) {
     std::vector<SocketAddress> found;
     addrinfo hints{};
     hints.ai_socktype = SOCK_STREAM;
-    hints.ai_flags = AI_NUMERICSERV | (may_block ? 0 : AI_NUMERICHOST);
+    hints.ai_flags = AI_NUMERICSERV | AI_NUMERICHOST;
     addrinfo* list = nullptr;
     if (::getaddrinfo(address.host.c_str(), address.service.c_str(), &hints, &list) != 0) return found;
     for (const addrinfo* each = list; each != nullptr; each = each->ai_next) {
@@ -139,6 +141,37 @@ std::vector<SocketAddress> look_up(const Address& address, bool may_block) {
     }
     ::freeaddrinfo(list);
     return found;
+}
+
+void set_port(SocketAddress& address, uint16_t port) {
+    if (address.storage.ss_family == AF_INET6)
+        reinterpret_cast<sockaddr_in6*>(&address.storage)->sin6_port = htons(port);
+    else
+        reinterpret_cast<sockaddr_in*>(&address.storage)->sin_port = htons(port);
+}
+
+bool is_loopback(const SocketAddress& address) {
+    const std::string host = host_of(address);
+    return host.starts_with("127.") || host == "[::1]";
+}
+
+bool is_loopback_alias(const Address& address, const SocketAddress& resolved) {
+    return is_loopback(resolved) && address.host != "localhost" && numeric_addresses(address).empty();
+}
+
+bool is_own_address(SocketAddress address) {
+    int error = 0;
+    const int socket = new_socket(address.storage.ss_family, error);
+    if (socket < 0) return error != EAFNOSUPPORT;
+    set_port(address, 0);
+    const bool is_missing = ::bind(socket, address.get(), address.bytes) != 0 && errno == EADDRNOTAVAIL;
+    ::close(socket);
+    return !is_missing;
+}
+
+std::string host_of(const SocketAddress& address) {
+    const std::string text = text_of(address);
+    return text.substr(0, text.rfind(':'));
 }
 
 std::string text_of(const SocketAddress& address) {
@@ -158,7 +191,9 @@ std::string text_of(const SocketAddress& address) {
 int listen_on(const Address& address, int& error) {
     if (address.local) return listen_local(address.host, error);
     error = EADDRNOTAVAIL;
-    for (const SocketAddress& candidate : look_up(address, true)) {
+    Resolution found = last_resolution(address);
+    if (found.addresses.empty()) found = resolve_blocking(address, kBlockingLookupWait);
+    for (const SocketAddress& candidate : found.addresses) {
         int socket = new_socket(candidate.storage.ss_family, error);
         if (socket < 0) continue;
         set_option(socket, SOL_SOCKET, SO_REUSEADDR, 1);

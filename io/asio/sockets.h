@@ -28,9 +28,19 @@ struct SocketAddress {
     socklen_t bytes = 0;
     const sockaddr* get() const { return reinterpret_cast<const sockaddr*>(&storage); }
 };
-/// All addresses of a numeric host (or of a name, when that may block); empty when it is a name, or unknown.
-/// Not for unix sockets.
-std::vector<SocketAddress> look_up(const Address& address, bool may_block);
+/// Returns the socket address of a numeric host, or an empty list if the host is a name (see resolver.h).
+std::vector<SocketAddress> numeric_addresses(const Address& address);
+/// Sets the port of an IPv4 or IPv6 address.
+void set_port(SocketAddress& address, uint16_t port);
+/// Returns true for 127.0.0.0/8 and ::1.
+bool is_loopback(const SocketAddress& address);
+/// Returns true if `resolved` is a loopback address although the host of `address` is a name other than
+/// `localhost`. Debian, for example, maps a machine's own name to 127.0.1.1.
+bool is_loopback_alias(const Address& address, const SocketAddress& resolved);
+/// Returns false if a socket cannot be bound to `address` because no interface currently has that address.
+bool is_own_address(SocketAddress address);
+/// Formats an IP address without its port.
+std::string host_of(const SocketAddress& address);
 std::string text_of(const SocketAddress& address);
 
 /// A listening socket, or -1 and `error`. A unix socket gets mode 0600; a file left by a dead process is

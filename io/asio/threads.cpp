@@ -54,12 +54,12 @@ std::thread start_thread(const char* name, std::function<void()> body) {
     sigset_t all, before;
     sigfillset(&all);
     ::pthread_sigmask(SIG_SETMASK, &all, &before);
-    std::thread thread([name, body = std::move(body)] {
+    const auto restore = [](sigset_t* mask) { ::pthread_sigmask(SIG_SETMASK, mask, nullptr); };
+    const std::unique_ptr<sigset_t, decltype(restore)> guard(&before, restore);  // std::thread may throw
+    return std::thread([name, body = std::move(body)] {
         ::pthread_setname_np(::pthread_self(), name);
         body();
     });
-    ::pthread_sigmask(SIG_SETMASK, &before, nullptr);
-    return thread;
 }
 
 DiskThread::DiskThread(CompletionQueue& done, ThreadStats& stats)

@@ -6,9 +6,15 @@
 //                     EINTR SHORT HANG KILL. The trace then has a line `fault|...` for each.
 //   RAFTD_SHIM_HANG_MS  how long a call hangs (default 300); one that hangs lastingly never returns
 //   RAFTD_SHIM_CLOCK  a file of 8 bytes: by how many nanoseconds the calendar's clock is ahead, at any time
+//   RAFTD_SHIM_HOSTS  a directory that acts as the name server for *.test. The file NAME holds an IP address,
+//                     or `hang` to block lookups until it changes. Without a file, lookups fail. Each lookup
+//                     appends a line `PID NAME` to the file `lookups`.
 // The calls themselves are made as system calls, so nothing here is called twice.
 #include <dirent.h>
+#include <dlfcn.h>
 #include <fcntl.h>
+#include <netdb.h>
+#include <poll.h>
 #include <pthread.h>
 #include <signal.h>
 #include <sys/mman.h>
@@ -233,9 +239,36 @@ int size_any(const char* what, int descriptor, uint64_t offset, uint64_t bytes, 
                                                   : syscall(call, descriptor, 0, offset, bytes));
 }
 
+/// Looks up `name` in the directory `hosts`, blocking while it hangs. Returns false if the name is unknown.
+bool find_test_host(const char* hosts, const char* name, char (&address)[64]) {
+    char path[2 * kPathMax];
+    std::snprintf(path, sizeof path, "%s/lookups", hosts);
+    const long log = syscall(SYS_openat, AT_FDCWD, path, O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0600);
+    dprintf(static_cast<int>(log), "%d %s\n", getpid(), name);
+    syscall(SYS_close, log);
+    std::snprintf(path, sizeof path, "%s/%s", hosts, name);
+    for (;; poll(nullptr, 0, 20)) {
+        const long file = syscall(SYS_openat, AT_FDCWD, path, O_RDONLY | O_CLOEXEC, 0);
+        if (file < 0) return false;
+        address[std::max(syscall(SYS_read, file, address, sizeof address - 1), 0L)] = 0;
+        syscall(SYS_close, file);
+        if (address[0] != 0 && std::strcmp(address, "hang") != 0) return true;  // empty while being written
+    }
+}
+
 }  // namespace
 
 extern "C" {
+
+int getaddrinfo(const char* name, const char* service, const addrinfo* hints, addrinfo** found) {
+    const auto real = reinterpret_cast<decltype(&getaddrinfo)>(dlsym(RTLD_NEXT, "getaddrinfo"));
+    const char* hosts = std::getenv("RAFTD_SHIM_HOSTS");
+    const bool is_numeric = hints != nullptr && (hints->ai_flags & AI_NUMERICHOST) != 0;
+    if (hosts == nullptr || name == nullptr || is_numeric || std::strstr(name, ".test") == nullptr)
+        return real(name, service, hints, found);
+    char address[64];
+    return find_test_host(hosts, name, address) ? real(address, service, hints, found) : EAI_AGAIN;
+}
 
 int clock_gettime(clockid_t clock, timespec* now) noexcept {
     const long failed = syscall(SYS_clock_gettime, clock, now);

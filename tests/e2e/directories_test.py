@@ -7,8 +7,9 @@ import shutil
 import socket
 import subprocess
 import unittest
+import unittest.mock
 
-from cluster import BASE_PORT, ENVIRONMENT, Cluster, Load, PacedWriter, main, raftctl, start_alone, until, verify
+from cluster import BASE_PORT, BUILD, ENVIRONMENT, Cluster, Load, PacedWriter, main, raftctl, start_alone, until, verify
 
 
 def copy(source, target):
@@ -92,6 +93,39 @@ class Directories(unittest.TestCase):
             shutil.rmtree(cluster.folder / "n1" / "data")
             copy(foreign.folder / "n1" / "data", cluster.folder / "n1" / "data")
             self.assertIn("cluster", self.refused(cluster, "n1", 23))
+
+    def test_files_that_no_guarantee_needs_are_unusable(self):
+        with Cluster(1, start=False) as cluster:
+            folder = cluster.folder / "n1"
+            (folder / "data" / "state").write_text("not a directory")
+            for path in ("data/admin.sock", "data/wal/old.unfinished/file", "raftd.pid", "unusable.log"):
+                (folder / path).mkdir(parents=True)
+            output = cluster.work / "stderr"
+            with output.open("w") as file, subprocess.Popen(
+                    ["raftd", "--config", "raftd.toml", "--log-file", "unusable.log"], cwd=folder, env=ENVIRONMENT,
+                    stderr=file) as member:
+                try:
+                    until(lambda: member.poll() is not None or cluster.leader(), "the start")
+                    for event in ("log_file_failed", "admin_socket_failed", "wal_damage_survived"):
+                        self.assertIn(event, output.read_text())
+                    cluster.run("append", "one")
+                    cluster.run("snapshot", "save", cluster.work / "saved.tar")
+                finally:
+                    member.kill()
+
+    def test_startup_syncs_what_it_reads_and_the_path_to_it(self):
+        with Cluster(1, start=False) as cluster:
+            trace, work = cluster.work / "calls", cluster.work.resolve()
+            shim = {"LD_PRELOAD": str(BUILD / "libraftd_disk_shim.so"), "RAFTD_SHIM_DIR": str(work),
+                    "RAFTD_SHIM_TRACE": str(trace)}
+            with unittest.mock.patch.dict(ENVIRONMENT, shim):
+                cluster.run("start")
+            calls = [line.split("|")[:2] for line in trace.read_text().splitlines()]
+            data = work / "demo" / "n1" / "data"
+            before = calls[:calls.index(["read", f"{data}/snapshot/CURRENT"])]
+            self.assertIn(["sync", f"{data}/boots"], before)
+            for directory in (data / "snapshot", data, data.parent, work / "demo", work):
+                self.assertIn(["sync_dir", str(directory)], before)
 
     def test_refused_for_other_reasons(self):
         """A port that somebody has, a directory that is half-made or empty, a damaged log."""

@@ -1,0 +1,67 @@
+#include "io/asio/listen_wait.h"
+
+#include <algorithm>
+
+#include "io/asio/process.h"
+#include "io/asio/resolver.h"
+
+namespace raftd::io::asio {
+namespace {
+
+constexpr Duration kListenRetryInterval = milliseconds(500);
+
+struct EventBuffer final : Handler {
+    void handle(Event& event) override {
+        if (std::holds_alternative<Stop>(event.what)) is_stopping = true;
+        events.push_back(std::move(event));
+    }
+    void end_turn(Instant) override {}
+
+    std::vector<Event> events;
+    bool is_stopping = false;
+};
+
+/// Blocks until a socket can be bound to `address`. Returns false if the process was asked to stop.
+bool wait_for_listen_address(Loop& loop, EventBuffer& buffer, const std::string& text,
+                             const Address& address) {
+    World& world = loop.world();
+    for (std::string logged; !buffer.is_stopping;) {
+        const Resolution found = resolve_blocking(address, kListenRetryInterval);
+        if (const auto own = std::ranges::find_if(found.addresses, is_own_address);
+            own != found.addresses.end()) {
+            if (is_loopback_alias(address, *own))
+                LogLine(world.log, LogLevel::warn, "listen_loopback")("address", text)(
+                    "why", address.host + " resolves to the loopback address " + host_of(*own) +
+                               ", so other machines cannot connect")("hint", "raftctl doctor");
+            return true;
+        }
+        const std::string why = found.addresses.empty()
+                                    ? "cannot resolve " + address.host + ": " + found.error
+                                    : host_of(found.addresses.front()) + " is not an address of this machine";
+        if (std::exchange(logged, why) != why) {
+            LogLine(world.log, LogLevel::warn, "listen_waiting")("address", text)("why", why)(
+                "hint",
+                "startup continues as soon as the address is available; if it is wrong, correct it "
+                "and restart");
+            notify_service_manager("STATUS=waiting to listen on " + text + ": " + why);
+        }
+        const Instant retry_at = world.clock.now() + kListenRetryInterval;
+        while (!buffer.is_stopping && world.clock.now() < retry_at) loop.turn(buffer, retry_at);
+    }
+    return false;
+}
+
+}  // namespace
+
+std::optional<std::vector<Event>> wait_for_listen_addresses(Loop& loop,
+                                                            const std::vector<std::string>& addresses) {
+    EventBuffer buffer;
+    for (const std::string& text : addresses) {
+        Address address;
+        if (!parse_address(text, address) || address.local) continue;
+        if (!wait_for_listen_address(loop, buffer, text, address)) return std::nullopt;
+    }
+    return std::move(buffer.events);
+}
+
+}  // namespace raftd::io::asio
