@@ -147,7 +147,13 @@ Result<Behind> Recovery::look_behind(FileFound& file) {
     const SegmentKey key{file.id, salt_after(log_.back()->header.salt, file.id)};
     const auto group = find_later_group(window, key, kSealAt, file.bytes);
     into_.report.bytes_read += window.bytes_read();
-    if (window.error() != 0) file.unreadable_at = window.error_offset();
+    if (window.error() != 0) {
+        // A header that is readable but corrupt suggests that the file was used, and the unreadable part may
+        // hold its groups.
+        if (file.header_form == Form::bad && !file.unreadable_at)
+            return damaged_at(file.path, window.error_offset(), "can't be read");
+        file.unreadable_at = window.error_offset();
+    }
     return group ? Behind::groups : Behind::nothing;
 }
 

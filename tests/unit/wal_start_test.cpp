@@ -111,14 +111,6 @@ TEST(WalStart, SaysWhichCallFailedAndTheNextOneFinishes) {
     });
 }
 
-/// Makes every read fail that touches the bytes [from, to) of segment `id`.
-void make_unreadable(WalRig& rig, uint64_t id, uint64_t from, uint64_t to) {
-    rig.storage.fault = [=, path = segment_path("d/wal", id)](uint64_t, const sim::DiskCall& call) {
-        const bool overlaps = call.offset < to && call.offset + call.bytes > from;
-        return sim::Verdict{call.op == sim::DiskOp::read && call.path == path && overlaps ? EIO : 0};
-    };
-}
-
 TEST(WalStart, AnUnreadableSpareIsDiscarded) {
     const std::pair<uint64_t, uint64_t> ranges[] = {{0, 1},
                                                     {kSealAt, kSealAt + 1},
@@ -129,7 +121,7 @@ TEST(WalStart, AnUnreadableSpareIsDiscarded) {
         SCOPED_TRACE(from);
         WalRig rig;
         leave_a_cut(rig);
-        make_unreadable(rig, 3, from, to);
+        make_bad_sectors(rig.storage, 3, from, to - from);
         expect_a_working_log(rig);
         EXPECT_EQ(rig.storage.size_of(segment_path("d/wal", 3)), 0u);
     }
@@ -139,7 +131,7 @@ TEST(WalStart, AnUnreadableSegmentWithGroupsIsNeverDiscarded) {
     for (const bool is_sealed : {true, false}) {
         WalRig rig;
         is_sealed ? leave_a_cut(rig) : leave_half_a_roll(rig);
-        make_unreadable(rig, 2, 0, is_sealed ? UINT64_MAX : 1);
+        make_bad_sectors(rig.storage, 2, 0, is_sealed ? UINT64_MAX : 1);
         ASSERT_FALSE(rig.start());
         EXPECT_EQ(rig.refused.code, Errc::damaged);
         EXPECT_NE(rig.storage.size_of(segment_path("d/wal", 2)), 0u);
@@ -157,7 +149,7 @@ TEST(WalStart, ACorruptSegmentIsDiscardedOnlyIfTheSnapshotReplacesIt) {
     const uint64_t end_of_second = raw(read_back<SegmentHeader>(made.storage, 3, 0).base.index);
     const std::function<void(WalRig&)> corruptions[] = {
         [](WalRig& rig) { rig.storage.flip_bit(segment_path("d/wal", 2), 9, 1); },
-        [](WalRig& rig) { make_unreadable(rig, 2, 0, UINT64_MAX); },
+        [](WalRig& rig) { make_bad_sectors(rig.storage, 2, 0, UINT64_MAX); },
         [](WalRig& rig) { rig.storage.remove(segment_path("d/wal", 2)); }};
     for (const auto& corrupt : corruptions) {
         const auto rig = made.copy();
