@@ -118,10 +118,13 @@ void report_segments(FsckRun& run, const std::vector<SegmentLooked>& looked,
                      const std::optional<Whole>& whole) {
     for (const SegmentLooked& one : looked) {
         if (whole && whole->torn(run.path(one.file))) {
-            const bool is_obsolete = one.id < whole->found.segments.front().key.id;
-            run.add(Weight::leftover, "log", one.file,
-                    is_obsolete ? "a segment that the snapshot has made obsolete"
-                                : "a segment whose creation a crash cut short");
+            if (one.id > whole->found.segments.front().key.id) {
+                run.add(Weight::leftover, "log", one.file, "a segment whose creation a crash cut short");
+                continue;
+            }
+            // The snapshot replaces this segment, so removing the file repairs its corruption.
+            for (const wal::Damage& damage : one.dumped.found)
+                run.add(Weight::repairable, "log", one.file, damage.what, damage.offset);
             continue;
         }
         if (whole && !one.dumped.unused && whole->segment(one.id) == nullptr) {
@@ -184,7 +187,7 @@ void repair(FsckRun& run, const std::vector<SegmentLooked>& looked, const std::o
             !still_bad(run, find.file, seal ? wal::Part::seal : wal::Part::footer))
             find.done = seal ? "written again from its successor's header" : "made again from the groups";
         const bool gone = std::find(left.begin(), left.end(), find.file.substr(4)) == left.end();
-        if (find.weight == Weight::leftover && gone) find.done = "removed";
+        if (find.weight != Weight::damaged && gone) find.done = "removed";
         if (find.weight == Weight::leftover && finished && find.offset) find.done = "cut off and zeroed";
     }
 }

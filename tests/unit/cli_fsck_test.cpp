@@ -53,8 +53,9 @@ struct Member {
     LogPoint last;
     FakeStore store;
 
-    Member() {
-        SavedCluster cluster;
+    /// The first segment extends beyond the snapshot unless `rounds` is increased.
+    explicit Member(uint64_t rounds = 6) {
+        SavedCluster cluster(rounds);
         for (const char* dir : {"/n1"}) storage.make_dir(dir);
         storage.sync_dir("/");
         sim::SimFiles files(storage);
@@ -71,7 +72,8 @@ struct Member {
         options.cluster_id = cluster.genesis.cluster_id;
         options.incarnation = me.incarnation;
         options.base = snapshot::genesis_point(cluster.genesis);
-        options.first_segment_bytes = options.segment_bytes = 64 << 10;
+        options.first_segment_bytes = 80 << 10;
+        options.segment_bytes = 64 << 10;
         options.group_bytes_max = 1 << 10;
         wal::LogMaker maker(files, options, {Term{5}, NodeId{2}});
         EXPECT_TRUE(maker.append(cluster.entries));
@@ -204,6 +206,15 @@ TEST(Fsck, NamesEachDamageByFileAndOffset) {
         EXPECT_EQ(report.damages(), one.finds.starts_with("leftover") ? 0u : 1u) << one.what;
         EXPECT_FALSE(report.finds.empty() || report.finds.front().what.empty());
     }
+}
+
+TEST(Fsck, ACorruptSegmentThatTheSnapshotReplacesIsReportedAndRemoved) {
+    Member member(12);
+    ASSERT_TRUE(member.storage.flip_bit(member.path(first_segment()), 20, 2));
+    EXPECT_EQ(only(member.fsck()), "repairable log " + first_segment() + " 0");
+    EXPECT_EQ(member.fsck(true).damages(), 0u);
+    EXPECT_EQ(member.storage.size_of(member.path(first_segment())), 0u);
+    EXPECT_EQ(member.fsck().finds.size(), 0u);
 }
 
 /// A footer, a seal, a torn creation, files that were being written, and the store.
