@@ -1,6 +1,7 @@
 #include "sim/world/files.h"
 
 #include <algorithm>
+#include <cerrno>
 
 namespace raftd::sim {
 
@@ -76,6 +77,7 @@ FileResult SimFiles::sync(FileId file) {
 }
 FileResult SimFiles::sync_dir(std::string_view path) {
     int error = storage_.sync_dir(path);
+    if (error == ENOENT) return after_power(error);  // a real system fails in open(), which is not fatal
     return must(error, "sync of directory", path);
 }
 FileResult SimFiles::rename(std::string_view from, std::string_view to) {
