@@ -157,15 +157,15 @@ class Why(unittest.TestCase):
         cluster = self.cluster(5, election_timeout="6s")
         leader, others = self.followers(cluster)
         goes, stays, lost = others[:1], others[1:2], others[2:]
-        # The voters change from {leader, goes, stays, lost} to {leader, lost}. The leader accepts the change because it
-        # has heard from the lost members within the election timeout, but never receives their acknowledgments.
-        cluster.run("fault", "drop", leader, "100", "--from", lost[0], "--from", lost[1], "--for", "10m")
+        # The voters change from {leader, goes, stays, lost} to {leader, lost}. The lost members pass the write check
+        # late, and are killed while they still hold back their acknowledgments of the joint configuration.
+        for name in lost:
+            cluster.run("fault", "delay", name, "3s", "--to", leader, "--for", "10m")
         change = subprocess.Popen(["raftctl", "member", "remove", *goes, *stays, "--timeout", "60s"],
                                   cwd=cluster.folder, env=ENVIRONMENT, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
         self.addCleanup(change.communicate)
         until(lambda: cluster.status().get("config", {}).get("phase") == "joint", "the change has begun")
         cluster.kill(*lost)
-        cluster.run("fault", "clear", leader)
         code, one = self.finding(cluster, "joint_half")
         self.assertEqual((code, one["blocks"]), (4, True))
         self.assertIn("new half; missing: " + ", ".join(lost), one["what"])

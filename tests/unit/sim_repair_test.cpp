@@ -228,7 +228,7 @@ TEST(SimRepair, AHoleMayHideWhoElseThereIs) {
     pb::MemberInfo& added = *change.add_target();
     added.set_id(2), added.set_name("n2"), added.set_voter(false), added.set_promote(true);
     added.set_peer(world.cluster.peer_address(2)), added.set_client(world.cluster.client_address(2));
-    EXPECT_EQ(answer(request).members_size(), 1);  // it begins
+    EXPECT_EQ(answer(request).members_size(), 2);
     world.until([&] {
         return raft::voters_of(world.cluster.node(1)->core().view().membership.members.now).size() == 2;
     });
