@@ -68,6 +68,7 @@ class NamedCluster(Cluster):
         raftctl("init", "demo", *members, cwd=self.work)
         for name in self.names:
             self.configure(name, "listen", exposure="unencrypted")
+            self.configure(name, "log", segment_bytes="4MiB")
         return self
 
     def __exit__(self, *failure):
