@@ -63,8 +63,8 @@ TEST(NodeSettings, ShowsTheRightFormForABareNumber) {
 }
 
 TEST(NodeSettings, RefusesWrongTypesUnitsAndRanges) {
-    EXPECT_EQ(first_problem("[log]\nsegment_bytes = \"64MB\"\n"),
-              "n1/raftd.toml:6:17: log.segment_bytes: \"64MB\" is not a size in quotes, like \"64MiB\" "
+    EXPECT_EQ(first_problem("[log]\nsegment_bytes = \"64Mb\"\n"),
+              "n1/raftd.toml:6:17: log.segment_bytes: \"64Mb\" is not a size in quotes, like \"64MiB\" "
               "(units: KiB MiB "
               "GiB TiB)");
     EXPECT_EQ(first_problem("[limits]\ntails_max = \"many\"\n"),
