@@ -85,7 +85,9 @@ public:
         }
         if (!status.ok()) return error_of(status, path_);
         options_.env = memory_env_.get();
-        return open(false);
+        // Reading from memory cannot fail, so an I/O error means that a file is missing.
+        if (Result<void> opened = open(false); !opened) return error(Errc::damaged, opened.error().what);
+        return {};
     }
 
     Result<void> open(bool create) {

@@ -314,8 +314,12 @@ data = "{name}"
             broken, healthy, *_ = (name for name in cluster.names if name != leader)
             self.remove_data(cluster, broken)
             self.write_file_without(cluster, healthy)
-            plan = json.loads(cluster.run("member", "apply", "wanted.toml", "--dry-run", "-o", "json").stdout)
-            self.assertEqual([step["failures"] for step in plan["steps"]], [0, 0])
+
+            def tolerated_failures():
+                plan = json.loads(cluster.run("member", "apply", "wanted.toml", "--dry-run", "-o", "json").stdout)
+                return [step["failures"] for step in plan["steps"]]
+            # The leader learns of the removal from the next heartbeat response.
+            until(lambda: tolerated_failures() == [0, 0], "a plan that tolerates no failure")
             warning = f"4 voters, of which 3 can accept appends ({broken} "
             self.assertIn(warning, cluster.run("member", "remove", healthy, check=2).stderr)
             self.assertIn(warning, cluster.run("member", "demote", healthy).stderr)

@@ -122,8 +122,10 @@ TEST(WalStart, AnUnreadableSpareIsDiscarded) {
         WalRig rig;
         leave_a_cut(rig);
         make_bad_sectors(rig.storage, 3, from, to - from);
-        expect_a_working_log(rig);
+        ASSERT_TRUE(rig.start()) << rig.why();
         EXPECT_EQ(rig.storage.size_of(segment_path("d/wal", 3)), 0u);
+        rig.crash(sim::CrashPolicy::keep_all());
+        expect_a_working_log(rig);
     }
 }
 
