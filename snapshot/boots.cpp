@@ -51,6 +51,8 @@ Boots content_in(ByteReader& reader) {
 }
 
 /// `u32 magic, u32 format, u64 bytes of all this, u64 version`, content, `u64 checksum` of all before.
+/// The durable end follows, where version 0.1.0 ignores it. Its checksum is seeded with the first checksum,
+/// so it becomes invalid when that version rewrites the copy.
 std::vector<std::byte> encode_copy(const Boots& boots, uint64_t version) {
     ByteWriter content;
     put_content(content, boots);
@@ -60,8 +62,25 @@ std::vector<std::byte> encode_copy(const Boots& boots, uint64_t version) {
     writer.put(uint64_t{4 + 4 + 8 + 8 + content.view().size() + 8});
     writer.put(version);
     writer.put_bytes(content.view());
-    writer.put(checksum(writer.view()));
+    const uint64_t copy_checksum = checksum(writer.view());
+    writer.put(copy_checksum);
+    if (boots.durable_end) {
+        const ByteView end = std::as_bytes(std::span(&*boots.durable_end, 1));
+        writer.put_bytes(end);
+        writer.put(checksum(end, copy_checksum));
+    }
     return writer.take();
+}
+
+std::optional<DurableEnd> parse_durable_end(ByteView bytes, uint64_t copy_checksum) {
+    static_assert(sizeof(DurableEnd) == 72 && std::has_unique_object_representations_v<DurableEnd>);
+    DurableEnd end;
+    uint64_t sum = 0;
+    if (bytes.size() < sizeof end + sizeof sum) return std::nullopt;
+    std::memcpy(&end, bytes.data(), sizeof end);
+    std::memcpy(&sum, bytes.data() + sizeof end, sizeof sum);
+    if (sum != checksum(bytes.first(sizeof end), copy_checksum)) return std::nullopt;
+    return end;
 }
 
 /// Nothing: the copy isn't intact. `too_new` is set when it is, but of a later format.
@@ -81,6 +100,7 @@ std::optional<BootsFile> parse_copy(ByteView half, bool& too_new) {
     found.version = reader.get<uint64_t>();
     found.boots = content_in(reader);
     if (!reader.done()) return std::nullopt;
+    found.boots.durable_end = parse_durable_end(half.subspan(bytes), sum);
     return found;
 }
 
@@ -119,18 +139,24 @@ Result<BootsFile> parse_boots(ByteView bytes) {
     if (bytes.size() < 2 * kCopyBytesMin || bytes.size() % (2 * kBootsBlockBytes) != 0)
         return bad_boots("it isn't two copies of whole blocks");
     const uint64_t half = bytes.size() / 2;
-    std::optional<BootsFile> newest;
     bool too_new = false;
-    for (size_t i = 0; i < 2; ++i) {
-        std::optional<BootsFile> copy = parse_copy(bytes.subspan(i * half, half), too_new);
-        if (!copy) continue;
-        copy->newest = i;
-        copy->copies = 1 + (newest && newest->version == copy->version);
-        if (!newest || newest->version <= copy->version) newest = std::move(copy);
-    }
+    std::optional<BootsFile> copies[] = {parse_copy(bytes.first(half), too_new),
+                                         parse_copy(bytes.subspan(half), too_new)};
     if (too_new) return error(Errc::too_new, "boots was written by a newer version");
-    if (!newest) return bad_boots("neither of its copies has its checksum");
-    return std::move(*newest);
+    if (!copies[0] && !copies[1]) return bad_boots("neither of its copies has its checksum");
+    // A copy that has lost its durable end must be overwritten first, so it is never chosen as `newest`.
+    const auto has_end = [&](size_t i) { return copies[i] && copies[i]->boots.durable_end; };
+    const auto version = [&](size_t i) { return copies[i] ? copies[i]->version + 1 : 0; };
+    const size_t highest = version(0) > version(1) ? 0 : 1;
+    const size_t newest = has_end(0) == has_end(1) ? highest : has_end(0) ? 0 : 1;
+    const bool is_corrupt =
+        !copies[0] || !copies[1] || (version(0) == version(1) && has_end(0) != has_end(1));
+    BootsFile found = *copies[highest];
+    found.boots.durable_end = copies[newest]->boots.durable_end;
+    found.newest = newest;
+    found.copies = !is_corrupt && version(0) == version(1) ? 2 : 1;
+    found.is_copy_corrupt = is_corrupt;
+    return found;
 }
 
 std::vector<std::byte> encode_boots(const Boots& boots, uint64_t version) {

@@ -1,7 +1,7 @@
-// The file `boots`: my own starts, and those that I have seen of my peers. Nothing may be sent before it is
-// durable, so it must be writable when the disk is full: it is made once, with room to grow, and then written
-// in place, two copies one after the other, each with a number and a checksum. Byte format: docs/formats.md.
-// Blocking.
+// The file `boots` records this member's starts, the newest known start of each peer, and the durable end of
+// the log. No message may be sent before the file is synced, so it must be writable on a full disk: it is
+// preallocated and holds two copies, which are overwritten one after the other. Each copy has a version and a
+// checksum (docs/formats.md). All functions that take io::Files block.
 #pragma once
 
 #include "snapshot/data_dir.h"
@@ -9,10 +9,11 @@
 namespace raftd::snapshot {
 
 struct BootsFile {
-    Boots boots;           // of the newest good copy
-    uint64_t version = 0;  // rises with each write
-    uint64_t copies = 0;   // good ones with that version, of two; fewer: a crash, or rot
-    size_t newest = 0;     // which copy
+    Boots boots;                   // of the newest good copy
+    uint64_t version = 0;          // rises with each write
+    uint64_t copies = 0;           // good ones with that version, of two; fewer: a crash, or rot
+    size_t newest = 0;             // which copy
+    bool is_copy_corrupt = false;  // false if both copies are intact, even if a write ended between them
 };
 /// Reads the file `path` into `content`. If only one copy is unreadable, it is replaced by zeros, so that
 /// parse_boots() uses the other copy. Returns an errno value or 0.

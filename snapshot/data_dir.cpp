@@ -182,7 +182,7 @@ Result<DataDir> inspect(io::Files& files, std::string_view path) {
     if (!found.current.meant.empty())
         found.notes.push_back(join(snapshots, "CURRENT") +
                               ": a byte of it is damaged; the manifest that it names says which");
-    if (boots->copies < 2)
+    if (boots->is_copy_corrupt)
         found.notes.push_back(join(path, "boots") +
                               ": one of its two copies is damaged, or was being written");
     return found;

@@ -4,9 +4,11 @@
 #pragma once
 
 #include <map>
+#include <optional>
 #include <string>
 #include <vector>
 
+#include "base/durable_end.h"
 #include "base/result.h"
 #include "io/files.h"
 #include "snapshot/snapshot_dir.h"
@@ -35,6 +37,8 @@ struct Boots {
     Boot mine;
     std::vector<uint64_t> before;  // nonces of my starts before this one, newest first, at most kBeforeMax
     std::map<NodeId, Boot> peers;
+    /// Not set if the member has never started, or if version 0.1.0 ran it last.
+    std::optional<DurableEnd> durable_end{};
 };
 
 struct DataDir {

@@ -9,7 +9,8 @@
 namespace raftd::wal {
 namespace {
 constexpr uint64_t kReadAtOnceBytes = 256u << 10;
-}
+constexpr uint64_t kFileBytesLimitMin = 1u << 20;
+}  // namespace
 
 const Mark* mark_for(const Marks& marks, const ReadRequest& request) {
     switch (request.by) {
@@ -131,8 +132,11 @@ bool ReadJob::read_entries(FileWindow& window, const EntryRange& range, const st
             offset += encoded_bytes(header);
             if (early) continue;
             after = at_;
+            file_bytes += encoded_bytes(header);
             if (request.upto_lsn != 0 && raw(after.lsn_next) > request.upto_lsn) return false;
         }
+        if (bytes != 0 && at_.index == group_last) file_bytes += kGroupHeaderBytes + group_end - offset;
+        if (file_bytes / 2 >= std::max(request.bytes_max, kFileBytesLimitMin / 2)) return false;
         offset_ = group_end;
         group_offset_ = 0;
     }

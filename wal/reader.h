@@ -37,6 +37,7 @@ public:
     LogPoint before, after;
     uint32_t bytes = 0;  // filled of `into`
     Index first{}, last{};
+    uint64_t file_bytes = 0;    // covered by the entries that were read, including padding
     uint32_t bytes_needed = 0;  // the first entry alone needs more than `into` has
     uint64_t marks_of = 0;      // segment whose marks were loaded
     std::shared_ptr<const Marks> marks;

@@ -28,6 +28,7 @@ public:
         clip_holes();
         TRY_VOID(check_base());
         TRY_VOID(gather_entries_in_force());
+        TRY_VOID(check_durable_end(options_, holds_base(), hard_is_torn_, found_));
         found_.torn = remove_;
         // Nothing was changed so far: a refused directory stays as it was found.
         if (repair_ == Repair::yes) {

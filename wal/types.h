@@ -2,17 +2,23 @@
 #pragma once
 
 #include <memory>
+#include <optional>
 #include <span>
 #include <string>
 #include <vector>
 
-#include "base/entry.h"
+#include "base/durable_end.h"
 #include "base/instant.h"
 #include "base/types.h"
 
 namespace raftd::wal {
 
 class Wal;
+
+/// The next step for a member that has lost the end of its log.
+inline constexpr const char* kLostEndHint =
+    "raftctl member replace NAME --local rebuilds this member from the others; if there are no others, "
+    "raftctl recover --force-new-cluster keeps the records that remain";
 
 struct Options {
     std::string dir;  // .../wal
@@ -30,6 +36,15 @@ struct Options {
     uint64_t salt_seed = 0;  // of the segments' salts; from real randomness in production
     /// Damage in the middle of the log, with its end known, is a hole to be repaired; else it is refused.
     bool holes = false;
+    /// How far the log is known to have been synced, if that was recorded. Recovery fails with Errc::damaged
+    /// if entries or a vote up to this point are missing.
+    std::optional<DurableEnd> durable_end{};
+    /// Whether a snapshot installation was in progress. If `durable_end` is set, only an installation can
+    /// explain a log that does not contain `base`.
+    bool was_installing = false;
+    /// If true, recovery reports a lost end of the log in its notes instead of failing. For disaster
+    /// recovery.
+    bool can_lose_end = false;
 };
 
 /// Entries whose bytes on this disk are damaged, with the log known before and after them (H3). Entries that
@@ -83,19 +98,23 @@ struct ReadRequest {
     enum class By : uint8_t { index, lsn, time_ms };
     By by = By::index;
     uint64_t value = 0;
-    uint64_t bytes_max = 1u << 20;  // at least one entry is read, however large
-    Index upto{};                   // the last entry to read
-    uint64_t upto_lsn = 0;          // no entry after the one that holds this LSN; 0: no such end
+    /// The limit for the returned entries, of which there is at least one. A read of segments also stops
+    /// after about twice as many bytes of file, or 1 MiB if that is more, because groups are padded to whole
+    /// blocks.
+    uint64_t bytes_max = 1u << 20;
+    Index upto{};           // the last entry to read
+    uint64_t upto_lsn = 0;  // no entry after the one that holds this LSN; 0: no such end
 };
 enum class ReadCode : uint8_t { ok, gone, beyond, damaged, failed };
 struct ReadResult {
     uint64_t cookie = 0;
     ReadCode code = ReadCode::failed;
-    LogPoint before;        // of the entry before the first
-    LogPoint after;         // after the last
-    Slice entries;          // whole entries, chain and bodies verified
-    Index first{}, last{};  // of these entries; damaged: `first` is the one that can't be read
-    std::string what;       // file and offset of damage
+    LogPoint before;          // of the entry before the first
+    LogPoint after;           // after the last
+    Slice entries;            // whole entries, chain and bodies verified
+    Index first{}, last{};    // of these entries; damaged: `first` is the one that can't be read
+    std::string what;         // file and offset of damage
+    uint64_t file_bytes = 0;  // the size of these entries in segments, including padding; 0 for archives
 };
 
 /// A hole for which repair() was asked.

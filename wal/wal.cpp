@@ -34,6 +34,7 @@ Wal::Wal(io::World& world, const Options& options, RecoveredFiles found, io::Fil
       marks_(kMarkCacheBytes),
       holes_(std::move(found.holes)) {
     CHECK_GE(options_.segment_bytes, kSegmentBytesMin);
+    durable_end_ = {hard_written_.number, hard_written_.state, segments_.back().end};
     if (found.spare_id != 0) spare_ = {found.spare_id, found.spare_bytes, spare, Spare::State::ready};
     arm_closing();
     want_spare();
@@ -239,6 +240,7 @@ void Wal::group_done() {
     segment.end_offset = header.file_offset + header.group_bytes;
     segment.last_group = header.group_number;
     segment.logical_end = segment.end;
+    durable_end_ = {header.hard.number, header.hard.state, segment.end};
     cut_on_disk();  // a cut that was requested while this group was in flight
     group_.pieces.clear();
     last_group_closes_ = group_.closing;
@@ -329,6 +331,20 @@ uint64_t Wal::bytes_after(Index index) const {
     for (auto at = segments_.rbegin(); at != segments_.rend() && !(at->sealed && at->end.index <= index);
          ++at)
         sum += at->file_bytes;
+    return sum;
+}
+
+uint64_t Wal::used_bytes_after(Index index) {
+    uint64_t sum = 0;
+    for (auto at = segments_.rbegin(); at != segments_.rend(); ++at) {
+        if (at->logical_end.index <= index && at->base.index < index) break;
+        sum += at->sealed ? at->file_bytes : at->end_offset;
+        if (at->base.index >= index) continue;
+        const std::shared_ptr<const Marks> cached = at->sealed ? marks_.find(at->key.id) : nullptr;
+        const Marks* marks = at->sealed ? cached.get() : &active_index_.marks;
+        if (const Mark* mark = marks != nullptr ? mark_for_index(*marks, index + 1) : nullptr)
+            sum -= mark->offset;
+    }
     return sum;
 }
 

@@ -52,6 +52,8 @@ public:
     /// When tick() is to be called next: for the closing marker, or to try again what was refused.
     Instant deadline() const;
     void tick(Instant now);
+    /// Returns how far the log is synced. The `commit` field is not set.
+    const DurableEnd& durable_end() const { return durable_end_; }
     /// Asks for the closing marker at once (graceful stop).
     void close_soon();
     /// Nothing is in flight, and a closing marker proves that the last group was synced.
@@ -115,6 +117,9 @@ public:
     uint64_t kept_bytes() const;  // of those that hold the log: without what is there to be used again
     /// Of the segments that hold entries after this one, and of the one that is being written.
     uint64_t bytes_after(Index index) const;
+    /// Returns the file bytes that the log has used up since entry `index`, including padding and the unused
+    /// ends of sealed segments. The result may be too high by 64 KiB, or by one segment after a restart.
+    uint64_t used_bytes_after(Index index);
     const Counters& counters() const { return counters_; }
 
 private:
@@ -205,6 +210,7 @@ private:
     NumberedHard hard_written_;  // newest given to the lane
     WriteId newest_id_{};
     WriteId durable_{}, durable_taken_{};
+    DurableEnd durable_end_;
 
     // --- what is being written: one thing at a time, with the same bytes for every try
     static constexpr Duration kRetryAfter = milliseconds(100);  // of a write or removal that was refused

@@ -45,6 +45,7 @@ void take_result(ReadJob& job, ReadResult& result) {
     result.entries = job.into.part(0, job.bytes);
     result.first = job.first;
     result.last = job.last;
+    result.file_bytes = job.file_bytes;
 }
 
 }  // namespace

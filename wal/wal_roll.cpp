@@ -95,6 +95,7 @@ void Wal::finish_roll() {
         segments_.clear();
     }
     segments_.push_back(roll_->next);
+    durable_end_ = {hard_written_.number, hard_written_.state, active().end};
     cut_on_disk();
     active_index_ = {};
     active_file_ = spare_.file;

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "snapshot/incoming.h"
 #include "snapshot/restored_state.h"
 #include "wal/offline.h"
 
@@ -16,6 +17,9 @@ Result<wal::LogWalk> walk_log(io::Files& files, const snapshot::DataDir& dir) {
     options.cluster_id = dir.identity.cluster_id;
     options.incarnation = dir.identity.incarnation;
     options.base = dir.base;
+    options.durable_end = dir.boots.durable_end;
+    options.was_installing = !snapshot::incoming_files(files, dir.path + "/snapshot").empty();
+    options.can_lose_end = true;
     return wal::LogWalk::open(files, options);
 }
 

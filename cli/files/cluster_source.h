@@ -22,7 +22,7 @@ struct Source {
     snapshot::Configuration config;        // the newest, committed or not
     Lsn first_lsn{};                       // of the records that are there
     NodeId next_id{};                      // above every id that was ever used
-    std::vector<std::string> notes;        // survived damage that cost nothing
+    std::vector<std::string> notes;        // corruption that does not prevent a restore
     const snapshot::MemberInfo& self() const { return config.infos.at(dir.identity.id); }
 };
 

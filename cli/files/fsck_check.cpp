@@ -129,7 +129,8 @@ void fsck_identity(FsckRun& run) {
     }
     if (auto found = look_at<snapshot::BootsFile>(run, "boots", "boots", boots_in)) {
         report.facts.emplace_back("boots", counted(found->boots.mine.number, "start"));
-        if (found->version != 0 && found->copies < 2)
+        run.durable_end = found->boots.durable_end;
+        if (found->version != 0 && found->is_copy_corrupt)
             run.add(Weight::repairable, "boots", "boots", "one of its two copies isn't whole");
     }
 }

@@ -9,6 +9,7 @@
 #include "cli/files/stored_state.h"
 #include "cli/text/command.h"
 #include "io/disk.h"
+#include "snapshot/incoming.h"
 #include "wal/dump.h"
 #include "wal/offline.h"
 
@@ -56,6 +57,8 @@ wal::Options options_of(const FsckRun& run) {
     options.base = run.current->base();
     options.segment_bytes = options.first_segment_bytes = kSegmentBytesMin;
     options.holes = true;  // as a start does
+    options.durable_end = run.durable_end;
+    options.was_installing = !snapshot::incoming_files(run.tools.files, run.path("snapshot")).empty();
     return options;
 }
 
@@ -204,17 +207,21 @@ std::optional<LogPoint> log_at(const FsckRun& run, Index index) {
     return point_after(*cursor.next());
 }
 
-/// Why a start would throw the store away; nothing: it would take it.
-std::optional<std::string> misfit(const FsckRun& run, const snapshot::StoreMark& mark, LogPoint first,
-                                  LogPoint last) {
+/// Compares the state store with the log. Returns the reason if a start would discard the store. If the store
+/// proves that the log has lost entries, reports the log as damaged instead.
+std::optional<std::string> compare_with_log(FsckRun& run, const snapshot::StoreMark& mark, LogPoint first,
+                                            LogPoint last) {
     if (mark.cluster_id != run.identity->cluster_id || mark.incarnation != run.identity->incarnation)
         return "it is of another data directory";
     const Index at = mark.applied.index;
-    const std::string stands = "it stands at entry " + std::to_string(raw(at));
-    if (at > last.index) return stands + ", past the end of the log";
-    if (at < first.index) return stands + ", before the log begins";
-    std::optional<LogPoint> point = log_at(run, at);
-    if (point && *point != mark.applied) return stands + ", and the log has another one there";
+    const std::string entry = "entry " + std::to_string(raw(at));
+    if (at < first.index) return "it stands at " + entry + ", before the log begins";
+    if (at > last.index)
+        run.add(
+            Weight::damaged, "log", "wal",
+            "the log ends at entry " + std::to_string(raw(last.index)) + ", but state/ has applied " + entry);
+    else if (const std::optional<LogPoint> point = log_at(run, at); point && *point != mark.applied)
+        run.add(Weight::damaged, "log", "wal", entry + " differs from the entry that state/ has applied");
     return std::nullopt;
 }
 
@@ -240,7 +247,7 @@ void fsck_state(FsckRun& run) {
         } else if (auto state = read_stored(**store); state) {
             auto walk = run.log ? wal::LogWalk::open(run.tools.files, *run.log)
                                 : Result<wal::LogWalk>(error(Errc::damaged, "the log is damaged"));
-            if (walk) why = misfit(run, state->mark, walk->found().base, walk->found().last);
+            if (walk) why = compare_with_log(run, state->mark, walk->found().base, walk->found().last);
             if (!why)
                 run.report.facts.emplace_back(
                     "state", "applied up to entry " + std::to_string(raw(state->mark.applied.index)));

@@ -14,6 +14,7 @@ struct FsckRun {
     std::optional<snapshot::Current> current;
     bool whole = false;  // identity, boots and manifest are good and agree: only then anything is repaired
     std::optional<wal::Options> log;  // the log can be walked with these
+    std::optional<DurableEnd> durable_end{};
 
     bool repairs() const { return tools.repair && whole; }
     std::string path(const std::string& name) const { return report.dir + "/" + name; }

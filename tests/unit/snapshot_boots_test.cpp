@@ -70,6 +70,31 @@ TEST(BootsFile, ACopyThatContradictsItselfDoesntCount) {
     }
 }
 
+TEST(BootsFile, TheDurableEndSurvivesCorruptionOfEitherCopy) {
+    Boots boots = boots_with_peers(1);
+    boots.durable_end = DurableEnd{9, {Term{2}, NodeId{1}}, {Index{7}, Term{2}, 77, Lsn{5}, 1000}, Index{6}};
+    const std::vector<std::byte> good = encode_boots(boots, 3);
+    for (const size_t copy : {size_t{0}, good.size() / 2})
+        for (size_t at = 0; at < 256; ++at) {
+            std::vector<std::byte> bad = good;
+            bad[copy + at] ^= std::byte{1};
+            const BootsFile found = parse_boots(bad).value();
+            EXPECT_EQ(found.boots.durable_end, boots.durable_end) << at;
+            EXPECT_TRUE(!found.is_copy_corrupt || found.newest == (copy == 0 ? 1u : 0u)) << at;
+        }
+}
+
+// Version 0.1.0 overwrites each copy up to its checksum and leaves the durable end behind it.
+TEST(BootsFile, ARewriteWithoutADurableEndInvalidatesTheOldOne) {
+    fakes::MemoryFiles files;
+    files.make_dir("/data");
+    Boots boots = boots_with_peers(1);
+    boots.durable_end = DurableEnd{.header_number = 9, .hard = {}, .last = {}};
+    ASSERT_TRUE(write_boots(files, "/data", boots));
+    ASSERT_TRUE(write_boots(files, "/data", boots_with_peers(1)));
+    EXPECT_FALSE(parse_boots(as_bytes(files.content("/data/boots"))).value().boots.durable_end);
+}
+
 // The other copy is older then: with it, a boot number would be used twice.
 TEST(BootsFile, OneCopyOfANewerFormatMakesItTooNew) {
     auto found = boots_forged(kBootsFormatAt, 2);

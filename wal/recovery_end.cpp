@@ -1,0 +1,45 @@
+// Compares a recovered log with the recorded durable end (base/durable_end.h).
+#include <algorithm>
+
+#include "wal/groups.h"
+#include "wal/recovery.h"
+
+namespace raftd::wal {
+namespace {
+
+std::string describe_log_end(const LogPoint& last) {
+    return "entry " + std::to_string(raw(last.index)) + " (LSN " + std::to_string(raw(last.lsn_next) - 1) +
+           ")";
+}
+
+}  // namespace
+
+Result<void> check_durable_end(const Options& options, bool has_base, bool is_hard_torn,
+                               RecoveredFiles& found) {
+    if (!options.durable_end) return {};
+    const DurableEnd& synced = *options.durable_end;
+    const Segment& active = found.segments.back();
+    // The header of a torn group proves only that the groups before it were synced.
+    const uint64_t newest_complete = found.hard.number - (is_hard_torn ? 1 : 0);
+    // Missing headers are harmless if they changed nothing, as closing markers do.
+    const bool is_complete = newest_complete >= synced.header_number ||
+                             (active.end == synced.last && found.hard.state == synced.hard);
+    const bool has_snapshot_end = has_base || options.was_installing;
+    if (is_complete && has_snapshot_end) {
+        found.hard.number = std::max(found.hard.number, synced.header_number);
+        return {};
+    }
+    const std::string expected = is_complete ? "the snapshot ends at " + describe_log_end(options.base)
+                                             : "it was synced up to " + describe_log_end(synced.last) +
+                                                   " in term " + std::to_string(raw(synced.hard.term));
+    Error lost = damaged_at(segment_path(options.dir, active.key.id), active.end_offset,
+                            "the log ends at " + describe_log_end(active.end) + " in term " +
+                                std::to_string(raw(found.hard.state.term)) + ", but " + expected +
+                                "; the end of the log is corrupt, or an older copy was put back");
+    lost.hint = kLostEndHint;
+    if (!options.can_lose_end || !has_snapshot_end) return lost;
+    found.notes.push_back(lost.what + "; another member may still have the missing records");
+    return {};
+}
+
+}  // namespace raftd::wal
