@@ -48,7 +48,8 @@ void Health::update() {
     bool may_lead = !disk_.stalled() && !stuck && !leaves && !(disk_.full() && successor_known());
     // Without room for the next segment neither a vote nor entries can become durable. Better to say so than
     // not to answer.
-    raft::Health health{.may_vote = !wal_.no_room(), .may_lead = may_lead, .may_ack = wal_.takes_entries()};
+    const bool may_ack = wal_.takes_entries() && !compaction_.needs_remaining_space();
+    raft::Health health{.may_vote = !wal_.no_room(), .may_lead = may_lead, .may_ack = may_ack};
     health.can_accept_appends = !disk_.full() && !disk_.is_removed();
     tell_holes(health, wal_.holes());
     if (health == told_) return;
@@ -75,7 +76,7 @@ void Health::watch_clocks() {
 proto::Trailer Health::trailer() const {
     uint32_t flags = disk_.unfit_flags();
     if (compaction_.far_behind()) flags |= proto::kTrailerBehind;
-    if (compaction_.room() == 0) flags |= proto::kTrailerPause;
+    if (compaction_.room() == 0) flags |= proto::kTrailerBehind | proto::kTrailerPause;
     proto::Trailer trailer{static_cast<uint64_t>(std::max<int64_t>(context_.world.clock.wall_ms(), 0)),
                            context_.dir.boots.mine.number,
                            0,
@@ -84,6 +85,10 @@ proto::Trailer Health::trailer() const {
                            flags,
                            0};
     chains_.fill(trailer, context_.committed);
+    if (const std::optional<Index> boundary = compaction_.oversized_after()) {
+        trailer.flags |= proto::kTrailerEndArchive;
+        if (std::exchange(trailer.archive_end, raw(*boundary)) != raw(*boundary)) trailer.state_digest = 0;
+    }
     return trailer;
 }
 

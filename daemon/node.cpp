@@ -5,6 +5,7 @@
 #include "base/uuid.h"
 #include "conf/units.h"
 #include "daemon/node_parts.h"
+#include "snapshot/incoming.h"
 
 namespace raftd::daemon {
 
@@ -15,20 +16,26 @@ Result<std::unique_ptr<Node>> Node::open(io::World& world, const NodeOptions& op
     Random random(world.seed);
     TRY(dir, snapshot::prepare(world.files, options.settings.data_dir, random.next()));
     TRY_VOID(check_owner(dir, options));
-    wal::Options wal_options{.dir = dir.path + "/wal",
-                             .cluster_id = dir.identity.cluster_id,
-                             .incarnation = dir.identity.incarnation,
-                             .base = dir.base,
-                             .first_segment_bytes = options.first_segment_bytes,
-                             .segment_bytes = options.settings.log.segment_bytes,
-                             .disk_free_reserve = options.settings.log.disk_free_reserve,
-                             .salt_seed = random.next(),
-                             .holes = true};
+    wal::Options wal_options{
+        .dir = dir.path + "/wal",
+        .cluster_id = dir.identity.cluster_id,
+        .incarnation = dir.identity.incarnation,
+        .base = dir.base,
+        .first_segment_bytes = options.first_segment_bytes,
+        .segment_bytes = options.settings.log.segment_bytes,
+        .disk_free_reserve = options.settings.log.disk_free_reserve,
+        .salt_seed = random.next(),
+        .holes = true,
+        .durable_end = dir.boots.durable_end,
+        .was_installing = !snapshot::incoming_files(world.files, dir.path + "/snapshot").empty()};
     TRY(found, wal::open(world, wal_options));
     TRY(configs, configs_of(dir.current, found));
     snapshot::AddressHints addresses = addresses_of(options.file, configs.back());
     const std::vector<ConfigAt> core_configs = for_core(configs);
-    LoadedState state = load_state({world.log, world.files, options, dir}, *found.wal, found.last);
+    TRY(state, load_state({world.log, world.files, options, dir}, *found.wal, found.last));
+    const Index commit = known_commit(dir, found, state.committed);
+    dir.boots.durable_end = found.wal->durable_end();  // written by start(), before the log is
+    dir.boots.durable_end->commit = commit;
     const std::set<NodeId>& used = state.state.used_ids();
     raft::Health health;
     tell_holes(health, found.holes);
@@ -40,7 +47,7 @@ Result<std::unique_ptr<Node>> Node::open(io::World& world, const NodeOptions& op
                           .health = health,
                           .boot = dir.boots.mine.number,
                           .ids_used_upto = used.empty() ? NodeId{} : *used.rbegin(),
-                          .commit = committed_in(dir.current, found.last.index)};
+                          .commit = commit};
     raft::Core core(core_options(options.settings, dir.manifest), dir.identity.id, restart, random.next(),
                     world.clock.now());
     if (options.simulated) core.check_invariants(true);

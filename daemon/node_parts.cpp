@@ -193,7 +193,8 @@ void Node::Parts::advance_stop() {
     peers.close_all();
     links();
     wal->close_soon();
-    if ((!wal->closed() || !applier.flushed()) && context.now < leaving.stop_by()) return;
+    const bool is_flushed = wal->closed() && end_recorder.flush() && applier.flushed();
+    if (!is_flushed && context.now < leaving.stop_by()) return;
     stopped = true;
     context.log(LogLevel::info, "stopped")("last", raw(replica.core().last()));
 }

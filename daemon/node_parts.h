@@ -6,6 +6,7 @@
 #include "daemon/files/file_server.h"
 #include "daemon/files/repair.h"
 #include "daemon/health.h"
+#include "daemon/log/end_recorder.h"
 #include "daemon/node.h"
 #include "daemon/peers/certificate_watch.h"
 #include "daemon/pump.h"
@@ -24,6 +25,7 @@ struct Node::Parts {
     LogReader reader;
     DiskWatch disk{context, *wal};
     Applier applier;
+    EndRecorder end_recorder{context, *wal, applier.state()};
     Peers peers{context};
     Clients clients{context};
     TransferPin transfer_pin;
@@ -38,13 +40,13 @@ struct Node::Parts {
     FollowerTimes follower_times;
     Pump pump{context, replica, *wal, reader, applier, peers, chains, appends, tails, health, follower_times};
     MemberChanges changes{context, replica, peers, clients, disk};
-    Installer installer{context, replica, peers, applier, compaction, chains};
+    Installer installer{context, replica, *wal, peers, applier, compaction, chains};
     Repair repair{context, replica, *wal, reader, peers, compaction};
     FileServer file_server{context, replica, peers, transfer_pin, reader, compaction, repair};
     Verifier verifier{context, *wal, reader, compaction, repair};
     VerifyRequests verify_requests{context, replica, clients, *wal, reader, applier, verifier};
     FeatureChanges features{context, replica, applier.state(), peers, clients, pending};
-    Retention retention{context, replica, applier.state()};
+    Retention retention{context, replica, applier.state(), peers, compaction};
     RetentionRequests retention_requests{context, replica, applier.state(), clients, pending};
     SnapshotRequests snapshots{context, replica, clients, pending, reader, applier, compaction};
     Saves saves{context, clients, applier.state(), compaction, reader};

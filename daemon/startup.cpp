@@ -52,6 +52,14 @@ Index committed_in(const snapshot::Current& current, Index last) {
     return current.snapshot ? std::min(current.snapshot->at.index, last) : Index{};
 }
 
+Index known_commit(const snapshot::DataDir& dir, const wal::Recovered& found, Index applied) {
+    const Index recorded = dir.boots.durable_end ? dir.boots.durable_end->commit : Index{};
+    // The configurations in a hole are unknown, unless the snapshot has them.
+    const Index intact = found.holes.empty() ? found.last.index : found.holes.front().from.index;
+    return std::max(committed_in(dir.current, found.last.index),
+                    std::min(std::max(recorded, applied), intact));
+}
+
 Result<void> check_owner(const snapshot::DataDir& dir, const NodeOptions& options) {
     const auto& identity = dir.identity;
     if (options.certified)

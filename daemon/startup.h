@@ -22,6 +22,9 @@ Result<std::vector<Configuration>> configs_of(const snapshot::Current& current, 
 std::vector<ConfigAt> for_core(const std::vector<Configuration>& configs);
 /// How far the log is known to be committed before any leader has said so: to the end of the newest snapshot.
 Index committed_in(const snapshot::Current& current, Index last);
+/// Returns the highest index that the data directory proves to be committed: by its snapshot, by its recorded
+/// durable end, or by `applied`, the index that the state store has reached.
+Index known_commit(const snapshot::DataDir& dir, const wal::Recovered& found, Index applied);
 /// The settings name a member of a cluster: the directory and the certificate must be that member's. Errors:
 /// conflict, bad_input.
 Result<void> check_owner(const snapshot::DataDir& dir, const NodeOptions& options);

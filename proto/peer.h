@@ -30,6 +30,9 @@ inline constexpr uint32_t kTrailerDisputes = 16;
 inline constexpr uint32_t kTrailerBehind = 32;    // its archives are far behind: its log should grow slowly
 inline constexpr uint32_t kTrailerPause = 64;     // its log shouldn't grow until it has archived more
 inline constexpr uint32_t kTrailerRemoved = 128;  // the sender's data directory was removed
+/// The entries after `archive_end` use too much of the sender's log files, so the leader should end the
+/// archive.
+inline constexpr uint32_t kTrailerEndArchive = 256;
 inline constexpr uint32_t kTrailerUnfit =
     kTrailerFull | kTrailerStalled | kTrailerDamaged | kTrailerStopping | kTrailerRemoved;
 

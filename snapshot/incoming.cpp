@@ -38,6 +38,21 @@ std::set<std::string> incoming_files(io::Files& files, const std::string& snapsh
     return names;
 }
 
+std::vector<std::string> remove_stale_parts(io::Files& files, const std::string& snapshots,
+                                            const SnapshotManifest& manifest) {
+    const auto current = read_current(files, snapshots);
+    auto left = current ? find_leftovers(files, snapshots, *current) : current.error();
+    if (!left) return {};
+    std::erase_if(*left, [&](const std::string& name) {
+        const std::string whole = whole_name(name);
+        if (whole.empty()) return manifest.needs(name) || name.ends_with(".tmp") || name == kIncoming;
+        if (!manifest.needs(whole) && !(current->snapshot && current->snapshot->needs(whole)))
+            (void)files.remove(snapshots + "/" + name);
+        return true;
+    });
+    return std::move(*left);
+}
+
 std::vector<std::string> forget_incoming(io::Files& files, const std::string& snapshots) {
     const auto current = read_current(files, snapshots);
     auto left = current ? find_leftovers(files, snapshots, *current) : current.error();

@@ -1,5 +1,6 @@
 // A snapshot that is being fetched: its manifest, noted beside the files, so that a start in the middle of it
-// can tell them from leftovers. Gone once it is in force. Blocking: at a start, or in jobs.
+// can tell them from leftovers. The note is removed once the log has durably followed the snapshot. Blocking:
+// at a start, or in jobs.
 #pragma once
 
 #include <set>
@@ -16,6 +17,11 @@ Result<void> note_incoming(io::Files& files, const std::string& snapshots, const
 /// that the snapshot in force doesn't need: some may belong to the next one. What can't be removed only takes
 /// space.
 std::vector<std::string> forget_incoming(io::Files& files, const std::string& snapshots);
+/// Removes the partial files that neither `manifest` nor a repair of the current snapshot can use. Returns
+/// the names of the complete files that neither snapshot needs; some may belong to this member's next
+/// snapshot.
+std::vector<std::string> remove_stale_parts(io::Files& files, const std::string& snapshots,
+                                            const SnapshotManifest& manifest);
 /// Names of the files that were fetched for it, or will be, and of their parts. Nothing noted, or nothing
 /// that can be read: none.
 std::set<std::string> incoming_files(io::Files& files, const std::string& snapshots);

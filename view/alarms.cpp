@@ -40,6 +40,8 @@ constexpr Alarm kAlarms[] = {
      "faster disk or more processor time"},
     {"state_store", "can't write its replicated state's store; nothing is lost, the log has it all",
      "make room on its disk, and look at its permissions: raftctl doctor", nullptr, true},
+    {"durable_end", "cannot record how far its log is synced, so a restart might not detect lost entries",
+     "raftctl logs NAME shows the error; check the file boots in its data directory", nullptr, true},
     {"clock_skew", "has a clock that differs from the others' too much",
      "set the clock on that machine: timedatectl set-ntp true"},
     {"log_time_ahead",

@@ -176,9 +176,10 @@ ClusterState state_of(const ClusterView& view) {
     if (view.up() == 0) return ClusterState::unknown;
     if (view.leader == nullptr) return may_be_led(view) ? ClusterState::unknown : ClusterState::unavailable;
     const bool whole = std::all_of(view.members.begin(), view.members.end(), [](const MemberView& member) {
-        return member.status && member.linked && alarm_of(member, [](const Alarm& one) {
-                                                     return one.cant_write != nullptr || one.hurts;
-                                                 }) == nullptr;
+        // A voter that is fetching a snapshot cannot acknowledge appends.
+        if (!member.status || !member.linked || (member.voter && member.status->has_install())) return false;
+        return alarm_of(member, [](const Alarm& one) { return one.cant_write != nullptr || one.hurts; }) ==
+               nullptr;
     });
     return whole && view.refused.empty() ? ClusterState::healthy : ClusterState::degraded;
 }

@@ -15,12 +15,15 @@ constexpr uint64_t kCutsApartMs = 1000;
 
 }  // namespace
 
-Retention::Retention(Context& context, Replica& replica, const State& state)
+Retention::Retention(Context& context, Replica& replica, const State& state, const Peers& peers,
+                     const Compaction& compaction)
     : Part(context),
       LogListener(context),
       context_(context),
       replica_(replica),
       state_(state),
+      peers_(peers),
+      compaction_(compaction),
       told_first_(state.first_index()) {}
 
 Instant Retention::deadline() const {
@@ -32,7 +35,8 @@ void Retention::end_turn() {
     const raft::Core& core = replica_.core();
     const bool leads = core.role() == raft::Role::leader;
     if (context_.now >= watched_at_ + kLookEvery) watch_clock();
-    if (leads && context_.now < look_at_) return;
+    if (leads && context_.now < look_at_) return end_oversized_archive();
+    has_looked_ = leads;
     // A new leader looks a second later: by then the others have answered, and one that differs is known.
     look_at_ = context_.now + kLookEvery;
     held_by_.clear();
@@ -54,10 +58,41 @@ void Retention::watch_clock() {
     wall_ms_ = wall_ms;
 }
 
-void Retention::look() {
-    // One at a time: the next one depends on what the previous one did.
-    if (proposed_.index > state_.applied() && replica_.core().term_at(proposed_.index) == proposed_.term)
+/// Only one command is in flight at a time, because the next one depends on the effect of the previous one.
+bool Retention::is_proposing() const {
+    return proposed_.index > state_.applied() && replica_.core().term_at(proposed_.index) == proposed_.term;
+}
+
+/// A report that names an earlier archive is outdated.
+bool Retention::is_archive_oversized() const {
+    const Index boundary = state_.archives().open_first() - 1;
+    return compaction_.oversized_after() == boundary ||
+           std::ranges::any_of(context_.members, [&](const auto& member) {
+               const std::optional<proto::Trailer>& trailer = peers_.trailer(member.first);
+               return trailer && (trailer->flags & proto::kTrailerEndArchive) != 0 &&
+                      trailer->archive_end == raw(boundary);
+           });
+}
+
+void Retention::end_oversized_archive() {
+    const raft::Core& core = replica_.core();
+    const ArchiveBounds& archives = state_.archives();
+    const OpenArchive& open = archives.open();
+    // A cut has no effect on an archive without changes, or on the old archive that a new leader is
+    // replaying.
+    if (open.changes == 0 || state_.point().term != core.term() || !is_archive_oversized()) return;
+    if (context_.stopping || !core.accepting() || is_proposing()) return;
+    const bool is_early = !state_.limits().archive.can_fill_log(open.bytes, open.entries);
+    if (is_early && raw(context_.log_time(replica_.buffer().end().timestamp_ms)) < archives.next_cut_ms())
         return;
+    pb::Command command;
+    command.mutable_request()->mutable_take_snapshot();
+    command.set_trim_reason(pb::Command::BYTES);
+    proposed_ = id_of(replica_.propose(context_, command));
+}
+
+void Retention::look() {
+    if (is_proposing()) return;
     // By age nothing goes while the members' clocks disagree.
     const bool timed = context_.log_clock.agreed() && !context_.log_clock.alarm();
     const uint64_t log_ms = timed ? raw(context_.stamp(replica_.buffer().end().timestamp_ms)) : 0;
@@ -95,6 +130,8 @@ bool Retention::cut_wanted() const {
 }
 
 void Retention::applied(const EntryHeader& header, const Effects& effects) {
+    // At a high append rate, many archives end within a second.
+    if (effects.archive_end && has_looked_) look_at_ = context_.now;
     if (!effects.retain) return;
     const RetainEffects& done = *effects.retain;
     tell_trim(done, header.index);

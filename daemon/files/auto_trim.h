@@ -1,21 +1,23 @@
-// The trims that the standing policy asks for (H23): looked at once a second by the leader, proposed as
-// entries, and bounded again when applied. Age counts by the log's time alone, not while the clocks disagree
-// (H9), nor by what a clock jumped ahead; nothing is proposed while members differ. Logs what trims and
-// checkpoints did, on every member. Loop thread only. Read next: daemon/state/retention.h,
-// daemon/clients/retention_requests.h.
+// Proposes the trims that the retention policy requires (H23), once a second and whenever an archive ends,
+// and ends archives that use too much of a member's log files. Trims are bounded again when they are applied.
+// Age counts by the log's time alone, not while the clocks disagree (H9), nor by what a clock jumped ahead;
+// nothing is proposed while members differ. Logs what trims and checkpoints did, on every member. Loop thread
+// only. Read next: daemon/state/retention.h, daemon/clients/retention_requests.h.
 #pragma once
 
 #include <string>
 #include <vector>
 
-#include "daemon/log/apply.h"
+#include "daemon/files/compaction.h"
 #include "daemon/log/replica.h"
+#include "daemon/peers/peers.h"
 
 namespace raftd::daemon {
 
 class Retention final : public Part, public LogListener {
 public:
-    Retention(Context& context, Replica& replica, const State& state);
+    Retention(Context& context, Replica& replica, const State& state, const Peers& peers,
+              const Compaction& compaction);
 
     void end_turn() override;
     Instant deadline() const override;
@@ -25,6 +27,9 @@ public:
 
 private:
     bool cut_wanted() const;
+    bool is_proposing() const;
+    bool is_archive_oversized() const;
+    void end_oversized_archive();
     void look();
     void watch_clock();
     void tell_trim(const RetainEffects& effects, uint64_t index);
@@ -32,7 +37,10 @@ private:
     Context& context_;
     Replica& replica_;
     const State& state_;
+    const Peers& peers_;
+    const Compaction& compaction_;
     Instant look_at_{};
+    bool has_looked_ = false;  // since this member became leader
 
     struct Jump {
         Instant at;

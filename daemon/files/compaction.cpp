@@ -44,16 +44,14 @@ Compaction::~Compaction() = default;
 
 void Compaction::end_turn() {
     // A snapshot that somebody has asked for may become a backup, so it gets all that was there then.
-    if (!awaited()) needed_from_ = applier_.state().archives().marks().front().first;
+    if (!awaited())
+        needed_from_ = std::max(applier_.state().archives().marks().front().first, trimmed_before_);
     take_saved();
     // First what frees space: what comes next may fail for lack of it, again and again.
     if (can_release()) release();
     if (!under_way_ && !hold_ && target_ && context_.now >= next_at()) go_on();
     if (!under_way_ && !hold_ && sweep_due_) sweep();
-    look_at_backlog();
-    if (drop_due_ || context_.now >= drop_again_at_) drop_segments();
-    // Before clients are refused for want of room.
-    if (context_.world.disk.free_bytes() / 2 < context_.options.settings.log.disk_free_min) wal_.free_old();
+    limit_log_size();
 }
 
 void Compaction::add_alarms(std::vector<std::string>& alarms) const {
@@ -155,15 +153,6 @@ CompactionPace::Log Compaction::log_now() const {
             context_.options.settings.snapshot.wal_keep_bytes, context_.syncing, awaited()};
 }
 
-/// The limit is far above where archiving goes at full speed. Whole segments count, so two come on top.
-void Compaction::look_at_backlog() {
-    const auto& options = context_.options;
-    const uint64_t most = 2 * options.settings.snapshot.wal_keep_bytes +
-                          4 * options.state_limits.archive.bytes + 2 * options.settings.log.segment_bytes;
-    const bool works = target_ && !hold_ && context_.now >= retry_at_;
-    pace_.look(context_.now, wal_.counters().bytes_written, works ? waiting_bytes() : 0, most);
-}
-
 LogPoint Compaction::position() const { return maker_ ? maker_->at : archived_upto(); }
 
 /// The next piece of the log, or the manifest when all of it is archived.
@@ -183,7 +172,7 @@ void Compaction::read_more(Index first) {
     const Index upto = target_->point.at.index;
     pace_.begin(context_.now, log_now());
     if (!skips(first) && reader_.in_memory(first, upto, pace_.piece_bytes(), slices))
-        return archive(std::move(slices));
+        return archive(std::move(slices), 0);
     under_way_ = true;
     reader_.from_files({wal::ReadRequest::By::index, raw(first), pace_.piece_bytes(), upto},
                        ReadFrom::archives_too,
@@ -201,11 +190,13 @@ void Compaction::read_done(Index first, const wal::ReadResult& result) {
         skipped_upto_ = result.before;
         maker_.reset();  // the next archive is written over the one begun
     }
-    archive({result.entries});
+    archive({result.entries}, result.file_bytes);
 }
 
-void Compaction::archive(std::vector<Slice> entries) {
+/// `log_bytes` is the size of the entries in the log's files, or 0 if it is unknown.
+void Compaction::archive(std::vector<Slice> entries, uint64_t log_bytes) {
     auto job = std::make_unique<Job>();
+    job->log_bytes = log_bytes;
     const ArchiveLimits& limits = context_.options.state_limits.archive;
     if (!maker_) maker_ = std::make_unique<Maker>(dir(), limits, archived_upto());
     maker_->level = static_cast<int>(context_.options.settings.snapshot.compression);
@@ -277,12 +268,12 @@ void Compaction::drop_trimmed(Job& job, Index first_index) {
     archives.erase(archives.begin(), kept);
 }
 
-/// A trim has freed archives, and no snapshot is being taken that would let them go too. One that fails
-/// doesn't count: it may lack the space that they take.
+/// A trim has freed archives, and no snapshot is being taken that would let them go too. A snapshot that
+/// fails, or is taken on an almost full disk, does not count: it may need the space that they take.
 bool Compaction::can_release() const {
-    const bool taken = target_ && failures_ == 0;
+    const bool taken = target_ && failures_ == 0 && !is_disk_low();
     if (under_way_ || hold_ || taken || !newest_ || context_.now < release_at_) return false;
-    return newest_->archives.size() > 1 && newest_->archives.front().last() < applier_.state().first_index();
+    return newest_->archives.size() > 1 && newest_->archives.front().last() < first_retained();
 }
 
 /// Makes the same snapshot without them. Waiting for the next one could take forever: on a full disk no
@@ -294,7 +285,7 @@ void Compaction::release() {
     while (!was_released(*job->manifest)) ++job->manifest->revision;
     job->superseded = take_superseded();
     job->superseded.push_back(newest_name_);
-    drop_trimmed(*job, applier_.state().first_index());
+    drop_trimmed(*job, first_retained());
     keep_pinned(*job);
     committing_ = true;
     job->releases = true;
@@ -340,7 +331,7 @@ void Compaction::archived(Job& job) {
     uint64_t bytes = 0;
     for (const Slice& slice : job.entries) bytes += slice.size();
     const uint64_t yields = pace_.yields();
-    pace_.end(context_.now, bytes, log_now());
+    pace_.end(context_.now, std::max(bytes, job.log_bytes), log_now());
     context_.counters.archived_bytes += bytes;
     context_.counters.archive_yields += pace_.yields() - yields;
     for (const auto& info : job.made)
@@ -438,38 +429,6 @@ void Compaction::take_size(const snapshot::ArchiveInfo& archive) {
     const auto* known = snapshot::find_archive(newest_->archives, archive.first());
     if (known != nullptr && *known == archive)
         newest_->archives[static_cast<size_t>(known - newest_->archives.data())] = archive;
-}
-
-bool Compaction::let_go(Index upto) {
-    if (!newest_ || upto > newest_->at.index || upto >= applier_.state().first_index()) return false;
-    const raft::View view = replica_.core().view();
-    if (newest_->at.index > std::min(view.commit, view.durable)) return false;
-    if (wal_.droppable(newest_->at.index, 0).index < upto) return false;  // newer entries share its segment
-    return drops_all_ = drop_due_ = true;
-}
-
-/// The core hears of it before the files go. After a start the commit may not be known up to here yet.
-void Compaction::drop_segments() {
-    if (!newest_) {
-        drop_due_ = false;
-        return;
-    }
-    const raft::View view = replica_.core().view();
-    const auto& settings = context_.options.settings.snapshot;
-    uint64_t keep_bytes = settings.wal_keep_bytes;
-    drop_again_at_ = kNever;
-    if (pin_.held(context_.now)) {
-        keep_bytes = std::max(keep_bytes, settings.transfer_keep_bytes);
-        drop_again_at_ = pin_.until();
-    }
-    const LogPoint point = wal_.droppable(newest_->at.index, drops_all_ ? 0 : keep_bytes);
-    if (point.index > std::min(view.commit, view.durable)) return;
-    drop_due_ = drops_all_ = false;
-    if (point.index <= wal_.base().index) return;
-    replica_.step(context_.now, raft::ev::Compacted{point.id()});
-    // After a busy time as much becomes free at once; the next one needs it again.
-    wal_.drop_below(point, settings.wal_keep_bytes);
-    context_.log(LogLevel::debug, "segments_dropped")("upto", raw(point.index));
 }
 
 void Compaction::failed(const std::string& why) {

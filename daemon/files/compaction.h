@@ -43,8 +43,18 @@ public:
     /// The last tries failed: why. Empty: all is well.
     const std::string& trouble() const { return trouble_; }
     bool far_behind() const { return pace_.holds_back(); }
-    /// Bytes that the log may take before more of it is archived. Unlimited unless far_behind().
-    uint64_t room() const { return pace_.room(wal_.counters().bytes_written); }
+    /// Bytes that the log may take before more of it is archived. Unlimited unless far_behind() or
+    /// needs_remaining_space().
+    uint64_t room() const { return needs_remaining_space() ? 0 : pace_.room(wal_.counters().bytes_written); }
+    /// Returns true if the disk is almost full and a backlog of the log is being archived. The member then
+    /// accepts no entries, because they would take the space that the archives need.
+    bool needs_remaining_space() const;
+    /// If the open archive uses too much of this member's log files and should end, returns the index of the
+    /// entry before that archive.
+    std::optional<Index> oversized_after() const { return oversized_after_; }
+    /// Reports that the cluster has trimmed the archives before entry `first`, although this member has not
+    /// applied that trim. Its own copies of those archives are then removed.
+    void note_trim(Index first) { trimmed_before_ = std::max(trimmed_before_, first); }
     /// While held nothing new is begun, and another part may rename CURRENT.
     void hold(bool held) { hold_ = held; }
     bool held() const { return hold_ && !under_way_; }
@@ -89,11 +99,16 @@ private:
     void go_on();
     void read_more(Index first);
     void read_done(Index first, const wal::ReadResult& result);
-    void archive(std::vector<Slice> entries);
+    void archive(std::vector<Slice> entries, uint64_t log_bytes);
     void archived(Job& job);
     void commit();
     void committed(Job& job);
+    bool is_disk_low() const;
+    uint64_t backlog_limit() const;
+    void limit_log_size();
+    void check_open_archive();
     void drop_segments();
+    Index first_retained() const { return std::max(applier_.state().first_index(), trimmed_before_); }
     void failed(const std::string& why);
     void complain(const std::string& why);
     snapshot::SnapshotManifest manifest() const;
@@ -144,6 +159,8 @@ private:
     std::vector<snapshot::ArchiveInfo> resized_;  // repaired since the manifest under way was made
     std::map<Index, uint64_t> digests_;           // see state_digests()
     Index needed_from_{};                         // the first entry of the oldest archive that is needed
+    Index trimmed_before_{};                      // see note_trim()
+    std::optional<Index> oversized_after_;
     const TransferPin& pin_;
     bool under_way_ = false;   // a read or a job
     bool committing_ = false;  // it is the job that renames CURRENT

@@ -40,6 +40,7 @@ struct Compaction::Job {
     // archive
     std::unique_ptr<Maker> maker;
     std::vector<Slice> entries;
+    uint64_t log_bytes = 0;
     std::vector<snapshot::ArchiveInfo> made;
     // commit
     std::optional<snapshot::SnapshotManifest> manifest;

@@ -14,6 +14,7 @@ namespace {
 
 constexpr Duration kInstallAgainAfter = milliseconds(200);
 constexpr uint32_t kInstallAgainDoublings = 5;  // 0.2 s to 6.4 s between tries
+constexpr uint32_t kTooSlowAfter = 2;           // failed attempts
 constexpr size_t kUncheckedMax = 5;             // files that are here; beyond, none is fetched
 
 /// The newest configuration that a snapshot knows: the one in force where it ends.
@@ -44,7 +45,7 @@ struct Installer::Job {
     std::optional<snapshot::FetchedFile> arrival;
     bool finished = true;  // else it is to be run again
     io::Lane lane() const { return arrival ? arrival->lane() : io::Lane::transfer; }
-    // forget, commit: files that may be of no more use
+    // list, forget: files that may be of no more use
     std::vector<std::string> left;
     // commit; `path` and `name`: the fetched state, unless it was there already
     StateLimits limits;
@@ -73,6 +74,8 @@ struct Installer::Job {
     }
 
     Result<void> list(io::Files& files) {
+        // First free the space that earlier attempts use: the note may not fit otherwise.
+        left = snapshot::remove_stale_parts(files, dir, manifest);
         TRY_VOID(snapshot::note_incoming(files, dir, manifest));
         int failed = 0;
         const std::vector<std::string> names = files.list(dir, failed);
@@ -126,16 +129,16 @@ struct Installer::Job {
         }
         TRY_VOID(snapshot::put_in_force(files, dir, manifest));
         state.emplace(std::move(loaded));
-        left = snapshot::forget_incoming(files, dir);
         return {};
     }
 };
 
-Installer::Installer(Context& context, Replica& replica, Peers& peers, Applier& applier,
+Installer::Installer(Context& context, Replica& replica, const wal::Wal& wal, Peers& peers, Applier& applier,
                      Compaction& compaction, ChainWatch& chains)
     : Part(context),
       context_(context),
       replica_(replica),
+      wal_(wal),
       peers_(peers),
       applier_(applier),
       compaction_(compaction),
@@ -185,6 +188,14 @@ void Installer::begin_turn() {
     }
 }
 
+/// The note `incoming` stays until the log has durably followed the snapshot. After a crash, the note is what
+/// distinguishes an interrupted installation from a log that was rolled back.
+void Installer::end_turn() {
+    if (stage_ != Stage::resetting) return;
+    if (reset_at_ == kNever) reset_at_ = context_.world.clock.now();
+    if (wal_.oldest_unsynced().value_or(kNever) > reset_at_) forget();
+}
+
 Instant Installer::deadline() const {
     Instant at = fetch_.deadline();
     if (context_.dir.fetching) at = std::min(at, unwanted_at());
@@ -204,7 +215,12 @@ void Installer::ended(FileFetch::Ended&& ended) {
     switch (ended.how) {
         case How::manifest: return take_manifest(std::move(ended.text));
         case How::file: return arrived(std::move(ended.path));
-        case How::gone: return try_again("the source has a newer one");
+        case How::gone:
+            return try_again(
+                failures_ < kTooSlowAfter
+                    ? "the source has a newer one"
+                    : "the source keeps trimming files before they are fetched; the transfer must "
+                      "be faster than the appends ([snapshot] transfer_rate)");
         case How::lost: return try_again("the connection ended");
         case How::failed: return try_again(ended.text);
     }
@@ -226,6 +242,7 @@ void Installer::read_manifest(Job& job) {
     if (overtaken()) return give_up("the log is further already");
     if (!chains_.agrees(fetch_.source(), manifest_))
         return try_again("the source's archives differ from those here");
+    compaction_.note_trim(manifest_.begin().index + 1);
     manifest_.genesis_name = context_.dir.current.genesis_name;
     auto list = std::make_unique<Job>();
     list->what = Job::What::list;
@@ -265,6 +282,12 @@ void Installer::next_file() {
         return;
     }
     if (!fetch_.connected()) return try_again("the connection ended");
+    const uint64_t needed = bytes_to_fetch(missing_.back()) + context_.options.settings.log.disk_free_reserve;
+    if (const uint64_t free = context_.world.disk.free_bytes(); free < needed)
+        return try_again("not enough disk space: " + std::to_string(free) +
+                         " bytes are free, but the next file and "
+                         "[log] disk_free_reserve need " +
+                         std::to_string(needed));
     stage_ = Stage::fetching;
     fetch_.fetch(name_of(missing_.back()), parts_);
 }
@@ -316,10 +339,8 @@ void Installer::ran(std::unique_ptr<Job> done) {
     if (!done->finished && !done->error) return run(std::move(done));
     Job& job = *done;
     if (job.what == Job::What::check) return checked(job);
-    if (job.what == Job::What::forget) {
-        for (std::string& name : job.left) compaction_.came_back(std::move(name));
-        return;
-    }
+    for (std::string& name : job.left) compaction_.came_back(std::move(name));
+    if (job.what == Job::What::forget) return;
     if (job.what == Job::What::commit) applier_.pass_over_end({});
     if (job.error && job.error->code == Errc::too_new)
         fatal(ExitCode::too_new, job.error->what + " (hint: " + job.error->hint + ")");
@@ -332,7 +353,6 @@ void Installer::ran(std::unique_ptr<Job> done) {
 void Installer::committed(Job& job) {
     manifest_ = std::move(job.manifest);
     compaction_.installed(manifest_);
-    for (std::string& name : job.left) compaction_.came_back(std::move(name));
     compaction_.hold(false);
     replica_.install(context_.now, manifest_.at, configuration_of(manifest_), highest(manifest_.used_ids));
     if (applier_.state().applied() < manifest_.at.index) applier_.replace(std::move(*job.state));
@@ -341,7 +361,8 @@ void Installer::committed(Job& job) {
         "ms", (context_.now - began_at_).ns / 1'000'000);
     fetch_.hang_up();
     failures_ = 0;
-    stage_ = Stage::idle;
+    stage_ = Stage::resetting;
+    reset_at_ = kNever;
 }
 
 std::string Installer::name_of(size_t file) const {
@@ -351,6 +372,20 @@ std::string Installer::name_of(size_t file) const {
 /// As large as the source's.
 uint64_t Installer::bytes_of(size_t file) const {
     return file == kStateFile ? manifest_.state.bytes : manifest_.archives[file].file_bytes;
+}
+
+/// Returns the size of the file, less the part of it that an earlier attempt has fetched.
+uint64_t Installer::bytes_to_fetch(size_t file) const {
+    const std::string prefix = name_of(file) + ".";
+    const auto part = parts_.lower_bound(prefix);
+    const bool is_begun = part != parts_.end() && part->first.starts_with(prefix);
+    return bytes_of(file) - (is_begun ? std::min(part->second, bytes_of(file)) : 0);
+}
+
+void Installer::forget() {
+    auto job = std::make_unique<Job>();
+    job->what = Job::What::forget;
+    submit(std::move(job), Stage::idle);
 }
 
 void Installer::try_again(std::string_view why) {
@@ -369,18 +404,17 @@ void Installer::give_up(std::string_view why) {
     fetch_.hang_up();
     failures_ = 0;
     context_.dir.fetching = false;
-    auto job = std::make_unique<Job>();
-    job->what = Job::What::forget;
-    submit(std::move(job), Stage::idle);
+    forget();
     context_.log(LogLevel::info, "snapshot_unneeded")("why", why);
 }
 
 std::optional<Installer::Progress> Installer::progress() const {
-    if (stage_ == Stage::idle) return std::nullopt;
+    if (stage_ == Stage::idle || stage_ == Stage::resetting) return std::nullopt;
     const Index at = stage_ < Stage::listing ? wanted_.at.index : manifest_.at.index;
     Progress progress{at, wanted_.from, missing_.size() + unchecked_, bytes_done_, bytes_total_, {}};
     if (stage_ == Stage::fetching) progress.bytes += fetch_.file_bytes_written();
-    if (stage_ == Stage::waiting || stage_ == Stage::holding) progress.why = failure_;
+    if (stage_ == Stage::waiting || stage_ == Stage::holding || failures_ > kTooSlowAfter)
+        progress.why = failure_;
     return progress;
 }
 

@@ -20,8 +20,8 @@ namespace raftd::daemon {
 
 class Installer final : public Part {
 public:
-    Installer(Context& context, Replica& replica, Peers& peers, Applier& applier, Compaction& compaction,
-              ChainWatch& chains);
+    Installer(Context& context, Replica& replica, const wal::Wal& wal, Peers& peers, Applier& applier,
+              Compaction& compaction, ChainWatch& chains);
     ~Installer() override;
 
     /// The leader offers a snapshot, again and again until its log reaches this one.
@@ -30,6 +30,7 @@ public:
     void frame(io::ConnId conn, const io::Frame& frame) { fetch_.frame(conn, frame); }
     Instant deadline() const override;
     void begin_turn() override;  // goes on with what has become possible
+    void end_turn() override;
 
     /// The snapshot being installed, for status; nothing when there is none.
     struct Progress {
@@ -47,7 +48,7 @@ private:
     static constexpr size_t kStateFile = SIZE_MAX;
     // waiting: for a link to the source, for the time of the next try, or for what the last one left to be
     // checked. manifest: it is being fetched; reading: and parsed. checking: nothing is fetched until a file
-    // that is here was checked.
+    // that is here was checked. resetting: the snapshot is installed, but the log has not been synced since.
     enum class Stage : uint8_t {
         idle,
         waiting,
@@ -57,7 +58,8 @@ private:
         fetching,
         checking,
         holding,
-        committing
+        committing,
+        resetting
     };
     struct Job;
 
@@ -69,6 +71,8 @@ private:
     void next_file();
     std::string name_of(size_t file) const;
     uint64_t bytes_of(size_t file) const;
+    uint64_t bytes_to_fetch(size_t file) const;
+    void forget();
     void arrived(std::string path);
     void checked(const Job& job);
     void commit();
@@ -84,6 +88,7 @@ private:
 
     Context& context_;
     Replica& replica_;
+    const wal::Wal& wal_;
     Peers& peers_;
     Applier& applier_;
     Compaction& compaction_;
@@ -99,6 +104,7 @@ private:
     std::map<std::string, uint64_t> parts_;
     std::string state_path_;  // of the fetched state; empty: it was there under its name
     Instant began_at_{};
+    Instant reset_at_ = kNever;                  // the log's writes up to this time complete the installation
     uint64_t bytes_total_ = 0, bytes_done_ = 0;  // of the missing files, and of those that are here now
     std::string failure_;                        // of the last try
 };

@@ -247,7 +247,7 @@ void Verifier::read_done(const wal::ReadResult& result) {
         while (const EntryHeader* header = cursor.next()) before_next_ = point_after(*header);
         report_.entries += result.last - result.first + 1;
         next_ = result.last + 1;
-        return paced(result.entries.size());
+        return paced(result.file_bytes);
     }
     paced(kVerifiedAtOnceBytes);
     if (result.code == wal::ReadCode::gone) {  // segments were let go meanwhile

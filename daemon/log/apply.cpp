@@ -42,6 +42,16 @@ void check_known(const EntryHeader& header, ByteView body) {
                                  "members run, then start this one again)");
 }
 
+/// Exits if the entry does not continue the history that the state has applied.
+void check_continues(const LogPoint& applied, const EntryHeader& header) {
+    const EntryFault fault = check_follows(applied, header);
+    if (fault == EntryFault::none) return;
+    fatal(ExitCode::diverged, "entry " + std::to_string(header.index) +
+                                  " does not follow the entries that this member has applied (" +
+                                  text_of(fault) +
+                                  ") (hint: compare the members with raftctl verify before you continue)");
+}
+
 /// Presents the complete content of the state as a read-only store, so that a snapshot's state file can be
 /// written whether or not `state/` works.
 class ContentView final : public snapshot::Store {
@@ -143,6 +153,7 @@ void Applier::apply(ByteView entries, Index upto) {
     EntryCursor cursor(entries);
     while (const EntryHeader* header = cursor.next()) {
         if (Index{header->index} > upto) return;
+        check_continues(state_.point(), *header);
         if (header->kind != EntryKind::batch) check_known(*header, cursor.body());
         if (context_.options.simulated && header->kind == EntryKind::command)
             check_expiry(*header, cursor.body());
@@ -163,7 +174,7 @@ void Applier::apply(ByteView entries, Index upto) {
 void Applier::note_archive_end(const EntryHeader& header, ByteView body) {
     const bool behind_newest = state_.applied() > context_.dir.base.index;
     if (state_.applied() == end_passed_over_ || maker_ == nullptr || !behind_newest) return;
-    if (is_cut(header, body)) {
+    if (is_awaited_cut(header, body)) {
         cut_at_ = state_.applied();
         end_due_at_ = context_.now;
     } else if (!end_) {

@@ -19,6 +19,7 @@ struct LoadedState {
     State state;
     std::unique_ptr<snapshot::Store> store;  // nothing: it is to be made again
     Index stored{};                          // up to where it holds `state`
+    Index committed{};  // the store had applied the log up to here, even if it is not used
 };
 /// What a start has at hand before there is a node.
 struct Start {
@@ -31,8 +32,8 @@ struct Start {
 /// Opens the store and takes its state, if it is this directory's and fits the log. Else begins with the
 /// newest snapshot's state, or that of the genesis. Logs which. Blocking. Called at a start, before there is
 /// a core: member ids are never reused, and only the state knows those whose configurations have left the
-/// log.
-LoadedState load_state(const Start& start, wal::Wal& wal, const LogPoint& log_end);
+/// log. Returns Errc::damaged if the store has applied an entry that the log no longer contains.
+Result<LoadedState> load_state(const Start& start, wal::Wal& wal, const LogPoint& log_end);
 
 /// The end of an archive, and what a snapshot that ends there says of the state.
 struct StatePoint {
@@ -60,6 +61,8 @@ public:
         return std::max(reader_.hangs_for(),
                         state_.applied() < upto_ ? context_.now - moved_at_ : Duration{});
     }
+    /// Returns true while committed entries wait to be applied, or a state is being saved.
+    bool is_busy() const { return state_.applied() < upto_ || end_ || job_under_way_; }
     /// Applies up to `upto` = min(committed, durable here), as far as a turn goes, and writes to the store
     /// what is due. True when there is more to do: run another turn at once.
     bool turn(Index upto);

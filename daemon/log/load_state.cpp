@@ -12,8 +12,6 @@ namespace {
 constexpr auto kArchivesAgainMax = 2;
 constexpr uint64_t kQuietEntries = 100;  // that elections leave behind
 
-using snapshot::StoreMark;
-
 /// The log's point after `index`, read from files if need be.
 Result<LogPoint> log_at(wal::Wal& wal, const LogPoint& log_end, Index index) {
     if (index == log_end.index) return log_end;
@@ -24,20 +22,29 @@ Result<LogPoint> log_at(wal::Wal& wal, const LogPoint& log_end, Index index) {
     return point_after(*cursor.next());
 }
 
-/// Why a store's content isn't the state of this log; nothing when it is.
-std::optional<std::string> misfit(const Start& start, const StoreMark& mark, wal::Wal& wal,
-                                  const LogPoint& log_end) {
+/// Returns the point up to which the store has applied this member's log. Returns Errc::not_found if the
+/// store is empty, and Errc::conflict if it belongs to another data directory or is older than the snapshot.
+Result<LogPoint> applied_by(const Start& start, const snapshot::Store& store) {
+    TRY(mark, store.mark());
+    if (!mark) return error(Errc::not_found, "there was none");
     const auto& identity = start.dir.identity;
-    if (mark.cluster_id != identity.cluster_id) return "it is of cluster " + to_hex(mark.cluster_id);
-    if (mark.incarnation != identity.incarnation) return "it is of another member, or of a lost disk";
-    const std::string at = std::to_string(raw(mark.applied.index));
-    if (mark.applied.index > log_end.index) return "it stands at entry " + at + ", behind the end of the log";
-    if (mark.applied.index < start.dir.base.index)
-        return "it stands at entry " + at + ", before the newest snapshot";
-    Result<LogPoint> point = log_at(wal, log_end, mark.applied.index);
-    if (!point) return point.error().what;
-    if (*point != mark.applied) return "the log has another entry " + at;
-    return std::nullopt;
+    if (mark->cluster_id != identity.cluster_id)
+        return error(Errc::conflict, "it is of cluster " + to_hex(mark->cluster_id));
+    if (mark->incarnation != identity.incarnation)
+        return error(Errc::conflict, "it is of another member, or of a lost disk");
+    if (mark->applied.index < start.dir.base.index)
+        return error(Errc::conflict, "it stands at entry " + std::to_string(raw(mark->applied.index)) +
+                                         ", before the newest snapshot");
+    return mark->applied;
+}
+
+/// Only committed and synced entries are applied, so a store that contradicts the log proves data loss.
+Error lost_entries(const Start& start, const LogPoint& applied, const std::string& contradiction) {
+    return error(Errc::damaged,
+                 start.dir.path + "/wal: state/ has applied entry " + std::to_string(raw(applied.index)) +
+                     " (LSN " + std::to_string(raw(applied.lsn_next) - 1) + "), but " + contradiction +
+                     "; the log is corrupt, or an older copy was put back",
+                 wal::kLostEndHint);
 }
 
 /// The state of the newest snapshot, or of the genesis.
@@ -61,14 +68,6 @@ State base_state(const Start& start) {
               start.dir.identity.name + " --local gives this member a new data directory)");
 }
 
-Result<State> take_state(const Start& start, const snapshot::Store& store, wal::Wal& wal,
-                         const LogPoint& log_end) {
-    TRY(mark, store.mark());
-    if (!mark) return error(Errc::not_found, "there was none");
-    if (auto why = misfit(start, *mark, wal, log_end)) return error(Errc::conflict, *why);
-    return State::load(start.options.state_limits, store);
-}
-
 /// An archive has ended that no snapshot has. It is made when the state stands at that entry, and this one
 /// has passed it. To apply many archives again takes long, and the next one that ends does as well, unless
 /// nobody writes any more.
@@ -84,11 +83,18 @@ bool passed_a_snapshot(const Start& start, const State& state, const LogPoint& l
 
 }  // namespace
 
-LoadedState load_state(const Start& start, wal::Wal& wal, const LogPoint& log_end) {
+Result<LoadedState> load_state(const Start& start, wal::Wal& wal, const LogPoint& log_end) {
     snapshot::StoreMaker* maker = start.options.store;
-    if (maker == nullptr) return {base_state(start), nullptr};
+    if (maker == nullptr) return LoadedState{base_state(start), nullptr};
     auto store = maker->open();
-    Result<State> taken = store ? take_state(start, **store, wal, log_end) : store.error();
+    const Result<LogPoint> applied = store ? applied_by(start, **store) : store.error();
+    if (applied && applied->index > log_end.index)
+        return lost_entries(start, *applied, "the log ends at entry " + std::to_string(raw(log_end.index)));
+    const Result<LogPoint> logged = applied ? log_at(wal, log_end, applied->index) : applied;
+    if (logged && *logged != *applied)
+        return lost_entries(start, *applied, "the log has another entry there");
+    const Index committed = logged ? logged->index : Index{};
+    Result<State> taken = logged ? State::load(start.options.state_limits, **store) : logged.error();
     if (taken && taken->feature_level() > feature_level_max())
         fatal(ExitCode::too_new,
               "the cluster's feature level is " + std::to_string(taken->feature_level()) +
@@ -99,18 +105,17 @@ LoadedState load_state(const Start& start, wal::Wal& wal, const LogPoint& log_en
         if (Result<State> before = state_of_snapshot(start)) {
             start.log(LogLevel::info, "state_rebuilt")("why", "an archive has ended that no snapshot has")(
                 "from", raw(start.dir.base.index))("log_end", raw(log_end.index));
-            return {std::move(*before), nullptr};
+            return LoadedState{std::move(*before), nullptr, Index{}, committed};
         }
     if (taken) {
         start.log(LogLevel::info, "state_loaded")("applied", raw(taken->applied()))(
             "producers", taken->producers())("log_end", raw(log_end.index));
-        const Index stored = taken->applied();
-        return {std::move(*taken), std::move(*store), stored};
+        return LoadedState{std::move(*taken), std::move(*store), committed, committed};
     }
     start.log(LogLevel::info, "state_rebuilt")("why", taken.error().what)("from", raw(start.dir.base.index))(
         "log_end", raw(log_end.index));
     const bool empty = store && taken.error().code == Errc::not_found;
-    return {base_state(start), empty ? std::move(*store) : nullptr};
+    return LoadedState{base_state(start), empty ? std::move(*store) : nullptr, Index{}, committed};
 }
 
 }  // namespace raftd::daemon

@@ -41,8 +41,8 @@ void ArchiveBounds::reckon_next_cut() {
     uint64_t early = 0, last_ms = 0;
     for (size_t i = 1; i < marks_.size(); ++i) {
         const ArchiveMark &mark = marks_[i - 1], &next = marks_[i];
-        if (next.bytes_before - mark.bytes_before >= limits_.bytes ||
-            next.first - mark.first >= limits_.entries)
+        const uint64_t bytes = next.bytes_before - mark.bytes_before, entries = next.first - mark.first;
+        if (bytes >= limits_.bytes || entries >= limits_.entries || limits_.can_fill_log(bytes, entries))
             continue;
         ++early;
         last_ms = next.timestamp_ms;

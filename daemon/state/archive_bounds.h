@@ -38,6 +38,15 @@ struct ArchiveLimits {
     uint64_t entries = 262'144;
     uint64_t marks_max =
         16'384;  // kept in memory; of more, every second one of all but the open is forgotten
+    /// The leader ends an archive early when its entries use this many bytes of any member's log files. Block
+    /// usage differs between members, so this limit is not part of the replicated state.
+    uint64_t log_bytes = 96u << 20;
+
+    /// Returns true if this many entries can reach `log_bytes`. In the worst case, each entry is padded to a
+    /// whole block and followed by a closing marker.
+    bool can_fill_log(uint64_t entry_bytes, uint64_t entry_count) const {
+        return entry_bytes + entry_count * (8u << 10) >= log_bytes;
+    }
     bool operator==(const ArchiveLimits&) const = default;
 };
 
@@ -58,6 +67,7 @@ public:
     /// The log time from which a `cut` may be proposed; the leader keeps to it. Archives that ended early
     /// stay as long as their records, so the more there are, the longer the next one has to wait: a client
     /// that asks all day gets 1,300 of them, one that asks all year 30,000. Once an hour is never too often.
+    /// Archives that can fill the log (ArchiveLimits::can_fill_log) do not count as early.
     uint64_t next_cut_ms() const { return next_cut_ms_; }
     /// Records in the open archive; `applied`: as add() was given last.
     uint64_t open_records(const LogPoint& applied) const {

@@ -39,4 +39,8 @@ bool is_cut(const EntryHeader& header, ByteView body) {
     return header.kind == EntryKind::command && decode_command(body).request().has_take_snapshot();
 }
 
+bool is_awaited_cut(const EntryHeader& header, ByteView body) {
+    return is_cut(header, body) && decode_command(body).trim_reason() != pb::Command::BYTES;
+}
+
 }  // namespace raftd::daemon

@@ -24,5 +24,8 @@ bool is_known(const pb::Command& command);
 bool is_within_bounds(const pb::Command& command);
 /// Whether the entry asks for the archive to end with it.
 bool is_cut(const EntryHeader& header, ByteView body);
+/// Returns true if the entry is a cut that a client or the age limit requested. A cut that only limits the
+/// size of the write-ahead log is treated like the regular end of an archive.
+bool is_awaited_cut(const EntryHeader& header, ByteView body);
 
 }  // namespace raftd::daemon

@@ -102,8 +102,9 @@ public:
 
     /// Nothing when the parts contradict each other.
     std::optional<State> finish(const StateLimits& limits, const LogPoint& applied) {
-        if (!header_ || !(limits_of(*header_) == limits) || producers_.size() > limits.producers_max ||
-            configs_.size() > kConfigsKept || (!configs_.empty() && configs_.rbegin()->first > applied.index))
+        if (!header_ || !(limits_of(*header_, limits.archive.log_bytes) == limits) ||
+            producers_.size() > limits.producers_max || configs_.size() > kConfigsKept ||
+            (!configs_.empty() && configs_.rbegin()->first > applied.index))
             return std::nullopt;
         State state(limits, applied, header_->feature_level);
         state.used_ids_ = std::move(used_);
@@ -115,12 +116,13 @@ public:
     }
 
 private:
-    static StateLimits limits_of(const StateHeader& header) {
+    /// `log_bytes` is not stored, because it does not affect the state.
+    static StateLimits limits_of(const StateHeader& header, uint64_t log_bytes) {
         return {header.producers_max,
                 header.answers_each_max,
                 header.answers_all_max,
                 header.producer_idle_ms,
-                {header.archive_bytes_max, header.archive_entries_max, header.archive_marks_max},
+                {header.archive_bytes_max, header.archive_entries_max, header.archive_marks_max, log_bytes},
                 {header.cursors_max, header.checkpoints_max, header.uploads_max, header.upload_distance},
                 header.names_max};
     }
@@ -149,7 +151,7 @@ private:
     }
 
     bool put_retained(State& state) {
-        Retained retained(limits_of(*header_).retain, Lsn{}, header_->feature_level);
+        Retained retained(state.limits_.retain, Lsn{}, header_->feature_level);
         for (const auto& [key, value] : retained_)
             if (!retained.take(key, value)) return false;
         if (!retained.fits(state.point_, state.archives_.bytes_total())) return false;

@@ -51,6 +51,38 @@ class Directories(unittest.TestCase):
             load.progress()
             load.finish()
 
+    def test_the_end_of_the_log_is_corrupt(self):
+        with Cluster(3) as cluster:
+            cluster.run("stop", "n3")
+            cluster.run("append", "--no-producer", "paid")
+            cluster.run("stop")
+            data = cluster.folder / "n2" / "data"
+            segment = data / "wal" / "0000000000000001.wal"
+            with open(segment, "r+b") as file:
+                file.seek(file.read().index(b"paid") // 4096 * 4096)
+                file.write(os.urandom(16 * 4096))
+            self.assertIn("member replace", self.refused(cluster, "n2", 21))
+            self.assertIn("it was synced up to", cluster.run("fsck", "n2", check=8).stdout)
+            recovered = cluster.run("recover", "--force-new-cluster", "n2", "--dry-run")
+            self.assertIn("another member may still have the missing records", recovered.stderr)
+            cluster.run("start", "n1", "n3")
+            cluster.run("append", "other")
+            self.assertEqual([text for _, text in cluster.records("n3")], ["paid", "other"])
+
+    def test_only_the_log_is_put_back(self):
+        with Cluster(1) as cluster:
+            data = cluster.folder / "n1" / "data"
+            cluster.run("append", "a", "b", "c")
+            copy(data, cluster.work / "old")
+            cluster.run("append", "d", "e", "f")
+            cluster.run("stop")
+            shutil.rmtree(data / "wal")
+            copy(cluster.work / "old" / "wal", data / "wal")
+            self.assertIn("(LSN 6)", self.refused(cluster, "n1", 21))
+            shutil.copy(cluster.work / "old" / "boots", data)
+            self.assertIn("state/ has applied", cluster.run("fsck", "n1", "--repair", check=8).stdout)
+            self.assertIn("state/ has applied", self.refused(cluster, "n1", 21, but="state"))
+
     def test_log_removed(self):
         with Cluster(3) as cluster, Load(cluster, writer_type=PacedWriter) as load:
             follower, data = self.settle(cluster, load)

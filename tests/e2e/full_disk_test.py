@@ -21,10 +21,10 @@ class SlowWriter(Writer):
 
 
 class FullDisk(unittest.TestCase):
-    def cluster(self, **options):
+    def cluster(self, nodes=3, **options):
         if why_no_mounts():
             self.skipTest(f"NOT TESTED: full disks ({why_no_mounts()})")
-        cluster = SmallDisks(3, **options).__enter__()
+        cluster = SmallDisks(nodes, **options).__enter__()
         self.addCleanup(lambda: cluster.__exit__(None, None, None))
         if not cluster.possible:
             self.skipTest(f"NOT TESTED: full disks on {cluster.kind} (no such file system can be mounted here)")
@@ -70,6 +70,12 @@ class FullDisk(unittest.TestCase):
         events = cluster.run("events", full, "-n", 200).stdout
         for word in ("alarm_raised alarm=disk_full", "alarm_cleared alarm=disk_full"):
             self.assertIn(word, events)
+
+    def test_single_small_appends_do_not_fill_the_disk(self):
+        """Each append takes a 4 KiB block, so these 3 MB of records pass through 117 MiB of log files."""
+        cluster = self.cluster(nodes=1)
+        cluster.run("append", "--batch", 1, "--in-flight", 1, "-q", stdin=("x" * 100 + "\n") * 30_000)
+        self.assertEqual(cluster.alarms("n1"), [])
 
     def test_doctor_names_what_it_sees(self):
         cluster = self.cluster()

@@ -60,7 +60,8 @@ public:
         write(log.records(1, 4));
         return write(log.cut());
     }
-    LoadedState load() { return load_state({*events_, files(), options, dir}, *rig.wal, end); }
+    Result<LoadedState> try_load() { return load_state({*events_, files(), options, dir}, *rig.wal, end); }
+    LoadedState load() { return try_load().value(); }
     void start() { applier.emplace(*context, *reader, options.store, load()); }
     /// The disk does all that it was asked for; what was read is passed on.
     void settle() {

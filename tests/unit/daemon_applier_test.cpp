@@ -171,8 +171,9 @@ TEST_F(Applying, AStoreOfAnotherClusterOrAnotherLogIsNotTaken) {
     LogParts other;
     other.store.copy_from(store);
     other.write(other.log.open("mail"));
-    EXPECT_EQ(other.load().state.applied(), Index{});
-    EXPECT_TRUE(other.has_logged("the log has another entry 1")) << other.logged;
+    const Result<LoadedState> refused = other.try_load();
+    ASSERT_FALSE(refused);
+    EXPECT_NE(refused.error().what.find("the log has another entry there"), std::string::npos);
 }
 
 // No snapshot has these archives. To apply many of them again makes a start slow, and the next one that ends

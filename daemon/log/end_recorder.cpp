@@ -1,0 +1,74 @@
+#include "daemon/log/end_recorder.h"
+
+#include <algorithm>
+
+#include "wal/create.h"
+#include "wal/scan.h"
+
+namespace raftd::daemon {
+namespace {
+
+struct RecordEndJob {
+    std::string directory;
+    snapshot::Boots boots;
+    Result<void> result{};
+
+    void run(io::Files& files) noexcept {
+        // Do not recreate the file in a data directory that is being deleted.
+        const std::string path = directory + "/boots";
+        const int failed = wal::OpenFile(files, path, io::OpenMode::read).error();
+        result = failed != 0 ? wal::io_error(path, "open", failed)
+                             : snapshot::write_boots(files, directory, boots);
+    }
+};
+
+}  // namespace
+
+DurableEnd EndRecorder::current() const {
+    DurableEnd end = wal_.durable_end();
+    // Only entries that are committed and synced on this member are applied.
+    end.commit = std::max(recorded_.commit, state_.applied());
+    return end;
+}
+
+/// If the data directory was removed, its path may belong to another member by now.
+bool EndRecorder::is_outdated() const {
+    return current() != recorded_ && !wal_.removed() && context_.world.disk.is_there();
+}
+
+void EndRecorder::end_turn() {
+    if (due_at_ == kNever && !is_writing_ && is_outdated()) due_at_ = context_.now + kDelay;
+    if (is_writing_ || context_.now < due_at_) return;
+    due_at_ = kNever;
+    if (is_outdated()) write();
+}
+
+bool EndRecorder::flush() {
+    if (is_writing_) return false;
+    if (!is_outdated() || (is_flushing_ && has_failed_)) return true;
+    is_flushing_ = true;
+    write();
+    return false;
+}
+
+/// Peers writes the same file on the same lane, so a newer content is never overwritten by an older one.
+void EndRecorder::write() {
+    context_.dir.boots.durable_end = current();
+    is_writing_ = true;
+    context_.world.worker.submit(
+        io::Lane::state, std::make_unique<RecordEndJob>(RecordEndJob{context_.dir.path, context_.dir.boots}),
+        [this](std::unique_ptr<RecordEndJob> job) {
+            is_writing_ = false;
+            if (job->result)
+                recorded_ = *job->boots.durable_end;
+            else if (!has_failed_)
+                context_.log(LogLevel::warn, "durable_end_failed")("why", job->result.error().what);
+            has_failed_ = !job->result;
+        });
+}
+
+void EndRecorder::add_alarms(std::vector<std::string>& alarms) const {
+    if (has_failed_ && is_outdated()) alarms.emplace_back("durable_end");
+}
+
+}  // namespace raftd::daemon

@@ -1,0 +1,46 @@
+// Records the durable end of the log in `boots` shortly after it changes and at shutdown. The write runs in a
+// background job, so no append waits for it (decision 0025). Loop thread only.
+#pragma once
+
+#include "daemon/context.h"
+#include "daemon/state/state.h"
+#include "wal/wal.h"
+
+namespace raftd::daemon {
+
+class EndRecorder final : public Part {
+public:
+    /// The delay between a change of the log and its record, and between attempts after a failure.
+    static constexpr Duration kDelay = seconds(1);
+
+    EndRecorder(Context& context, const wal::Wal& wal, const State& state)
+        : Part(context),
+          context_(context),
+          wal_(wal),
+          state_(state),
+          recorded_(*context.dir.boots.durable_end) {}
+
+    void end_turn() override;
+    Instant deadline() const override { return is_writing_ ? kNever : due_at_; }
+    void add_alarms(std::vector<std::string>& alarms) const override;
+
+    /// Records the current end without the delay. Returns true once it is recorded or the attempt has failed.
+    /// Call this in every turn of a shutdown until it returns true.
+    bool flush();
+
+private:
+    DurableEnd current() const;
+    bool is_outdated() const;
+    void write();
+
+    Context& context_;
+    const wal::Wal& wal_;
+    const State& state_;
+    DurableEnd recorded_;
+    Instant due_at_ = kNever;
+    bool is_writing_ = false;
+    bool has_failed_ = false;  // the last attempt
+    bool is_flushing_ = false;
+};
+
+}  // namespace raftd::daemon
