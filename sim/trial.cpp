@@ -33,6 +33,7 @@ public:
 
 private:
     void set_up();
+    void set_retention();
     void live_before();
     void live_through_faults();
     void converge(const std::set<uint32_t>& core, const char* what);
@@ -98,7 +99,20 @@ void Trial::set_up() {
     progress_ = std::make_unique<Progress>(run_, *cluster_, clients_, knobs_.rate_spread);
     for (uint32_t i = 1; i <= cluster_->count(); ++i)
         cluster_->start_in(i, Duration{static_cast<int64_t>(kernel_.random.below(500'000'000))});
+    if (knobs_.retention_bytes != 0) set_retention();
     for (auto& client : clients_) client->start();
+}
+
+void Trial::set_retention() {
+    ControlCall call(kernel_, run_.network, 197);
+    call.begin(cluster_->settled_addresses());
+    pb::Request request;
+    request.mutable_change_retention()->set_bytes(knobs_.retention_bytes);
+    call.ask(request);
+    wait_for(knobs_.cluster.election_timeout * kHealWithin, "the retention policy cannot be set", [&] {
+        const std::optional<pb::Answer> answer = call.asking() ? std::nullopt : call.take();
+        return answer && answer->has_retained();
+    });
 }
 
 /// The cluster is restored from the backup of another, whose clients go on and don't know of it.
@@ -297,6 +311,8 @@ void Trial::run() {
     for (auto& client : clients_) client->set_appending(false);
     cluster_->comes_back = false;
     std::set<uint32_t> core = faults_->heal_core();
+    if (knobs_.churn && knobs_.damage && faults_->is_majority_lost())
+        return reached_.hit(Reach::majority_corrupt);
     converge(core, "after healing a majority");
     read_whole(core);
     // A numbered append is sent again to the new leader. The rest waits for the member that may have it, as
@@ -354,6 +370,7 @@ void Trial::collect() {
     if (churn_ != nullptr) result.changes = churn_->totals();
     const NetTotals& net = result.net = run_.network.totals;
     reached_.hit(Reach::client_frame_doubled, net.appends_doubled);
+    reached_.hit(Reach::lookup_failed, net.unresolved);
     reached_.hit(Reach::frame_corrupted, net.corrupted);
     reached_.hit(Reach::frame_stray, net.doubled + net.reordered);
     reached_.hit(Reach::connection_timed_out, net.timed_out);

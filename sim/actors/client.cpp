@@ -109,7 +109,7 @@ bool SimClient::submit(Instant, bool probe) {
     for (uint32_t i = 0; i < count; ++i) {
         auto bytes = random_.between(Ledger::kBytesMin, std::max(Ledger::kBytesMin, load_.bytes_max));
         MutableBytes record(scratch_.data() + size_t{i} * load_.bytes_max, bytes);
-        Ledger::encode({number_, first.seq + i}, record);
+        Ledger::encode({number_, first.seq + i}, record, load_.is_incompressible);
         views[i] = record;
     }
     if (session_->submit(client::Batch::of({views.data(), count})) == 0) return false;

@@ -30,6 +30,7 @@ struct ClientLoad {
     /// returns.
     bool comes_and_goes = false;
     bool damage = false;  // members and frames may be damaged: a tail may end with that
+    bool is_incompressible = false;
 };
 
 class SimClient : public io::Handler, public RunActor {

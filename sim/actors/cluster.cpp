@@ -7,11 +7,6 @@
 #include "wal/wal.h"
 
 namespace raftd::sim {
-namespace {
-
-constexpr uint64_t kRecordBytesMax = 32u << 10;  // no client here makes larger ones
-
-}  // namespace
 
 void Trace::line(Instant at, std::string_view who, std::string_view text) {
     if (!on) return;
@@ -72,8 +67,15 @@ void Cluster::add_machine(const std::string& member_name, Incarnation incarnatio
     member.incarnation = incarnation;
     member.peer = name_of(count()) + ":7001";
     truth_.log_time.add(member.clock);
+    reset_disk(count());
     if (options_.certified)
         network_.certificates[count()] = {.cluster = manifest_.cluster_id, .member = NodeId{count()}};
+}
+
+void Cluster::reset_disk(uint32_t member) {
+    storage(member).set_capacity(options_.disk_bytes);
+    disk(member) = DiskModel{};
+    disk(member).read_bytes_per_second = options_.read_bytes_per_second;
 }
 
 Cluster::~Cluster() { network_.watcher = nullptr; }
@@ -217,6 +219,7 @@ daemon::NodeOptions Cluster::node_options(uint32_t number) const {
     options.settings.log.segment_bytes = options_.segment_bytes;
     options.settings.log.buffer_bytes = options_.buffer_bytes;
     options.settings.snapshot.wal_keep_bytes = options_.wal_keep_bytes;
+    options.settings.snapshot.transfer_keep_bytes = options_.transfer_keep_bytes;
     options.settings.snapshot.transfer_rate = options_.transfer_rate;
     options.settings.log.disk_free_min = options_.segment_bytes * options_.disk_free_min;
     options.settings.log.scrub_rate = options_.scrub_rate;
@@ -318,6 +321,7 @@ void Cluster::put_back(uint32_t number, const SimStorage& image) {
     cut_power(number, CrashPolicy::lose_all());
     Member& member = *members_[number];
     member.storage = image;
+    member.store.delete_all();  // a newer store would reveal the rollback before any peer could
     member.stale = true;
     truth_.put_back(number);
     trace(number, "has an old image of its disk");
@@ -369,12 +373,25 @@ void Cluster::note_end(uint32_t number, Member& member, ExitCode code) {
     if (member.lost) trace(number, "is lost");
 }
 
+/// Restarts the member and checks its disk soon after, while the killed process's last changes may be
+/// unsynced.
+void Cluster::killed_inside_job(uint32_t number) {
+    reached_.hit(Reach::killed_inside_job);
+    members_[number]->storage.fault = nullptr;
+    kill(number);
+    start_in(number, milliseconds(10));
+    for (const Duration wait : {milliseconds(30), milliseconds(300)})
+        kernel_.schedule_in(wait, actor_, audit_member, number);
+}
+
 /// The process ended itself, or didn't start.
 void Cluster::ended(uint32_t number) {
     Member& member = *members_[number];
     std::optional<Error> refused = member.process->refused;
     ProcessEnded why = refused ? ProcessEnded(ProcessEnded::fatal, code_of(*refused), refused->what)
                                : *member.process->machine.ended();
+    if (why.kind == ProcessEnded::power && member.storage.revive_after_kill())
+        return killed_inside_job(number);
     trace(number, std::string("ended: ") + why.what());
     member.last_end = why.why;
     if (why.kind == ProcessEnded::check)
@@ -394,72 +411,12 @@ void Cluster::ended(uint32_t number) {
         start_in(number, milliseconds(50) + Duration{static_cast<int64_t>(random_.below(2'000'000'000))});
 }
 
-/// What grows with load stays within its setting and one batch.
-void Cluster::check_use(uint32_t number, const daemon::Node& node) const {
-    const daemon::Node::Use use = node.use();
-    auto bounded = [&](const char* what, uint64_t bytes, uint64_t bound) {
-        if (bytes > bound)
-            throw Violation(Ending::correctness, name_of(number) + " holds " + std::to_string(bytes) +
-                                                     " bytes of " + what + ", over its bound of " +
-                                                     std::to_string(bound));
-    };
-    const uint64_t batch = options_.batch_bytes_max + kRecordBytesMax;
-    bounded("admitted appends", use.admitted, options_.append_queue_bytes_max + batch);
-    bounded("the log buffer", use.buffer, options_.buffer_bytes + use.not_durable + use.run_max + batch);
-    bounded("entries in flight", use.in_flight, options_.in_flight_bytes_max + batch);
-    // A false alarm would stop compaction for an hour.
-    if (node.says_members_differ())
-        throw Violation(Ending::correctness, name_of(number) + " says that members differ: " + node.dump());
-}
-
-void Cluster::audit_perhaps(uint32_t number, double chance) {
-    const auto names = static_cast<double>(members_[number]->storage.names());
-    if (random_.chance(chance * 16 / (16 + names))) audit(number);
-}
-
-/// The snapshot in force can be read, and says whether it lacks archives that its own state counts on.
-void Cluster::check_whole(uint32_t number, io::Files& files) const {
-    auto saved = snapshot::Saved::open_folder(files, std::string(kDataDir) + "/snapshot");
-    auto file = saved ? saved->state() : saved.error();
-    auto state = file ? daemon::State::load(options_.state, *file) : file.error();
-    if (!state)
-        throw Violation(Ending::correctness,
-                        name_of(number) + "'s snapshot can't be read: " + state.error().what);
-    const snapshot::SnapshotManifest& manifest = saved->snapshot();
-    const bool restored = manifest.at.index == snapshot::genesis_point(saved->genesis()).index;
-    if ((manifest.begin().index + 1 > state->first_index()) != manifest.released(restored))
-        throw Violation(Ending::correctness, name_of(number) + "'s snapshot is wrong about what it lacks");
-}
-
-void Cluster::audit(uint32_t number) {
-    if (hit(number)) return;  // what it may lose and what it refuses is judged at its start
-    SimStorage image = members_[number]->storage;
-    Random random(random_.next());
-    image.crash(random, CrashPolicy::lose_all());
-    SimWorld world(image, random.next());
-    world.machine().run([&] {
-        wal::Options options = wal_options(number);
-        auto current = snapshot::read_current(world.machine().files(), std::string(kDataDir) + "/snapshot");
-        if (!current)
-            throw Violation(Ending::correctness,
-                            name_of(number) + " has no snapshot after a power cut: " + current.error().what);
-        options.base = current->base();
-        if (current->snapshot) check_whole(number, world.machine().files());
-        auto found = wal::open(world.io(), options);
-        if (!found)
-            throw Violation(Ending::correctness,
-                            name_of(number) + " wouldn't start after a power cut: " + found.error().what);
-        if (found->report.segments > 1) reached_.hit(Reach::segment_rolled);
-        truth_.check_promises(number, found->hard, found->last);
-    });
-    if (world.ended())
-        throw Violation(Ending::check_failed, name_of(number) + ", recovery: " + world.ended()->why);
-}
-
 void Cluster::fire(uint32_t kind, uint64_t data) {
     auto number = static_cast<uint32_t>(data & 0xffff);
     if (kind == start_member) {
         if (comes_back) start(number);
+    } else if (kind == audit_member) {
+        audit(number);
     } else if (members_[number]->life == data >> 16 && up(number) &&
                members_[number]->process->machine.ended()) {
         ended(number);

@@ -25,6 +25,9 @@ struct ClusterOptions {
     uint64_t segment_bytes = 64u << 10;
     uint64_t buffer_bytes = 256u << 10;
     uint64_t wal_keep_bytes = 64u << 20;
+    uint64_t transfer_keep_bytes = 1u << 30;
+    uint64_t disk_bytes = UINT64_MAX;    // if set, free space must never fall below disk_free_reserve
+    uint64_t read_bytes_per_second = 0;  // see DiskModel
     uint32_t disk_free_min = 2, disk_free_reserve = 1;  // in segments
     uint64_t scrub_rate = 0;
     bool archives_first = false;
@@ -77,6 +80,11 @@ public:
     Truth& truth() { return truth_; }
     Duration election_timeout() const { return options_.election_timeout; }
 
+    /// Returns true if the disks have a fixed size for the whole run.
+    bool has_sized_disks() const { return options_.disk_bytes != UINT64_MAX; }
+    /// Gives the member's disk its normal size and speed.
+    void reset_disk(uint32_t member);
+
     // Members are numbered from 1.
     void start(uint32_t member);
     void start_in(uint32_t member, Duration wait);
@@ -128,7 +136,7 @@ public:
     void fire(uint32_t kind, uint64_t data) override;
 
 private:
-    enum Kind : uint32_t { start_member, clean_up };
+    enum Kind : uint32_t { start_member, clean_up, audit_member };
     struct Process;
     struct Member {
         SimStorage storage;
@@ -161,6 +169,7 @@ private:
     void ended(uint32_t number);
     bool end_expected(const Member& member, const ProcessEnded& why,
                       const std::optional<Error>& refused) const;
+    void killed_inside_job(uint32_t number);
     void note_end(uint32_t number, Member& member, ExitCode code);
     void check_use(uint32_t number, const daemon::Node& node) const;
     void trace(uint32_t number, std::string_view text);

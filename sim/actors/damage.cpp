@@ -3,18 +3,8 @@
 #include <iterator>
 
 #include "sim/actors/rot.h"
-#include "snapshot/boots.h"
 
 namespace raftd::sim {
-namespace {
-
-snapshot::Boots boots_of(const SimStorage& storage) {
-    auto boots = snapshot::parse_boots(storage.durable_bytes(std::string(Cluster::kDataDir) + "/boots"));
-    return boots ? boots->boots : snapshot::Boots{};
-}
-
-}  // namespace
-
 bool Damage::may_hit(uint32_t member) const {
     return !cluster_.lost(member) && !hit_.contains(member) && hit_.size() < (cluster_.count() - 1) / 2;
 }
@@ -25,7 +15,8 @@ std::string Damage::strike(uint32_t& member) {
         member = std::next(images_.begin(), static_cast<ptrdiff_t>(random_.below(images_.size())))->first;
     if (!may_hit(member)) return {};
     if (random_.chance(0.4)) return rot_some(member);
-    if (images_.contains(member)) return put_back(member);
+    if (images_.contains(member))
+        return has_churn_ || random_.chance(0.3) ? roll_back_log(member) : put_back(member);
     keep_image(member);
     return "image_kept";
 }
@@ -36,6 +27,11 @@ std::string Damage::rot_some(uint32_t member) {
     hit_.insert(member);
     cluster_.expect_damage(member);
     reached_.hit(Reach::rotted);
+    if (what->starts_with("end ")) {
+        reached_.hit(Reach::log_end_corrupted);
+        cluster_.kill(member);  // before a later group can prove that the corrupt ones were synced
+        cluster_.start_in(member, milliseconds(100));
+    }
     return "rot_" + what->substr(0, what->find(' '));
 }
 
@@ -43,8 +39,8 @@ std::string Damage::rot_some(uint32_t member) {
 void Damage::keep_image(uint32_t member) {
     SimStorage disk = cluster_.storage(member);
     disk.crash(random_, CrashPolicy::draw(random_));
-    uint64_t boot = boots_of(disk).mine.number;
-    images_.insert_or_assign(member, Image{std::move(disk), boot});
+    uint64_t boot = synced_boots(disk, Cluster::kDataDir).mine.number;
+    images_.insert_or_assign(member, Image{std::move(disk), boot, Index{cluster_.truth().index_max()}});
 }
 
 /// Only an image that every other member can know to be old. An image of the member's last start, or of a
@@ -53,11 +49,27 @@ void Damage::keep_image(uint32_t member) {
 bool Damage::known_to_be_old(uint32_t member, const Image& image) {
     for (uint32_t other = 1; other <= cluster_.count(); ++other) {
         if (other == member || cluster_.lost(other)) continue;
-        auto peers = boots_of(cluster_.storage(other)).peers;
+        auto peers = synced_boots(cluster_.storage(other), Cluster::kDataDir).peers;
         auto seen = peers.find(NodeId{member});
         if (seen == peers.end() || seen->second.number <= image.boot) return false;
     }
     return true;
+}
+
+/// Replaces only wal/. Entries that were synced within the last second are outside the guarantee, so the
+/// recorded durable end must be newer than the image.
+std::string Damage::roll_back_log(uint32_t member) {
+    const Image& image = images_.at(member);
+    const std::optional<DurableEnd> end =
+        synced_boots(cluster_.storage(member), Cluster::kDataDir).durable_end;
+    if (!end || end->last.index <= image.last) return {};
+    hit_.insert(member);
+    reached_.hit(Reach::log_rolled_back);
+    cluster_.expect_damage(member);
+    cluster_.cut_power(member, CrashPolicy::keep_all());
+    cluster_.storage(member).copy_directory(image.disk, std::string(Cluster::kDataDir) + "/wal");
+    cluster_.start_in(member, milliseconds(100));
+    return "log_rolled_back";
 }
 
 std::string Damage::put_back(uint32_t member) {

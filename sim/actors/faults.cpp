@@ -1,7 +1,6 @@
 #include "sim/actors/faults.h"
 
 #include <algorithm>
-#include <cerrno>
 
 namespace raftd::sim {
 namespace {
@@ -27,6 +26,9 @@ constexpr FaultWords kFaultWords[] = {
     {"disk_full", "The disk of @ is full", "health @ ack=0"},
     {"sync_fails", "The next sync of @ fails", ""},
     {"power_bomb", "The power of @ will go in the middle of a write", ""},
+    {"kill_in_job", "@ will be killed in the middle of a background job", ""},
+    {"name_slow", "Lookups of the name of @ become slow", ""},
+    {"name_fails", "Lookups of the name of @ fail", ""},
     {"wall_jump", "The clock of @ jumps", ""},
     {"left_dead", "@ stays dead", "gone @"},
     {"left_isolated", "@ stays cut off", "isolate @"},
@@ -50,7 +52,7 @@ Faults::Faults(Run& run, Cluster& cluster, std::vector<std::unique_ptr<SimClient
       clients_(clients),
       knobs_(knobs),
       random_(run.kernel.random.next()),
-      damage_(cluster, run.reached, random_) {}
+      damage_(cluster, run.reached, random_, knobs.churn) {}
 
 void Faults::begin() {
     if (knobs_.time)
@@ -140,13 +142,19 @@ void Faults::split(const std::set<uint32_t>& side) {
 }
 
 void Faults::change_topology() {
-    if (network_.cut_count() > 0 && random_.chance(0.6)) {
+    if ((network_.cut_count() > 0 || network_.has_slow_names()) && random_.chance(0.6)) {
         note("heal_links", 0);
         network_.heal_all();
         return;
     }
     uint32_t one = any_member(), two = any_member();
-    switch (random_.below(8)) {
+    switch (random_.below(9)) {
+        case 8: {
+            const bool do_fail = random_.chance(0.5);
+            note(do_fail ? "name_fails" : "name_slow", one);
+            network_.delay_lookups(one, random_.chance(0.3) ? milliseconds(1) : some_time(), do_fail);
+            break;
+        }
         case 0: note("isolate", one), split({one}); break;
         case 1: {
             std::set<uint32_t> side;
@@ -198,6 +206,7 @@ void Faults::bring_down(uint32_t member) {
         cluster_.kill(member);
     }
     if (random_.chance(0.25)) spoil_store(member);
+    if (random_.chance(0.1)) break_spare_segment(member);
     cluster_.start_in(member, random_.chance(0.3) ? milliseconds(5) : some_time());
 }
 
@@ -205,33 +214,14 @@ void Faults::strike(uint32_t member) {
     if (cluster_.up(member)) bring_down(member);
 }
 
-/// The stored replicated state is a cache: whatever happens to it, the member gets the state again.
-void Faults::spoil_store(uint32_t member) {
-    reached_.hit(Reach::store_spoiled);
-    SimStoreDisk& store = cluster_.store(member);
-    switch (random_.below(4)) {
-        case 0: note("store_deleted", member), store.delete_all(); break;
-        case 1: note("store_old", member), store.roll_back(1 + random_.below(8)); break;
-        case 2: note("store_rot", member), store.damage(); break;
-        default: {
-            uint32_t other = any_member();
-            if (other == member) break;
-            note("store_foreign", member);
-            store.copy_from(cluster_.store(other));
-        }
-    }
-}
-
-/// The power goes at one of the next calls of this member's disk.
-void Faults::plant_bomb(uint32_t member) {
-    SimStorage& storage = cluster_.storage(member);
-    uint64_t at = storage.calls() + 1 + random_.below(random_.chance(0.5) ? 12 : 200);
-    storage.fault = [at](uint64_t number, const DiskCall&) { return Verdict{0, number >= at}; };
-}
-
 void Faults::hit_process() {
     uint32_t member = any_member();
-    switch (random_.below(8)) {
+    switch (random_.below(10)) {
+        case 8:
+        case 9:
+            note("kill_in_job", member);
+            plant_kill(member);
+            break;
         case 0: {
             note("pause", member);
             cluster_.pause(member, true);
@@ -262,74 +252,6 @@ void Faults::hit_process() {
         }
         default: bring_down(member);
     }
-}
-
-void Faults::hit_disk() {
-    uint32_t member = any_member();
-    DiskModel& model = cluster_.disk(member);
-    SimStorage& storage = cluster_.storage(member);
-    if (random_.chance(0.2)) return fail_calls(member);
-    switch (random_.below(5)) {
-        case 0:
-            note("disk_slow", member);
-            model.sync = milliseconds(static_cast<int64_t>(random_.between(1, 150)));
-            break;
-        case 1:
-            model.hung_until = kernel_.now() + some_time();
-            note("disk_hung", member);
-            reached_.hit(Reach::disk_hung);
-            return;
-        case 2:
-            note("disk_full", member);
-            reached_.hit(Reach::disk_full);
-            storage.set_room(random_.below(96u << 10));
-            break;
-        case 3:
-            note("sync_fails", member);
-            cluster_.expect_sync_failure(member);
-            storage.fault = [done = false](uint64_t, const DiskCall& call) mutable {
-                if (done || call.op != DiskOp::sync) return Verdict{};
-                done = true;
-                return Verdict{EIO};
-            };
-            break;
-        default:
-            note("disk_tail", member);
-            model.tail = 0.3;
-            model.tail_max = milliseconds(static_cast<int64_t>(random_.between(10, 800)));
-    }
-    kernel_.schedule_in(some_time(), actor_, relieve, member);
-}
-
-/// Those that write one kind of file, once or until it is relieved; all the rest of the disk is well. What
-/// can't be removed stays until the next start, so removing works.
-void Faults::fail_calls(uint32_t member) {
-    static constexpr std::string_view kFiles[] = {"/boots", "/wal/", "/state-", "/manifest-", "/snapshot/"};
-    const std::string_view which = kFiles[random_.below(std::size(kFiles))];
-    const bool once = random_.chance(0.5);
-    SimStorage& storage = cluster_.storage(member);
-    note("calls_fail", member);
-    cluster_.expect_sync_failure(member);
-    storage.set_room(1u << 30);  // until that is taken back
-    storage.fault = [=, this, &storage, life = cluster_.life(member), done = false](
-                        uint64_t, const DiskCall& call) mutable {
-        const bool writes =
-            call.makes || call.op == DiskOp::write || call.op == DiskOp::fill || call.op == DiskOp::rename;
-        if (done || !writes || !storage.limited() || cluster_.life(member) != life ||
-            call.path.find(which) == std::string_view::npos)
-            return Verdict{};
-        done = once;
-        return Verdict{EIO};
-    };
-    kernel_.schedule_in(some_time(), actor_, relieve, member);
-}
-
-void Faults::relieve_disk(uint32_t member) {
-    if (history_ != nullptr) history_->disk_is_good(kernel_.now(), member);
-    cluster_.storage(member).set_capacity(UINT64_MAX);
-    Instant hung = cluster_.disk(member).hung_until;
-    cluster_.disk(member) = good_disk_;
-    cluster_.disk(member).hung_until = hung;
 }
 
 void Faults::hit_time() {
@@ -366,8 +288,7 @@ void Faults::make_whole(uint32_t member) {
     if (cluster_.lost(member)) return;
     if (history_ != nullptr) history_->disk_is_good(kernel_.now(), member);
     cluster_.storage(member).fault = nullptr;
-    cluster_.storage(member).set_capacity(UINT64_MAX);
-    cluster_.disk(member) = good_disk_;
+    cluster_.reset_disk(member);
     cluster_.clock(member).set_rate(kernel_.now(), 1);
     cluster_.pause(member, false);
     if (cluster_.stopping(member)) cluster_.kill(member);
@@ -435,6 +356,8 @@ std::set<uint32_t> Faults::draw_core(std::set<uint32_t> core) {
             if ((!has_majority(of) || !has_majority(promoted(of, core))) &&
                 ConfigTruth::votes(all, NodeId{i}))
                 core.insert(i);
+        is_majority_lost_ |= !has_majority(of) || !has_majority(promoted(of, core)) ||
+                             std::ranges::any_of(core, [&](uint32_t i) { return cluster_.hit(i); });
     };
     const ConfigEntry& settled = configs.at(configs.settled());
     need(settled.what.membership);

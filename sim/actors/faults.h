@@ -23,6 +23,8 @@ public:
     /// No more faults. A random majority is intact again and connected; the others stay broken. Returns the
     /// core.
     std::set<uint32_t> heal_core();
+    /// Returns true if heal_core() could not form a majority of members with intact disks.
+    bool is_majority_lost() const { return is_majority_lost_; }
     /// Everything is intact again.
     void heal_all();
     void fire(uint32_t kind, uint64_t data) override;
@@ -41,6 +43,8 @@ private:
     void bring_down(uint32_t member);
     void spoil_store(uint32_t member);
     void plant_bomb(uint32_t member);
+    void plant_kill(uint32_t member);
+    void break_spare_segment(uint32_t member);
     void hit_disk();
     void fail_calls(uint32_t member);
     void relieve_disk(uint32_t member);
@@ -57,8 +61,7 @@ private:
     Random random_;
     Damage damage_;
     Schedule::Event* event_ = nullptr;  // being carried out
-    bool over_ = false;
-    DiskModel good_disk_;
+    bool over_ = false, is_majority_lost_ = false;
     std::map<std::string, uint64_t> totals_;
 };
 

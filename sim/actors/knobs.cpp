@@ -3,8 +3,8 @@
 namespace raftd::sim {
 namespace {
 
-constexpr std::string_view kProfiles[] = {"swarm", "quiet",  "crash", "disk",    "network",
-                                          "speed", "damage", "churn", "install", "restored"};
+constexpr std::string_view kProfiles[] = {"swarm",  "quiet", "crash",   "disk",     "network", "speed",
+                                          "damage", "churn", "install", "restored", "bounded"};
 
 Duration draw_time(Random& random, Duration low, Duration high) {
     return {
@@ -54,13 +54,13 @@ void draw_groups(Random& random, Profile profile, Knobs& knobs) {
             knobs.disk = random.chance(0.5), knobs.time = random.chance(0.5),
             knobs.clients_move = random.chance(0.5), knobs.damage = random.chance(0.4);
             knobs.damage = knobs.damage && profile != Profile::restored;
-            // Damage may hit a minority, of members that stay.
-            knobs.churn = !knobs.damage && random.chance(0.5);
+            knobs.churn = random.chance(knobs.damage ? 0.2 : 0.5);
             break;
         case Profile::crash: knobs.process = true; break;
         case Profile::disk: knobs.process = knobs.disk = true; break;
         case Profile::network: knobs.network = knobs.topology = true; break;
-        case Profile::damage: knobs.process = knobs.damage = true; break;
+        case Profile::damage: knobs.process = knobs.damage = true, knobs.churn = random.chance(0.3); break;
+        case Profile::bounded:
         case Profile::install: knobs.process = knobs.topology = true; break;
         case Profile::churn:
             knobs.network = random.chance(0.4), knobs.topology = random.chance(0.5),
@@ -121,11 +121,10 @@ void draw_archives(Knobs& knobs, Profile profile, uint64_t seed) {
         knobs.cluster.wal_keep_bytes = random.below(4) * knobs.cluster.segment_bytes;
 }
 
-/// From a generator of its own, too. Damage may take archives, which aren't made again.
+/// From a generator of its own, too.
 void draw_keeping(Knobs& knobs, Profile profile, uint64_t seed) {
     Random random(seed ^ 0x7a11b0);
-    const bool on = random.chance(profile == Profile::quiet ? 0 : 0.35);
-    knobs.keeping = on && !knobs.damage;
+    knobs.keeping = random.chance(profile == Profile::quiet || profile == Profile::bounded ? 0 : 0.35);
     knobs.keeping_every = draw_time(random, milliseconds(300), seconds(4));
     if (knobs.keeping && random.chance(0.5))
         knobs.slow_archives = draw_time(random, milliseconds(200), seconds(2));
@@ -153,6 +152,32 @@ void draw_names(Knobs& knobs, uint64_t seed) {
 /// From the seed alone, too: certificates change nothing in a run in which each host shows its own.
 void draw_certified(Knobs& knobs, uint64_t seed) {
     knobs.cluster.certified = Random(seed ^ 0x715).chance(0.5);
+}
+
+/// In the profile `bounded`, the disks have the size that docs/reference.md requires for the retention
+/// policy, with one archive in place of 64 MiB. The records are either so small that padding dominates, or so
+/// large that a member that was down has to fetch all archives again.
+void draw_disks(Knobs& knobs, Profile profile, uint64_t seed) {
+    Random random(seed ^ 0xd15c);
+    ClusterOptions& cluster = knobs.cluster;
+    if (random.chance(0.3)) cluster.read_bytes_per_second = uint64_t{4u << 20} << random.below(4);
+    if (profile != Profile::bounded) return;
+    constexpr uint64_t kArchiveBytes = 128u << 10;
+    const bool are_records_large = random.chance(0.5);
+    knobs.length = std::min(knobs.length, seconds(40));
+    knobs.clients = std::min(knobs.clients, 2u);
+    knobs.load.appends_per_second = 30;
+    knobs.load.batch_max = 1;
+    knobs.load.is_incompressible = true;
+    knobs.load.bytes_max = are_records_large ? 24'000 : 32;
+    knobs.retention_bytes = kArchiveBytes * (are_records_large ? random.between(16, 24) : 1);
+    cluster.state.archive = {.bytes = kArchiveBytes, .entries = 1024, .log_bytes = kArchiveBytes * 3 / 2};
+    cluster.segment_bytes = cluster.append_queue_bytes_max = kArchiveBytes;
+    cluster.in_flight_bytes_max = cluster.batch_bytes_max = kArchiveBytes / 4;
+    cluster.wal_keep_bytes = cluster.transfer_keep_bytes = cluster.segment_bytes * random.below(3);
+    cluster.disk_free_min = 4, cluster.disk_free_reserve = 2;
+    cluster.disk_bytes = knobs.retention_bytes + 2 * cluster.wal_keep_bytes + 7 * kArchiveBytes +
+                         (5 + cluster.disk_free_min) * cluster.segment_bytes;
 }
 
 }  // namespace
@@ -199,6 +224,7 @@ Knobs Knobs::draw(uint64_t seed, Profile profile, uint32_t members, std::optiona
     draw_former(knobs, profile, seed);
     draw_names(knobs, seed);
     draw_certified(knobs, seed);
+    draw_disks(knobs, profile, seed);
     return knobs;
 }
 
@@ -228,6 +254,9 @@ std::string Knobs::text() const {
     if (few_producers) number("producers_max", static_cast<double>(cluster.state.producers_max));
     if (few_producers) number("names_max", static_cast<double>(cluster.state.names_max));
     number("segment_bytes", static_cast<double>(cluster.segment_bytes));
+    number("read_bytes_per_s", static_cast<double>(cluster.read_bytes_per_second));
+    number("retention_bytes", static_cast<double>(retention_bytes));
+    if (retention_bytes != 0) number("disk_bytes", static_cast<double>(cluster.disk_bytes));
     flag("[network]", network);
     if (network) {
         number("delay_ms", static_cast<double>(net.delay_spread.ns) / 1e6);

@@ -20,6 +20,7 @@ struct Knobs {
              time_every = seconds(20), clients_every = seconds(20), damage_every = seconds(5);
     bool keeping = false;  // an operator trims, holds, puts checkpoints and saves
     Duration keeping_every = seconds(2);
+    uint64_t retention_bytes = 0;  // a policy that is set before the clients start; 0: none
     Duration slow_archives{};  // of n1, until its disk heals: added to each job, so that trims overtake them
     uint32_t former_members = 0;  // of the cluster whose backup this one begins with; 0: there is none
     bool one_restored_otherwise = false;  // one member begins with another backup, under the same cluster id

@@ -196,7 +196,7 @@ void LogOperator::next_part() {
     if (!fetch_->done())
         if (auto request = fetch_->next()) return ask(Phase::part, std::move(*request));
     if (!fetch_->done() || !tar_->tar.finish()) return done();
-    check_saved();
+    if (!cluster_.hit(saved_of_)) check_saved();  // raftctl would reject a corrupt backup when it verifies it
     reached_.hit(Reach::saved);
     pb::Request request;
     request.mutable_end_save()->set_id(fetch_->begun().id());

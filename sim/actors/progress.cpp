@@ -30,7 +30,8 @@ bool Progress::whole(uint32_t member) const {
     const SimStorage& storage = cluster_.storage(member);
     return cluster_.up(member) && !cluster_.paused(member) && !cluster_.stopping(member) &&
            !cluster_.hit(member) && disk.sync == DiskModel{}.sync && disk.tail == DiskModel{}.tail &&
-           disk.hung_until <= kernel_.now() && !storage.limited();
+           disk.hung_until <= kernel_.now() && (!storage.limited() || cluster_.has_sized_disks()) &&
+           !network_.has_slow_name(member);
 }
 
 void Progress::look() {
@@ -44,6 +45,7 @@ void Progress::look() {
             since = now;
     };
     const std::vector<uint32_t> machines = cluster_.machines();
+    std::erase_if(members_, [&](const auto& member) { return cluster_.lost(member.first); });
     for (uint32_t i : machines) {
         Member& member = members_[i];
         if (member.life != cluster_.life(i)) member.whole = kNever;

@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <vector>
 
+#include "snapshot/boots.h"
 #include "wal/format.h"
 
 namespace raftd::sim {
@@ -10,6 +11,8 @@ namespace {
 
 struct Group {
     uint64_t at, bytes;  // what is used of it, without padding
+    uint64_t header_number;
+    bool has_entries;
 };
 /// What one segment file holds, as far as it is on the disk.
 struct Layout {
@@ -50,27 +53,54 @@ std::optional<Layout> lay_out(const SimStorage& storage, const std::string& path
     wal::GroupHeader group;
     for (uint64_t at = wal::kFirstGroupAt;
          at < file.size() && wal::is_group(file.subspan(at), key, at, group); at += group.group_bytes) {
-        layout.groups.push_back({at, used_bytes(file, at, group)});
+        layout.groups.push_back({at, used_bytes(file, at, group), group.hard.number, group.entry_count != 0});
         layout.closed = group.entry_count == 0 && group.hard.state == hard;
         hard = group.hard.state;
     }
     return layout;
 }
 
+/// Makes the range unreadable, or overwrites it with zeros or random bytes.
+void destroy(SimStorage& storage, const std::string& path, uint64_t from, uint64_t bytes, Random& random) {
+    if (random.chance(0.3)) return storage.make_unreadable(path, from, bytes);
+    std::vector<std::byte> garbage(bytes);
+    if (random.chance(0.5))
+        for (std::byte& value : garbage) value = std::byte(random.below(256));
+    storage.overwrite(path, from, garbage);
+}
+
 void damage(SimStorage& storage, const std::string& path, uint64_t from, uint64_t bytes, Random& random) {
     uint64_t at = from + random.below(bytes);
-    if (random.chance(0.7)) {
+    if (random.chance(0.6)) {
         storage.flip_bit(path, at, static_cast<int>(random.below(8)));
         return;
     }
-    uint64_t sector = at / kSectorBytes * kSectorBytes;  // lost, or overwritten by a write that went astray
-    std::vector<std::byte> garbage(kSectorBytes);
-    if (random.chance(0.5))
-        for (std::byte& value : garbage) value = std::byte(random.below(256));
-    storage.overwrite(path, sector, garbage);
+    destroy(storage, path, at / kSectorBytes * kSectorBytes, kSectorBytes, random);
+}
+
+/// Destroys several blocks from the start of a group. If no later group survives, the range includes entries
+/// that the recorded durable end covers.
+std::optional<std::string> destroy_range(SimStorage& storage, const Layout& layout, uint64_t recorded_number,
+                                         Random& random) {
+    std::vector<uint64_t> starts;
+    for (const Group& group : layout.groups)
+        if (layout.sealed || (group.has_entries && group.header_number <= recorded_number))
+            starts.push_back(group.at);
+    if (starts.empty()) return std::nullopt;
+    const bool is_end = !layout.sealed && random.chance(0.7);
+    const uint64_t from =
+        starts[starts.size() - 1 - random.below(is_end ? std::min<size_t>(starts.size(), 2) : starts.size())];
+    destroy(storage, layout.path, from,
+            is_end ? storage.size_of(layout.path) - from : wal::kBlockBytes * random.between(2, 16), random);
+    return (is_end ? "end of " : "range of ") + layout.path;
 }
 
 }  // namespace
+
+snapshot::Boots synced_boots(const SimStorage& storage, const std::string& dir) {
+    auto found = snapshot::parse_boots(storage.durable_bytes(dir + "/boots"));
+    return found ? found->boots : snapshot::Boots{};
+}
 
 std::optional<std::string> rot(SimStorage& storage, const std::string& dir, Random& random) {
     std::vector<std::string> small, segments;
@@ -82,7 +112,7 @@ std::optional<std::string> rot(SimStorage& storage, const std::string& dir, Rand
         damage(storage, path, from, bytes, random);
         return std::string(what) + " of " + path;
     };
-    const uint64_t kind = random.below(6);
+    const uint64_t kind = random.below(9);
     if (kind == 0 && !small.empty()) {
         const std::string& path = small[random.below(small.size())];
         return hit("content", path, 0, storage.size_of(path));
@@ -94,6 +124,10 @@ std::optional<std::string> rot(SimStorage& storage, const std::string& dir, Rand
                        : random.below(segments.size());
     std::optional<Layout> layout = lay_out(storage, segments[place]);
     if (!layout) return std::nullopt;
+    if (kind >= 6) {
+        const std::optional<DurableEnd> end = synced_boots(storage, dir).durable_end;
+        return destroy_range(storage, *layout, end ? end->header_number : 0, random);
+    }
     if (kind == 1) return hit("header", layout->path, 0, sizeof(wal::SegmentHeader));
     if (kind == 2) return hit("seal", layout->path, wal::kSealAt, sizeof(wal::Seal));
     if (kind == 3 && layout->footer_bytes != 0)

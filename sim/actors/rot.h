@@ -1,17 +1,21 @@
-// Rot: bits of a member's disk that change at rest, in places where the log or the small files of its data
-// directory have something. Places where damage can't be told from a torn write (the last group, before the
-// marker that witnesses it is synced) are left alone: that is the stated exception of docs/durability.md.
+// Corruption of a member's files at rest: flipped bits, overwritten sectors and ranges of blocks, and sectors
+// that cannot be read. Corruption that is confined to groups after the recorded durable end looks like a torn
+// write, so it is not injected (docs/guarantees.md, P5).
 #pragma once
 
 #include <optional>
 #include <string>
 
 #include "sim/world/storage.h"
+#include "snapshot/data_dir.h"
 
 namespace raftd::sim {
 
-/// Damages one place of the data directory `dir`; says what and where, or nothing when there was no such
-/// place.
+/// Corrupts one part of the data directory `dir`. Returns "KIND of PATH", or std::nullopt if the chosen part
+/// does not exist. The kind "end" is a range of blocks that extends to the end of the log.
 std::optional<std::string> rot(SimStorage& storage, const std::string& dir, Random& random);
+
+/// Returns the synced content of the file `boots` in `dir`, or an empty value if the file is corrupt.
+snapshot::Boots synced_boots(const SimStorage& storage, const std::string& dir);
 
 }  // namespace raftd::sim

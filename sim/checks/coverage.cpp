@@ -22,7 +22,7 @@ constexpr In kDown = only({Profile::swarm, Profile::crash, Profile::disk, Profil
 constexpr In kDisk = only({Profile::swarm, Profile::disk});
 constexpr In kNetwork = only({Profile::swarm, Profile::network});
 constexpr In kChurn = only({Profile::churn});
-constexpr In kInstall = only({Profile::install});
+constexpr In kInstall = only({Profile::install, Profile::bounded});
 constexpr In kRestored = only({Profile::swarm, Profile::restored});
 constexpr In kDamage = only({Profile::swarm, Profile::damage});
 
@@ -114,6 +114,11 @@ constexpr Point kPoints[] = {
     {"restored", kRestored},
     {"other_cluster_told", kRestored},
     {"restored_otherwise", only({Profile::restored})},
+    {"killed_inside_job", kDown},
+    {"lookup_failed", kNetwork},
+    {"log_end_corrupted", only({Profile::damage})},
+    {"log_rolled_back", only({Profile::damage})},
+    {"majority_corrupt", kNowhere},
 };
 static_assert(std::size(kPoints) == kReachCount);
 

@@ -12,7 +12,19 @@
 namespace raftd::sim {
 
 /// Which kinds of faults a run may draw.
-enum class Profile : uint8_t { swarm, quiet, crash, disk, network, speed, damage, churn, install, restored };
+enum class Profile : uint8_t {
+    swarm,
+    quiet,
+    crash,
+    disk,
+    network,
+    speed,
+    damage,
+    churn,
+    install,
+    restored,
+    bounded
+};
 std::optional<Profile> parse_profile(std::string_view text);
 std::string_view text_of(Profile profile);
 
@@ -100,6 +112,11 @@ enum class Reach : uint8_t {
     restored,            // the cluster began with the backup of another
     other_cluster_told,  // to a client that knows that one
     restored_otherwise,  // a member began with another backup than the others
+    killed_inside_job,   // the process was killed at a disk call, and the page cache survived
+    lookup_failed,
+    log_end_corrupted,  // several blocks, up to the end of the log
+    log_rolled_back,    // only wal/ was replaced by an older copy
+    majority_corrupt,   // membership changes left too few intact voters, so only safety was checked
     count_,
 };
 inline constexpr size_t kReachCount = static_cast<size_t>(Reach::count_);

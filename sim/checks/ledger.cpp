@@ -5,7 +5,7 @@
 namespace raftd::sim {
 namespace {
 
-constexpr uint32_t kMark = 0x5eed'0001;
+constexpr uint32_t kMark = 0x5eed'0001, kIncompressibleMark = 0x5eed'0002;
 
 /// Rising bytes: the filling of each record is a piece of them, so that one compare checks it.
 const std::byte* filling(uint64_t seq, size_t bytes) {
@@ -18,6 +18,17 @@ const std::byte* filling(uint64_t seq, size_t bytes) {
     return kRamp.data() + (seq * 31 & 0xff);
 }
 
+/// Returns a piece of a pool of random bytes that is much larger than a compressed frame.
+const std::byte* random_filling(uint64_t seq, size_t bytes) {
+    static const std::vector<std::byte> kPool = [] {
+        std::vector<std::byte> pool(size_t{4} << 20);
+        Random random(1);
+        for (std::byte& value : pool) value = std::byte(random.next());
+        return pool;
+    }();
+    return kPool.data() + seq * 32'771 % (kPool.size() - bytes);
+}
+
 }  // namespace
 
 void Ledger::violated(const std::string& what) { throw Violation(Ending::correctness, what); }
@@ -26,12 +37,13 @@ std::string Ledger::text(RecordId id) {
     return "record " + std::to_string(id.seq) + " of client " + std::to_string(id.client);
 }
 
-void Ledger::encode(RecordId id, MutableBytes into) {
+void Ledger::encode(RecordId id, MutableBytes into, bool is_incompressible) {
     CHECK_GE(into.size(), size_t{kBytesMin});
-    std::memcpy(into.data(), &kMark, 4);
+    std::memcpy(into.data(), is_incompressible ? &kIncompressibleMark : &kMark, 4);
     std::memcpy(into.data() + 4, &id.client, 4);
     std::memcpy(into.data() + 8, &id.seq, 8);
-    std::memcpy(into.data() + kBytesMin, filling(id.seq, into.size()), into.size() - kBytesMin);
+    std::memcpy(into.data() + kBytesMin, (is_incompressible ? random_filling : filling)(id.seq, into.size()),
+                into.size() - kBytesMin);
 }
 
 bool Ledger::decode(ByteView record, RecordId& id) {
@@ -40,10 +52,10 @@ bool Ledger::decode(ByteView record, RecordId& id) {
     std::memcpy(&mark, record.data(), 4);
     std::memcpy(&id.client, record.data() + 4, 4);
     std::memcpy(&id.seq, record.data() + 8, 8);
-    if (std::memcmp(record.data() + kBytesMin, filling(id.seq, record.size()), record.size() - kBytesMin) !=
-        0)
-        return false;
-    return mark == kMark && id.client != 0 && id.seq != 0;
+    if (mark != kMark && mark != kIncompressibleMark) return false;
+    const std::byte* expected = (mark == kMark ? filling : random_filling)(id.seq, record.size());
+    return std::memcmp(record.data() + kBytesMin, expected, record.size() - kBytesMin) == 0 &&
+           id.client != 0 && id.seq != 0;
 }
 
 Ledger::Sent& Ledger::sent(RecordId id) {

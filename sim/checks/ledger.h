@@ -29,7 +29,7 @@ public:
     /// Begins with these records, of clients of another cluster, from LSN 1 on: none of theirs may follow.
     void take_over(const std::vector<RecordId>& records);
     /// A record of `bytes` (at least kBytesMin) that says who it is.
-    static void encode(RecordId id, MutableBytes into);
+    static void encode(RecordId id, MutableBytes into, bool is_incompressible = false);
     static bool decode(ByteView record, RecordId& id);
 
     /// After the highest acknowledged LSN: what is sent from now on must land there or later.

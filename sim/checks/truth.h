@@ -81,7 +81,8 @@ public:
     uint64_t commit_chain(uint64_t index) const { return committed_[index]; }
     /// The living leader of the highest term; 0: no member leads.
     uint32_t leader() const;
-    uint64_t committed_time_ms() const;  // stamp of the last committed entry
+    uint64_t committed_time_ms() const;                          // stamp of the last committed entry
+    uint64_t index_max() const { return versions_.size() - 1; }  // of all entries that ever existed
     Term term_max() const { return term_max_; }
     uint64_t elections() const { return leaders_.size(); }
     Instant commit_moved_at() const { return commit_moved_at_; }

@@ -20,8 +20,9 @@ struct DiskModel {
     double tail = 0.01;                   // chance of a slow operation
     Duration tail_max = milliseconds(5);  // its extra time, at most
     uint64_t bytes_per_second = 400u << 20;
-    Duration archive{};    // added to each job on Lane::compact
-    Instant hung_until{};  // nothing finishes before
+    uint64_t read_bytes_per_second = 0;  // of background jobs; 0: their reads take no time
+    Duration archive{};                  // added to each job on Lane::compact
+    Instant hung_until{};                // nothing finishes before
     /// When what is held up looks again: the disk may be released early.
     Instant next_look(Instant now) const { return std::min(hung_until, now + milliseconds(100)); }
 };

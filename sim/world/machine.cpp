@@ -53,7 +53,7 @@ struct Machine::Workers : io::Worker {
     void take(io::Lane lane, std::unique_ptr<io::Job> job) override {
         auto place = static_cast<size_t>(lane);
         lanes_[place].push_back(std::move(job));
-        if (lanes_[place].size() == 1) schedule(place);
+        if (lanes_[place].size() == 1 && reading_[place] == nullptr) schedule(place);
     }
     void schedule(size_t lane) {
         auto wait = microseconds(
@@ -67,23 +67,45 @@ struct Machine::Workers : io::Worker {
                                       job_done, lane);
             return;
         }
-        std::unique_ptr<io::Job> first = std::move(lanes_[lane].front());
-        lanes_[lane].pop_front();
-        if (!lanes_[lane].empty()) schedule(lane);
-        machine_.files_.set_in_job(true);
-        first->run(machine_.files_);
-        machine_.files_.set_in_job(false);
-        if (machine_.storage_.dead()) throw ProcessEnded(ProcessEnded::power, ExitCode::ok, "power cut");
-        if (machine_.files_.ended()) throw ProcessEnded(*machine_.files_.ended());
-        io::Completed done{io::Token{}, 0, io::kNoFile, std::move(first)};
+        // A lane gets one event for each job, and another one when the job's reads have ended.
+        std::unique_ptr<io::Job> job = std::move(reading_[lane]);
+        if (job == nullptr) {
+            job = std::move(lanes_[lane].front());
+            lanes_[lane].pop_front();
+            const bool has_timed_reads = machine_.disk_model_.read_bytes_per_second != 0;
+            if (!has_timed_reads && !lanes_[lane].empty()) schedule(lane);
+            const Duration reading = run(*job);
+            if (has_timed_reads) {
+                reading_[lane] = std::move(job);
+                return machine_.kernel_.schedule_in(reading, machine_.actor_, job_done, lane);
+            }
+        } else if (!lanes_[lane].empty()) {
+            schedule(lane);
+        }
+        io::Completed done{io::Token{}, 0, io::kNoFile, std::move(job)};
         machine_.post({machine_.local_now(), std::move(done)}, kCompletions);
     }
     bool idle() const {
-        return std::all_of(lanes_.begin(), lanes_.end(), [](const auto& lane) { return lane.empty(); });
+        return std::all_of(lanes_.begin(), lanes_.end(), [](const auto& lane) { return lane.empty(); }) &&
+               std::ranges::none_of(reading_, [](const auto& job) { return job != nullptr; });
     }
 
 private:
+    /// Runs the job and returns how long its reads take. The lane stays busy for that time.
+    Duration run(io::Job& job) {
+        const uint64_t read_before = machine_.storage_.bytes_read();
+        machine_.files_.set_in_job(true);
+        job.run(machine_.files_);
+        machine_.files_.set_in_job(false);
+        if (machine_.storage_.dead()) throw ProcessEnded(ProcessEnded::power, ExitCode::ok, "power cut");
+        if (machine_.files_.ended()) throw ProcessEnded(*machine_.files_.ended());
+        const uint64_t rate = machine_.disk_model_.read_bytes_per_second;
+        if (rate == 0) return {};
+        return {static_cast<int64_t>((machine_.storage_.bytes_read() - read_before) * 1'000'000'000 / rate)};
+    }
+
     Machine& machine_;
+    std::array<std::unique_ptr<io::Job>, io::kLanes> reading_;  // jobs that have run and wait for their reads
     std::array<std::deque<std::unique_ptr<io::Job>>, io::kLanes> lanes_;
 };
 

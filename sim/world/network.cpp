@@ -38,9 +38,23 @@ uint64_t SimNetwork::dial(Endpoint& dialer, io::ConnClass kind, std::string_view
     auto host = address_hosts_.find(address);
     conn.ends[1].host = host == address_hosts_.end() ? conn.ends[0].host : host->second;
     uint64_t id = id_of(conn, 0);
-    kernel_.schedule_in(delay(conn.ends[0].host, conn.ends[1].host), actor_, syn, id);
+    if (Duration lookup{}; resolve(dialer, conn.ends[1].host, lookup))
+        kernel_.schedule_in(lookup + delay(conn.ends[0].host, conn.ends[1].host), actor_, syn, id);
+    else
+        kernel_.schedule_in(lookup, actor_, unresolved, id);
     kernel_.schedule_in(model.user_timeout, actor_, dial_over, id);
     return id;
+}
+
+/// Returns whether the dialer gets an address for the host, and sets `wait` to the time until it knows that.
+bool SimNetwork::resolve(Endpoint& dialer, uint32_t host, Duration& wait) {
+    const auto found = slow_names_.find(host);
+    const SlowName name = found != slow_names_.end() ? found->second : SlowName{};
+    Instant& resolved_at = dialer.resolved_at.try_emplace(host, kNever).first->second;
+    const bool is_known = resolved_at <= kernel_.now();
+    wait = std::min(name.duration, is_known ? milliseconds(100) : model.user_timeout * 2 / 3);
+    if (!name.do_lookups_fail) resolved_at = std::min(resolved_at, kernel_.now() + name.duration);
+    return resolved_at <= kernel_.now() + wait;
 }
 
 std::optional<Certified> SimNetwork::shown_by(uint32_t host) const {
@@ -188,6 +202,10 @@ void SimNetwork::fire(uint32_t kind, uint64_t data) {
             case arrive: take_arrived(*conn, data & 1); break;
             case syn: answer_syn(*conn); break;
             case syn_answer: finish_dial(*conn); break;
+            case unresolved:
+                ++totals.unresolved;
+                close_end(*conn, 0, CloseReason::unresolved);
+                break;
             case dial_over:
                 if (conn->ends[0].up || conn->ends[0].endpoint == nullptr) break;
                 enqueue_end(*conn, 0, CloseReason::reset);
@@ -225,6 +243,7 @@ void SimNetwork::cut(uint32_t from, uint32_t to, bool on) {
 }
 
 void SimNetwork::heal_all() {
+    slow_names_.clear();
     auto cuts = cuts_;
     for (auto [from, to] : cuts) cut(from, to, false);
     slow_.clear();

@@ -37,7 +37,7 @@ struct NetModel {
 
 struct NetTotals {
     uint64_t frames = 0, bytes = 0, dropped = 0, doubled = 0, reordered = 0, delayed = 0, resets = 0,
-             timed_out = 0, connections = 0, corrupted = 0, appends_doubled = 0;
+             timed_out = 0, connections = 0, corrupted = 0, appends_doubled = 0, unresolved = 0;
 };
 
 /// Sees each frame when it leaves and when it arrives, and each link that is cut or healed. For checkers and
@@ -73,6 +73,13 @@ public:
     void cut(uint32_t from, uint32_t to, bool on);
     bool is_cut(uint32_t from, uint32_t to) const { return cuts_.contains({from, to}); }
     size_t cut_count() const { return cuts_.size(); }
+    /// Makes lookups of this host's name take `duration`, or fail after that time, until heal_all(). As with
+    /// io/asio/resolver.h, a process that has resolved the name before falls back to the last known address.
+    void delay_lookups(uint32_t host, Duration duration, bool do_fail) {
+        slow_names_[host] = {duration, do_fail};
+    }
+    bool has_slow_name(uint32_t host) const { return slow_names_.contains(host); }
+    bool has_slow_names() const { return !slow_names_.empty(); }
     void heal_all();
     /// Heals all and behaves well from now on; what is under way arrives soon.
     void calm(const NetModel& good);
@@ -110,7 +117,11 @@ private:
         std::string address;
         End ends[2];  // 0 dialed, 1 accepted
     };
-    enum Kind : uint32_t { arrive, syn, syn_answer, dial_over, stray, patrol };
+    enum Kind : uint32_t { arrive, syn, syn_answer, dial_over, stray, patrol, unresolved };
+    struct SlowName {
+        Duration duration;
+        bool do_lookups_fail;
+    };
     struct Stray {
         uint64_t conn;
         Slice frame;
@@ -120,6 +131,7 @@ private:
     Conn* find(uint64_t id);
     // network.cpp: connections begin and end
     uint64_t dial(Endpoint& dialer, io::ConnClass kind, std::string_view address);
+    bool resolve(Endpoint& dialer, uint32_t host, Duration& wait);
     void answer_syn(Conn& conn);
     void finish_dial(Conn& conn);
     void close_end(Conn& conn, size_t end, io::CloseReason why);
@@ -153,6 +165,7 @@ private:
     std::map<std::string, uint32_t, std::less<>> address_hosts_;  // the last host that listened there
     std::set<std::pair<uint32_t, uint32_t>> cuts_;
     std::map<std::pair<uint32_t, uint32_t>, Duration> slow_;
+    std::map<uint32_t, SlowName> slow_names_;
     std::set<uint32_t> down_;
     std::vector<Stray> strays_;
     Instant strays_until_ = kNever;

@@ -47,7 +47,7 @@ void SimStorage::crash(Random& random, const CrashPolicy& policy) {
 }
 
 void SimStorage::crash(CrashChoices& choices) {
-    dead_ = false;
+    dead_ = killed_ = false;
     for (const NameChange& change : changes_)
         if (choices.choose(What::name, 2) == 1) apply(durable_, change);
     changes_.clear();

@@ -2,6 +2,9 @@
 
 #include <algorithm>
 #include <cerrno>
+#include <utility>
+
+#include "base/check.h"
 
 namespace raftd::sim {
 namespace {
@@ -15,6 +18,12 @@ std::string_view folder_of(std::string_view path) {
 std::string_view without_slash(std::string_view dir) {
     while (!dir.empty() && dir.back() == '/') dir.remove_suffix(1);
     return dir;
+}
+
+void heal_sectors(Inode& file, uint64_t from, uint64_t to) {
+    std::erase_if(file.bad_sectors, [&](uint64_t sector) {
+        return sector >= from / kSectorBytes && sector * kSectorBytes < to;
+    });
 }
 
 }  // namespace
@@ -55,8 +64,9 @@ Verdict SimStorage::begin(const DiskCall& call) {
     if (recording_) recorded_.push_back({call.op, std::string(call.path), call.offset, call.bytes});
     if (!fault) return {};
     Verdict verdict = fault(calls_, call);
-    if (verdict.cut_power) {
+    if (verdict.cut_power || verdict.kill) {
         dead_ = true;
+        killed_ = verdict.kill;
         verdict.error = EIO;
     }
     return verdict;
@@ -100,6 +110,7 @@ InodeRef SimStorage::open(std::string_view path, bool create, bool exclusive, bo
             add_used(file->visible.size(), 0);
             bury(*file);
             file->visible.resize(0);
+            file->bad_sectors.clear();
         }
         return file;
     }
@@ -117,7 +128,10 @@ int SimStorage::read(Inode& file, uint64_t offset, MutableBytes into, uint64_t& 
     bytes = 0;
     Verdict verdict = begin({DiskOp::read, file.path, offset, into.size()});
     if (verdict.error != 0) return verdict.error;
+    const auto bad = file.bad_sectors.lower_bound(offset / kSectorBytes);
+    if (bad != file.bad_sectors.end() && *bad * kSectorBytes < offset + into.size()) return EIO;
     bytes = file.visible.read(offset, into.first(std::min<uint64_t>(into.size(), verdict.bytes_max)));
+    bytes_read_ += bytes;
     return 0;
 }
 
@@ -136,6 +150,7 @@ int SimStorage::write(Inode& file, uint64_t offset, ByteView content, uint64_t& 
     if (content.empty()) return 0;
     file.pending.push_back({offset, content.size(), after, {content.begin(), content.end()}});
     file.visible.write(offset, content);
+    heal_sectors(file, offset, offset + content.size());
     add_used(before, after);
     bytes = content.size();
     return 0;
@@ -149,6 +164,7 @@ int SimStorage::fill(Inode& file, uint64_t from, uint64_t to) {
     if (from >= to) return 0;
     file.pending.push_back({from, to - from, std::max(before, to), {}});
     file.visible.zero(from, to);
+    heal_sectors(file, from, to);
     add_used(before, file.visible.size());
     return 0;
 }
@@ -312,6 +328,30 @@ void SimStorage::overwrite(std::string_view path, uint64_t offset, ByteView byte
     for (Image* image : {&found->second->visible, &found->second->durable})
         if (offset < image->size())
             image->write(offset, bytes.first(std::min<uint64_t>(bytes.size(), image->size() - offset)));
+}
+
+bool SimStorage::revive_after_kill() {
+    if (!dead_ || !std::exchange(killed_, false)) return false;
+    dead_ = false;
+    return true;
+}
+
+void SimStorage::make_unreadable(std::string_view path, uint64_t offset, uint64_t bytes) {
+    const auto found = visible_.find(path);
+    if (found == visible_.end()) return;
+    const uint64_t end = std::min(offset + bytes, found->second->visible.size());
+    for (uint64_t sector = offset / kSectorBytes; sector * kSectorBytes < end; ++sector)
+        found->second->bad_sectors.insert(sector);
+}
+
+void SimStorage::copy_directory(const SimStorage& image, const std::string& directory) {
+    CHECK(!has_unsynced());
+    const auto is_inside = [&](const auto& name) { return name.first.starts_with(directory + "/"); };
+    std::erase_if(visible_, is_inside);
+    for (const auto& name : image.visible_)
+        if (is_inside(name)) visible_[name.first] = std::make_shared<Inode>(*name.second);
+    durable_ = visible_;
+    count_used();
 }
 
 std::vector<std::string> SimStorage::paths() const {

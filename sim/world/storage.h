@@ -10,6 +10,7 @@
 #include <functional>
 #include <map>
 #include <memory>
+#include <set>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -44,11 +45,13 @@ struct DiskCall {
 /// What becomes of one call. `error`: it fails, nothing is done (a sync: subset done, pages clean).
 /// `cut_power`: nothing is done and the machine is dead from here on. `bytes_max`: a write or read is short.
 /// `lie`: a sync that says it is done and does nothing, as a disk without one or a forgotten call.
+/// `kill`: like `cut_power`, but only the process dies (see SimStorage::revive_after_kill).
 struct Verdict {
     int error = 0;
     bool cut_power = false;
     uint64_t bytes_max = UINT64_MAX;
     bool lie = false;
+    bool kill = false;
 };
 
 /// Chances for each thing that wasn't synced. The defaults make every order and subset possible.
@@ -92,7 +95,8 @@ struct Inode {
     bool directory = false;
     Image visible, durable;
     std::vector<Pending> pending;
-    std::string path;  // as it was opened last, for the record of calls
+    std::set<uint64_t> bad_sectors;  // reading these sectors fails until they are overwritten
+    std::string path;                // as it was opened last, for the record of calls
 };
 using InodeRef = std::shared_ptr<Inode>;
 
@@ -127,6 +131,14 @@ public:
     /// True from a cut_power verdict until crash(): every call fails without effect.
     bool dead() const { return dead_; }
     void cut_power() { dead_ = true; }
+    /// If a `kill` verdict made the disk dead, makes it work again with its page cache intact and returns
+    /// true.
+    bool revive_after_kill();
+    /// Makes reads of the sectors in this range fail with EIO until the sectors are overwritten.
+    void make_unreadable(std::string_view path, uint64_t offset, uint64_t bytes);
+    /// Replaces the files in `directory` with those that `image` has there, as an operator would from a
+    /// backup.
+    void copy_directory(const SimStorage& image, const std::string& directory);
     /// Rot at rest: the bit changes on the disk and in what is seen.
     bool flip_bit(std::string_view path, uint64_t byte, int bit);
     /// The same for whole bytes; what comes after the file's end is cut off.
@@ -147,6 +159,7 @@ public:
     std::vector<std::byte> visible_bytes(std::string_view path) const;
     bool has_unsynced() const;
     uint64_t calls() const { return calls_; }
+    uint64_t bytes_read() const { return bytes_read_; }
     void record_calls(bool on) { recording_ = on; }
     struct Recorded {
         DiskOp op;
@@ -179,9 +192,9 @@ private:
     Names visible_, durable_;
     std::vector<NameChange> changes_;
     std::vector<BlockRef> graveyard_;  // blocks of removed files, what "stale" shows
-    uint64_t capacity_ = UINT64_MAX, used_ = 0, calls_ = 0;
+    uint64_t capacity_ = UINT64_MAX, used_ = 0, calls_ = 0, bytes_read_ = 0;
     bool files_left_ = true;
-    bool dead_ = false, recording_ = false;
+    bool dead_ = false, killed_ = false, recording_ = false;
     std::vector<Recorded> recorded_;
 };
 

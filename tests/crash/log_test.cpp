@@ -233,6 +233,7 @@ TEST(CrashLog, NoSyncCanBeForgotten) {
             const std::string what = purpose(sync);
             ++unnoticed[what];
             markers += what == "group", names += what == "name";
+            if (what == "name") printf("DBG %s %s\n", script.name.c_str(), text_of(sync).c_str());
             EXPECT_NE(what, "header") << script.name << " " << sync.path;
         }
         // That one cuts two groups off before anybody heard that they are durable, and is idle twice.

@@ -161,7 +161,7 @@ TEST(Rot, AMemberIsWholeOrRefusesToStart) {
         kernel.run_until(kernel.now() + milliseconds(1));
         (cluster.up(1) ? survived : refused) += 1;
     }
-    EXPECT_EQ(places.size(), 5u);
+    EXPECT_EQ(places.size(), 7u);
     EXPECT_GT(survived, 5u);
     EXPECT_GT(refused, 10u);
 }

@@ -1,0 +1,149 @@
+// Disk use and reads are bounded in file bytes, whatever the size of the records (P7).
+#include "tests/support/sim_requester.h"
+
+namespace raftd::sim {
+namespace {
+
+constexpr uint64_t kUseSegmentBytes = 128u << 10;
+
+/// No archive ends because of its entries, and no archived segment is kept.
+ClusterOptions only_log_bytes_limit(uint32_t members) {
+    ClusterOptions options{.members = members, .segment_bytes = kUseSegmentBytes, .wal_keep_bytes = 0};
+    options.state.archive = {.bytes = 1u << 30, .entries = 1u << 30, .log_bytes = 2 * kUseSegmentBytes};
+    return options;
+}
+
+struct DiskUseWorld : SimFixture {
+    using SimFixture::SimFixture;
+
+    uint64_t bytes_in(uint32_t member, std::string_view directory) {
+        uint64_t bytes = 0;
+        for (const std::string& path : cluster.storage(member).paths())
+            if (path.starts_with(directory)) bytes += cluster.storage(member).size_of(path);
+        return bytes;
+    }
+    /// Runs for `time` and returns the most bytes that the member had in the directory.
+    uint64_t peak_bytes(uint32_t member, std::string_view directory, Duration time) {
+        uint64_t peak = 0;
+        for (const Instant end = kernel.now() + time; kernel.now() < end; run_for(milliseconds(10)))
+            peak = std::max(peak, bytes_in(member, directory));
+        return peak;
+    }
+    void keep_bytes(uint64_t bytes) {
+        Requester requester(*this, 160);
+        pb::Request request;
+        request.mutable_change_retention()->set_bytes(bytes);
+        requester.ask(request);
+        until([&] { return state(leader()).retained().policy().bounded(); });
+    }
+};
+
+// The slow leader writes few, large groups, so only its follower can tell that the archive must end.
+TEST(DiskUse, PaddingOnAFollowerEndsTheArchive) {
+    DiskUseWorld world(1, only_log_bytes_limit(3));
+    world.start_loaded({});
+    world.cluster.disk(world.leader()).sync = milliseconds(100);
+    EXPECT_LE(world.peak_bytes(world.follower(), "/data/wal/", seconds(6)), 8 * kUseSegmentBytes);
+    EXPECT_LT(world.state(1).archives().marks().size(), 30u) << "each report ends one archive";
+}
+
+// Each truncation seals a segment, however empty it is.
+TEST(DiskUse, TruncationsEndTheArchive) {
+    DiskUseWorld world(2, only_log_bytes_limit(3));
+    world.start_all();
+    world.start_writer({.appends_per_second = 1, .reads_per_second = 0});
+    while (world.reached[Reach::log_cut] < 12) {
+        const uint32_t leader = world.leader();
+        world.isolate(leader, true);
+        world.until([&] { return world.leader() != 0 && world.leader() != leader; });
+        world.isolate(leader, false);
+        world.run_for(seconds(2));
+        for (uint32_t i = 1; i <= 3; ++i) ASSERT_LE(world.bytes_in(i, "/data/wal/"), 7 * kUseSegmentBytes);
+    }
+}
+
+TEST(DiskUse, AFullDiskIsFreedOfPaddingAndKeptSegments) {
+    ClusterOptions options = only_log_bytes_limit(1);
+    options.wal_keep_bytes = options.state.archive.log_bytes = 1u << 30;
+    DiskUseWorld world(3, options);
+    world.start_loaded(seconds(3));
+    ASSERT_GT(world.bytes_in(1, "/data/wal/"), 12 * kUseSegmentBytes);
+    world.cluster.storage(1).set_room(kUseSegmentBytes);
+    const uint64_t acknowledged = world.writer->acked();
+    world.until([&] { return world.writer->acked() > acknowledged + 1000; });
+}
+
+TEST(DiskUse, AScrubOfSmallGroupsOnASlowDiskKeepsTheLeader) {
+    ClusterOptions options{
+        .segment_bytes = 8u << 20, .read_bytes_per_second = 8u << 20, .scrub_rate = 64u << 20};
+    options.state.archive = {};
+    DiskUseWorld world(4, options);
+    world.start_loaded(seconds(16), 16);
+    world.writer->set_appending(false);
+    world.run_for(seconds(10));
+    EXPECT_GT(world.cluster.storage(world.leader()).bytes_read(), 24u << 20);
+    EXPECT_EQ(world.cluster.truth().elections(), 1u);
+}
+
+struct CatchUpUse : DiskUseWorld {
+    static constexpr uint64_t kRetainedBytes = 1u << 20;
+    static ClusterOptions options(uint64_t transfer_rate) {
+        ClusterOptions made = no_log_kept();
+        made.state.archive = {.bytes = 64u << 10, .entries = 1000};
+        made.transfer_rate = transfer_rate;
+        made.transfer_keep_bytes = 0;
+        return made;
+    }
+    /// Kills a follower with a full set of archives, and writes until all of them are trimmed.
+    explicit CatchUpUse(uint64_t transfer_rate) : DiskUseWorld(5, options(transfer_rate)) {
+        start_all();
+        keep_bytes(kRetainedBytes);
+        start_writer({.appends_per_second = 50,
+                      .batch_max = 1,
+                      .bytes_max = 16'000,
+                      .reads_per_second = 0,
+                      .follow = false,
+                      .is_incompressible = true});
+        member = follower();
+        until([&] { return state(member).first_lsn() > Lsn{1}; });
+        const Index last = cluster.node(member)->core().last();
+        cluster.kill(member);
+        until([&] { return state(leader()).first_index() > last; });
+        full_bytes = bytes_in(member, "/data/snapshot/");
+    }
+    uint32_t member = 0;
+    uint64_t full_bytes = 0;
+};
+
+TEST(DiskUse, AMemberRemovesTrimmedArchivesBeforeItFetchesNewOnes) {
+    CatchUpUse world(1u << 20);
+    world.writer->set_appending(false);
+    world.cluster.start(world.member);
+    EXPECT_LE(world.peak_bytes(world.member, "/data/snapshot/", seconds(5)), world.full_bytes * 3 / 2);
+    EXPECT_EQ(world.reached[Reach::snapshot_installed], 1u);
+}
+
+TEST(DiskUse, FailedInstallationsLeaveNoFilesBehind) {
+    CatchUpUse world(200u << 10);
+    world.cluster.start(world.member);
+    world.run_for(seconds(2));
+    EXPECT_LE(world.peak_bytes(world.member, "/data/snapshot/", seconds(60)), world.full_bytes / 2);
+    EXPECT_EQ(world.reached[Reach::snapshot_installed], 0u);
+}
+
+TEST(DiskUse, AnInstallationLeavesTheReserveFree) {
+    CatchUpUse world(1u << 20);
+    world.writer->set_appending(false);
+    world.cluster.start(world.member);
+    world.until([&] { return world.bytes_in(world.member, "/data/snapshot/") < world.full_bytes / 2; });
+    SimStorage& storage = world.cluster.storage(world.member);
+    storage.set_room(world.full_bytes / 3);
+    world.run_for(seconds(10));
+    EXPECT_GE(storage.free_bytes(), no_log_kept().segment_bytes);
+    EXPECT_EQ(world.reached[Reach::snapshot_installed], 0u);
+    storage.set_capacity(UINT64_MAX);
+    world.until([&] { return world.reached[Reach::snapshot_installed] == 1; });
+}
+
+}  // namespace
+}  // namespace raftd::sim
