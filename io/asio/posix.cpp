@@ -31,6 +31,13 @@ bool the_file_system_failed(int error) {
     return error == EIO || error == EROFS || error == ENOSPC || error == EDQUOT;
 }
 
+bool are_different_regular_files(const std::string& one, const std::string& other) {
+    struct stat first {
+    }, second{};
+    return ::lstat(one.c_str(), &first) == 0 && ::lstat(other.c_str(), &second) == 0 &&
+           S_ISREG(first.st_mode) && S_ISREG(second.st_mode) && first.st_ino != second.st_ino;
+}
+
 }  // namespace
 
 int open_file(std::string_view path, int flags, int& error) {
@@ -150,7 +157,20 @@ int sync_dir(std::string_view path) {
 }
 
 int rename_file(std::string_view from, std::string_view to) {
-    if (std::rename(std::string(from).c_str(), std::string(to).c_str()) == 0) return 0;
+    const std::string old_name(from), new_name(to);
+    // rename() frees the file that it replaces. On ext4 without a journal, the freed inode can reach the disk
+    // before the directory does, and after a power loss `to` then names neither file. So exchange the files,
+    // and free the replaced one only when the directory is synced.
+    if (are_different_regular_files(old_name, new_name)) {
+        if (::renameat2(AT_FDCWD, old_name.c_str(), AT_FDCWD, new_name.c_str(), RENAME_EXCHANGE) == 0) {
+            // The rename has happened, so neither step may fail it. The caller syncs the directory again.
+            (void)sync_dir(parent_of(new_name));
+            ::unlink(old_name.c_str());
+            return 0;
+        }
+        if (const int error = errno; the_file_system_failed(error)) return sync_failed("rename", to, error);
+    }
+    if (std::rename(old_name.c_str(), new_name.c_str()) == 0) return 0;
     const int error = errno;
     return the_file_system_failed(error) ? sync_failed("rename", to, error) : error;
 }

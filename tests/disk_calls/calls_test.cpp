@@ -2,6 +2,7 @@
 // and lengths, on a simulated disk and on the real file system (as the preloaded shim saw them).
 #include <gtest/gtest.h>
 
+#include <algorithm>
 #include <map>
 
 #include "sim/world/machine.h"
@@ -50,6 +51,21 @@ private:
     std::map<std::string, std::pair<uint64_t, uint64_t>> ranges_;
 };
 
+/// To replace a file, the real disk exchanges the two names, syncs the directory and removes the old file.
+/// The simulator has one atomic rename. If `call` is such a removal, erases its sync from `calls` and returns
+/// true.
+bool fold_replacement(std::vector<Call>& calls, const Call& call) {
+    if (call.kind != "remove") return false;
+    const auto previous = std::find_if(calls.rbegin(), calls.rend(),
+                                       [&](const Call& other) { return other.path == call.path; });
+    if (previous == calls.rend() || previous->kind != "rename") return false;
+    const Call sync{"sync_dir", call.path.substr(0, call.path.rfind('/'))};
+    const auto found = std::find(previous.base(), calls.end(), sync);
+    if (found == calls.end()) return false;
+    calls.erase(found);
+    return true;
+}
+
 std::vector<Call> on_the_simulator(bool files_only) {
     std::vector<Call> calls;
     sim::SimStorage disk;
@@ -82,7 +98,8 @@ std::vector<Call> on_the_system(const char* mode) {
         const size_t a = line.find('|'), b = line.find('|', a + 1), c = line.find('|', b + 1);
         Call call{line.substr(0, a), line.substr(a + 1, b - a - 1),
                   std::stoull(line.substr(b + 1, c - b - 1)), std::stoull(line.substr(c + 1))};
-        if (call.kind != "read" && !unwritten.merely_fills(call)) add(calls, std::move(call));
+        if (call.kind == "read" || unwritten.merely_fills(call) || fold_replacement(calls, call)) continue;
+        add(calls, std::move(call));
     }
     return calls;
 }

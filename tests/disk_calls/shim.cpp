@@ -3,7 +3,10 @@
 //   RAFTD_SHIM_DIR    the folder, as the program names it; nothing: the shim does nothing
 //   RAFTD_SHIM_TRACE  a file that gets one line a call: kind|path|offset|bytes
 //   RAFTD_SHIM_FAULT  KIND:N:WHAT:once|lasting. KIND: create write sync rename remove read. WHAT: EIO ENOSPC
-//                     EINTR SHORT HANG KILL. The trace then has a line `fault|...` for each.
+//                     EINTR SHORT HANG KILL, or SKIP, which makes a sync succeed without syncing. The trace
+//                     then has a line `fault|...` for each.
+//   RAFTD_SHIM_FROM   a shell pattern; N counts from the first call whose trace line matches it
+//   RAFTD_SHIM_DIRECT  if set, the trace has a line `direct|...` for each O_DIRECT write of nonzero data
 //   RAFTD_SHIM_HANG_MS  how long a call hangs (default 300); one that hangs lastingly never returns
 //   RAFTD_SHIM_CLOCK  a file of 8 bytes: by how many nanoseconds the calendar's clock is ahead, at any time
 //   RAFTD_SHIM_HOSTS  a directory that acts as the name server for *.test. The file NAME holds an IP address,
@@ -13,6 +16,7 @@
 #include <dirent.h>
 #include <dlfcn.h>
 #include <fcntl.h>
+#include <fnmatch.h>
 #include <netdb.h>
 #include <poll.h>
 #include <pthread.h>
@@ -51,24 +55,32 @@ struct State {
     bool directory[kFilesMax];
     // the fault
     int kind, number, error, hang_ms;
-    bool is_short, hangs, kills, lasting;
-    int counts[kinds], interrupted;
+    bool is_short = false, hangs = false, kills = false, skips = false, lasting = false;
+    int counts[kinds] = {}, interrupted = 0;
+    const char* awaited_line = nullptr;  // RAFTD_SHIM_FROM, until a call has matched it
+    bool is_tracing_direct = false;
 };
-State state{
-    PTHREAD_MUTEX_INITIALIZER, false, {}, -1, {}, {}, -1, 0, 0, 300, false, false, false, false, {}, 0};
+constinit State state{PTHREAD_MUTEX_INITIALIZER, false, {}, -1, {}, {}, -1, 0, 0, 300};
+
+/// Returns false if no directory is watched. Calls then take no lock, because with the lock one thread's sync
+/// would block every other thread.
+bool is_watching() { return std::getenv("RAFTD_SHIM_DIR") != nullptr; }
 
 /// Signals wait meanwhile: a handler that makes a call would wait for the thread that it interrupts.
 struct Lock {
     Lock() {
+        if (!is_held) return;
         sigset_t all;
         sigfillset(&all);
         pthread_sigmask(SIG_BLOCK, &all, &before);
         pthread_mutex_lock(&state.mutex);
     }
     ~Lock() {
+        if (!is_held) return;
         pthread_mutex_unlock(&state.mutex);
         pthread_sigmask(SIG_SETMASK, &before, nullptr);
     }
+    const bool is_held = is_watching();
     sigset_t before;
 };
 
@@ -81,18 +93,20 @@ void parse_fault(const char* text) {
     state.is_short = std::strcmp(what, "SHORT") == 0;
     state.hangs = std::strcmp(what, "HANG") == 0;
     state.kills = std::strcmp(what, "KILL") == 0;
+    state.skips = std::strcmp(what, "SKIP") == 0;
     if (std::strcmp(what, "EIO") == 0) state.error = EIO;
     if (std::strcmp(what, "ENOSPC") == 0) state.error = ENOSPC;
     if (std::strcmp(what, "EINTR") == 0) state.error = EINTR;
-    if (state.kind < 0 || (state.error == 0 && !state.is_short && !state.hangs && !state.kills)) std::abort();
+    const bool is_known = state.error != 0 || state.is_short || state.hangs || state.kills || state.skips;
+    if (state.kind < 0 || !is_known || (state.skips && state.kind != sync_)) std::abort();
 }
 
 void begin_locked() {
-    if (state.ready) return;
+    if (!is_watching() || state.ready) return;
     state.ready = true;
-    const char* dir = std::getenv("RAFTD_SHIM_DIR");
-    if (dir == nullptr) return;
-    std::snprintf(state.dir, sizeof state.dir, "%s", dir);
+    std::snprintf(state.dir, sizeof state.dir, "%s", std::getenv("RAFTD_SHIM_DIR"));
+    state.awaited_line = std::getenv("RAFTD_SHIM_FROM");
+    state.is_tracing_direct = std::getenv("RAFTD_SHIM_DIRECT") != nullptr;
     if (const char* trace = std::getenv("RAFTD_SHIM_TRACE"))
         state.trace = static_cast<int>(
             syscall(SYS_openat, AT_FDCWD, trace, O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0600));
@@ -126,20 +140,23 @@ const char* path_of(int descriptor) {
 }
 
 void note(const char* what, const char* path, uint64_t offset, uint64_t bytes) {
-    if (state.trace < 0) return;
     char line[kPathMax + 80];
     const int length = std::snprintf(line, sizeof line, "%s|%s|%lu|%lu\n", what, path, offset, bytes);
-    syscall(SYS_write, state.trace, line, static_cast<size_t>(length));
+    if (state.trace >= 0) syscall(SYS_write, state.trace, line, static_cast<size_t>(length));
+    if (state.awaited_line != nullptr && fnmatch(state.awaited_line, line, 0) == 0)
+        state.awaited_line = nullptr;
 }
 
 /// What becomes of the next call of this kind; < 0: it fails, with errno set. Else how many of `bytes` it
 /// has.
 int64_t decide(Kind kind, const char* path, uint64_t bytes) {
+    if (state.awaited_line != nullptr) return static_cast<int64_t>(bytes);
     const int count = ++state.counts[kind];
     const bool hit = kind == state.kind && (count == state.number || (state.lasting && count > state.number));
     if (!hit || (state.error == EINTR && ++state.interrupted > kEintrMax)) return static_cast<int64_t>(bytes);
     note("fault", path, 0, static_cast<uint64_t>(count));
     if (state.kills) kill(getpid(), SIGKILL);
+    if (state.skips) return 0;
     if (state.hangs) {
         const int ms = state.lasting ? 3'600'000 : state.hang_ms;
         const timespec wait{ms / 1000, ms % 1000 * 1'000'000L};
@@ -205,7 +222,11 @@ ssize_t write_any(int descriptor, const iovec* parts, int count, int64_t offset)
         left -= static_cast<int64_t>(short_parts[used].iov_len);
     }
     if (offset < 0) return syscall(SYS_writev, descriptor, short_parts, used);
-    return syscall(SYS_pwritev, descriptor, short_parts, used, offset, 0);
+    const ssize_t written = syscall(SYS_pwritev, descriptor, short_parts, used, offset, 0);
+    if (path != nullptr && state.is_tracing_direct && written > 0 && !zero &&
+        (fcntl(descriptor, F_GETFL) & O_DIRECT) != 0)
+        note("direct", path, static_cast<uint64_t>(offset), static_cast<uint64_t>(written));
+    return written;
 }
 
 ssize_t read_any(int descriptor, void* into, size_t bytes, int64_t offset) {
@@ -224,7 +245,7 @@ int sync_any(long call, int descriptor) {
     Lock lock;
     if (const char* path = path_of(descriptor)) {
         note(state.directory[descriptor] ? "sync_dir" : "sync", path, 0, 0);
-        if (decide(sync_, path, 1) < 0) return -1;
+        if (const int64_t allowed = decide(sync_, path, 1); allowed <= 0) return static_cast<int>(allowed);
     }
     return static_cast<int>(syscall(call, descriptor));
 }
@@ -352,15 +373,16 @@ int posix_fadvise(int descriptor, off_t offset, off_t bytes, int advice) noexcep
 int posix_fadvise64(int descriptor, off_t offset, off_t bytes, int advice) noexcept {
     return posix_fadvise(descriptor, offset, bytes, advice);
 }
-int rename(const char* from, const char* to) noexcept {
+int renameat2(int from_dir, const char* from, int to_dir, const char* to, unsigned flags) noexcept {
     Lock lock;
     begin_locked();
-    if (is_ours(from)) {
+    if (is_ours(from) && flags != RENAME_NOREPLACE) {
         note("rename", from, 0, 0);
         if (decide(rename_, from, 1) < 0) return -1;
     }
-    return static_cast<int>(syscall(SYS_rename, from, to));
+    return static_cast<int>(syscall(SYS_renameat2, from_dir, from, to_dir, to, flags));
 }
+int rename(const char* from, const char* to) noexcept { return renameat2(AT_FDCWD, from, AT_FDCWD, to, 0); }
 int unlink(const char* path) noexcept {
     Lock lock;
     begin_locked();
