@@ -2,7 +2,7 @@
 # program marks cases with @long_tier, those cases become the separate test e2e.NAME.long.
 
 # All cases of these programs belong to the long tier.
-set(long_programs bounded catch_up chaos churn disk_fault full_disk kv net page picture running)
+set(long_programs bounded catch_up chaos churn disk_fault full_disk kv net page picture power running)
 
 function(raftd_e2e_test name script labels)
     add_test(NAME e2e.${name} COMMAND ${Python3_EXECUTABLE} -B ${script})

@@ -33,8 +33,17 @@ def why_no_mounts():
     return "" if os.environ.get(MARK) else "neither root nor a user namespace may mount here"
 
 
-def mount(kind, at, size_mib, work):
-    """A file system of that size; false when the system has none of this kind for us."""
+def mount_image(image, at):
+    """Mounts an ext4 image through a loop device. Raises CalledProcessError if that fails.
+
+    noauto_da_alloc keeps ext4 from flushing a file that a program renames without syncing it."""
+    subprocess.run(["mount", "-o", "loop,noauto_da_alloc", image, at], check=True, capture_output=True)
+
+
+def mount(kind, at, size_mib, work, mkfs_options=()):
+    """Mounts a new tmpfs or ext4 file system at `at`. Returns False if this machine cannot mount that kind.
+
+    An ext4 file system is stored in `work`, in an image that is named after `at` and ends with `.image`."""
     at.mkdir(parents=True, exist_ok=True)
     if kind == "tmpfs":
         subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={size_mib}m", "tmpfs", at], check=True)
@@ -42,11 +51,11 @@ def mount(kind, at, size_mib, work):
     image = work / (at.name + ".image")
     with open(image, "wb") as file:
         file.truncate(size_mib * MIB)
-    for command in (["mkfs.ext4", "-q", "-m", "0", image], ["mount", "-o", "loop", image, at]):
-        try:
-            subprocess.run(command, check=True, capture_output=True)
-        except (OSError, subprocess.CalledProcessError):
-            return False
+    try:
+        subprocess.run(["mkfs.ext4", "-q", "-m", "0", *mkfs_options, image], check=True, capture_output=True)
+        mount_image(image, at)
+    except (OSError, subprocess.CalledProcessError):
+        return False
     return True
 
 
