@@ -6,7 +6,6 @@ and a key-value server answers. chaos_test.py has a minute of it, scripts/chaos 
 
 import collections
 import contextlib
-import json
 import os
 import random
 import re
@@ -20,11 +19,12 @@ import time
 
 import netspaces
 import stopped_thread
+from availability import ELECTION_TIMEOUT, Availability, MachineProbe
 from cluster import BUILD, ENVIRONMENT, PATIENCE, Cluster, raftctl, until
 from kv_cluster import Client, Kvd
 from linearizable import first_contradiction, linearizable
 from small_disk import MIB, mount
-from witnesses import Job, Producer, Reader, Truth
+from witnesses import Job, Producer, Reader, Truth, check_backup
 
 HOSTS = [f"n{number}" for number in range(1, 8)]
 SMALL = {"n1": 200, "n2": 200}  # members with a disk of their own, in MiB; they never leave
@@ -36,7 +36,7 @@ SHIM = BUILD / "libraftd_disk_shim.so"
 
 class World(Cluster):
     """`with World(seed) as world:` is the cluster, its witnesses at work. `names` are its members. After a failure,
-    and when nobody got an answer for LONG seconds, the folder `keep` has the members' logs."""
+    or if no append was acknowledged for LONG seconds, the directory `keep` has the members' logs and a timeline."""
 
     def __init__(self, seed, keep=None):
         super().__init__(5, start=False)
@@ -44,6 +44,8 @@ class World(Cluster):
         self.random = random.Random(seed)
         self.hosts = netspaces.Hosts(HOSTS)
         self.truth, self.jobs = Truth(), {}
+        self.availability = Availability()
+        self.probe = MachineProbe(self.availability, self.work / "probe", self.measured_pids)
         self.witnesses, self.servers, self.clients = [], [], []
         self.counts = collections.Counter()
         self.judged = 0
@@ -67,6 +69,7 @@ class World(Cluster):
         return self
 
     def __exit__(self, kind, error, trace):
+        self.probe.stopping.set()
         for witness in self.witnesses + self.clients:
             witness.stopping.set()
         for witness in self.witnesses:
@@ -76,8 +79,10 @@ class World(Cluster):
                 server.process.kill()
         self.names = HOSTS
         if self.keep and (kind is not None or self.truth.silence > LONG or any(self.bugs())):
+            self.keep.mkdir(parents=True, exist_ok=True)
+            (self.keep / "timeline").write_text("\n".join(self.availability.timeline) + "\n")
             for log in self.folder.glob("n*/raftd.log*"):
-                (self.keep / log.parent.name).mkdir(parents=True, exist_ok=True)
+                (self.keep / log.parent.name).mkdir(exist_ok=True)
                 shutil.copy(log, self.keep / log.parent.name)
         try:
             super().__exit__(kind, error, trace)
@@ -92,7 +97,7 @@ class World(Cluster):
         self.configure(name, "debug", faults=True)
         self.configure(name, "log", segment_bytes="4MiB", disk_free_min="12MiB", disk_free_reserve="6MiB")
         self.configure(name, "snapshot", wal_keep_bytes="4MiB")
-        self.configure(name, "raft", election_timeout="500ms", heartbeat_interval="50ms")
+        self.configure(name, "raft", election_timeout=f"{ELECTION_TIMEOUT * 1000:.0f}ms", heartbeat_interval="50ms")
         if name in SMALL:
             data, kept = self.folder / name / "data", self.work / f"kept-{name}"
             data.rename(kept)
@@ -111,8 +116,30 @@ class World(Cluster):
         done = self.on(name, "start", name, "--wait", "none")
         if done.returncode != 0:
             raise AssertionError(f"start {name}: exit {done.returncode}\n{done.stdout}{done.stderr}")
+        self.availability.end_faults("killed", member=name)
+
+    def restart_if_killed(self, name):
+        if self.alive(name):
+            return
+        if not self.availability.has_fault("killed", name):
+            raise AssertionError(f"{name} exited although the test did not kill it\n{self.look()}")
+        self.start(name)
+
+    def measured_pids(self):
+        """Returns the PIDs of the processes that an append depends on: the members and the producers."""
+        pids = [witness.process.pid for witness in self.witnesses if isinstance(witness, Producer) and witness.process]
+        for name in self.names:
+            with contextlib.suppress(OSError, ValueError, IndexError):  # the member is starting
+                pids.append(self.pid(name))
+        return pids
+
+    def voters_in_file(self):
+        blocks = (self.folder / "cluster.toml").read_text().split("[[member]]")[1:]
+        return {re.search(r'name = "(.*?)"', block)[1] for block in blocks if '"learner"' not in block}
 
     def begin_witnesses(self):
+        self.availability.set_voters(self.voters_in_file())
+        self.probe.start()
         self.truth.answered_at = time.monotonic()
         self.servers = [Kvd(self, number, "--checkpoint-every", 2000).start() for number in range(2)]
         self.clients = [Client(number, self.servers) for number in range(3)]
@@ -143,13 +170,13 @@ class World(Cluster):
     def killed(self):
         names = self.some() if self.random.random() < 0.85 else list(self.names)
         for name in names:
-            with contextlib.suppress(OSError, ValueError):  # another fault was quicker
-                os.kill(self.pid(name), signal.SIGKILL)
+            self.kill_quietly(name)
         yield
 
     @contextlib.contextmanager
     def paused(self):
         for name in self.some():
+            self.availability.add_fault("paused", name)
             with contextlib.suppress(OSError, ValueError):
                 self.signal(name, signal.SIGSTOP)
         yield
@@ -158,12 +185,14 @@ class World(Cluster):
     def cut(self):
         ways = [(one, other) for one in self.names for other in self.names if one != other]
         for one, other in self.random.sample(ways, self.random.randint(1, 6)):
+            self.availability.add_fault("cut", one, other)
             self.hosts.cut(one, other)
         yield
 
     @contextlib.contextmanager
     def unplugged(self):
         for name in self.some(1):
+            self.availability.add_fault("unplugged", name)
             self.hosts.unplug(name)
         yield
 
@@ -172,12 +201,18 @@ class World(Cluster):
         for name in self.some(3):
             for words in (("drop", name, self.random.randint(1, 20)), ("duplicate", name, 20),
                           ("delay", name, f"{self.random.randint(1, 60)}ms")):
-                self.command("fault", *words, "--for", "10s", *BRIEFLY, wanted=TROUBLE | {9})  # 9: it isn't up yet
+                self.availability.note(" ".join(map(str, words)))
+                # Exit code 9 means that the member is not up yet. Waiting for more timeouts of an unresponsive member
+                # would prolong the other faults of this step.
+                if not self.command("fault", *words, "--for", "10s", *BRIEFLY, wanted=TROUBLE | {9}):
+                    break
         yield
 
     @contextlib.contextmanager
     def full_disk(self):
-        with open(self.folder / self.random.choice(sorted(SMALL)) / "data/filler", "wb", buffering=0) as filler:
+        name = self.random.choice(sorted(SMALL))
+        self.availability.add_fault("full_disk", name)
+        with open(self.folder / name / "data/filler", "wb", buffering=0) as filler:
             with contextlib.suppress(OSError):
                 while filler.write(bytes(MIB)):
                     pass
@@ -187,16 +222,21 @@ class World(Cluster):
     def hung_disk(self):
         with contextlib.ExitStack() as stack:
             for name in self.some():
+                self.availability.add_fault("hung_disk", name)
                 with contextlib.suppress(OSError, ValueError, AssertionError):  # it runs no more
                     stack.enter_context(stopped_thread.held(self.pid(name), "raftd-disk"))
             yield
+        self.availability.end_faults("hung_disk")
 
     @contextlib.contextmanager
     def clock(self):
         """It stays wrong, by less than an hour."""
         for name in self.some():
             ahead = self.random.randint(-50 * 60, 50 * 60) * 10**9
-            (self.work / f"clock-{name}").write_bytes(struct.pack("<q", ahead))
+            self.availability.note(f"clock of {name} is off by {ahead // 10**9} s")
+            # The shim maps this file, so truncating it would kill the member with SIGBUS.
+            with open(self.work / f"clock-{name}", "r+b") as file:
+                file.write(struct.pack("<q", ahead))
         yield
 
     @contextlib.contextmanager
@@ -241,29 +281,42 @@ class World(Cluster):
     def step(self, kinds):
         """These at a time, for a moment; then all heals, and everybody has to get on."""
         self.restart_later, self.restore_later, self.change_later = [], False, False
+        self.availability.note("step: " + ", ".join(kinds))
         with contextlib.ExitStack() as stack:
             for kind in kinds:
                 self.counts[kind] += 1
                 stack.enter_context(getattr(self, kind)())
             time.sleep(self.random.random() * 3)
+            # Most faults are shorter than the stall limit, so healing them now would hide a failover that never ends.
+            if self.availability.has_healthy_majority():
+                self.wait_for_producers()
         self.heal()
         if self.change_later:
             self.change_members()
         if self.restore_later:
-            self.restore()
+            check_backup(self)
         self.progress()
         self.judge(older_than=60)
 
+    def wait_for_producers(self):
+        """Waits until each producer has an acknowledgment for a record that it sent after this call began."""
+        marks = [(witness, witness.sent) for witness in self.witnesses if isinstance(witness, Producer)]
+        until(lambda: self.failure() or all(producer.newest_acknowledged > mark for producer, mark in marks),
+              "a new acknowledgment for each producer")
+        self.check()
+
     def heal(self):
         self.hosts.repair_all()
+        self.availability.end_faults("cut", "unplugged")
         for name in SMALL:
             with contextlib.suppress(FileNotFoundError):
                 (self.folder / name / "data/filler").unlink()
+        self.availability.end_faults("full_disk")
         for name in self.names:
             with contextlib.suppress(OSError, ValueError):
                 self.signal(name, signal.SIGCONT)
-            if not self.alive(name):
-                self.start(name)
+            self.restart_if_killed(name)
+            self.availability.end_faults("paused", "killed", member=name)
         while self.restart_later:
             self.restart_later.pop().start()
         if not self.command("wait", "healthy", "--timeout", f"{PATIENCE}s"):
@@ -274,9 +327,8 @@ class World(Cluster):
         answers = [(client, client.counts["done"]) for client in self.clients]
 
         def all_got_on():
-            return (self.truth.failure or any(client.failure for client in self.clients)
-                    or (all(witness.done > mark for witness, mark in marks)
-                        and all(client.counts["done"] > mark for client, mark in answers)))
+            return self.failure() or (all(witness.done > mark for witness, mark in marks)
+                                      and all(client.counts["done"] > mark for client, mark in answers))
 
         try:
             until(all_got_on, "something new for each witness")
@@ -286,10 +338,13 @@ class World(Cluster):
             raise AssertionError(f"{error}: not for {', '.join(stuck)}\n{self.look()}") from None
         self.check()
 
+    def failure(self):
+        return next((source.failure for source in (self.truth, *self.clients, self.availability) if source.failure),
+                    None)
+
     def check(self):
-        for failure in [self.truth.failure, *(client.failure for client in self.clients)]:
-            if failure:
-                raise AssertionError(f"{failure}\n{self.look()}")
+        if failure := self.failure():
+            raise AssertionError(f"{failure}\n{self.look()}")
 
     def change_members(self):
         """One comes, goes or both; or loses its vote, or gets it back; or its disk is lost."""
@@ -299,6 +354,7 @@ class World(Cluster):
         kinds = ["vote"] + ["comes"] * (2 if spare else 0) + ["goes", "lost"] * (len(self.names) > 4)
         kind = self.random.choice(kinds + ["both"] * bool(spare))
         self.counts[kind] += 1
+        self.availability.note(f"membership change: {kind}")
         if kind == "lost":
             self.lose_disk(one)
         elif kind == "vote":
@@ -313,20 +369,24 @@ class World(Cluster):
             self.names = sorted((set(self.names) - {leaves}) | ({comes} - {None}))
             if comes:
                 self.settle_in(comes)
+        self.availability.set_voters(self.voters_in_file())
+        self.availability.end_faults("joining")
         self.heal()
 
     def edit(self, change, comes=None):
         """cluster.toml, block by block; then a new member."""
-        file = self.folder / "cluster.toml"
+        file, old_voters = self.folder / "cluster.toml", self.voters_in_file()
         head, *blocks = file.read_text().split("[[member]]")
         blocks = [block for block in map(change, blocks) if block]
         if comes:
+            self.availability.add_fault("joining", comes)
             shutil.rmtree(self.folder / comes, ignore_errors=True)  # it was a member before
             blocks.append(f'\nname = "{comes}"\npeer = "{self.hosts.address[comes]}:7101"\n'
                           f'client = "{self.hosts.address[comes]}:7201"\ndata = "{comes}"\n')
         new = file.with_suffix(".new")
         new.write_text("[[member]]".join([head, *blocks]))
         new.replace(file)
+        self.availability.set_voters(old_voters, self.voters_in_file())
 
     def apply(self, on, leaves=None):
         """On the host where a new member is to start. One may die meanwhile; the same command then goes on."""
@@ -336,6 +396,7 @@ class World(Cluster):
         victim.join()
 
     def lose_disk(self, name):
+        self.availability.add_fault("joining", name)
         self.kill(name)
         shutil.rmtree(self.folder / name / "data")
         self.repeat(name, "member", "replace", name, "--local", "--yes", leaves=name)
@@ -350,8 +411,8 @@ class World(Cluster):
             if ended.returncode not in TROUBLE:
                 raise AssertionError(f"{' '.join(words)}: {said[0]}")
             for name in self.names:
-                if name != leaves and not self.alive(name):
-                    self.start(name)
+                if name != leaves:
+                    self.restart_if_killed(name)
             return ended.returncode == 0
 
         try:
@@ -360,28 +421,9 @@ class World(Cluster):
             raise AssertionError(f"{error}\n{said[0]}\n{self.look()}") from None
 
     def kill_quietly(self, name):
-        with contextlib.suppress(OSError, ValueError):
+        self.availability.add_fault("killed", name)
+        with contextlib.suppress(OSError, ValueError):  # the member is already dead
             os.kill(self.pid(name), signal.SIGKILL)
-
-    def restore(self):
-        """A backup of now, as a cluster of its own: it has all that was acknowledged before."""
-        told = self.truth.newest_told
-        backup, copy = self.work / "backup.tar", self.work / "copy"
-        self.run("snapshot", "save", backup, "--force", timeout=2 * PATIENCE)
-        self.run("snapshot", "verify", backup)
-        raftctl("snapshot", "restore", backup, copy, "--nodes", 1, "--base-port", 7301, "--yes", timeout=2 * PATIENCE)
-        try:
-            raftctl("tls", "init", cwd=copy)
-            raftctl("start", "--wait", "leader", cwd=copy, timeout=2 * PATIENCE)
-            shown = raftctl("tail", "-n", 1000, "-o", "jsonl", cwd=copy).stdout.splitlines()
-            for record in map(json.loads, shown):
-                if self.truth.records.get(record["lsn"], record["data"]) != record["data"]:
-                    raise AssertionError(f"the backup differs at {record['lsn']}")
-            if not shown or json.loads(shown[-1])["lsn"] < told:
-                raise AssertionError(f"the backup ends with {shown[-1:]}, and {told} was acknowledged before")
-        finally:
-            raftctl("stop", cwd=copy, check=False)
-            shutil.rmtree(copy, ignore_errors=True)
 
     def judge(self, older_than):
         """The history of each key that no client uses any more, and forgets it."""
@@ -431,7 +473,8 @@ class World(Cluster):
     def summary(self):
         """One line of name=number pairs, to be added up."""
         numbers = {"appends": self.truth.acknowledged, "commands": self.judged, "jobs": len(self.jobs), **self.counts}
-        return " ".join(f"{name}={count}" for name, count in numbers.items()) + f" silence_s={self.truth.silence:.1f}"
+        counts = " ".join(f"{name}={count}" for name, count in numbers.items())
+        return f"{counts} silence_s={self.truth.silence:.1f} {self.availability.summary()}"
 
 
 def why_not():
@@ -450,6 +493,7 @@ def run(seconds, seed, say, keep=None, enough=None):
             kinds = [deck.pop() for _ in range(world.random.randint(1, 2))]
             world.step(dict.fromkeys(kinds))
             say(f"{', '.join(dict.fromkeys(kinds))}: {world.truth.acknowledged} appends, members "
-                f"{' '.join(world.names)}, longest silence {world.truth.silence:.1f} s")
+                f"{' '.join(world.names)}, longest silence {world.truth.silence:.1f} s, "
+                f"longest stall {world.availability.longest_stall:.2f} s")
         world.finish()
         return world.summary()

@@ -4,12 +4,14 @@ raftctl may end at any time, and is followed by another."""
 import collections
 import contextlib
 import json
+import random
+import shutil
 import signal
 import subprocess
 import threading
 import time
 
-from cluster import ENVIRONMENT, PATIENCE
+from cluster import ENVIRONMENT, PATIENCE, raftctl
 
 
 class Truth:
@@ -120,24 +122,32 @@ class Witness(threading.Thread):
 class Producer(Witness):
     """Appends `NAME-1`, `NAME-2` …; what has an unknown outcome is never sent again."""
 
-    IN_FLIGHT = 4
-    PAUSE = 0.1  # seconds between two answers: several worlds fit on one machine
+    IN_FLIGHT_MAX = 4
+    PAUSE = 0.1  # seconds per record, so that several worlds fit on one machine
+    sent = newest_acknowledged = 0  # record numbers
+
+    def run(self):
+        super().run()
+        self.world.availability.end_wait(self.name_)
 
     def session(self):
         process, unanswered = self.open("append", "-q"), collections.deque()
         with contextlib.suppress(BrokenPipeError):
             while not self.stopping.is_set():
-                while len(unanswered) < self.IN_FLIGHT:
-                    self.sent = getattr(self, "sent", 0) + 1
+                count = random.randint(1, self.IN_FLIGHT_MAX)
+                self.world.availability.begin_wait(self.name_)
+                for _ in range(count):
+                    self.sent += 1
                     unanswered.append(f"{self.name_}-{self.sent}")
                     self.truth.sends(unanswered[-1])
                     process.stdin.write(unanswered[-1] + "\n")
                 process.stdin.flush()
-                line = process.stdout.readline()
-                if not line:
+                while unanswered and (line := process.stdout.readline()):
+                    self.take(unanswered.popleft(), line)
+                if unanswered:
                     break
-                self.take(unanswered.popleft(), line)
-                self.stopping.wait(self.PAUSE)
+                self.world.availability.end_wait(self.name_)
+                self.stopping.wait(count * self.PAUSE)
         with contextlib.suppress(BrokenPipeError):
             process.stdin.close()
         for line in process.stdout:
@@ -147,6 +157,7 @@ class Producer(Witness):
     def take(self, text, line):
         if line.endswith("\n"):  # else it was killed while it wrote
             self.truth.acknowledge(text, int(line))
+            self.newest_acknowledged = int(text.rpartition("-")[2])
             self.done += 1
 
 
@@ -200,3 +211,24 @@ class Reader(Witness):
             self.truth.read(lsn, record["data"])
             self.done += 1
         self.close({0, 3, 4}, said)
+
+
+def check_backup(world):
+    """Saves a backup, restores it as a new cluster, and checks that it has every record acknowledged so far."""
+    told = world.truth.newest_told
+    backup, copy = world.work / "backup.tar", world.work / "copy"
+    world.run("snapshot", "save", backup, "--force", timeout=2 * PATIENCE)
+    world.run("snapshot", "verify", backup)
+    raftctl("snapshot", "restore", backup, copy, "--nodes", 1, "--base-port", 7301, "--yes", timeout=2 * PATIENCE)
+    try:
+        raftctl("tls", "init", cwd=copy)
+        raftctl("start", "--wait", "leader", cwd=copy, timeout=2 * PATIENCE)
+        shown = raftctl("tail", "-n", 1000, "-o", "jsonl", cwd=copy).stdout.splitlines()
+        for record in map(json.loads, shown):
+            if world.truth.records.get(record["lsn"], record["data"]) != record["data"]:
+                raise AssertionError(f"the backup differs at {record['lsn']}")
+        if not shown or json.loads(shown[-1])["lsn"] < told:
+            raise AssertionError(f"the backup ends with {shown[-1:]}, and {told} was acknowledged before")
+    finally:
+        raftctl("stop", cwd=copy, check=False)
+        shutil.rmtree(copy, ignore_errors=True)
