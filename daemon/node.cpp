@@ -16,25 +16,24 @@ Result<std::unique_ptr<Node>> Node::open(io::World& world, const NodeOptions& op
     Random random(world.seed);
     TRY(dir, snapshot::prepare(world.files, options.settings.data_dir, random.next()));
     TRY_VOID(check_owner(dir, options));
-    wal::Options wal_options{
-        .dir = dir.path + "/wal",
-        .cluster_id = dir.identity.cluster_id,
-        .incarnation = dir.identity.incarnation,
-        .base = dir.base,
-        .first_segment_bytes = options.first_segment_bytes,
-        .segment_bytes = options.settings.log.segment_bytes,
-        .disk_free_reserve = options.settings.log.disk_free_reserve,
-        .salt_seed = random.next(),
-        .holes = true,
-        .durable_end = dir.boots.durable_end,
-        .was_installing = !snapshot::incoming_files(world.files, dir.path + "/snapshot").empty()};
+    wal::Options wal_options{.dir = dir.path + "/wal",
+                             .cluster_id = dir.identity.cluster_id,
+                             .incarnation = dir.identity.incarnation,
+                             .base = dir.base,
+                             .first_segment_bytes = options.first_segment_bytes,
+                             .segment_bytes = options.settings.log.segment_bytes,
+                             .disk_free_reserve = options.settings.log.disk_free_reserve,
+                             .salt_seed = random.next(),
+                             .holes = true,
+                             .durable_end = dir.boots.durable_end,
+                             .was_installing = snapshot::is_installing(world.files, dir.path)};
     TRY(found, wal::open(world, wal_options));
     TRY(configs, configs_of(dir.current, found));
     snapshot::AddressHints addresses = addresses_of(options.file, configs.back());
     const std::vector<ConfigAt> core_configs = for_core(configs);
     TRY(state, load_state({world.log, world.files, options, dir}, *found.wal, found.last));
     const Index commit = known_commit(dir, found, state.committed);
-    dir.boots.durable_end = found.wal->durable_end();  // written by start(), before the log is
+    dir.boots.durable_end = found.wal->durable_end();  // start() writes this before any write to the log
     dir.boots.durable_end->commit = commit;
     const std::set<NodeId>& used = state.state.used_ids();
     raft::Health health;

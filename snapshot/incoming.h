@@ -1,6 +1,6 @@
 // A snapshot that is being fetched: its manifest, noted beside the files, so that a start in the middle of it
-// can tell them from leftovers. The note is removed once the log has durably followed the snapshot. Blocking:
-// at a start, or in jobs.
+// can tell them from leftovers. The note is removed once the log has been reset to the snapshot and synced.
+// Blocking: at a start, or in jobs.
 #pragma once
 
 #include <set>
@@ -25,5 +25,10 @@ std::vector<std::string> remove_stale_parts(io::Files& files, const std::string&
 /// Names of the files that were fetched for it, or will be, and of their parts. Nothing noted, or nothing
 /// that can be read: none.
 std::set<std::string> incoming_files(io::Files& files, const std::string& snapshots);
+
+/// Returns true if the data directory has the note of an unfinished installation.
+inline bool is_installing(io::Files& files, const std::string& data_dir) {
+    return !incoming_files(files, data_dir + "/snapshot").empty();
+}
 
 }  // namespace raftd::snapshot

@@ -94,10 +94,10 @@ bool clip(Hole& hole, const Segment& segment);
 inline constexpr const char* kRepairSuffix = ".repair";
 
 /// Checks that the recovered log contains everything that Options::durable_end says was synced. `has_base`
-/// tells whether the log contains Options::base, and `is_hard_torn` whether `found.hard` comes from the
-/// header of a torn group. Returns Errc::damaged if entries or a vote are missing. Otherwise raises the
-/// header number in `found` to the recorded one.
-Result<void> check_durable_end(const Options& options, bool has_base, bool is_hard_torn,
+/// tells whether the log contains Options::base, and `is_vote_from_torn_group` whether `found.hard` comes
+/// from the header of a torn group. Returns Errc::damaged if entries or a vote are missing. Otherwise raises
+/// the header number in `found` to the recorded one.
+Result<void> check_durable_end(const Options& options, bool has_base, bool is_vote_from_torn_group,
                                RecoveredFiles& found);
 
 /// Whether a start repairs what a crash left (a roll, a torn end, a spare), or only reads.

@@ -14,13 +14,13 @@ std::string describe_log_end(const LogPoint& last) {
 
 }  // namespace
 
-Result<void> check_durable_end(const Options& options, bool has_base, bool is_hard_torn,
+Result<void> check_durable_end(const Options& options, bool has_base, bool is_vote_from_torn_group,
                                RecoveredFiles& found) {
     if (!options.durable_end) return {};
     const DurableEnd& synced = *options.durable_end;
     const Segment& active = found.segments.back();
     // The header of a torn group proves only that the groups before it were synced.
-    const uint64_t newest_complete = found.hard.number - (is_hard_torn ? 1 : 0);
+    const uint64_t newest_complete = found.hard.number - (is_vote_from_torn_group ? 1 : 0);
     // Missing headers are harmless if they changed nothing, as closing markers do.
     const bool is_complete = newest_complete >= synced.header_number ||
                              (active.end == synced.last && found.hard.state == synced.hard);
@@ -38,7 +38,8 @@ Result<void> check_durable_end(const Options& options, bool has_base, bool is_ha
                                 "; the end of the log is corrupt, or an older copy was put back");
     lost.hint = kLostEndHint;
     if (!options.can_lose_end || !has_snapshot_end) return lost;
-    found.notes.push_back(lost.what + "; another member may still have the missing records");
+    found.notes.push_back(lost.what +
+                          "; the new cluster will lack the missing records and will reuse their LSNs");
     return {};
 }
 

@@ -18,7 +18,7 @@ class Wal;
 /// The next step for a member that has lost the end of its log.
 inline constexpr const char* kLostEndHint =
     "raftctl member replace NAME --local rebuilds this member from the others; if there are no others, "
-    "raftctl recover --force-new-cluster keeps the records that remain";
+    "raftctl recover --force-new-cluster NAME creates a new cluster from the records that remain";
 
 struct Options {
     std::string dir;  // .../wal

@@ -362,7 +362,9 @@ Result<Exit> restore(const Context& context, const RestoreOptions& options, io::
         cluster = std::move(planned);
     }
     TRY_VOID(check(context, files, source));
-    for (const std::string& survived : source.notes) note(context, "warning: " + survived);
+    Context loud = context;  // -q must not hide a loss of records
+    loud.quiet = false;
+    for (const std::string& survived : source.notes) note(loud, "warning: " + survived);
     if (upto) TRY_VOID(cut_back(files, source, *upto));
     if (const uint64_t last = raw(source.last.lsn_next) - 1;
         upto && upto->by == RestoreUpto::By::lsn && last < upto->value)

@@ -80,8 +80,8 @@ Result<Begun> begin_at_any(const Context& context, const LocatedCluster& found, 
     return last;
 }
 
-/// Queries the member, because a client on the admin socket needs no certificate even if the cluster uses
-/// TLS.
+/// Records whether the cluster uses TLS. Queries the member, because a client on the admin socket needs no
+/// certificate even with TLS.
 Result<void> record_tls(MemberCall& call, SaveFile& file) {
     pb::Request request;
     request.mutable_status();

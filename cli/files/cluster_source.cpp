@@ -18,7 +18,7 @@ Result<wal::LogWalk> walk_log(io::Files& files, const snapshot::DataDir& dir) {
     options.incarnation = dir.identity.incarnation;
     options.base = dir.base;
     options.durable_end = dir.boots.durable_end;
-    options.was_installing = !snapshot::incoming_files(files, dir.path + "/snapshot").empty();
+    options.was_installing = snapshot::is_installing(files, dir.path);
     options.can_lose_end = true;
     return wal::LogWalk::open(files, options);
 }

@@ -58,7 +58,7 @@ wal::Options options_of(const FsckRun& run) {
     options.segment_bytes = options.first_segment_bytes = kSegmentBytesMin;
     options.holes = true;  // as a start does
     options.durable_end = run.durable_end;
-    options.was_installing = !snapshot::incoming_files(run.tools.files, run.path("snapshot")).empty();
+    options.was_installing = snapshot::is_installing(run.tools.files, run.report.dir);
     return options;
 }
 

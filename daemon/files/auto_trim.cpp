@@ -63,7 +63,8 @@ bool Retention::is_proposing() const {
     return proposed_.index > state_.applied() && replica_.core().term_at(proposed_.index) == proposed_.term;
 }
 
-/// A report that names an earlier archive is outdated.
+/// Returns true if any member reports that the open archive uses too much of its log files. Ignores reports
+/// about earlier archives.
 bool Retention::is_archive_oversized() const {
     const Index boundary = state_.archives().open_first() - 1;
     return compaction_.oversized_after() == boundary ||

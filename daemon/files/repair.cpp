@@ -196,10 +196,13 @@ void Repair::give_up() {
                                  : "raftctl member replace " + context_.dir.identity.name +
                                        " --local gives this member a new data "
                                        "directory; when no member has them, ";
+    const std::string records = furthest_.lsn_next == hole_->to.lsn_next
+                                    ? "no records"
+                                    : "records " + std::to_string(raw(furthest_.lsn_next)) + " to " +
+                                          std::to_string(raw(hole_->to.lsn_next) - 1);
     fatal(ExitCode::damaged,
           "entries " + std::to_string(raw(furthest_.index) + 1) + " to " +
-              std::to_string(raw(hole_->to.index)) + " (records " + std::to_string(raw(furthest_.lsn_next)) +
-              " to " + std::to_string(raw(hole_->to.lsn_next) - 1) + ") are lost here and " +
+              std::to_string(raw(hole_->to.index)) + " (" + records + ") are lost here and " +
               "no other member has them: " + hole_->what + who + " (hint: " + hint +
               "raftctl recover --force-new-cluster makes a new cluster of a member whose own log is whole)");
 }

@@ -188,12 +188,12 @@ void Installer::begin_turn() {
     }
 }
 
-/// The note `incoming` stays until the log has durably followed the snapshot. After a crash, the note is what
-/// distinguishes an interrupted installation from a log that was rolled back.
+/// The note `incoming` stays until the log has been reset to the snapshot and synced. After a crash, the note
+/// is what distinguishes an interrupted installation from a log that was rolled back.
 void Installer::end_turn() {
     if (stage_ != Stage::resetting) return;
     if (reset_at_ == kNever) reset_at_ = context_.world.clock.now();
-    if (wal_.oldest_unsynced().value_or(kNever) > reset_at_) forget();
+    if (wal_.oldest_unsynced().value_or(kNever) > reset_at_) remove_incoming_note();
 }
 
 Instant Installer::deadline() const {
@@ -382,7 +382,7 @@ uint64_t Installer::bytes_to_fetch(size_t file) const {
     return bytes_of(file) - (is_begun ? std::min(part->second, bytes_of(file)) : 0);
 }
 
-void Installer::forget() {
+void Installer::remove_incoming_note() {
     auto job = std::make_unique<Job>();
     job->what = Job::What::forget;
     submit(std::move(job), Stage::idle);
@@ -404,7 +404,7 @@ void Installer::give_up(std::string_view why) {
     fetch_.hang_up();
     failures_ = 0;
     context_.dir.fetching = false;
-    forget();
+    remove_incoming_note();
     context_.log(LogLevel::info, "snapshot_unneeded")("why", why);
 }
 

@@ -31,7 +31,8 @@ DurableEnd EndRecorder::current() const {
     return end;
 }
 
-/// If the data directory was removed, its path may belong to another member by now.
+/// Returns true if `boots` needs an update. Returns false if the data directory was removed, because its path
+/// may now belong to another member.
 bool EndRecorder::is_outdated() const {
     return current() != recorded_ && !wal_.removed() && context_.world.disk.is_there();
 }

@@ -66,7 +66,7 @@ void Cluster::audit(uint32_t number) {
                             name_of(number) + " wouldn't start after a power cut: " + dir.error().what);
         options.base = dir->base;
         options.durable_end = dir->boots.durable_end;
-        options.was_installing = !snapshot::incoming_files(files, dir->path + "/snapshot").empty();
+        options.was_installing = snapshot::is_installing(files, dir->path);
         if (dir->current.snapshot) check_whole(number, files);
         auto found = wal::open(world.io(), options);
         if (!found)

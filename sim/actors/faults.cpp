@@ -150,9 +150,9 @@ void Faults::change_topology() {
     uint32_t one = any_member(), two = any_member();
     switch (random_.below(9)) {
         case 8: {
-            const bool do_fail = random_.chance(0.5);
-            note(do_fail ? "name_fails" : "name_slow", one);
-            network_.delay_lookups(one, random_.chance(0.3) ? milliseconds(1) : some_time(), do_fail);
+            const bool is_failing = random_.chance(0.5);
+            note(is_failing ? "name_fails" : "name_slow", one);
+            network_.delay_lookups(one, random_.chance(0.3) ? milliseconds(1) : some_time(), is_failing);
             break;
         }
         case 0: note("isolate", one), split({one}); break;

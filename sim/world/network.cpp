@@ -53,7 +53,7 @@ bool SimNetwork::resolve(Endpoint& dialer, uint32_t host, Duration& wait) {
     Instant& resolved_at = dialer.resolved_at.try_emplace(host, kNever).first->second;
     const bool is_known = resolved_at <= kernel_.now();
     wait = std::min(name.duration, is_known ? milliseconds(100) : model.user_timeout * 2 / 3);
-    if (!name.do_lookups_fail) resolved_at = std::min(resolved_at, kernel_.now() + name.duration);
+    if (!name.is_failing) resolved_at = std::min(resolved_at, kernel_.now() + name.duration);
     return resolved_at <= kernel_.now() + wait;
 }
 

@@ -75,8 +75,8 @@ public:
     size_t cut_count() const { return cuts_.size(); }
     /// Makes lookups of this host's name take `duration`, or fail after that time, until heal_all(). As with
     /// io/asio/resolver.h, a process that has resolved the name before falls back to the last known address.
-    void delay_lookups(uint32_t host, Duration duration, bool do_fail) {
-        slow_names_[host] = {duration, do_fail};
+    void delay_lookups(uint32_t host, Duration duration, bool is_failing) {
+        slow_names_[host] = {duration, is_failing};
     }
     bool has_slow_name(uint32_t host) const { return slow_names_.contains(host); }
     bool has_slow_names() const { return !slow_names_.empty(); }
@@ -120,7 +120,7 @@ private:
     enum Kind : uint32_t { arrive, syn, syn_answer, dial_over, stray, patrol, unresolved };
     struct SlowName {
         Duration duration;
-        bool do_lookups_fail;
+        bool is_failing;
     };
     struct Stray {
         uint64_t conn;
