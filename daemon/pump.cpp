@@ -177,6 +177,9 @@ void Pump::send_append(NodeId to, const msg::Append& append) {
         slices_.push_back(fetched->entries);
     } else {
         // The core counted on entries that have left memory since: the same message goes a little later.
+        // Only one such read runs per follower. Otherwise the core's retransmissions could queue reads faster
+        // than a slow disk completes them. The core repeats the messages that are dropped here.
+        if (!late_readers_.insert(to).second) return;
         ++context_.counters.late_sends;
         return reader_.from_files(
             {wal::ReadRequest::By::index, raw(first), kChunkBytes, append.last}, ReadFrom::segments,
@@ -216,6 +219,7 @@ void Pump::fetched(uint64_t id, NodeId to, Term term, const wal::ReadResult& res
 }
 
 void Pump::send_late(NodeId to, msg::Append append, const wal::ReadResult& result) {
+    late_readers_.erase(to);
     const raft::Core& core = replica_.core();
     if (result.code != wal::ReadCode::ok || core.role() != raft::Role::leader || core.term() != append.term ||
         result.first != append.prev.index + 1 || result.before.term != append.prev.term)

@@ -87,6 +87,7 @@ private:
     WriteId durable_{};
     std::deque<Parked> parked_;  // by write id
     std::vector<FetchedRun> fetched_;
+    std::set<NodeId> late_readers_;         // followers whose next message waits for a read from files
     std::vector<Slice> slices_;             // scratch
     Instant committed_read_at_{INT64_MIN};  // not before; kNever: that read is under way
     struct Waiting {

@@ -75,7 +75,7 @@ TEST(DiskUse, AFullDiskIsFreedOfPaddingAndKeptSegments) {
 
 TEST(DiskUse, AScrubOfSmallGroupsOnASlowDiskKeepsTheLeader) {
     ClusterOptions options{
-        .segment_bytes = 8u << 20, .read_bytes_per_second = 8u << 20, .scrub_rate = 64u << 20};
+        .segment_bytes = 16u << 20, .read_bytes_per_second = 8u << 20, .scrub_rate = 64u << 20};
     options.state.archive = {};
     DiskUseWorld world(4, options);
     world.start_loaded(seconds(16), 16);
