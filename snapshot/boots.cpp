@@ -15,6 +15,8 @@ constexpr uint32_t kBootsFormat = 1;
 constexpr uint64_t kBootsBlockBytes = 4096;
 constexpr uint64_t kCopyBytesMin = 16u << 10;
 constexpr uint64_t kBootsBytesMax = 16u << 20;
+/// A copy whose version is a multiple of this number must have a durable end. Version 0.1.0 adds 1 instead.
+constexpr uint64_t kDurableEndVersionStep = 1u << 20;
 
 Error bad_boots(const std::string& why) { return error(Errc::damaged, "boots at byte 0: " + why); }
 Error boots_error(std::string_view doing, const std::string& path, int number) {
@@ -101,6 +103,8 @@ std::optional<BootsFile> parse_copy(ByteView half, bool& too_new) {
     found.boots = content_in(reader);
     if (!reader.done()) return std::nullopt;
     found.boots.durable_end = parse_durable_end(half.subspan(bytes), sum);
+    if (!found.boots.durable_end && found.version != 0 && found.version % kDurableEndVersionStep == 0)
+        return std::nullopt;
     return found;
 }
 
@@ -144,18 +148,12 @@ Result<BootsFile> parse_boots(ByteView bytes) {
                                          parse_copy(bytes.subspan(half), too_new)};
     if (too_new) return error(Errc::too_new, "boots was written by a newer version");
     if (!copies[0] && !copies[1]) return bad_boots("neither of its copies has its checksum");
-    // A copy that has lost its durable end must be overwritten first, so it is never chosen as `newest`.
-    const auto has_end = [&](size_t i) { return copies[i] && copies[i]->boots.durable_end; };
-    const auto version = [&](size_t i) { return copies[i] ? copies[i]->version + 1 : 0; };
-    const size_t highest = version(0) > version(1) ? 0 : 1;
-    const size_t newest = has_end(0) == has_end(1) ? highest : has_end(0) ? 0 : 1;
-    const bool is_corrupt =
-        !copies[0] || !copies[1] || (version(0) == version(1) && has_end(0) != has_end(1));
-    BootsFile found = *copies[highest];
-    found.boots.durable_end = copies[newest]->boots.durable_end;
+    const bool are_both_intact = copies[0] && copies[1];
+    const size_t newest = !copies[1] || (are_both_intact && copies[0]->version > copies[1]->version) ? 0 : 1;
+    BootsFile found = *copies[newest];
     found.newest = newest;
-    found.copies = !is_corrupt && version(0) == version(1) ? 2 : 1;
-    found.is_copy_corrupt = is_corrupt;
+    found.copies = are_both_intact && copies[0]->version == copies[1]->version ? 2 : 1;
+    found.is_copy_corrupt = !are_both_intact;
     return found;
 }
 
@@ -179,7 +177,8 @@ Result<void> write_boots(io::Files& files, std::string_view dir, const Boots& bo
     if (read_error != 0 && read_error != ENOENT) return boots_error("can't read", path, read_error);
     const ByteView bytes = as_bytes(content);
     auto found = read_error == 0 ? parse_boots(bytes) : Result<BootsFile>(bad_boots("is missing"));
-    const uint64_t version = found ? found->version + 1 : 1;
+    const uint64_t step = boots.durable_end ? kDurableEndVersionStep : 1;
+    const uint64_t version = ((found ? found->version : 0) / step + 1) * step;
     const std::vector<std::byte> copy = encode_copy(boots, version);
     if (!found || copy.size() > bytes.size() / 2) {
         const io::FileResult done =

@@ -28,7 +28,8 @@ public:
         clip_holes();
         TRY_VOID(check_base());
         TRY_VOID(gather_entries_in_force());
-        TRY_VOID(check_durable_end(options_, holds_base(), hard_is_torn_, found_));
+        TRY(lost_end, check_durable_end(options_, holds_base(), hard_is_torn_, found_));
+        into_.lost_end = std::move(lost_end);
         found_.torn = remove_;
         // Nothing was changed so far: a refused directory stays as it was found.
         if (repair_ == Repair::yes) {

@@ -96,9 +96,10 @@ inline constexpr const char* kRepairSuffix = ".repair";
 /// Checks that the recovered log contains everything that Options::durable_end says was synced. `has_base`
 /// tells whether the log contains Options::base, and `is_vote_from_torn_group` whether `found.hard` comes
 /// from the header of a torn group. Returns Errc::damaged if entries or a vote are missing. Otherwise raises
-/// the header number in `found` to the recorded one.
-Result<void> check_durable_end(const Options& options, bool has_base, bool is_vote_from_torn_group,
-                               RecoveredFiles& found);
+/// the header number in `found` to the recorded one and returns an empty string. With Options::can_lose_end,
+/// returns a description of the loss.
+Result<std::string> check_durable_end(const Options& options, bool has_base, bool is_vote_from_torn_group,
+                                      RecoveredFiles& found);
 
 /// Whether a start repairs what a crash left (a roll, a torn end, a spare), or only reads.
 enum class Repair : uint8_t { yes, no };

@@ -14,9 +14,9 @@ std::string describe_log_end(const LogPoint& last) {
 
 }  // namespace
 
-Result<void> check_durable_end(const Options& options, bool has_base, bool is_vote_from_torn_group,
-                               RecoveredFiles& found) {
-    if (!options.durable_end) return {};
+Result<std::string> check_durable_end(const Options& options, bool has_base, bool is_vote_from_torn_group,
+                                      RecoveredFiles& found) {
+    if (!options.durable_end) return std::string();
     const DurableEnd& synced = *options.durable_end;
     const Segment& active = found.segments.back();
     // The header of a torn group proves only that the groups before it were synced.
@@ -27,7 +27,7 @@ Result<void> check_durable_end(const Options& options, bool has_base, bool is_vo
     const bool has_snapshot_end = has_base || options.was_installing;
     if (is_complete && has_snapshot_end) {
         found.hard.number = std::max(found.hard.number, synced.header_number);
-        return {};
+        return std::string();
     }
     const std::string expected = is_complete ? "the snapshot ends at " + describe_log_end(options.base)
                                              : "it was synced up to " + describe_log_end(synced.last) +
@@ -37,10 +37,9 @@ Result<void> check_durable_end(const Options& options, bool has_base, bool is_vo
                                 std::to_string(raw(found.hard.state.term)) + ", but " + expected +
                                 "; the end of the log is corrupt, or an older copy was put back");
     lost.hint = kLostEndHint;
-    if (!options.can_lose_end || !has_snapshot_end) return lost;
-    found.notes.push_back(lost.what +
-                          "; the new cluster will lack the missing records and will reuse their LSNs");
-    return {};
+    if (!options.can_lose_end) return lost;
+    if (!has_snapshot_end) return error(Errc::not_found, lost.what);
+    return lost.what;
 }
 
 }  // namespace raftd::wal

@@ -42,8 +42,8 @@ struct Options {
     /// Whether a snapshot installation was in progress. If `durable_end` is set, only an installation can
     /// explain a log that does not contain `base`.
     bool was_installing = false;
-    /// If true, recovery reports a lost end of the log in its notes instead of failing. For disaster
-    /// recovery.
+    /// For disaster recovery. If true, recovery reports a lost end of the log in Recovered::lost_end instead
+    /// of failing, and returns Errc::not_found if the log ends before `base`.
     bool can_lose_end = false;
 };
 
@@ -74,7 +74,8 @@ struct Recovered {
     };
     std::vector<Config> configs;  // membership entries, in order; not those in holes
     std::vector<Hole> holes;
-    struct Report {  // for the log line and for tests
+    std::string lost_end;  // describes what is missing; see Options::can_lose_end
+    struct Report {        // for the log line and for tests
         uint32_t segments = 0;
         uint64_t entries = 0, torn_bytes = 0, bytes_read = 0;
         bool finished_roll = false, removed_torn_creation = false, began_again = false;

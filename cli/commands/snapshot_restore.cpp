@@ -361,6 +361,7 @@ Result<Exit> restore(const Context& context, const RestoreOptions& options, io::
         TRY(planned, plan(source, options));
         cluster = std::move(planned);
     }
+    if (upto && upto->by == RestoreUpto::By::lsn) ignore_log_after(files, source, Lsn{upto->value});
     TRY_VOID(check(context, files, source));
     Context loud = context;  // -q must not hide a loss of records
     loud.quiet = false;

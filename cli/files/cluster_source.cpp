@@ -20,6 +20,7 @@ Result<wal::LogWalk> walk_log(io::Files& files, const snapshot::DataDir& dir) {
     options.durable_end = dir.boots.durable_end;
     options.was_installing = snapshot::is_installing(files, dir.path);
     options.can_lose_end = true;
+    options.holes = true;  // reading them fails, but the records before them can still be recovered
     return wal::LogWalk::open(files, options);
 }
 
@@ -55,12 +56,25 @@ Result<void> check_belongs(const Source& member) {
 Result<Source> read_log(io::Files& files, snapshot::DataDir dir) {
     Source member;
     member.dir = std::move(dir);
-    TRY(walk, walk_log(files, member.dir));
     member.has_log = true;
-    member.last = walk.found().last;
     member.first_lsn = member.dir.base.lsn_next;
-    member.notes = walk.notes();
-    TRY_VOID(take_members(walk.found(), member));
+    const auto note_loss = [&](const std::string& loss) {
+        if (!loss.empty())
+            member.notes.push_back(loss +
+                                   "; the new cluster will lack any later records and will reuse their LSNs");
+    };
+    const auto walk = walk_log(files, member.dir);
+    if (!walk && walk.error().code == Errc::not_found) {  // only the snapshot is left
+        member.last = member.dir.base;
+        note_loss(walk.error().what);
+        TRY_VOID(take_members(wal::Recovered{}, member));
+        return member;
+    }
+    if (!walk) return walk.error();
+    member.last = walk->found().last;
+    member.notes = walk->notes();
+    note_loss(walk->found().lost_end);
+    TRY_VOID(take_members(walk->found(), member));
     return member;
 }
 
@@ -86,11 +100,6 @@ Result<Source> open_save(io::Files& files, const std::string& path) {
     return source;
 }
 
-Result<Source> look_at_members(io::Files& files, const std::string& data_dir) {
-    TRY(dir, snapshot::inspect(files, data_dir));
-    return read_log(files, std::move(dir));
-}
-
 Result<Source> open_member(io::Files& files, const std::string& data_dir) {
     TRY(dir, snapshot::inspect(files, data_dir));
     if (dir.manifest.restored() && !dir.current.snapshot)
@@ -106,15 +115,35 @@ Result<Source> open_member(io::Files& files, const std::string& data_dir) {
 
 Result<void> for_each_part(io::Files& files, const Source& source,
                            const std::function<Result<void>(ByteView entries)>& take) {
-    if (!source.has_log) return {};
+    if (!source.has_log || source.last.index == source.dir.base.index) return {};
     TRY(walk, walk_log(files, source.dir));
     walk.seek(source.dir.base.index);  // archives have all that comes before
     walk.end_with(source.last.index);
-    for (;;) {
-        TRY(entries, walk.next(kReadBytes));
-        if (entries.empty()) return {};
-        TRY_VOID(take(entries.view()));
+    for (Lsn next = source.dir.base.lsn_next;;) {
+        Result<Slice> entries = walk.next(kReadBytes);
+        if (!entries && entries.error().code == Errc::damaged && next > source.first_lsn)
+            return error(Errc::damaged, entries.error().what,
+                         "use another survivor, or add --to " + std::to_string(raw(next) - 1) +
+                             " to keep only the records before the corruption");
+        if (!entries) return entries.error();
+        if (entries->empty()) return {};
+        TRY_VOID(take(entries->view()));
+        EntryCursor cursor(entries->view());
+        while (const EntryHeader* header = cursor.next()) next = point_after(*header).lsn_next;
     }
+}
+
+void ignore_log_after(io::Files& files, Source& source, Lsn lsn) {
+    std::optional<LogPoint> end;
+    if (source.has_log && lsn < source.dir.base.lsn_next) end = source.dir.base;
+    // If this fails before it reaches `lsn`, verify() reports the error.
+    const Result<void> read = for_each_part(files, source, [&](ByteView entries) {
+        EntryCursor cursor(entries);
+        while (const EntryHeader* header = cursor.next())
+            if (!end && point_after(*header).lsn_next > lsn) end = point_after(*header);
+        return Result<void>();
+    });
+    if (!read && end) source.last = *end;
 }
 
 Result<void> verify(io::Files& files, const Source& source,

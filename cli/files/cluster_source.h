@@ -31,14 +31,14 @@ Result<Source> open_save(io::Files& files, const std::string& path);
 /// Errors: anything that leaves a doubt, with the reason: not_found, damaged, conflict (half-made, foreign,
 /// removed from its cluster, interrupted while a snapshot came), too_new, io.
 Result<Source> open_member(io::Files& files, const std::string& data_dir);
-/// Reads less: who the member is, and the newest configuration in its log.
-Result<Source> look_at_members(io::Files& files, const std::string& data_dir);
 
 /// Checks every entry of archives and log. `go_on` is asked before each archive. Errors: damaged, too_new,
 /// io, failed (go_on said so).
 Result<void> verify(
     io::Files& files, const Source& source,
     const std::function<bool(size_t archive)>& go_on = [](size_t) { return true; });
+/// If the member's log is corrupt only after the batch that contains `lsn`, ends the source with that batch.
+void ignore_log_after(io::Files& files, Source& source, Lsn lsn);
 /// Ends it with the last whole batch up to there. Errors: not_found, conflict (it can't be cut), damaged, io.
 Result<void> cut_back(io::Files& files, Source& source, const snapshot::RestoreUpto& upto);
 

@@ -289,6 +289,7 @@ void Compaction::release() {
     keep_pinned(*job);
     committing_ = true;
     job->releases = true;
+    job->is_disk_full = context_.world.disk.free_bytes() < context_.options.settings.log.disk_free_reserve;
     submit(std::move(job));
 }
 
@@ -347,6 +348,7 @@ void Compaction::committed(Job& job) {
         // another.
         revision_free_ = job.manifest->revision + 1;
         superseded_.insert(superseded_.end(), job.superseded.begin(), job.superseded.end());
+        released_ |= job.is_disk_full;
         if (job.releases) release_at_ = context_.now + kCompactAgainAfter;
         return failed(job.error->what);
     }

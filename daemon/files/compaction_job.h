@@ -44,7 +44,8 @@ struct Compaction::Job {
     std::vector<snapshot::ArchiveInfo> made;
     // commit
     std::optional<snapshot::SnapshotManifest> manifest;
-    bool releases = false;  // the snapshot in force, without what was trimmed
+    bool releases = false;      // the snapshot in force, without what was trimmed
+    bool is_disk_full = false;  // then trimmed archives may be removed before the manifest is written
     // either, or nothing else
     std::string dir;
     std::vector<std::string> superseded;  // are removed: once the manifest is in force, or else first
@@ -63,7 +64,15 @@ struct Compaction::Job {
         return {};
     }
     Result<void> commit(io::Files& files) {
-        if (manifest) TRY_VOID(snapshot::put_in_force(files, dir, *manifest));
+        Result<void> done = manifest ? snapshot::put_in_force(files, dir, *manifest) : Result<void>();
+        if (!done && is_disk_full) {
+            // Without any free space, only the trimmed archives can make room for the manifest. No reader
+            // needs them, and if the member crashes now, it repeats the release when it applies the trim.
+            for (const std::string& name : superseded)
+                if (snapshot::is_archive_name(name)) (void)files.remove(dir + "/" + name);
+            done = snapshot::put_in_force(files, dir, *manifest);
+        }
+        TRY_VOID(done);
         remove_superseded(files);
         return {};
     }

@@ -6,10 +6,13 @@
 
 namespace raftd::daemon {
 
-/// Returns true shortly before clients would be refused for lack of space. From then on, the log keeps only
-/// what is not archived yet.
+/// Returns true shortly before clients would be refused for lack of space, and while an archive and the
+/// admitted appends still fit. From then on, the log keeps only what is not archived yet.
 bool Compaction::is_disk_low() const {
-    return context_.world.disk.free_bytes() / 2 < context_.options.settings.log.disk_free_min;
+    const uint64_t minimum = context_.options.settings.log.disk_free_min;
+    const uint64_t margin = std::max(minimum, 2 * context_.options.state_limits.archive.bytes);
+    const uint64_t free = context_.world.disk.free_bytes();
+    return free < minimum || free - minimum < margin;
 }
 
 void Compaction::limit_log_size() {

@@ -64,7 +64,7 @@ class Directories(unittest.TestCase):
             self.assertIn("member replace", self.refused(cluster, "n2", 21))
             self.assertIn("it was synced up to", cluster.run("fsck", "n2", check=8).stdout)
             recovered = cluster.run("recover", "--force-new-cluster", "n2", "--dry-run", "-q")
-            self.assertIn("the new cluster will lack the missing records", recovered.stderr)
+            self.assertIn("the new cluster will lack any later records", recovered.stderr)
             cluster.run("start", "n1", "n3")
             cluster.run("append", "other")
             self.assertEqual([text for _, text in cluster.records("n3")], ["paid", "other"])
@@ -82,6 +82,34 @@ class Directories(unittest.TestCase):
             shutil.copy(cluster.work / "old" / "boots", data)
             self.assertIn("state/ has applied", cluster.run("fsck", "n1", "--repair", check=8).stdout)
             self.assertIn("state/ has applied", self.refused(cluster, "n1", 21, but="state"))
+
+    def recovered_records(self, cluster, *flags):
+        cluster.run("recover", "--force-new-cluster", "n1", "--yes", *flags)
+        recovered = cluster.work / "demo-recovered"
+        raftctl("start", cwd=recovered)
+        return raftctl("tail", "-n", "all", "-o", "jsonl", cwd=recovered).stdout.count("\n")
+
+    def test_the_snapshot_is_recovered_if_the_log_is_older(self):
+        with Cluster(1) as cluster:
+            data = cluster.folder / "n1" / "data"
+            copy(data, cluster.work / "old")
+            cluster.run("append", "a", "b", "c")
+            cluster.run("snapshot", "take")
+            cluster.run("stop")
+            shutil.rmtree(data / "wal")
+            copy(cluster.work / "old" / "wal", data / "wal")
+            self.refused(cluster, "n1", 21)
+            self.assertEqual(self.recovered_records(cluster), 3)
+
+    def test_the_records_before_a_corrupt_one_are_recovered(self):
+        with Cluster(1) as cluster:
+            for record in ("first", "second", "spoiled", "last"):
+                cluster.run("append", record)
+            cluster.run("stop")
+            segment = cluster.folder / "n1" / "data" / "wal" / "0000000000000001.wal"
+            segment.write_bytes(segment.read_bytes().replace(b"spoiled", b"spoilt!"))
+            self.assertIn("--to 2 ", cluster.run("recover", "--force-new-cluster", "n1", "--yes", check=8).stderr)
+            self.assertEqual(self.recovered_records(cluster, "--to", 2), 2)
 
     def test_log_removed(self):
         with Cluster(3) as cluster, Load(cluster, writer_type=PacedWriter) as load:

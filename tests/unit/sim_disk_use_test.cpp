@@ -29,6 +29,13 @@ struct DiskUseWorld : SimFixture {
             peak = std::max(peak, bytes_in(member, directory));
         return peak;
     }
+    void trim_all() {
+        Requester requester(*this, 160);
+        pb::Request request;
+        request.mutable_trim()->set_before(raw(cluster.truth().committed_lsn_end()));
+        requester.ask(request);
+        until([&] { return state(leader()).first_lsn() > Lsn{1}; });
+    }
     void keep_bytes(uint64_t bytes) {
         Requester requester(*this, 160);
         pb::Request request;
@@ -71,6 +78,40 @@ TEST(DiskUse, AFullDiskIsFreedOfPaddingAndKeptSegments) {
     world.cluster.storage(1).set_room(kUseSegmentBytes);
     const uint64_t acknowledged = world.writer->acked();
     world.until([&] { return world.writer->acked() > acknowledged + 1000; });
+}
+
+TEST(DiskUse, ATrimFreesADiskWhoseReserveIsSmallerThanAnArchive) {
+    ClusterOptions options = no_log_kept();
+    options.members = 1;
+    options.state.archive = {.bytes = 1u << 20, .entries = 10'000};
+    DiskUseWorld world(7, options);
+    SimStorage& storage = world.cluster.storage(1);
+    storage.set_capacity(1800u << 10);
+    world.start_all();
+    world.start_writer(
+        {.appends_per_second = 50, .bytes_max = 8000, .follow = false, .is_incompressible = true});
+    world.run_for(seconds(20));
+    world.writer->kill();
+    ASSERT_LE(storage.free_bytes(), 4 * options.segment_bytes);
+    world.trim_all();
+    world.until([&] { return storage.free_bytes() > 1u << 20; });
+}
+
+TEST(DiskUse, ATrimFreesADiskWithoutAnyFreeByte) {
+    ClusterOptions options = no_log_kept();
+    options.members = 1;
+    DiskUseWorld world(6, options);
+    world.start_all();
+    world.start_writer(
+        {.appends_per_second = 50, .bytes_max = 4000, .follow = false, .is_incompressible = true});
+    world.run_for(seconds(2));
+    world.writer->set_appending(false);
+    world.run_for(seconds(2));
+    const uint64_t before = world.bytes_in(1, "/data/snapshot/");
+    SimStorage& storage = world.cluster.storage(1);
+    for (int i = 0; i < 10; ++i, world.run_for(milliseconds(100))) storage.set_room(0);
+    world.trim_all();
+    world.until([&] { return storage.free_bytes() > before / 2; });
 }
 
 TEST(DiskUse, AScrubOfSmallGroupsOnASlowDiskKeepsTheLeader) {

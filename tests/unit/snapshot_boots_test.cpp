@@ -73,7 +73,7 @@ TEST(BootsFile, ACopyThatContradictsItselfDoesntCount) {
 TEST(BootsFile, TheDurableEndSurvivesCorruptionOfEitherCopy) {
     Boots boots = boots_with_peers(1);
     boots.durable_end = DurableEnd{9, {Term{2}, NodeId{1}}, {Index{7}, Term{2}, 77, Lsn{5}, 1000}, Index{6}};
-    const std::vector<std::byte> good = encode_boots(boots, 3);
+    const std::vector<std::byte> good = encode_boots(boots, 3u << 20);
     for (const size_t copy : {size_t{0}, good.size() / 2})
         for (size_t at = 0; at < 256; ++at) {
             std::vector<std::byte> bad = good;
@@ -81,6 +81,8 @@ TEST(BootsFile, TheDurableEndSurvivesCorruptionOfEitherCopy) {
             const BootsFile found = parse_boots(bad).value();
             EXPECT_EQ(found.boots.durable_end, boots.durable_end) << at;
             EXPECT_TRUE(!found.is_copy_corrupt || found.newest == (copy == 0 ? 1u : 0u)) << at;
+            bad[good.size() / 2 - copy + at] ^= std::byte{1};
+            EXPECT_EQ(!parse_boots(bad), found.is_copy_corrupt) << "the same byte of both copies, at " << at;
         }
 }
 
