@@ -2,6 +2,7 @@
 """Full disks (H19): what is refused and what goes on, who leads, what comes back by itself, kill -9 at any
 point of it, and starts without a byte to spare."""
 
+import base64
 import json
 import random
 import subprocess
@@ -139,7 +140,8 @@ class FullDisk(unittest.TestCase):
                 cluster = self.cluster(size_mib=100, reserve=reserve)
                 for number, name in enumerate(cluster.names):
                     cluster.fill(name, leave=(30 + 4 * number) * MIB)
-                records = "".join(str(i) * 500_000 + "\n" for i in range(8)) * 4
+                # Archiving would free the space of records that compress well.
+                records = "".join(base64.b64encode(random.randbytes(375_000)).decode() + "\n" for _ in range(32))
                 fill = ("append", "-q", "--timeout", "2s")
                 until(lambda fill=fill, cluster=cluster, records=records:
                       cluster.run(*fill, stdin=records, check=False).returncode == 4, "the disks are full")
