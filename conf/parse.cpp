@@ -6,6 +6,7 @@
 
 #include "base/uuid.h"
 #include "conf/load.h"
+#include "conf/reader.h"
 #include "conf/table.h"
 #include "conf/units.h"
 
@@ -14,69 +15,6 @@ namespace {
 
 constexpr size_t kVotersMax = 9, kMembersMax = 16;
 constexpr uint64_t kMemberIdMax = uint64_t{1} << 32;  // an id is never used again: there must be many above
-
-std::string kind_of(const toml::node& node) {
-    if (node.is_string()) return "a text";
-    if (node.is_integer()) return "a bare number";
-    if (node.is_floating_point()) return "a number with a fraction";
-    if (node.is_boolean()) return "a boolean";
-    if (node.is_table()) return "a table";
-    if (node.is_array()) return "an array";
-    return "a date or time";
-}
-
-/// Collects problems of one file.
-class Report {
-public:
-    Report(std::string_view text, const std::string& path, std::vector<Problem>& problems)
-        : path_(path),
-          problems_(problems),
-          lines_in_text_(static_cast<uint32_t>(std::ranges::count(text, '\n'))) {}
-
-    void at(const toml::source_region& region, const std::string& key, const std::string& what,
-            const std::string& hint = {}) {
-        add(region.begin, key.empty() ? what : key + ": " + what, hint);
-    }
-    /// A key of the file itself is missing: it belongs above the first table.
-    void missing_key(const std::string& what) { add({1, 1}, what, {}); }
-    /// A table is missing or wrong as a whole: more of them go to the end.
-    void tables(const std::string& what, const std::string& hint = {}) {
-        add({lines_in_text_ + 1, 1}, what, hint);
-    }
-    /// Unknown keys of `table`, each with the nearest known one.
-    void unknown_keys(const toml::table& table, std::string_view prefix,
-                      const std::vector<std::string_view>& known) {
-        for (const auto& [key, node] : table) {
-            if (std::find(known.begin(), known.end(), key.str()) != known.end()) continue;
-            std::string what = node.is_table() ? "unknown table" : "unknown setting";
-            auto near = nearest(key.str(), known);
-            if (near) what += "; did you mean " + std::string(prefix) + std::string(*near) + "?";
-            at(key.source(), std::string(prefix) + std::string(key.str()), what);
-        }
-    }
-    /// Problems in the order of the lines.
-    void sort() {
-        std::vector<size_t> order(problems_.size());
-        for (size_t i = 0; i < order.size(); ++i) order[i] = i;
-        std::stable_sort(order.begin(), order.end(),
-                         [&](size_t a, size_t b) { return lines_[a] < lines_[b]; });
-        std::vector<Problem> sorted;
-        for (size_t i : order) sorted.push_back(std::move(problems_[i]));
-        problems_ = std::move(sorted);
-    }
-
-private:
-    void add(const toml::source_position& at, const std::string& what, const std::string& hint) {
-        problems_.push_back(
-            {path_ + ":" + std::to_string(at.line) + ":" + std::to_string(at.column), what, hint});
-        lines_.push_back(at.line);
-    }
-
-    const std::string& path_;
-    std::vector<Problem>& problems_;
-    const uint32_t lines_in_text_;
-    std::vector<uint32_t> lines_;
-};
 
 /// The two slips that stop the parser most often, in words of the file. Empty: it is another one.
 std::string slip_of(std::string_view text, const toml::parse_error& e) {
@@ -93,26 +31,6 @@ std::string slip_of(std::string_view text, const toml::parse_error& e) {
     const size_t begin = value.find_first_not_of(" \t"), end = value.find_last_not_of(" \t\r");
     if (begin == value.npos || value.find_first_of("\"'[{") != value.npos) return {};
     return "a text needs quotes: \"" + std::string(value.substr(begin, end + 1 - begin)) + "\"";
-}
-
-std::optional<toml::table> parse_toml(std::string_view text, const std::string& path, Report& report) {
-    try {
-        return toml::parse(text, path);
-    } catch (const toml::parse_error& e) {
-        const std::string slip = slip_of(text, e);
-        report.at(e.source(), "", slip.empty() ? std::string(e.description()) : slip);
-    } catch (const std::exception& e) {
-        report.missing_key(std::string("can't be read as TOML: ") + e.what());
-    }
-    return std::nullopt;
-}
-
-void check_format(const toml::table& root, Report& report) {
-    const toml::node* node = root.get("format");
-    if (node == nullptr) return report.missing_key("format: missing; write `format = 1` on the first line");
-    std::optional<int64_t> format = node->is_integer() ? node->value<int64_t>() : std::nullopt;
-    if (!format || *format != 1)
-        report.at(node->source(), "format", "must be 1, the only format that this version knows");
 }
 
 /// Puts one value of the file into its field, or says what is wrong with it.
@@ -262,52 +180,6 @@ void check_together(const toml::table& root, const NodeSettings& settings, Repor
                   toml_text(settings.name) + " is not a name of letters, digits, . _ -");
 }
 
-/// One [[member]] or [cluster]: typed reads that complain with the key's path.
-class TableReader {
-public:
-    TableReader(const toml::table& table, std::string prefix, Report& report)
-        : table_(table), prefix_(std::move(prefix)), report_(report) {}
-
-    std::string text(std::string_view key, bool needed) {
-        const toml::node* node = table_.get(key);
-        if (node == nullptr) {
-            if (needed) complain(key, "missing");
-            return "";
-        }
-        if (!node->is_string()) complain(key, "needs a text in quotes, not " + kind_of(*node));
-        return node->value_or(std::string());
-    }
-    uint64_t number(std::string_view key, uint64_t low, uint64_t high, std::optional<uint64_t> fallback) {
-        const toml::node* node = table_.get(key);
-        if (node == nullptr) {
-            if (!fallback) complain(key, "missing");
-            return fallback.value_or(0);
-        }
-        std::optional<int64_t> value = node->is_integer() ? node->value<int64_t>() : std::nullopt;
-        if (!value || *value < static_cast<int64_t>(low) || static_cast<uint64_t>(*value) > high) {
-            complain(key, "needs a whole number, " + std::to_string(low) + " to " + std::to_string(high) +
-                              (value ? "" : ", not " + kind_of(*node)));
-            return low;
-        }
-        return static_cast<uint64_t>(*value);
-    }
-    std::string address(std::string_view key, bool needed) {
-        std::string value = text(key, needed);
-        if (!value.empty() && !parse_host_port(value))
-            complain(key, toml_text(value) + " is not an address like \"127.0.0.1:7101\"");
-        return value;
-    }
-    void complain(std::string_view key, const std::string& what) {
-        const toml::node* node = table_.get(key);
-        report_.at(node == nullptr ? table_.source() : node->source(), prefix_ + std::string(key), what);
-    }
-
-private:
-    const toml::table& table_;
-    std::string prefix_;
-    Report& report_;
-};
-
 MemberSpec read_member(TableReader& reader) {
     MemberSpec member;
     member.id = NodeId{reader.number("id", 1, kMemberIdMax, 0)};
@@ -397,6 +269,36 @@ void read_cluster(const toml::table& root, ClusterSpec& spec, Report& report) {
 }
 
 }  // namespace
+
+std::string kind_of(const toml::node& node) {
+    if (node.is_string()) return "a text";
+    if (node.is_integer()) return "a bare number";
+    if (node.is_floating_point()) return "a number with a fraction";
+    if (node.is_boolean()) return "a boolean";
+    if (node.is_table()) return "a table";
+    if (node.is_array()) return "an array";
+    return "a date or time";
+}
+
+std::optional<toml::table> parse_toml(std::string_view text, const std::string& path, Report& report) {
+    try {
+        return toml::parse(text, path);
+    } catch (const toml::parse_error& e) {
+        const std::string slip = slip_of(text, e);
+        report.at(e.source(), "", slip.empty() ? std::string(e.description()) : slip);
+    } catch (const std::exception& e) {
+        report.missing_key(std::string("can't be read as TOML: ") + e.what());
+    }
+    return std::nullopt;
+}
+
+void check_format(const toml::table& root, Report& report) {
+    const toml::node* node = root.get("format");
+    if (node == nullptr) return report.missing_key("format: missing; write `format = 1` on the first line");
+    std::optional<int64_t> format = node->is_integer() ? node->value<int64_t>() : std::nullopt;
+    if (!format || *format != 1)
+        report.at(node->source(), "format", "must be 1, the only format that this version knows");
+}
 
 NodeSettings parse_node_settings(std::string_view text, const std::string& path,
                                  std::vector<Problem>& problems, std::vector<std::string>* given) {

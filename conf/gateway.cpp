@@ -1,0 +1,92 @@
+#include "conf/gateway.h"
+
+#include "conf/reader.h"
+
+namespace raftd::conf {
+namespace {
+
+constexpr uint64_t kGatewayCountMax = 1'000'000;
+
+bool is_host_name(std::string_view text) { return !text.empty() && text.find_first_of("/*@ ") == text.npos; }
+
+bool is_origin(std::string_view text) {
+    const size_t scheme = text.find("://");
+    return scheme != text.npos && scheme > 0 && is_host_name(text.substr(scheme + 3));
+}
+
+std::vector<std::string> read_list(const toml::table& root, TableReader& reader, std::string_view key,
+                                   bool (*is_valid)(std::string_view), const std::string& example) {
+    std::vector<std::string> values;
+    const toml::array* array = root[key].as_array();
+    if (array != nullptr)
+        for (const toml::node& node : *array) values.push_back(node.value_or(std::string()));
+    if (root.contains(key) && (array == nullptr || !std::ranges::all_of(values, is_valid)))
+        reader.complain(key, "needs a list like [" + toml_text(example) + "], without paths or wildcards");
+    return values;
+}
+
+void read_limits(const toml::table& root, TableReader& reader, GatewaySettings& settings) {
+    const auto read_bytes = [&](std::string_view key, uint64_t minimum, uint64_t& into) {
+        if (!root.contains(key)) return;
+        const auto bytes = parse_bytes(root[key].value_or(std::string()));
+        if (bytes && *bytes >= minimum && *bytes <= uint64_t{1} << 40)
+            into = *bytes;
+        else
+            reader.complain(
+                key, "needs a size in quotes, from " + toml_text(text_of_bytes(minimum)) + " to \"1TiB\"");
+    };
+    read_bytes("memory_bytes_max", 64u << 20, settings.memory_bytes_max);
+    read_bytes("caller_buffer_bytes_max", 1u << 20, settings.caller_buffer_bytes_max);
+
+    // By default, connections get 3/8 of the memory. They never get more than half.
+    const uint64_t affordable = settings.memory_bytes_max / kGatewayConnectionBytes;
+    settings.connections_max = reader.number("connections_max", 16, kGatewayCountMax, affordable * 3 / 8);
+    if (settings.connections_max > affordable / 2)
+        reader.complain("connections_max",
+                        "needs a memory_bytes_max of at least " +
+                            text_of_bytes(2 * settings.connections_max * kGatewayConnectionBytes));
+    settings.caller_connections_max =
+        reader.number("caller_connections_max", 1, kGatewayCountMax, settings.connections_max * 3 / 4);
+    settings.caller_streams_max =
+        reader.number("caller_streams_max", 1, kGatewayCountMax,
+                      std::max<uint64_t>(settings.caller_connections_max * 8 / 9, 1));
+
+    if (!root.contains("body_timeout")) return;
+    const auto timeout = parse_duration(root["body_timeout"].value_or(std::string()));
+    if (timeout && *timeout >= seconds(1) && *timeout <= seconds(86'400))
+        settings.body_timeout = *timeout;
+    else
+        reader.complain("body_timeout", "needs a duration in quotes, from \"1s\" to \"1d\"");
+}
+
+}  // namespace
+
+Result<GatewaySettings> load_gateway_settings(const std::string& path) {
+    TRY(text, read_text(path));
+    std::vector<Problem> problems;
+    Report report(text, path, problems);
+    const std::optional<toml::table> root = parse_toml(text, path, report);
+    GatewaySettings settings;
+    if (root) {
+        check_format(*root, report);
+        report.unknown_keys(
+            *root, "",
+            {"format", "hosts", "origins", "certificate", "key", "memory_bytes_max", "connections_max",
+             "caller_connections_max", "caller_streams_max", "caller_buffer_bytes_max", "body_timeout"});
+        TableReader reader(*root, "", report);
+        settings.hosts = read_list(*root, reader, "hosts", is_host_name, "log.example.org");
+        settings.origins = read_list(*root, reader, "origins", is_origin, "https://app.example.org");
+        settings.certificate = reader.text("certificate", root->contains("key"));
+        settings.key = reader.text("key", root->contains("certificate"));
+        for (std::string* file : {&settings.certificate, &settings.key})
+            if (!file->empty()) *file = resolve_beside(path, *file);
+        read_limits(*root, reader, settings);
+    }
+    if (problems.empty()) return settings;
+    report.sort();
+    Error first = error_of(problems);
+    first.hint = "docs/gateway.md describes the settings";  // `raftctl config check` does not read this file
+    return first;
+}
+
+}  // namespace raftd::conf

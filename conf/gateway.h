@@ -1,0 +1,31 @@
+// The settings of a gateway, which raftgate reads from the optional file gateway.toml (docs/gateway.md).
+#pragma once
+
+#include <string>
+#include <vector>
+
+#include "base/instant.h"
+#include "base/result.h"
+
+namespace raftd::conf {
+
+/// The memory that is set aside for each allowed connection, including its TLS state.
+inline constexpr uint64_t kGatewayConnectionBytes = 64u << 10;
+
+struct GatewaySettings {
+    std::vector<std::string> hosts = {};     // accepted in the Host header, and as the host of a CORS origin
+    std::vector<std::string> origins = {};   // further CORS origins, such as "https://app.example.org"
+    std::string certificate = {}, key = {};  // PEM files to present instead of gate.pem; both or neither
+    uint64_t memory_bytes_max = 256u << 20;
+    uint64_t connections_max = 1536;
+    uint64_t caller_connections_max = 1152;  // connections with a request in progress
+    uint64_t caller_streams_max = 1024;
+    uint64_t caller_buffer_bytes_max = 32u << 20;  // for uploads and for downloads, separately
+    Duration body_timeout = seconds(30);
+};
+
+/// Reads a gateway.toml. Paths in the file are relative to its directory. Returns not_found if the file does
+/// not exist, and bad_input with the line and column of the first invalid setting.
+Result<GatewaySettings> load_gateway_settings(const std::string& path);
+
+}  // namespace raftd::conf
