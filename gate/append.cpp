@@ -171,6 +171,11 @@ public:
     }
 
     Instant deadline() const override { return splitter_ ? kNever : until_; }
+    uint64_t buffered_bytes() const override {
+        uint64_t bytes = gathered_.bytes.capacity() + gathered_.ends.capacity() * sizeof(size_t);
+        for (const client::Batch& batch : batches_) bytes += batch.frame.size();
+        return bytes + (splitter_ ? splitter_->held_bytes() : 0);
+    }
 
 private:
     /// How large a record may be, a gate that was just started learns from the first member that answers.
@@ -253,6 +258,7 @@ private:
         batches_.push_back(gathered_.batch());
         batches_.back().expect = Lsn{std::exchange(expect_, 0)};
         gathered_ = {};
+        if (!body_bytes_) gathered_.bytes.shrink_to_fit();  // a chunked upload may now stay idle for long
     }
 
     void add(const Appended& outcome) {

@@ -7,7 +7,9 @@ namespace raftd::gate {
 namespace {
 
 constexpr size_t kRecordsTaken = 256;
-constexpr uint64_t kKeptBytes = 1u << 20;     // in each form
+constexpr uint64_t kKeptBytes = 1u << 20;  // in each form
+/// The `bytes` parameter allows any number of forms, and each form costs CPU time for every record.
+constexpr size_t kTruncatingChannelsMax = 4;
 constexpr uint64_t kTakenBytes = 256u << 10;  // at once
 /// To wake up a reader is what costs. So the more there are, the more records each of them gets at once:
 /// 1,000 readers wait up to 100 ms.
@@ -15,9 +17,14 @@ constexpr Duration kRestForAReader = microseconds(100);
 
 }  // namespace
 
-void RecordForm::add(std::string& text, const client::Record& record) const {
+void RecordForm::add(std::string& text, const client::Record& record, std::string_view id_suffix) const {
     if (shape == Shape::framed) return view::write_record(text, framing, record.data, false);
-    if (shape == Shape::events) text += "id: " + id_prefix + std::to_string(raw(record.lsn)) + "\ndata: ";
+    if (shape == Shape::events)
+        text.append("id: ")
+            .append(id_prefix)
+            .append(std::to_string(raw(record.lsn)))
+            .append(id_suffix)
+            .append("\ndata: ");
     text += view::record_json(raw(record.lsn), record.timestamp_ms, record.data, data, bytes_max);
     text += shape == Shape::events ? "\n\n" : "\n";
 }
@@ -31,37 +38,48 @@ std::string_view Broadcast::Channel::take(Lsn& next, size_t bytes_max) {
     return std::string_view(text_).substr(begin - dropped_, *(end - 1) - begin);
 }
 
-void Broadcast::Channel::add(const client::Record& record) {
+/// Keeps between one and two times `kept_bytes`. Readers fetch a larger record through their own tails.
+void Broadcast::Channel::add(const client::Record& record, uint64_t kept_bytes) {
+    if (form_.shape == RecordForm::Shape::none) {
+        ++first_;
+        return;
+    }
     form_.add(text_, record);
     ends_.push_back(dropped_ + text_.size());
-    if (text_.size() <= 2 * kKeptBytes) return;
     uint64_t begin = dropped_;
-    for (; dropped_ + text_.size() - begin > kKeptBytes && ends_.size() > 1; ++first_) {
+    const auto held_bytes = [&] { return dropped_ + text_.size() - begin + ends_.size() * sizeof(uint64_t); };
+    if (held_bytes() <= 2 * kept_bytes) return;
+    for (; held_bytes() > (ends_.size() > 1 ? kept_bytes : 2 * kept_bytes); ++first_) {
         begin = ends_.front();
         ends_.pop_front();
     }
     text_.erase(0, begin - dropped_);
     dropped_ = begin;
+    if (text_.capacity() > 4 * kept_bytes) text_.shrink_to_fit();
 }
 
-std::shared_ptr<Broadcast::Channel> Broadcast::join(const RecordForm& form, Lsn next) {
-    for (const auto& one : channels_)
-        if (auto channel = one.lock(); channel && channel->form_ == form)
-            return channel->serves(next) ? channel : nullptr;
-    Lsn first = next;
-    if (tail_)
-        first = session_.tail(*tail_).next_lsn();
-    else
-        open(next, 0);
-    auto channel = std::make_shared<Channel>(form, first);
+std::shared_ptr<Broadcast::Channel> Broadcast::join(const RecordForm& form, Lsn next, Lsn end) {
+    size_t truncating = 0;
+    for (const auto& one : channels_) {
+        const auto channel = one.lock();
+        if (channel && channel->form_ == form) return channel->serves(next) ? channel : nullptr;
+        truncating += channel && channel->form_.bytes_max != UINT64_MAX;
+    }
+    if (form.bytes_max != UINT64_MAX && truncating >= kTruncatingChannelsMax) return nullptr;
+    // The first reader may wait for a future record, while later readers need the records before that one.
+    if (!tail_) open(std::min(next, end), 0);
+    auto channel = std::make_shared<Channel>(form, session_.tail(*tail_).next_lsn());
     channels_.push_back(channel);
     return channel->serves(next) ? channel : nullptr;
 }
 
 void Broadcast::open(Lsn from, uint32_t gathers_ms) {
     gathers_ms_ = gathers_ms;
-    tail_ = session_.open_tail(
-        {.from = client::From::lsn, .value = raw(from), .follow = true, .max_lag_ms = gathers_ms});
+    tail_ = session_.open_tail({.from = client::From::lsn,
+                                .value = raw(from),
+                                .follow = true,
+                                .max_lag_ms = gathers_ms,
+                                .window_bytes = bytes_max_ / 4});
 }
 
 void Broadcast::end() {
@@ -83,12 +101,13 @@ bool Broadcast::run(Instant now) {
     if (now < next_at_) return false;
     client::Record some[kRecordsTaken];
     uint64_t taken = 0;
+    const uint64_t kept_bytes = std::min(kKeptBytes, bytes_max_ / 6 / channels_.size());
     while (taken < kTakenBytes) {
         const size_t count = tail.next(some);
         if (count == 0) break;
         for (const client::Record& record : std::span(some, count)) {
             taken += std::max<uint64_t>(record.data.size(), 1);
-            for (const auto& one : channels_) one.lock()->add(record);
+            for (const auto& one : channels_) one.lock()->add(record, kept_bytes);
         }
     }
     if (taken == 0) return false;

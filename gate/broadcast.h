@@ -16,14 +16,15 @@ namespace raftd::gate {
 
 /// How records are written out, one behind the other.
 struct RecordForm {
-    enum class Shape : uint8_t { framed, lines_of_json, events };
+    enum class Shape : uint8_t { framed, lines_of_json, events, none };
     Shape shape = Shape::lines_of_json;
     view::Framing framing = view::Framing::lines;  // of framed ones
     view::DataAs data = view::DataAs::automatic;   // in JSON
     uint64_t bytes_max = UINT64_MAX;               // of a record, in JSON
     std::string id_prefix = {};                    // of events
 
-    void add(std::string& text, const client::Record& record) const;
+    /// Appends the encoded record to `text`. `id_suffix` follows the LSN in the ID of an event.
+    void add(std::string& text, const client::Record& record, std::string_view id_suffix = {}) const;
     bool operator==(const RecordForm&) const = default;
 };
 
@@ -31,10 +32,14 @@ class Broadcast {
 public:
     class Channel;
 
-    explicit Broadcast(client::Session& session) : session_(session) {}
+    /// All channels together use at most about `bytes_max` of memory.
+    Broadcast(client::Session& session, uint64_t bytes_max) : session_(session), bytes_max_(bytes_max) {}
 
-    /// For a reader that has all records before `next`. Nothing: it has to catch up first.
-    std::shared_ptr<Channel> join(const RecordForm& form, Lsn next);
+    /// Returns the channel for a reader that needs the records from `next` on and has seen the log end before
+    /// `end`. Returns null if the reader must catch up first or if there are too many channels. A channel
+    /// with Shape::none keeps no records: it stops serving `next` when that record arrives, which wakes the
+    /// reader.
+    std::shared_ptr<Channel> join(const RecordForm& form, Lsn next, Lsn end);
     /// Once a turn. True: there are new records.
     bool run(Instant now);
     /// When it wants the next turn, whatever happens.
@@ -45,6 +50,7 @@ private:
     void open(Lsn from, uint32_t gathers_ms);
 
     client::Session& session_;
+    const uint64_t bytes_max_;
     std::vector<std::weak_ptr<Channel>> channels_;  // one for each form that somebody reads
     std::optional<client::TailId> tail_;            // while there are any
     uint32_t gathers_ms_ = 0;                       // its member gathers records for so long
@@ -66,7 +72,7 @@ public:
 
 private:
     friend class Broadcast;
-    void add(const client::Record& record);
+    void add(const client::Record& record, uint64_t kept_bytes);
 
     const RecordForm form_;
     uint64_t first_;             // LSN of the first record that is kept

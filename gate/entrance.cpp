@@ -129,16 +129,25 @@ std::string_view path_of(std::string_view target) {
     return behind == target.size() ? "/" : target.substr(behind);
 }
 
-std::optional<Problem> refusal_at_entrance(const io::HttpRequest& request,
-                                           std::span<const std::string> hosts) {
+bool is_allowed_origin(std::string_view origin, std::span<const std::string> hosts,
+                       std::span<const std::string> origins) {
+    const std::string_view authority = authority_of(origin);
+    if (authority.empty()) return false;
+    return is_named(host_in(authority), hosts) ||
+           std::ranges::any_of(origins, [&](const std::string& one) { return in_lower_case(one) == origin; });
+}
+
+std::optional<Problem> refusal_at_entrance(const io::HttpRequest& request, std::span<const std::string> hosts,
+                                           std::span<const std::string> origins) {
     if (auto problem = refusal_of_host(request)) return problem;
     const std::string_view target = request.target;
     const std::string_view authority = target.starts_with('/') ? request.field("host") : authority_of(target);
     const std::string host = host_in(authority);
     if (!conf::is_loopback(host + ":1") && !is_named(host, hosts))
         return Problem{421, error(Errc::denied, "this is no gate of `" + host.substr(0, 200) + "`",
-                                  "raftgate --host NAME lets in who asks by that name, as behind a proxy")};
+                                  "add the name to `hosts` in gateway.toml, or pass --host NAME")};
     const std::string_view origin = request.field("origin");
+    if (is_allowed_origin(origin, hosts, origins)) return std::nullopt;
     // A picture or a link of a page elsewhere is a GET without an origin. To ask what became of a batch may
     // end its producer.
     const std::string_view site = request.field("sec-fetch-site");
@@ -147,10 +156,10 @@ std::optional<Problem> refusal_at_entrance(const io::HttpRequest& request,
         return Problem{403, error(Errc::denied, "a page elsewhere may not ask about producers")};
     if ((request.method == "GET" && !settles) || origin.empty()) return std::nullopt;
     const std::string_view from = authority_of(origin);
-    if (!from.empty() && (from == authority || is_named(host_in(from), hosts))) return std::nullopt;
+    if (!from.empty() && from == authority) return std::nullopt;
     return Problem{
         403, error(Errc::denied, "a page of " + std::string(origin.substr(0, 200)) + " may not write here",
-                   "raftgate --host NAME lets in pages of that host")};
+                   "add the origin to `origins` in gateway.toml")};
 }
 
 }  // namespace raftd::gate

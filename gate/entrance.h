@@ -13,8 +13,12 @@ namespace raftd::gate {
 
 /// Without TLS. `hosts`: names by which a proxy may ask, besides those of this machine. Nothing: it may come
 /// in.
-std::optional<Problem> refusal_at_entrance(const io::HttpRequest& request,
-                                           std::span<const std::string> hosts);
+std::optional<Problem> refusal_at_entrance(const io::HttpRequest& request, std::span<const std::string> hosts,
+                                           std::span<const std::string> origins = {});
+/// Returns true if pages of `origin` may send requests and read the responses. That is the case if the origin
+/// is in `origins` or its host is in `hosts`.
+bool is_allowed_origin(std::string_view origin, std::span<const std::string> hosts,
+                       std::span<const std::string> origins);
 
 struct Guard {
     Certified own;  // the gate: members know no visitor, and do what the gate's own certificate allows

@@ -44,6 +44,14 @@ Problem problem_of(const Error& error) {
     }
 }
 
+Problem busy_problem(std::string what, const std::string& settings) {
+    Problem problem{429, error(Errc::unavailable, std::move(what),
+                               "retry later, or raise " + settings + " in gateway.toml")};
+    problem.word = "busy";
+    problem.retry_after_s = 1;
+    return problem;
+}
+
 bool Exchange::refuse(const Problem& problem) {
     answer_problem(context_.http, id_, problem);
     return true;

@@ -13,7 +13,10 @@ namespace raftd::gate {
 
 class Appends;
 class Broadcast;
+class LeaderProbe;
 class Observer;
+class Quotas;
+class Rejections;
 
 struct Context {
     io::Http& http;
@@ -22,6 +25,9 @@ struct Context {
     Appends& appends;
     Observer& observer;
     Broadcast& broadcast;
+    LeaderProbe& probe;
+    Quotas& quotas;
+    const Rejections& rejections;
     Duration timeout;                                // for an answer that depends on the cluster
     std::map<const Route*, uint64_t> requests = {};  // since the start
     size_t open = 0;                                 // requests that aren't answered yet
@@ -38,6 +44,9 @@ public:
     virtual bool run(Instant now) = 0;
     /// A piece of the body that it has asked for.
     virtual void take(io::HttpBody& /*piece*/) {}
+    /// Returns the memory that the exchange holds for the request body, which counts against the caller's
+    /// quota.
+    virtual uint64_t buffered_bytes() const { return 0; }
     /// It ends only when somebody ends it.
     virtual bool endless() const { return false; }
     /// It has nothing to do before the broadcast has news, but to look after its heartbeat.
@@ -63,9 +72,12 @@ std::string document_of(const Problem& problem);
 void answer_problem(io::Http& http, io::HttpId id, const Problem& problem);
 /// What an error of the client library is in HTTP, if nothing finer is known.
 Problem problem_of(const Error& error);
+/// Returns the 429 for an exhausted quota. `settings` names the settings that raise the quota.
+Problem busy_problem(std::string what, const std::string& settings);
 
 ExchangePtr make_append(Context& context, io::HttpId id, const Call& call, const io::HttpRequest& request);
-ExchangePtr make_read(Context& context, io::HttpId id, const Call& call, const io::HttpRequest& request);
+ExchangePtr make_read(Context& context, io::HttpId id, const Call& call, const io::HttpRequest& request,
+                      const std::string& caller);
 /// Questions to the leader: cursors and producers.
 ExchangePtr make_question(Context& context, io::HttpId id, const Call& call);
 /// What the observer sees.

@@ -13,7 +13,7 @@ std::optional<Problem> problem_of(io::HttpFault fault) {
     switch (fault) {
         case io::HttpFault::none: return std::nullopt;
         case io::HttpFault::head_too_long:
-            return Problem{431, error(Errc::bad_input, "the head of the request is over 8 KiB")};
+            return Problem{431, error(Errc::bad_input, "the request headers exceed 8 KiB or 128 lines")};
         case io::HttpFault::too_slow:
             return Problem{408, error(Errc::bad_input, "the head of the request was sent too slowly")};
         case io::HttpFault::malformed: break;
@@ -33,17 +33,38 @@ io::HttpFields page_fields() {
             {"X-Content-Type-Options", "nosniff"}};
 }
 
+bool is_health_check(const io::HttpRequest& request) {
+    const std::string_view target = path_of(request.target), path = target.substr(0, target.find('?'));
+    return path == "/healthz" || path == "/readyz";
+}
+
+io::HttpFields preflight_fields(const io::HttpRequest& request) {
+    return {{"Access-Control-Allow-Methods", "GET, POST, PUT, DELETE"},
+            {"Access-Control-Allow-Headers", std::string(request.field("access-control-request-headers"))},
+            {"Access-Control-Max-Age", "600"}};
+}
+
+client::SessionOptions append_options(const GateOptions& options) {
+    client::SessionOptions session = options.session;
+    session.window_bytes = std::min(session.window_bytes, MemoryBudget(options.settings).append_window_bytes);
+    return session;
+}
+
 }  // namespace
 
 Gate::Gate(io::Network& network, io::Clock& clock, io::Http& http, const GateOptions& options)
     : clock_(clock),
-      http_(http),
-      hosts_(options.hosts),
+      settings_(options.settings),
+      quotas_(settings_),
+      rejections_(options.log),
+      http_(http, clock, quotas_, rejections_),
       session_(network, clock, options.session),
-      appends_(network, clock, options.session),
+      appends_(network, clock, append_options(options)),
       observer_(session_, clock, options.session.endpoints, options.spec),
-      broadcast_(session_),
-      context_{http, clock, session_, appends_, observer_, broadcast_, options.session.timeout} {
+      broadcast_(session_, MemoryBudget(settings_).broadcast_bytes),
+      probe_(session_),
+      context_{http_,      clock,  session_, appends_,    observer_,
+               broadcast_, probe_, quotas_,  rejections_, options.session.timeout} {
     if (options.certified) guard_ = Guard{*options.certified};
     session_.want_member(true);
 }
@@ -60,8 +81,11 @@ void Gate::stop() {
     exchanges_.merge(resting_);
     std::erase_if(exchanges_, [this](const auto& one) {
         if (!one.second->endless()) return false;
-        http_.end(one.first);
-        http_.cut(one.first);  // one that hadn't begun
+        if (http_.has_begun(one.first))
+            http_.cut(one.first);  // a normal end would mean that the result is complete
+        else
+            answer_problem(http_, one.first,
+                           gate::problem_of(error(Errc::unavailable, "the gateway is stopping")));
         return true;
     });
 }
@@ -79,28 +103,54 @@ void Gate::take_tokens(Result<conf::Tokens> tokens) {
     });
 }
 
+std::optional<Problem> Gate::check(const io::HttpRequest& request, Call& call, conf::Token& token) const {
+    std::optional<Problem> problem = problem_of(request.fault);
+    if (problem) return problem;
+    if (!guard_) problem = refusal_at_entrance(request, settings_.hosts, settings_.origins);
+    // Load balancers send health checks with an arbitrary Host header or with none.
+    if (is_health_check(request)) {
+        if (problem || guard_) call.rights = {};
+        return find_route(request.method, path_of(request.target), call);
+    }
+    if (!problem) problem = find_route(request.method, path_of(request.target), call);
+    if (!problem && guard_) problem = refusal_of_visitor(*guard_, request, call, token);
+    return problem;
+}
+
 void Gate::ask(io::HttpId id, const io::HttpRequest& request) {
     Call call;
-    std::optional<Problem> problem = problem_of(request.fault);
-    if (!problem && !guard_) problem = refusal_at_entrance(request, hosts_);
-    if (!problem) problem = find_route(request.method, path_of(request.target), call);
     conf::Token token;
-    if (!problem && guard_) problem = refusal_of_visitor(*guard_, request, call, token);
+    std::optional<Problem> problem = check(request, call, token);
+    const bool is_cors_allowed =
+        is_allowed_origin(request.field("origin"), settings_.hosts, settings_.origins);
+    http_.open(id, request, call.route, is_cors_allowed);
+    if (is_cors_allowed && request.method == "OPTIONS")
+        return http_.answer(id, {204, preflight_fields(request)}, {});
+    if (problem) return answer_problem(http_, id, *problem);
+    const std::string& caller = !token.name.empty() ? token.name
+                                : request.certified ? request.certified->name
+                                                    : request.peer;
+    const bool is_stream =
+        call.route->does == Does::watch || call.flag("follow") || wants_events(request, call.route);
+    // Routes that need no permission, such as health checks, are exempt from quotas.
+    if (call.route->needs) problem = http_.admit(id, caller, is_stream);
     if (problem) return answer_problem(http_, id, *problem);
     ++context_.requests[call.route];
     if (call.route->does == Does::page) return http_.answer(id, {200, page_fields()}, kPageHtml);
     if (call.route->does == Does::healthz)
         return http_.answer(id, {200, {{"Content-Type", "text/plain"}}}, "ok\n");
-    ExchangePtr begun = begin(id, call, request);
+    ExchangePtr begun = begin(id, call, request, caller);
     begun->token = std::move(token);
+    http_.attach(id, *begun);
     exchanges_.emplace(id, std::move(begun));
 }
 
-ExchangePtr Gate::begin(io::HttpId id, const Call& call, const io::HttpRequest& request) {
+ExchangePtr Gate::begin(io::HttpId id, const Call& call, const io::HttpRequest& request,
+                        const std::string& caller) {
     switch (call.route->does) {
         case Does::append: return make_append(context_, id, call, request);
         case Does::records:
-        case Does::record: return make_read(context_, id, call, request);
+        case Does::record: return make_read(context_, id, call, request, caller);
         case Does::open_producer:
         case Does::producer:
         case Does::cursors:
@@ -120,6 +170,7 @@ void Gate::take_events() {
         } else if (auto* body = std::get_if<io::HttpBody>(&event)) {
             if (const auto found = exchanges_.find(body->id); found != exchanges_.end())
                 found->second->take(*body);
+            http_.charge_upload(body->id);
         } else if (const auto* gone = std::get_if<io::HttpGone>(&event)) {
             exchanges_.erase(gone->id);
             resting_.erase(gone->id);
@@ -148,6 +199,7 @@ void Gate::end_turn(Instant now) {
         take_events();
         const bool over = run_exchanges(now);
         observer_.run(now);
+        probe_.run();
         session_.end_turn(now);
         appends_.end_turn(now);
         if (round > 0 && !over) break;
@@ -156,6 +208,7 @@ void Gate::end_turn(Instant now) {
     if (!resting_.empty()) at = std::min(at, woken_at_ + kRestMax);
     for (const auto& [id, exchange] : exchanges_) at = std::min(at, exchange->deadline());
     if (stops_ > 0) at = std::min(at, stop_by_);
+    if (quotas_.take_progress()) at = now;
     if (at != kNever) clock_.wake_at(at);
 }
 

@@ -10,15 +10,18 @@
 #include "gate/broadcast.h"
 #include "gate/entrance.h"
 #include "gate/exchange.h"
+#include "gate/leader_probe.h"
 #include "gate/observer.h"
+#include "gate/requests.h"
 
 namespace raftd::gate {
 
 struct GateOptions {
     client::SessionOptions session;
     std::optional<conf::ClusterSpec> spec = {};  // names the members when none of them answers
-    std::vector<std::string> hosts = {};         // see entrance.h
     std::optional<Certified> certified = {};     // with TLS: the gate's own certificate
+    conf::GatewaySettings settings = {};
+    LogSink* log = nullptr;  // for rejections
 };
 
 class Gate : public io::Handler {
@@ -45,7 +48,7 @@ public:
     }
     /// Last of all: lets the cluster forget what this process alone needed.
     void say_farewell() { appends_.say_farewell(); }
-    /// Ends the streams. What was appended is still answered, as far as that is quick.
+    /// Aborts the streams. What was appended is still answered, as far as that is quick.
     void stop();
     /// Nothing is under way any more.
     bool idle() const { return exchanges_.empty() && resting_.empty() && appends_.idle(); }
@@ -56,17 +59,22 @@ public:
 private:
     void take_events();
     void ask(io::HttpId id, const io::HttpRequest& request);
-    ExchangePtr begin(io::HttpId id, const Call& call, const io::HttpRequest& request);
+    std::optional<Problem> check(const io::HttpRequest& request, Call& call, conf::Token& token) const;
+    ExchangePtr begin(io::HttpId id, const Call& call, const io::HttpRequest& request,
+                      const std::string& caller);
     bool run_exchanges(Instant now);
 
     io::Clock& clock_;
-    io::Http& http_;
-    const std::vector<std::string> hosts_;
+    const conf::GatewaySettings settings_;
+    Quotas quotas_;
+    Rejections rejections_;
+    Requests http_;
     std::optional<Guard> guard_;  // with TLS
     client::Session session_;
     Appends appends_;
     Observer observer_;
     Broadcast broadcast_;
+    LeaderProbe probe_;
     Context context_;
     std::map<io::HttpId, ExchangePtr> exchanges_;
     std::map<io::HttpId, ExchangePtr> resting_;  // thousands, perhaps: most turns are none of theirs

@@ -1,13 +1,14 @@
 // What the observer sees: documents, metrics, and the stream of both that the page lives on.
 #include "gate/exchange.h"
 #include "gate/observer.h"
+#include "gate/quotas.h"
+#include "gate/rejections.h"
 #include "view/metrics.h"
 
 namespace raftd::gate {
 namespace {
 
 constexpr uint64_t kUsualEvents = 20;
-constexpr uint64_t kWatcherBytesMax = 512u << 10;
 constexpr Duration kWatchHeartbeat = seconds(15);
 
 view::Json events_json(const Observer& observer, uint64_t count) {
@@ -28,7 +29,21 @@ std::vector<view::MetricFamily> own_metrics(const Context& context) {
     for (const auto& [route, count] : context.requests)
         asked.samples.push_back({{{"method", std::string(route->method)}, {"path", std::string(route->path)}},
                                  static_cast<double>(count)});
+    view::MetricFamily rejected{"raftgate_rejections_total",
+                                "Error responses by status, and dropped connections by cause.",
+                                true,
+                                {}};
+    for (const auto& [reason, counter] : context.rejections.by_reason())
+        rejected.samples.push_back({{{"reason", reason}}, static_cast<double>(counter.total)});
+    view::MetricFamily buffered{
+        "raftgate_buffered_bytes", "Memory in use or reserved for request and response bodies.", false, {}};
+    for (const auto& [direction, resource] :
+         {std::pair{"upload", Resource::upload_bytes}, {"download", Resource::download_bytes}})
+        buffered.samples.push_back(
+            {{{"direction", direction}}, static_cast<double>(context.quotas.used(resource))});
     return {asked,
+            rejected,
+            buffered,
             {"raftgate_requests_open",
              "Requests under way, streams among them.",
              false,
@@ -83,14 +98,17 @@ private:
 class Watch final : public Exchange {
 public:
     Watch(Context& context, io::HttpId id) : Exchange(context, id) {
-        context.http.begin(id, {200, {{"Content-Type", "text/event-stream"}, {"Cache-Control", "no-store"}}});
+        context.http.begin(id, {200,
+                                {{"Content-Type", "text/event-stream"},
+                                 {"Cache-Control", "no-store"},
+                                 {"X-Accel-Buffering", "no"}}});
     }
 
     bool run(Instant now) override {
         Observer& observer = context_.observer;
         const bool recent = observer.look(now);
         // A reader that is behind gets the newest look once it has taken the others.
-        if (context_.http.queued_bytes(id_) < kWatcherBytesMax && recent && observer.looks() != shown_) {
+        if (context_.http.queued_bytes(id_) == 0 && recent && observer.looks() != shown_) {
             shown_ = observer.looks();
             const view::ClusterView& cluster = observer.cluster();
             tell("status", view::json_of(cluster).line(), status_, now);

@@ -7,6 +7,7 @@
 #include <filesystem>
 #include <optional>
 
+#include "conf/gateway.h"
 #include "conf/load.h"
 #include "conf/units.h"
 #include "gate/gate.h"
@@ -34,7 +35,9 @@ constexpr const char* kUsage =
     "  --cluster PATH       a cluster.toml, or its folder\n"
     "  --endpoint ADDRESS   members to ask, by their client addresses\n"
     "  --listen HOST:PORT   a loopback address, or with gate.pem any; port 0: any free one\n"
-    "  --host NAME          also answer who asks for this name, as behind a reverse proxy; may be repeated\n"
+    "  --settings FILE      limits, allowed hosts and origins, and a certificate (docs/gateway.md);\n"
+    "                       with --config, the default is gateway.toml next to that file, if it exists\n"
+    "  --host NAME          also accept requests with this Host header; may be repeated\n"
     "  --credentials DIR    for a cluster with TLS: a folder that `raftctl tls gate` or `tls client` made. "
     "With gate.pem\n"
     "                       in it, the gate speaks HTTPS, and lets in who has a certificate or a token\n"
@@ -56,6 +59,7 @@ struct Arguments {
     std::string name = "NAME";  // of the member beside which it runs
     std::string tls;            // where its own certificate is, if it has one
     std::vector<std::string> hosts;
+    std::string settings;
     bool help = false, version = false;
     bool none = false;  // the member isn't to have a gate
 };
@@ -96,6 +100,7 @@ Result<Arguments> parse_arguments(std::vector<std::string> words) {
         std::string* into = name == "--cluster"       ? &arguments.cluster
                             : name == "--endpoint"    ? &arguments.endpoints
                             : name == "--listen"      ? &arguments.listen
+                            : name == "--settings"    ? &arguments.settings
                             : name == "--host"        ? &host
                             : name == "--credentials" ? &arguments.credentials
                             : name == "--config"      ? &arguments.config
@@ -150,9 +155,27 @@ Result<void> check_listen(const Arguments& arguments, bool guarded) {
                  "raftctl tls gate " + arguments.name + " --host HOST makes one");
 }
 
+Result<conf::GatewaySettings> load_settings(const Arguments& arguments) {
+    if (!arguments.settings.empty()) return conf::load_gateway_settings(arguments.settings);
+    if (arguments.folder.empty()) return conf::GatewaySettings();
+    auto settings = conf::load_gateway_settings(arguments.folder + "/gateway.toml");
+    if (!settings && settings.error().code == Errc::not_found) return conf::GatewaySettings();
+    return settings;
+}
+
+io::asio::HttpOptions http_options(const conf::GatewaySettings& settings) {
+    const Error plain = error(Errc::bad_input, "this port speaks TLS", "ask for https:// and not http://");
+    return {.connections_max = static_cast<uint32_t>(settings.connections_max),
+            .unread_bytes_max = MemoryBudget(settings).unread_response_bytes,
+            .body_timeout = settings.body_timeout,
+            .farewell = document_of({400, plain})};
+}
+
 Result<GateOptions> options_for(const Arguments& arguments) {
     GateOptions options;
-    options.hosts = arguments.hosts;
+    TRY(settings, load_settings(arguments));
+    options.settings = std::move(settings);
+    for (const std::string& host : arguments.hosts) options.settings.hosts.push_back(host);
     if (!arguments.cluster.empty()) {
         std::error_code ignored;
         std::filesystem::path file = arguments.cluster;
@@ -198,6 +221,52 @@ public:
 private:
     std::vector<std::string> paths_;
     std::vector<int64_t> marks_;
+};
+
+/// Presents the certificate that gateway.toml names, and reloads the certificate when its files change.
+class CertificateReloader {
+public:
+    CertificateReloader(io::asio::HttpServer& http, const conf::GatewaySettings& settings, LogSink& log)
+        : http_(http), log_(log), chain_(settings.certificate), key_(settings.key), files_({chain_, key_}) {}
+
+    Result<void> start(bool has_authentication) {
+        if (chain_.empty()) return {};
+        if (has_authentication) return load();
+        return error(Errc::bad_input,
+                     "cannot present " + chain_ + ": HTTPS needs a cluster with TLS to authenticate callers",
+                     "raftctl tls init");
+    }
+
+    /// Keeps the previous certificate if the new files are invalid. Logs only the second failure in a row,
+    /// because the two files do not match for a moment while they are replaced.
+    void poll(Instant now) {
+        if (chain_.empty() || now < poll_at_) return;
+        poll_at_ = now + kFolderInterval;
+        if (files_.changed())
+            failures_ = 0;
+        else if (failures_ == 0)
+            return;
+        const auto loaded = load();
+        failures_ = loaded ? 0 : failures_ + 1;
+        if (loaded) LogLine(log_, LogLevel::info, "reloaded")("taken", chain_);
+        if (failures_ == 2)
+            LogLine(log_, LogLevel::error, "reload_failed")("why", loaded.error().what)("hint",
+                                                                                        loaded.error().hint);
+    }
+
+private:
+    Result<void> load() {
+        TRY(certificate, io::asio::ServerCertificate::load(chain_, key_));
+        http_.present(std::move(certificate));
+        return {};
+    }
+
+    io::asio::HttpServer& http_;
+    LogSink& log_;
+    const std::string chain_, key_;
+    WatchedFiles files_;
+    uint32_t failures_ = 0;
+    Instant poll_at_{};
 };
 
 /// The gate, and before each of its turns a look at who may come in by now.
@@ -284,15 +353,17 @@ private:
 
 /// `folder`: somebody may remove it without stopping what runs there; empty: there is none.
 void serve(io::asio::Loop& loop, io::asio::HttpServer& http, Gate& gate, Entrance& entrance,
-           const std::string& folder) {
+           CertificateReloader& certificate, const std::string& folder) {
     io::Clock& clock = loop.world().clock;
     entrance.end_turn(clock.now());
     loop.turn(entrance, Instant{});  // begins to connect
     bool listens = true;
     while (!gate.stopped(clock.now())) {
-        loop.turn(entrance, clock.now() + kFolderInterval);
+        if (!http.ready()) loop.turn(entrance, clock.now() + kFolderInterval);
         entrance.look(clock.now());
-        while (http.ready()) {
+        certificate.poll(clock.now());
+        // The limit lets the checks below run even if requests never stop arriving.
+        for (int turns = 0; turns < 16 && http.ready(); ++turns) {
             entrance.end_turn(clock.now());
             loop.turn(entrance, Instant{});  // sends what that has queued
         }
@@ -335,8 +406,9 @@ int run(const Arguments& arguments) {
     loop_options.signals = loop_options.trims_heap = true;
     loop_options.tls = *keys;
     io::asio::Loop loop(loop_options, log);
-    const Error plain = error(Errc::bad_input, "this port speaks TLS", "ask for https:// and not http://");
-    io::asio::HttpServer http(loop, {.farewell = document_of({400, plain})});
+    io::asio::HttpServer http(loop, http_options(options->settings));
+    CertificateReloader certificate(http, options->settings, log);
+    if (auto started = certificate.start(guarded); !started) return refuse(started.error());
     if (guarded) {
         http.renew(*keys);
         options->certified = (*keys)->self();
@@ -345,12 +417,13 @@ int run(const Arguments& arguments) {
     if (!io::asio::wait_for_listen_addresses(loop, {arguments.listen})) return 0;
     if (auto listens = http.listen(arguments.listen); !listens) return refuse(listens.error());
     options->session.seed = loop.world().seed;
+    options->log = &log;
     Gate gate(loop.world().network, loop.world().clock, http, *options);
     Entrance entrance(loop, http, gate, log, arguments, guarded);
     LogLine(log, LogLevel::info, "started")("version", RAFTD_VERSION)(
         "url", (guarded ? "https://" : "http://") + http.address())("pid", ::getpid());
     io::asio::notify_service_manager("READY=1");
-    serve(loop, http, gate, entrance, arguments.folder);
+    serve(loop, http, gate, entrance, certificate, arguments.folder);
     if (gate.replaced()) {
         LogLine(log, LogLevel::error, "cluster_replaced")("why", "another cluster answers at its addresses")(
             "hint", "start this gate again, and it serves that one");

@@ -22,7 +22,8 @@ $ curl 'http://127.0.0.1:7301/v1/records?from=first'
 `raftgate --cluster demo --listen 127.0.0.1:7399`.
 
 Without a certificate of its own it listens on loopback only. There it lets in everybody who asks for `localhost`, for a
-loopback address, or for a name that `--host NAME` allows. A page of another origin can't write.
+loopback address, or for a name that `hosts` allows. A page of another origin can't write unless that origin is allowed.
+[Configuring the gateway](gateway.md) describes these settings, the quotas, the timeout for uploads, and proxies.
 
 ## Who may come in
 
@@ -63,9 +64,22 @@ records came in between.
 
 ## Streams
 
-With `Accept: text/event-stream`, each record is an event, whose `data` is the line that `jsonl` has. Its `id` is made
-of the cluster's id and the LSN. A reader that sends it as `Last-Event-ID`, as browsers do, goes on after that record,
-through any gate. A comment comes every 15 seconds. A reader that takes nothing for a minute is cut off.
+With `Accept: text/event-stream`, each record is an event, whose `data` is the line that `jsonl` has. A client that
+sends the last `id` unchanged as `Last-Event-ID`, as browsers do, resumes at the same position through any gateway.
+
+- If the start is relative or no record is available yet, the stream begins with an `id` without data.
+- A stream with `count` or `to` ends with the comment `: end`. Resuming a finished stream returns 204, which stops an
+  `EventSource`.
+- An `EventSource` closes permanently after an error status. Instead of 429 or 5xx, an event stream therefore gets
+  status 200 and a body with only `retry:` and the error as a comment. Reconnect, preferably to another gateway.
+
+Every 15 seconds without a record, an event stream gets a comment, and `follow` with `jsonl` gets a space before the
+next line. The other formats have no heartbeat. The gateway aborts a stream when it stops, when it has not reached the
+leader for 10 to 25 seconds, and when the client has accepted no data for a minute.
+
+**Detecting truncation.** Once records have been sent, a response ends normally only if it is complete. Otherwise the
+last chunk is missing or, with HTTP/1.0, the connection is reset, so `curl` exits with an error. Because some proxies
+hide an abort, a read without `follow` also announces its number of records in the `Raftd-Count` header.
 
 )";
 
@@ -81,7 +95,7 @@ constexpr std::string_view kErrors = R"(## Errors
 | 403 | `denied` | the right is missing that the message names; or a page of another origin asks |
 | 421 | `denied` | without HTTPS: a `Host` that isn't this machine |
 | 404, 405 | `not_found`, `bad_input` | no such path, cursor or producer; not that method |
-| 408, 431 | `bad_input` | sent too slowly; a head over 8 KiB |
+| 408, 431 | `bad_input` | sent too slowly; headers over 8 KiB or 128 lines |
 | 409 | `fenced`, `out_of_order`, `sequence_reused`, `expired` | the producer is elsewhere: `epoch`, `last_sequence` |
 | 409 | `wrong_cluster` | `Last-Event-ID` is of the cluster before a restore |
 | 410 | `trimmed` | the record is gone; `first_lsn` is the first there is |

@@ -1,334 +1,401 @@
-// GET of records: one, a range, or the log as it grows. The head of the answer waits for the first record, or
-// for word that there is none, so that a failure still gets a status. Behind that, an answer that can't go on
-// breaks off.
+// Serves one record, a range of records, or the log as it grows.
+//
+// The response headers wait for the first record or for confirmation that there is none, so that an early
+// failure still gets a status. After that, a response ends normally only if it is complete.
+//
+// A reader's position is an LSN and a byte offset into the encoded records from that LSN on. A reader can
+// therefore release all of its buffers at any time and fetch the records again later. That keeps memory
+// bounded without ever aborting a slow client.
 #include <algorithm>
-#include <charconv>
 
 #include "base/uuid.h"
-#include "conf/units.h"
-#include "gate/broadcast.h"
 #include "gate/exchange.h"
-#include "view/place.h"
-#include "view/records.h"
+#include "gate/leader_probe.h"
+#include "gate/quotas.h"
+#include "gate/read_query.h"
 
 namespace raftd::gate {
 namespace {
 
 using client::From;
-using view::DataAs;
-using view::Framing;
+using Shape = RecordForm::Shape;
 
-/// Kept for a reader that doesn't read, here and in the library; then the log isn't read on for it. Where
-/// there are many, each has less.
-constexpr uint64_t kReaderBytesMax = 512u << 10, kReaderBytesMin = 32u << 10, kAllReadersBytes = 64u << 20;
-uint64_t reader_bytes(const Context& context) {
-    return std::clamp(kAllReadersBytes / (context.open + 1), kReaderBytesMin, kReaderBytesMax);
-}
+constexpr Resource kDownload = Resource::download_bytes;
+constexpr uint64_t kTailWindowBytes = 512u << 10, kSmallTailWindowBytes = 64u << 10;
 constexpr size_t kRecordsAtOnce = 256, kPieceBytes = 128u << 10;
 constexpr Duration kHeartbeat = seconds(15);
-constexpr uint64_t kUsualCount = 10;
-
-using Shape = RecordForm::Shape;
+/// A reader keeps its buffers for kTimeSlice while other readers wait, and for kStallTime while its client
+/// does not read.
+constexpr Duration kTimeSlice = milliseconds(100), kStallTime = seconds(1);
 
 /// Digits of the cluster's id in the ids of events: a restored cluster has other records under the same LSNs.
 std::string cluster_digits(const ClusterId& id) { return to_hex(id).substr(0, 8); }
 
 class ReadExchange final : public Exchange {
 public:
-    ReadExchange(Context& context, io::HttpId id, const Call& call, const io::HttpRequest& request)
-        : Exchange(context, id), last_event_(request.field("last-event-id")) {
-        one_ = call.route->does == Does::record;
-        const bool events =
-            !one_ && request.field("accept").find("text/event-stream") != std::string_view::npos;
-        const std::string format = call.text("format");
-        if (!format.empty() && format != "jsonl") form_.shape = Shape::framed;
-        if (events) form_.shape = Shape::events;
-        if (events && !format.empty() && format != "jsonl")
-            problem_ = bad("format=" + format + " has no place in a stream of events",
-                           "leave out format, or Accept");
-        form_.framing = format == "nul"      ? Framing::nul
-                        : format == "length" ? Framing::length
-                        : format == "raw"    ? Framing::raw
-                                             : Framing::lines;
-        form_.data = call.text("data") == "text"     ? DataAs::text
-                     : call.text("data") == "base64" ? DataAs::base64
-                                                     : DataAs::automatic;
-        wanted_.follow = events || call.flag("follow");
-        wanted_.linearizable = !call.flag("local") && !wanted_.follow;
-        wanted_.window_bytes = reader_bytes(context);
-        if (call.has("max_lag")) {
-            if (!call.flag("local") || wanted_.follow)
-                problem_ = bad("max_lag is for local reads", "local=true");
-            wanted_.max_lag_ms =
-                static_cast<uint32_t>(conf::parse_duration(call.text("max_lag"))->ns / 1'000'000);
-        }
-        if (call.has("bytes")) form_.bytes_max = call.number("bytes");
-        if (call.has("count")) count_left_ = call.number("count");
-        one_ ? set_one(call.item) : set_range(call);
-        endless_ = wanted_.follow && !call.has("count") && !call.has("to");
-        given_up_at_ = context.clock.now() + context.timeout;
-    }
-    ~ReadExchange() override { close(); }
+    ReadExchange(Context& context, io::HttpId id, const Call& call, const io::HttpRequest& request,
+                 const std::string& caller)
+        : Exchange(context, id),
+          query_(call, request, context.clock.wall_ms()),
+          last_event_(request.field("last-event-id")),
+          usage_(context.quotas, caller),
+          give_up_at_(context.clock.now() + context.timeout) {}
+    ~ReadExchange() override { close_tail(); }
 
     bool run(Instant now) override {
-        if (problem_) return refuse(*problem_);
-        if (channel_) listen(now);
-        if (!channel_) {
-            if (read(now)) return true;
-            join();
+        if (query_.problem) return refuse(*query_.problem);
+        if (is_event_stream() && query_.form.id_prefix.empty()) {
+            const client::Links& links = context_.session.links();
+            if (!links.met() || !links.cluster())
+                return now >= give_up_at_ &&
+                       refuse(gate::problem_of(error(Errc::unreachable, links.summary())));
+            query_.form.id_prefix = cluster_digits(*links.cluster()) + "-";
+            if (!last_event_.empty() && !query_.resume(last_event_)) return refuse(*query_.problem);
+            if (query_.count == 0) {
+                context_.http.answer(id_, {204}, {});  // stops an EventSource from reconnecting
+                return true;
+            }
         }
-        if (begun_ && form_.shape == Shape::events && now >= sent_at_ + kHeartbeat) send(":\n\n", now);
+        if (channel_) read_channel(now);
+        if (!channel_ && read_tail(now)) return true;
+        if (!has_begun_) return now >= give_up_at_ && refuse(timeout_problem());
+        if (is_blocked()) {
+            progress_at_ = now;  // the stream waits for its client, not for the cluster
+            usage_.stop_waiting(kDownload);
+        }
+        if (context_.probe.is_cut_off_since(progress_at_, now)) {
+            context_.http.cut(id_);  // lets the client try another gateway
+            return true;
+        }
+        if (now >= heartbeat_at_) send_heartbeat(now);
+        charge();
+        if (tail_ && (now >= release_at() || (is_blocked() && usage_.is_over_limit(kDownload)))) {
+            release_buffers();
+            context_.clock.wake_at(now);
+        }
+        ran_at_ = now;
         return false;
     }
 
-    bool endless() const override { return wanted_.follow; }
-    bool rests() const override { return channel_ && channel_->serves(next_) && !channel_->has(next_); }
+    bool endless() const override { return query_.tail.follow; }
+    bool rests() const override {
+        return channel_ && channel_->serves(awaited()) && !channel_->has(awaited());
+    }
     Instant deadline() const override {
-        if (!begun_) return given_up_at_;
-        return form_.shape == Shape::events ? sent_at_ + kHeartbeat : kNever;
+        if (!has_begun_) return give_up_at_;
+        return std::min(ran_at_ + LeaderProbe::kInterval / 2, tail_ ? release_at() : kNever);
     }
 
 private:
-    /// By a tail of its own. True: that was all.
-    bool read(Instant now) {
-        if (!tail_ && begun_) {
-            if (context_.http.queued_bytes(id_) >= reader_bytes(context_)) return false;
-            tail_ = context_.session.open_tail(wanted_);
-        }
-        if (!tail_ && !open(now)) return problem_ && refuse(*problem_);
-        client::TailStream& tail = context_.session.tail(*tail_);
-        while (context_.http.queued_bytes(id_) < reader_bytes(context_)) {
+    bool is_event_stream() const { return query_.form.shape == Shape::events; }
+    bool is_bounded() const {
+        return query_.count != kUnbounded || query_.tail.to || query_.to_ms != kUnbounded;
+    }
+    bool is_blocked() const { return context_.http.queued_bytes(id_) > 0; }
+    Lsn awaited() const { return next_ != Lsn{} ? next_ : log_end_; }
+
+    /// Reads through the reader's own tail. Returns true if the response has ended.
+    bool read_tail(Instant now) {
+        while (send_pending(now)) {
+            if (query_.count == 0) return finish(now);
+            if (!tail_ && !open_tail(now)) return false;
+            client::TailStream& tail = context_.session.tail(*tail_);
             client::Record some[kRecordsAtOnce];
-            const size_t count = tail.next({some, std::min<uint64_t>(kRecordsAtOnce, count_left_)});
-            if (count > 0) {
-                if (show({some, count}, now)) return true;
-                continue;
+            const size_t count = tail.next({some, std::min<uint64_t>(kRecordsAtOnce, query_.count)});
+            if (is_finding_end() && (count > 0 || (tail.ended() && !tail.failure()))) {
+                last_ = count > 0 ? raw(some[0].lsn) - 1 : tail.commit_lsn();
+                close_tail();
+            } else if (count > 0) {
+                if (next_ == Lsn{} && set_start(some[0], tail, now)) return true;
+                encode({some, std::min<uint64_t>(count, query_.count)});
+                tail.next({});  // releases the frames of the encoded records
+            } else if (tail.ended()) {
+                if (handle_tail_end(tail, now)) return true;
+            } else if (tail.caught_up() && (query_.tail.follow || has_begun_)) {
+                if (next_ == Lsn{}) set_start_without_records(tail, now);
+                if (query_.count != 0) return wait_at_end(tail), false;
+            } else {
+                break;
             }
-            if (tail.ended()) return end(tail);
-            break;
         }
-        if (!begun_ && wanted_.follow && tail.caught_up()) begin(now);
-        if (!begun_ && now >= given_up_at_ && !tail.caught_up())
-            return refuse(gate::problem_of(
-                tail.failure().value_or(error(Errc::unavailable, "no member answered in time"))));
         return false;
     }
 
-    /// A reader that follows the log, and has all of it, goes on together with the others.
-    void join() {
-        if (!endless_ || !begun_ || !tail_) return;
-        const client::TailStream& tail = context_.session.tail(*tail_);
-        if (!tail.caught_up() || tail.next_lsn() == Lsn{}) return;
-        next_ = tail.next_lsn();
-        // Who waits for a later record may be the first one, and others follow.
-        channel_ = context_.broadcast.join(form_, std::min(next_, Lsn{tail.commit_lsn()} + 1));
-        if (channel_) close();
+    /// Returns true while a range that ends at a time looks up its last LSN, which the headers need.
+    bool is_finding_end() const {
+        return !query_.tail.follow && query_.to_ms != kUnbounded && last_ == kUnbounded;
     }
 
-    void listen(Instant now) {
-        while (channel_->serves(next_)) {
-            if (!channel_->has(next_)) return;
-            if (context_.http.queued_bytes(id_) >= reader_bytes(context_)) return;
-            send(channel_->take(next_, kPieceBytes), now);
+    /// Returns false if the reader has to wait for memory.
+    bool open_tail(Instant now) {
+        client::TailOptions options = query_.tail;
+        if (is_finding_end()) {
+            options.from = From::time_ms;
+            options.value = query_.to_ms + 1;
+        } else if (next_ != Lsn{}) {
+            // Following makes a member that lags behind the previous member wait instead of ending early.
+            options = {.from = From::lsn, .value = raw(next_), .follow = true};
+            if (query_.count != kUnbounded) options.to = next_ + (query_.count - 1);
         }
-        // The others went on without it.
-        channel_.reset();
-        wanted_.from = From::lsn;
-        wanted_.value = raw(next_);
-    }
-
-    static Problem bad(std::string what, std::string hint = {}) {
-        return {400, error(Errc::bad_input, std::move(what), std::move(hint))};
-    }
-
-    void set_one(const std::string& text) {
-        uint64_t lsn = 0;
-        const auto [end, failed] = std::from_chars(text.data(), text.data() + text.size(), lsn);
-        if (failed != std::errc() || end != text.data() + text.size() || lsn == 0) {
-            problem_ = bad("`" + text.substr(0, 200) + "` is no LSN", "LSNs are numbers from 1 on");
-            return;
-        }
-        wanted_.from = From::lsn;
-        wanted_.value = lsn;
-        wanted_.to = Lsn{lsn};
-        count_left_ = 1;
-    }
-
-    void set_range(const Call& call) {
-        const int64_t now_ms = context_.clock.wall_ms();
-        if (call.has("from") && call.has("last"))
-            problem_ = bad("from and last both say where to begin", "leave out one of them");
-        wanted_.from = From::last_n;
-        wanted_.value = call.has("last") ? call.number("last") : kUsualCount;
-        using Kind = view::LogPosition::Kind;
-        if (call.has("from")) {
-            const auto from = view::parse_place(call.text("from"), now_ms);
-            wanted_.value = from->value;
-            wanted_.from = from->kind == Kind::lsn     ? From::lsn
-                           : from->kind == Kind::first ? From::first
-                           : from->kind == Kind::end   ? From::end
-                                                       : From::time_ms;
-        }
-        if (!call.has("to") || call.text("to") == "end") {
-            if (call.has("to") && wanted_.follow)
-                problem_ = bad("to=end stops at the last record, and following goes on");
-            return;
-        }
-        if (!call.has("from")) problem_ = bad("to needs from: where to begin", "from=first");
-        const auto to = view::parse_place(call.text("to"), now_ms);
-        if (to->kind == Kind::first) problem_ = bad("to needs an LSN, end, or a time");
-        if (to->kind == Kind::time) to_ms_ = to->value;
-        if (to->kind == Kind::lsn) wanted_.to = Lsn{to->value};
-        const bool backwards =
-            (wanted_.from == From::lsn && wanted_.to && raw(*wanted_.to) < wanted_.value) ||
-            (wanted_.from == From::time_ms && to_ms_ < wanted_.value);
-        if (backwards) problem_ = bad("to is before from");
-    }
-
-    /// Goes on after the event that the reader saw last. False: it isn't of this cluster, or no id.
-    bool resume() {
-        const size_t dash = last_event_.find('-');
-        uint64_t lsn = 0;
-        const char* end = last_event_.data() + last_event_.size();
-        const bool read = dash != std::string::npos &&
-                          std::from_chars(last_event_.data() + dash + 1, end, lsn).ptr == end &&
-                          dash + 1 < last_event_.size() && lsn < uint64_t{1} << 53;
-        if (!read) {
-            problem_ =
-                bad("Last-Event-ID: `" + last_event_.substr(0, 100) + "` isn't an id that this log gives");
-            return false;
-        }
-        if (last_event_.substr(0, dash + 1) != form_.id_prefix) {
-            problem_ = Problem{
-                409, error(Errc::conflict,
-                           "Last-Event-ID is of another cluster: this one may have other records there",
-                           "GET /v1/records?from=first shows what is there")};
-            problem_->word = "wrong_cluster";
-            return false;
-        }
-        wanted_.from = From::lsn;
-        wanted_.value = lsn + 1;
+        const bool is_short = query_.count == 1 || is_finding_end();
+        options.window_bytes =
+            is_short || !usage_.has_headroom(kDownload) ? kSmallTailWindowBytes : kTailWindowBytes;
+        // A member may exceed the window by one entry.
+        const client::Limits& limits = context_.session.links().limits();
+        const uint64_t bytes =
+            options.window_bytes + std::max(limits.record_bytes_max, limits.batch_bytes_max);
+        if (!usage_.acquire(kDownload, bytes)) return false;
+        tail_bytes_ = bytes;
+        tail_ = context_.session.open_tail(options);
+        opened_at_ = now;
+        has_used_slice_ = false;
         return true;
     }
 
-    /// True: there is a tail. Ids of events need the cluster's own id first.
-    bool open(Instant now) {
-        if (form_.shape == Shape::events) {
-            const client::Links& links = context_.session.links();
-            if (!links.met() || !links.cluster()) {
-                if (now >= given_up_at_)
-                    problem_ = gate::problem_of(error(Errc::unreachable, links.summary()));
-                return false;
-            }
-            form_.id_prefix = cluster_digits(*links.cluster()) + "-";
-            if (!last_event_.empty() && !resume()) return false;
-        }
-        tail_ = context_.session.open_tail(wanted_);
-        return true;
-    }
-    void close() {
+    void close_tail() {
         if (tail_) context_.session.close_tail(*tail_);
         tail_.reset();
+        tail_bytes_ = 0;
+        charge();
     }
 
-    /// True: that was all.
-    bool show(std::span<const client::Record> records, Instant now) {
-        if (one_) return show_one(records.front());
-        std::string text;
-        for (const client::Record& record : records) {
-            if (record.timestamp_ms > to_ms_) {
-                count_left_ = 0;
-                break;
-            }
-            form_.add(text, record);
-            --count_left_;
-            if (text.size() >= kPieceBytes) send(std::exchange(text, {}), now);
+    void release_buffers() {
+        std::string().swap(pending_);
+        pending_records_ = 0;
+        is_last_piece_ = false;
+        close_tail();
+    }
+
+    /// Returns the time at which a reader with a tail has to release its buffers.
+    Instant release_at() const {
+        if (has_used_slice_ && context_.quotas.is_contended(kDownload)) return opened_at_ + kTimeSlice;
+        return is_blocked() ? sent_at_ + kStallTime : kNever;
+    }
+
+    void charge() {
+        const uint64_t queued = has_begun_ ? context_.http.queued_bytes(id_) : 0;
+        usage_.set(kDownload, tail_bytes_ + (tail_ ? pending_.capacity() : 0) +
+                                  (queued > 2 * io::kSmallWriteBytes ? queued : 0));
+    }
+
+    /// Fixes the first LSN and expresses all bounds except a time as a number of records.
+    void set_position(Lsn first) {
+        next_ = first;
+        if (query_.tail.to) last_ = std::min(last_, raw(*query_.tail.to));
+        if (last_ != kUnbounded)
+            query_.count = std::min(query_.count, std::max(last_ + 1, raw(first)) - raw(first));
+    }
+
+    /// Sends the headers when the first record has arrived. Returns true if that completes the response.
+    bool set_start(const client::Record& first, const client::TailStream& tail, Instant now) {
+        if (!query_.tail.follow) last_ = std::min(last_, std::max(tail.commit_lsn(), raw(first.lsn)));
+        set_position(first.lsn);
+        if (query_.is_single) return begin_single(first, now);
+        if (has_begun_) return false;
+        begin(now);
+        // If the connection breaks within the first event, a relative start must not be resolved again.
+        if (is_event_stream() && query_.tail.from != From::lsn && query_.tail.from != From::first)
+            send_id(std::to_string(raw(next_) - 1));
+        return false;
+    }
+
+    void set_start_without_records(const client::TailStream& tail, Instant now) {
+        if (tail.next_lsn() != Lsn{}) set_position(tail.next_lsn());
+        if (has_begun_) return;
+        begin(now);
+        if (is_event_stream())
+            send_id(next_ != Lsn{} ? std::to_string(raw(next_) - 1)
+                                   : "@" + std::to_string(query_.tail.value));
+    }
+
+    /// Replaces the tail of a reader that has caught up with a broadcast channel, if possible.
+    void wait_at_end(const client::TailStream& tail) {
+        has_used_slice_ = true;
+        log_end_ = Lsn{tail.commit_lsn()} + 1;
+        if (!is_bounded() && next_ != Lsn{}) channel_ = context_.broadcast.join(query_.form, next_, log_end_);
+        if (!channel_ && context_.quotas.is_contended(kDownload))
+            channel_ = context_.broadcast.join({.shape = Shape::none}, awaited(), log_end_);
+        if (channel_) release_buffers();
+    }
+
+    void read_channel(Instant now) {
+        while (channel_->serves(awaited())) {
+            if (!channel_->has(awaited())) return;
+            Lsn after = next_;
+            if (!send_text(channel_->take(after, kPieceBytes), now)) return;
+            next_ = after;
         }
-        if (!begun_) begin(now);
-        if (!text.empty()) send(text, now);
-        if (count_left_ == 0) context_.http.end(id_);
-        return count_left_ == 0;
+        channel_.reset();
     }
 
-    bool show_one(const client::Record& record) {
-        context_.http.answer(id_,
-                             {200,
-                              {{"Content-Type", "application/octet-stream"},
-                               {"X-Content-Type-Options", "nosniff"},
-                               {"Raftd-Lsn", std::to_string(raw(record.lsn))},
-                               {"Raftd-Term", std::to_string(raw(record.term))},
-                               {"Raftd-Timestamp-Ms", std::to_string(record.timestamp_ms)}}},
-                             std::string(as_text(record.data)));
+    void encode(std::span<const client::Record> records) {
+        const bool has_suffix = is_event_stream() && is_bounded();
+        for (const client::Record& record : records) {
+            is_last_piece_ = record.timestamp_ms > query_.to_ms;
+            if (is_last_piece_) return;
+            ++pending_records_;
+            query_.form.add(pending_, record, has_suffix ? query_.id_suffix(count_after_pending()) : "");
+        }
+    }
+
+    uint64_t count_after_pending() const {
+        return query_.count == kUnbounded ? kUnbounded : query_.count - pending_records_;
+    }
+
+    /// Sends the encoded records and advances the position. Returns false if the client has to read first.
+    bool send_pending(Instant now) {
+        if (!send_text(pending_, now)) return false;
+        next_ = next_ + pending_records_;
+        query_.count = is_last_piece_ ? 0 : count_after_pending();
+        pending_records_ = 0;
+        pending_.clear();
+        if (pending_.capacity() > 2 * kPieceBytes) pending_.shrink_to_fit();
+        return !is_blocked();
+    }
+
+    /// Sends `text`, which encodes records from next_ on, except for the offset_ bytes that were sent before.
+    /// Returns true once all of the text has been sent.
+    bool send_text(std::string_view text, Instant now) {
+        while (offset_ < text.size()) {
+            if (is_blocked()) return false;
+            // The server keeps what the socket does not accept, and cannot release that memory.
+            const std::string_view piece =
+                text.substr(offset_, usage_.has_headroom(kDownload) ? kPieceBytes : io::kSmallWriteBytes);
+            context_.http.send(id_, piece);
+            offset_ += piece.size();
+            sent_at_ = progress_at_ = now;
+            heartbeat_at_ = now + kHeartbeat;
+            has_used_slice_ = true;
+        }
+        offset_ -= text.size();
         return true;
+    }
+
+    void send_id(const std::string& position) {
+        context_.http.send(
+            id_, "id: " + query_.form.id_prefix + position + query_.id_suffix(query_.count) + "\n\n");
+    }
+
+    /// JSON parsers skip a space before the next line. The other formats have no room for a heartbeat.
+    void send_heartbeat(Instant now) {
+        heartbeat_at_ = now + kHeartbeat;
+        if (!query_.tail.follow || query_.form.shape == Shape::framed || offset_ > 0 || is_blocked()) return;
+        context_.http.send(id_, is_event_stream() ? ":\n\n" : " ");
+    }
+
+    bool begin_single(const client::Record& record, Instant now) {
+        io::HttpAnswer head{200,
+                            {{"Content-Type", "application/octet-stream"},
+                             {"X-Content-Type-Options", "nosniff"},
+                             {"Raftd-Lsn", std::to_string(raw(record.lsn))},
+                             {"Raftd-Term", std::to_string(raw(record.term))},
+                             {"Raftd-Timestamp-Ms", std::to_string(record.timestamp_ms)}}};
+        if (record.data.size() <= io::kSmallWriteBytes) {
+            context_.http.answer(id_, head, std::string(as_text(record.data)));
+            return true;
+        }
+        head.fields.emplace_back("Content-Length", std::to_string(record.data.size()));
+        query_.form = {.shape = Shape::framed, .framing = view::Framing::raw};
+        begin_with(head, now);
+        return false;
     }
 
     void begin(Instant now) {
-        const char* type = form_.shape == Shape::events          ? "text/event-stream"
-                           : form_.shape == Shape::lines_of_json ? "application/x-ndjson"
-                                                                 : "application/octet-stream";
-        context_.http.begin(
-            id_,
-            {200,
-             {{"Content-Type", type}, {"Cache-Control", "no-store"}, {"X-Content-Type-Options", "nosniff"}}});
-        begun_ = true;
-        sent_at_ = now;
-    }
-    void send(std::string_view bytes, Instant now) {
-        if (!begun_) begin(now);
-        context_.http.send(id_, bytes);
-        sent_at_ = now;
+        const char* type = is_event_stream()                           ? "text/event-stream"
+                           : query_.form.shape == Shape::lines_of_json ? "application/x-ndjson"
+                                                                       : "application/octet-stream";
+        io::HttpAnswer head{
+            200,
+            {{"Content-Type", type}, {"Cache-Control", "no-store"}, {"X-Content-Type-Options", "nosniff"}}};
+        // Some proxies turn an aborted response into a normal end. The count reveals that truncation, too.
+        if (query_.tail.follow)
+            head.fields.emplace_back("X-Accel-Buffering", "no");
+        else
+            head.fields.emplace_back("Raftd-Count", std::to_string(query_.count));
+        begin_with(head, now);
     }
 
-    bool end(const client::TailStream& tail) {
-        const auto& failure = tail.failure();
-        if (begun_) {
-            // Without the last chunk, a reader of a plain answer sees that it isn't whole. A browser asks
-            // again.
-            if (failure && form_.shape != Shape::events)
-                context_.http.cut(id_);
-            else
-                context_.http.end(id_);
-            return true;
+    void begin_with(const io::HttpAnswer& head, Instant now) {
+        context_.http.begin(id_, head);
+        has_begun_ = true;
+        sent_at_ = progress_at_ = now;
+        heartbeat_at_ = now + kHeartbeat;
+    }
+
+    /// Ends a complete response. Always returns true.
+    bool finish(Instant now) {
+        query_.count = 0;
+        if (!has_begun_) begin(now);
+        if (is_event_stream()) {
+            context_.http.send(id_, ": end\n");
+            send_id(std::to_string(std::max<uint64_t>(raw(next_), 1) - 1));
         }
-        // A log without records, and one that has none after the last one asked for, have nothing to show.
-        const bool next = wanted_.from == From::lsn && wanted_.value == raw(tail.nearest()) + 1 && !one_;
-        const bool nothing =
-            failure && failure->code == Errc::not_found && (wanted_.from != From::lsn || next);
-        if (failure && !nothing) return refuse(problem_of_tail(*failure, tail));
-        if (one_) return refuse(gate::problem_of(error(Errc::not_found, "there is no such record")));
-        begin(context_.clock.now());
         context_.http.end(id_);
         return true;
+    }
+
+    /// Returns true if the response has ended, and false if the reader continues with a new tail.
+    bool handle_tail_end(const client::TailStream& tail, Instant now) {
+        const auto& failure = tail.failure();
+        if (has_begun_ && failure) {
+            context_.http.cut(id_);
+            return true;
+        }
+        if (has_begun_ && next_ == Lsn{}) return finish(now);  // `to` was reached before the start time
+        if (has_begun_) return close_tail(), false;            // the member lacks records that are still due
+        // A log without records, and one that has none after the last one asked for, have nothing to show.
+        const client::TailOptions& options = query_.tail;
+        const bool is_next = options.value == raw(tail.nearest()) + 1 && !query_.is_single;
+        const bool is_empty =
+            failure && failure->code == Errc::not_found && (options.from != From::lsn || is_next);
+        if (failure && !is_empty) return refuse(problem_of_tail(*failure, tail));
+        if (query_.is_single)
+            return refuse(gate::problem_of(error(Errc::not_found, "there is no such record")));
+        return finish(now);
+    }
+
+    Problem timeout_problem() const {
+        if (tail_) return gate::problem_of(error(Errc::unavailable, "no member answered in time"));
+        return busy_problem("timed out waiting for memory to read records",
+                            "caller_buffer_bytes_max and memory_bytes_max");
     }
 
     Problem problem_of_tail(const Error& failure, const client::TailStream& tail) const {
         Problem problem = gate::problem_of(failure);
         if (failure.code != Errc::not_found) return problem;
-        const bool trimmed = raw(tail.nearest()) > wanted_.value;
+        const bool trimmed = raw(tail.nearest()) > query_.tail.value;
         problem.status = trimmed ? 410 : 416;
         problem.word = trimmed ? "trimmed" : "beyond_end";
         problem.numbers.emplace_back(trimmed ? "first_lsn" : "last_lsn", raw(tail.nearest()));
         return problem;
     }
 
+    ReadQuery query_;  // query_.count is the number of records that remain from next_ on
     const std::string last_event_;
-    RecordForm form_;
-    bool one_ = false;      // a single record
-    bool endless_ = false;  // follows the log without a last record
-    client::TailOptions wanted_;
-    uint64_t count_left_ = UINT64_MAX, to_ms_ = UINT64_MAX;
-    std::optional<Problem> problem_;
-    std::optional<client::TailId> tail_;  // its own
+    Quotas::Usage usage_;
+    const Instant give_up_at_;  // for the response headers
+
+    Lsn next_{};                  // the first record that has not been sent completely; 0 until known
+    uint64_t offset_ = 0;         // encoded bytes from next_ on that have been sent
+    uint64_t last_ = kUnbounded;  // the last LSN of the range
+    Lsn log_end_{};               // the LSN after the log's last record, when the reader last caught up
+    bool has_begun_ = false;
+
+    std::optional<client::TailId> tail_;
+    uint64_t tail_bytes_ = 0;  // reserved for tail_
+    std::string pending_;      // encoded records from next_ on
+    uint64_t pending_records_ = 0;
+    bool is_last_piece_ = false;   // the record after pending_ is beyond query_.to_ms
+    bool has_used_slice_ = false;  // the reader has sent data or caught up since it opened tail_
     std::shared_ptr<Broadcast::Channel> channel_;
-    Lsn next_{};  // from the channel
-    bool begun_ = false;
-    Instant sent_at_{}, given_up_at_{};
+    Instant opened_at_{}, sent_at_{}, progress_at_{}, heartbeat_at_{}, ran_at_{};
 };
 
 }  // namespace
 
-ExchangePtr make_read(Context& context, io::HttpId id, const Call& call, const io::HttpRequest& request) {
-    return std::make_unique<ReadExchange>(context, id, call, request);
+ExchangePtr make_read(Context& context, io::HttpId id, const Call& call, const io::HttpRequest& request,
+                      const std::string& caller) {
+    return std::make_unique<ReadExchange>(context, id, call, request, caller);
 }
 
 }  // namespace raftd::gate

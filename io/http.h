@@ -36,6 +36,7 @@ struct HttpRequest {
     std::optional<uint64_t> body_bytes;  // nothing: chunked, the length shows at the end
     HttpFault fault = HttpFault::none;   // not none: the rest may be missing
     std::optional<Certified> certified = {};  // whose certificate was shown, with TLS
+    std::string peer = {};  // the client's IP address, or the /64 network of an IPv6 address
 
     /// Empty: there is none. The first one, if there are several.
     std::string_view field(std::string_view name) const {
@@ -64,7 +65,16 @@ struct HttpRoom {
 struct HttpGone {
     HttpId id;
 };
-using HttpEvent = std::variant<HttpAsked, HttpBody, HttpRoom, HttpGone>;
+/// The server closed a connection without a response. Reported for logs and metrics only.
+struct HttpDropped {
+    std::string_view reason;  // a string literal, such as "evicted"
+    std::string peer;
+    std::string detail = {};
+};
+using HttpEvent = std::variant<HttpAsked, HttpBody, HttpRoom, HttpGone, HttpDropped>;
+
+/// A read or write of at most this size is part of a connection's fixed memory cost.
+inline constexpr size_t kSmallReadBytes = 8u << 10, kSmallWriteBytes = 16u << 10;
 
 struct HttpAnswer {
     int status = 200;
@@ -78,9 +88,13 @@ public:
     virtual bool take(HttpEvent& into) = 0;
     /// Asks for the next piece of the body; HttpBody or HttpGone follows. One at a time.
     virtual void read(HttpId id) = 0;
+    /// Requests a piece of the body that has at most kSmallReadBytes, for use when memory is scarce.
+    virtual void read_small(HttpId id) { read(id); }
+    /// Marks the request's connection as authenticated. Unauthenticated connections are evicted first.
+    virtual void identify(HttpId /*id*/, const std::string& /*caller*/) {}
     /// The whole answer; the id is void then. If the body wasn't read to its end, the connection ends.
     virtual void answer(HttpId id, const HttpAnswer& head, std::string body) = 0;
-    /// An answer in pieces: begin, any number of send, end.
+    /// An answer in pieces: begin, any number of send, end. `head` may have a Content-Length.
     virtual void begin(HttpId id, const HttpAnswer& head) = 0;
     virtual void send(HttpId id, std::string_view bytes) = 0;
     virtual void end(HttpId id) = 0;

@@ -406,6 +406,7 @@ class Log:
                         event_id = line[4:].strip().decode()
                     elif line.startswith(b"data: ") and line.endswith(b"\n"):
                         yield event_id, _record(json.loads(line[6:]))
+                self._gates.leave()  # a gateway that cannot serve the stream sends an empty stream
             except (OSError, http.client.HTTPException, ValueError) as why:
                 self._gates.leave()
                 raise _NoAnswer(why, sent=True) from why

@@ -37,6 +37,8 @@ public:
     Result<void> finish(std::vector<ByteView>& records);
     /// Of a record that isn't whole yet.
     uint64_t kept_bytes() const { return carry_.size(); }
+    /// Returns the size of the splitter's buffers.
+    uint64_t held_bytes() const { return carry_.capacity() + whole_.capacity(); }
     /// Number of the record that an error is about: 1, 2, ...
     uint64_t number() const { return number_ + 1; }
 

@@ -2,30 +2,20 @@
 
 #include <poll.h>
 #include <sys/socket.h>
-#include <unistd.h>
 
 #include <algorithm>
-#include <boost/asio/io_context.hpp>
-#include <boost/asio/steady_timer.hpp>
 #include <cerrno>
 #include <chrono>
-#include <deque>
-#include <map>
 #include <system_error>
 
-#include "io/asio/http_connection.h"
-#include "io/asio/loop.h"
+#include "io/asio/http_parts.h"
 #include "io/asio/sockets.h"
 
 namespace raftd::io::asio {
 namespace {
 
-using Descriptor = boost::asio::posix::stream_descriptor;
-
 constexpr std::string_view kContinue = "HTTP/1.1 100 Continue\r\n\r\n";
 constexpr std::chrono::milliseconds kSweepInterval{250};
-constexpr int kAcceptsATurn = 64;
-constexpr Duration kPatienceWhenFull = seconds(1);
 
 /// Whether the other end has gone, though something of it is still unread. `silent`: it sends no more, which
 /// is all that shows when it has closed the connection. But it may have said all, and wait for the answer.
@@ -34,119 +24,15 @@ bool hung_up(int socket, bool silent) {
     return ::poll(&one, 1, 0) == 1;
 }
 
-bool is_waited_at(int listener) {
-    pollfd one{listener, POLLIN, 0};
-    return ::poll(&one, 1, 0) == 1;
-}
-
 using Ptr = std::shared_ptr<HttpConnection>;
 using Phase = HttpConnection::Phase;
 
 }  // namespace
 
-struct HttpServer::Parts {
-    Parts(Loop& its_loop, HttpOptions its_options)
-        : loop(its_loop), options(its_options), acceptor(loop.context()), timer(loop.context()) {}
-
-    Instant now() { return loop.world().clock.now(); }
-    void wait_to_accept();
-    void accept();
-    void wait_to_read(const Ptr& conn);
-    void wait_to_write(const Ptr& conn);
-    void read(const Ptr& conn);
-    bool unseal(const Ptr& conn, std::string_view sealed);
-    void say_farewell(const Ptr& conn);
-    void go_on(const Ptr& conn);
-    void flush(const Ptr& conn);
-    void sent_all(const Ptr& conn);
-    void finish(const Ptr& conn);
-    void end(const Ptr& conn);
-    void sweep();
-    void wait_to_sweep();
-    void look_at(const Ptr& conn, Instant at);
-    void ask(const Ptr& conn, HttpRequest request);
-    HttpFields head_fields(HttpConnection& conn) const;
-    bool make_room();
-    Ptr find(HttpId id) const {
-        const auto found = asked.find(id);
-        return found == asked.end() ? nullptr : found->second;
-    }
-
-    Loop& loop;
-    const HttpOptions options;
-    std::shared_ptr<const TlsKeys> tls;
-    Descriptor acceptor;
-    boost::asio::steady_timer timer;
-    bool listens = false, accepts = false, sweeps = false;
-    std::vector<Ptr> connections;
-    std::map<HttpId, Ptr> asked;
-    uint64_t last_id = 0;
-    std::deque<HttpEvent> events;
-    /// What waits in the loop looks here whether there still is a server.
-    std::shared_ptr<bool> alive = std::make_shared<bool>(true);
-};
-
-void HttpServer::Parts::wait_to_accept() {
-    if (std::exchange(accepts, true)) return;
-    acceptor.async_wait(Descriptor::wait_read, [this, there = alive](const boost::system::error_code& error) {
-        if (!*there) return;
-        accepts = false;
-        if (!error && listens) accept();
-    });
-}
-
-void HttpServer::Parts::accept() {
-    for (int i = 0; i < kAcceptsATurn; ++i) {
-        const int taken = ::accept4(acceptor.native_handle(), nullptr, nullptr, SOCK_NONBLOCK | SOCK_CLOEXEC);
-        if (taken < 0) {
-            // The system wants a descriptor before it looks whether there is a connection for it.
-            if (errno == EMFILE && !is_waited_at(acceptor.native_handle())) break;
-            if (errno == EMFILE && make_room()) continue;
-            // Without descriptors the waiting connection stays readable: the next sweep looks again.
-            if (errno == EMFILE || errno == ENFILE || errno == ENOBUFS || errno == ENOMEM)
-                return wait_to_sweep();
-            if (errno == EAGAIN || errno == EWOULDBLOCK) break;
-            continue;
-        }
-        if (connections.size() >= options.connections_max && !make_room()) {
-            ::close(taken);
-            continue;
-        }
-        set_options(taken, ConnClass::client, Duration{});
-        auto conn = std::make_shared<HttpConnection>(loop.context(), taken, options.head_bytes_max);
-        if (tls) conn->tls = std::make_unique<TlsSession>(tls, TlsSession::Role::accepts_visitors);
-        conn->since = now();
-        connections.push_back(conn);
-        wait_to_read(conn);
-    }
-    wait_to_accept();
-    wait_to_sweep();
-}
-
-/// Ends one that nobody may listen at any more; else the connection that has been without a request for
-/// longest; where all have one, that which has kept us waiting for the rest of it for longest.
-bool HttpServer::Parts::make_room() {
-    for (const Ptr& conn : std::vector<Ptr>(connections))
-        if (conn->phase == Phase::asked && !conn->wants_piece && hung_up(conn->socket.native_handle(), true))
-            return end(conn), true;
-    const auto idle = [](const HttpConnection& conn) { return conn.phase == Phase::head && !conn.began; };
-    const auto unread = [this](const HttpConnection& conn) {  // its answer
-        return conn.phase == Phase::finishing && now() - conn.wrote >= kPatienceWhenFull;
-    };
-    Ptr longest;
-    for (const Ptr& conn : connections) {
-        if (conn->phase != Phase::head && !conn->wants_piece && !unread(*conn)) continue;
-        if (!idle(*conn) && now() - conn->since + conn->waited < kPatienceWhenFull) continue;
-        const bool first = !longest || idle(*conn) > idle(*longest);
-        if (first || (idle(*conn) == idle(*longest) && conn->since < longest->since)) longest = conn;
-    }
-    if (longest) end(longest);
-    return longest != nullptr;
-}
-
 void HttpServer::Parts::wait_to_read(const Ptr& conn) {
     const bool said_all = conn->tls && conn->tls->fault() == TlsSession::Fault::finished;
     if (said_all && conn->phase != Phase::lingering) return end(conn);
+    if (reads >= kReadsPerTurn) return defer(conn);
     if (std::exchange(conn->reads, true)) return;
     conn->socket.async_wait(Descriptor::wait_read,
                             [this, there = alive, conn](const boost::system::error_code& error) {
@@ -165,10 +51,14 @@ void HttpServer::Parts::wait_to_write(const Ptr& conn) {
 }
 
 void HttpServer::Parts::read(const Ptr& conn) {
+    if (conn->is_deferred) return;
+    ++reads;
     // Between the pieces of an answer only the end of the connection is looked for.
     const bool looks = (conn->phase == Phase::asked && !conn->wants_piece) || conn->phase == Phase::finishing;
     char bytes[64 << 10];
-    const ssize_t count = ::recv(conn->socket.native_handle(), bytes, looks ? 1 : sizeof bytes,
+    const size_t bytes_max =
+        conn->phase == Phase::head ? kSmallReadBytes : std::min(conn->read_bytes, sizeof bytes);
+    const ssize_t count = ::recv(conn->socket.native_handle(), bytes, looks ? 1 : bytes_max,
                                  MSG_DONTWAIT | (looks ? MSG_PEEK : 0));
     if (count < 0 && (errno == EAGAIN || errno == EINTR)) return wait_to_read(conn);
     if (count <= 0) {
@@ -200,6 +90,7 @@ bool HttpServer::Parts::unseal(const Ptr& conn, std::string_view sealed) {
         conn->keeps = false;
         return true;
     }
+    events.emplace_back(HttpDropped{"tls_error", conn->peer, session.why()});
     if (fault == TlsSession::Fault::no_tls) {
         say_farewell(conn);
     } else if (conn->phase != Phase::head) {
@@ -234,6 +125,7 @@ void HttpServer::Parts::ask(const Ptr& conn, HttpRequest request) {
     conn->waited = {}, conn->came = 0;
     conn->head_only = conn->reader.head_only();
     if (conn->tls && !conn->tls->other().name.empty()) request.certified = conn->tls->other();
+    request.peer = conn->peer;
     conn->id = HttpId{++last_id};
     asked.emplace(conn->id, conn);
     events.emplace_back(HttpAsked{conn->id, std::move(request)});
@@ -249,7 +141,7 @@ void HttpServer::Parts::go_on(const Ptr& conn) {
     }
     if (conn->phase != Phase::asked || !conn->wants_piece) return;
     HttpBody body{conn->id, {}};
-    if (!conn->reader.take_body(body, options.piece_bytes)) return wait_to_read(conn);
+    if (!conn->reader.take_body(body, conn->read_bytes)) return wait_to_read(conn);
     conn->wants_piece = false;
     conn->keeps &= body.fault == HttpFault::none;
     conn->waited = conn->waited + (now() - conn->since);
@@ -280,10 +172,12 @@ void HttpServer::Parts::sent_all(const Ptr& conn) {
     if (conn->phase == Phase::asked && conn->streams) events.emplace_back(HttpRoom{conn->id});
     if (conn->phase != Phase::finishing) return;
     conn->since = now();
+    conn->set_abortive(false);
     if (conn->keeps && listens) {
         conn->phase = Phase::head;
         conn->reader.next();
-        return go_on(conn);
+        // A pipelined request waits for the next turn, so that one client cannot monopolize the loop.
+        return conn->reader.begun() ? defer(conn) : go_on(conn);
     }
     if (conn->tls) conn->tls->finish();
     if (!conn->all_sent()) return flush(conn);
@@ -298,9 +192,12 @@ void HttpServer::Parts::finish(const Ptr& conn) {
     asked.erase(conn->id);
     conn->phase = Phase::finishing;
     flush(conn);
+    if (conn->output.size() > kSmallWriteBytes) limit_unread_responses();
 }
 
 void HttpServer::Parts::end(const Ptr& conn) {
+    if (conn->phase == Phase::ended) return;
+    remove_owner(*conn);
     if (conn->phase == Phase::asked && asked.erase(conn->id) != 0) events.emplace_back(HttpGone{conn->id});
     conn->phase = Phase::ended;
     conn->wants_piece = false;
@@ -328,11 +225,11 @@ void HttpServer::Parts::sweep() {
 
 void HttpServer::Parts::look_at(const Ptr& conn, Instant at) {
     if (conn->tls && conn->tls->expired()) return end(conn);
-    if (!conn->all_sent() && at > conn->wrote + options.write_timeout) return end(conn);
+    if (!conn->all_sent() && at > conn->wrote + options.write_timeout) return drop(conn, "not_reading");
     switch (conn->phase) {
         case Phase::head:
             if (conn->tls && !conn->tls->shaken()) {
-                if (at > conn->since + options.head_timeout) end(conn);
+                if (at > conn->since + options.head_timeout) drop(conn, "handshake_timeout");
                 return;
             }
             if (!conn->began && at > conn->since + options.idle_timeout) return end(conn);
@@ -401,6 +298,10 @@ void HttpServer::renew(std::shared_ptr<const TlsKeys> tls) {
     }
 }
 
+void HttpServer::present(std::shared_ptr<const ServerCertificate> certificate) {
+    parts_->certificate = std::move(certificate);
+}
+
 std::string HttpServer::address() const { return text_of(local_address(parts_->acceptor.native_handle())); }
 
 void HttpServer::stop_listening() {
@@ -411,29 +312,45 @@ void HttpServer::stop_listening() {
         if (conn->phase == Phase::head) parts_->end(conn);
 }
 
-bool HttpServer::ready() const { return !parts_->events.empty(); }
+bool HttpServer::ready() const {
+    return !parts_->events.empty() || !parts_->deferred.empty() || parts_->accepted >= Parts::kAcceptsPerTurn;
+}
 bool HttpServer::idle() const {
     return std::all_of(parts_->connections.begin(), parts_->connections.end(),
                        [](const Ptr& conn) { return conn->phase == Phase::lingering; });
 }
 
 bool HttpServer::take(HttpEvent& into) {
-    if (parts_->events.empty()) return false;
+    if (parts_->events.empty()) {
+        parts_->resume_deferred();
+        return false;
+    }
     into = std::move(parts_->events.front());
     parts_->events.pop_front();
     return true;
 }
 
-void HttpServer::read(HttpId id) {
-    const Ptr conn = parts_->find(id);
+void HttpServer::Parts::read_body(HttpId id, size_t bytes_max) {
+    const Ptr conn = find(id);
     if (!conn || conn->wants_piece) return;
     conn->wants_piece = true;
-    conn->since = parts_->now();
-    parts_->go_on(conn);
+    conn->read_bytes = bytes_max;
+    conn->since = now();
+    go_on(conn);
     if (!conn->wants_piece || !conn->reader.expects_continue() || conn->streams) return;
     conn->reader.continued();
     conn->output += kContinue;
-    parts_->flush(conn);
+    flush(conn);
+}
+
+void HttpServer::read(HttpId id) { parts_->read_body(id, parts_->options.piece_bytes); }
+void HttpServer::read_small(HttpId id) { parts_->read_body(id, kSmallReadBytes); }
+
+void HttpServer::identify(HttpId id, const std::string& caller) {
+    const Ptr conn = parts_->find(id);
+    if (!conn || (conn->is_authenticated() && conn->owner->first.second == caller)) return;
+    parts_->remove_owner(*conn);
+    parts_->set_owner(*conn, true, caller);
 }
 
 void HttpServer::answer(HttpId id, const HttpAnswer& head, std::string body) {
@@ -450,8 +367,11 @@ void HttpServer::answer(HttpId id, const HttpAnswer& head, std::string body) {
 void HttpServer::begin(HttpId id, const HttpAnswer& head) {
     const Ptr conn = parts_->find(id);
     if (!conn || conn->streams) return;
-    conn->chunks = !conn->reader.old();
-    conn->keeps &= conn->chunks;  // without chunks, the end of the connection is the end of the answer
+    const bool is_sized =
+        std::ranges::count(head.fields, "Content-Length", &HttpFields::value_type::first) != 0;
+    conn->chunks = !is_sized && !conn->reader.old();
+    // An HTTP/1.0 response ends with its connection, so only a reset distinguishes an abort from the end.
+    conn->set_abortive(!is_sized && !conn->chunks);
     HttpFields fields = parts_->head_fields(*conn);
     if (conn->chunks) fields.emplace_back("Transfer-Encoding", "chunked");
     conn->output += http_head(head, fields);
@@ -490,7 +410,7 @@ void HttpServer::cut(HttpId id) {
 
 uint64_t HttpServer::queued_bytes(HttpId id) {
     const Ptr conn = parts_->find(id);
-    return conn ? conn->output.size() - conn->sent + (conn->tls ? conn->tls->to_send().size() : 0) : 0;
+    return conn ? conn->queued_bytes() : 0;
 }
 
 }  // namespace raftd::io::asio

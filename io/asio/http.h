@@ -14,12 +14,14 @@
 namespace raftd::io::asio {
 
 class Loop;
+class ServerCertificate;
 class TlsKeys;
 
 struct HttpOptions {
     uint32_t head_bytes_max = 8u << 10;
-    uint32_t piece_bytes = 64u << 10;  // of a body
-    uint32_t connections_max = 1024;   // then idle ones end; if there are none, new ones are dropped
+    uint32_t piece_bytes = 64u << 10;      // of a body
+    uint32_t connections_max = 1024;       // beyond this, a new connection evicts another connection
+    uint64_t unread_bytes_max = 8u << 20;  // total of complete responses that wait for their clients
     Duration head_timeout =
         seconds(10);  // for all of a head, from its first byte on; as long for a handshake
     uint32_t body_step_bytes = 16u << 10;  // of a body whose length is known, in body_timeout
@@ -41,6 +43,8 @@ public:
     /// New connections speak TLS from now on, with these keys; visitors may show a client's certificate. What
     /// was connected before ends with its next answer, since it was let in by others.
     void renew(std::shared_ptr<const TlsKeys> tls);
+    /// Presents `certificate` to new TLS connections instead of the certificate that was given to renew().
+    void present(std::shared_ptr<const ServerCertificate> certificate);
     /// Where it listens, with the port that the system chose for port 0.
     std::string address() const;
     /// Takes no new connections and no new requests; answers under way go on.
@@ -52,6 +56,8 @@ public:
 
     bool take(HttpEvent& into) override;
     void read(HttpId id) override;
+    void read_small(HttpId id) override;
+    void identify(HttpId id, const std::string& caller) override;
     void answer(HttpId id, const HttpAnswer& head, std::string body) override;
     void begin(HttpId id, const HttpAnswer& head) override;
     void send(HttpId id, std::string_view bytes) override;

@@ -10,8 +10,8 @@
 namespace raftd::io::asio {
 namespace {
 
-constexpr size_t kKeptOutputBytes = 64u << 10;  // of a connection that sent more once
-constexpr size_t kRecordBytes = 16u << 10;      // the most that one record of TLS carries
+constexpr size_t kKeptOutputBytes = 4u << 10;  // of a connection that sent more once
+constexpr size_t kRecordBytes = 16u << 10;     // the most that one record of TLS carries
 
 std::string chunk_head(size_t bytes) {
     char text[24];
@@ -48,6 +48,13 @@ void HttpConnection::unseal(std::string_view sealed) {
     tls->received(as_bytes(sealed));
     std::array<std::byte, kRecordBytes> plain;
     while (const size_t count = tls->read(plain)) reader.put(as_text(ByteView(plain).first(count)));
+    tls->release_empty_buffers();
+}
+
+void HttpConnection::set_abortive(bool is_on) {
+    if (std::exchange(is_abortive, is_on) == is_on) return;
+    const ::linger option{is_on, 0};
+    ::setsockopt(socket.native_handle(), SOL_SOCKET, SO_LINGER, &option, sizeof option);
 }
 
 std::string_view HttpConnection::to_send() {
@@ -62,6 +69,7 @@ std::string_view HttpConnection::to_send() {
 }
 
 void HttpConnection::drop_sent() {
+    if (tls) tls->release_empty_buffers();
     if (sent * 2 < output.size()) return;
     output.erase(0, std::exchange(sent, 0));
     if (output.size() * 2 < output.capacity() && output.capacity() > kKeptOutputBytes) output.shrink_to_fit();

@@ -4,6 +4,7 @@
 
 #include <boost/asio/io_context.hpp>
 #include <boost/asio/posix/stream_descriptor.hpp>
+#include <map>
 #include <memory>
 #include <string>
 
@@ -12,6 +13,10 @@
 #include "io/asio/tls.h"
 
 namespace raftd::io::asio {
+
+/// The number of connections of each authenticated caller (true, name) and of each other client (false,
+/// address).
+using HttpOwners = std::map<std::pair<bool, std::string>, uint32_t>;
 
 struct HttpConnection {
     HttpConnection(boost::asio::io_context& context, int taken, uint32_t head_bytes_max)
@@ -40,7 +45,16 @@ struct HttpConnection {
     Instant wrote{};     // when the other end last took something
     bool began = false;  // some of a head is there
     bool sized = false;  // the request says how long its body is
+    size_t read_bytes = kSmallReadBytes;  // limit of the next read from the socket
+    bool is_deferred = false;             // the server resumes this connection in the next turn
+    bool is_abortive = false;             // closing the socket resets the connection
+    std::string peer;                     // see HttpRequest::peer
+    HttpOwners::iterator owner;
 
+    bool is_authenticated() const { return owner->first.first; }
+    size_t queued_bytes() const { return output.size() - sent + (tls ? tls->to_send().size() : 0); }
+    /// Sets whether closing the socket resets the connection. This also applies if the process is killed.
+    void set_abortive(bool is_on);
     /// What has come goes to the reader in the clear. Requires: `tls`, whose fault() says how it went.
     void unseal(std::string_view sealed);
     bool all_sent() const { return sent == output.size() && (!tls || tls->to_send().empty()); }

@@ -15,6 +15,9 @@ namespace http = boost::beast::http;
 
 /// Of a chunk's own line, and of what follows the last chunk: nobody needs more.
 constexpr size_t kChunkHeadBytesMax = 8192;
+/// A parsed header takes about 100 bytes of memory, however short the header is.
+constexpr size_t kHeaderLinesMax = 128;
+constexpr size_t kKeptInputBytes = 2048;
 
 std::string lower(std::string_view text) {
     std::string out(text);
@@ -40,7 +43,8 @@ void HttpReader::next() {
     parser_ = std::make_unique<Parser>();
     parser_->header_limit(head_bytes_max_);
     parser_->body_limit(boost::none);  // who reads the body knows how much it may have
-    head_bytes_ = 0;
+    head_bytes_ = lines_ = 0;
+    release_input();
     expects_continue_ = old_ = head_only_ = broken_ = false;
 }
 
@@ -56,6 +60,25 @@ size_t HttpReader::parse() {
     return taken;
 }
 
+/// Counts the lines in the last `bytes` that were parsed. Returns false if they contain a folded line or a
+/// bare CR or LF, which a proxy may interpret differently (RFC 9112, sections 2.2 and 5.2).
+bool HttpReader::check_lines(size_t bytes) {
+    const std::string_view text = std::string_view(input_).substr(parsed_ - bytes, bytes);
+    for (size_t i = 0; i < text.size(); ++i) {
+        if (text[i] != '\r' && text[i] != '\n') continue;
+        if (text.substr(i, 2) != "\r\n") return false;
+        ++i, ++lines_;
+        if (i + 1 < text.size() && (text[i + 1] == ' ' || text[i + 1] == '\t')) return false;
+    }
+    return true;
+}
+
+/// Frees the part of the input buffer that an earlier, larger read needed.
+void HttpReader::release_input() {
+    if (input_.capacity() <= std::max(kKeptInputBytes, 4 * left())) return;
+    std::string(input_, std::exchange(parsed_, 0)).swap(input_);
+}
+
 bool HttpReader::take_head(HttpRequest& into) {
     // Some clients send an empty line after a body; it isn't the begin of anything.
     const auto rest = [this] { return std::string_view(input_).substr(parsed_); };
@@ -63,13 +86,17 @@ bool HttpReader::take_head(HttpRequest& into) {
     if (head_bytes_ == 0 && rest() == "\r") return false;
     while (!parser_->is_header_done()) {
         if (left() == 0) return false;
-        head_bytes_ += parse();
+        const size_t taken = parse();
+        head_bytes_ += taken;
+        if (!check_lines(taken)) parser_->code = http::error::bad_line_ending;
         const bool more = parser_->code == http::error::need_more;
-        const bool long_head = head_bytes_ + (more ? left() : 0) > head_bytes_max_;
+        const bool long_head =
+            head_bytes_ + (more ? left() : 0) > head_bytes_max_ || lines_ > kHeaderLinesMax;
         if (more && !long_head) return false;
         if (parser_->code || long_head) {
             broken_ = true;
             into.fault = long_head ? HttpFault::head_too_long : fault_of(parser_->code);
+            parser_->get().clear();
             return true;
         }
     }
@@ -90,14 +117,18 @@ bool HttpReader::take_head(HttpRequest& into) {
         into.fault = HttpFault::malformed;
     }
     if (!parser_->chunked()) into.body_bytes = parser_->content_length().value_or(0);
+    parser_->get().clear();
     return true;
 }
 
 bool HttpReader::take_body(HttpBody& into, size_t bytes_max) {
     // All of the room is made at once: a body may come in chunks of a byte.
     size_t used = into.bytes.size();
+    const bool is_small_read = bytes_max <= kSmallReadBytes;
+    bytes_max = std::min(bytes_max, used + left());
     const auto shrink = [&] {
         into.bytes.resize(used);
+        if (is_small_read) release_input();
         return used != 0;
     };
     while (!parser_->is_done() && !broken_) {
@@ -107,7 +138,13 @@ bool HttpReader::take_body(HttpBody& into, size_t bytes_max) {
         body.data = into.bytes.data() + used;
         body.size = bytes_max - used;
         const size_t taken = parse();
-        used = bytes_max - body.size;
+        // Each call parses either body bytes or one chunk header. The last chunk header includes the
+        // trailers.
+        const bool is_data = std::exchange(used, bytes_max - body.size) != bytes_max - body.size;
+        lines_ = 0;
+        if (!is_data && (!check_lines(taken) || lines_ > kHeaderLinesMax))
+            parser_->code = http::error::bad_chunk;
+        parser_->get().clear();
         const bool waits =
             parser_->code == http::error::need_more || parser_->code == http::error::need_buffer;
         broken_ = (parser_->code && !waits) ||

@@ -1,7 +1,7 @@
 // The text of HTTP/1.1, both ways: requests out of the bytes of a connection, and the heads of answers. No
 // sockets and no clock, so a fuzzer can drive it. The one place that knows Boost.Beast. What the library lets
 // pass and two readers may cut in two ways is refused here: a Transfer-Encoding other than chunked, one of
-// HTTP/1.0, or one beside a Content-Length.
+// HTTP/1.0, or one beside a Content-Length. Folded headers and bare CR or LF characters are also rejected.
 #pragma once
 
 #include <ctime>
@@ -45,6 +45,8 @@ public:
 private:
     struct Parser;
     size_t parse();
+    bool check_lines(size_t bytes);
+    void release_input();
     size_t left() const { return input_.size() - parsed_; }
 
     const uint32_t head_bytes_max_;
@@ -52,6 +54,7 @@ private:
     std::string input_;
     size_t parsed_ = 0;  // of it
     size_t head_bytes_ = 0;
+    size_t lines_ = 0;  // of the headers, or of the latest chunk header with its trailers
     bool expects_continue_ = false, old_ = false, head_only_ = false, broken_ = false;
 };
 

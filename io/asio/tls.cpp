@@ -34,6 +34,9 @@ public:
         taken_ = 0;
         if (bytes_.empty() && bytes_.capacity() > kKeptBytes) bytes_ = {};
     }
+    void release_if_empty() {
+        if (bytes_.empty() && bytes_.capacity() > kKeptBytes) bytes_.shrink_to_fit();
+    }
 
 private:
     std::vector<std::byte> bytes_;
@@ -125,6 +128,16 @@ TlsSession::TlsSession(std::shared_ptr<const TlsKeys> keys, Role role) : parts_(
 }
 TlsSession::~TlsSession() = default;
 
+void TlsSession::present(const ServerCertificate& certificate) {
+    SSL_CTX* source = certificate.parts_->context.get();
+    STACK_OF(X509)* intermediates = nullptr;
+    SSL_CTX_get0_chain_certs(source, &intermediates);
+    SSL_certs_clear(parts_->ssl.get());  // OpenSSL would otherwise keep one certificate for each key type
+    CHECK_EQ(SSL_use_cert_and_key(parts_->ssl.get(), SSL_CTX_get0_certificate(source),
+                                  SSL_CTX_get0_privatekey(source), intermediates, 1),
+             1);
+}
+
 void TlsSession::received(ByteView sealed) {
     if (sealed.empty()) return;
     if (!std::exchange(parts_->heard, true) && !begins_as_tls(sealed))
@@ -197,6 +210,10 @@ void TlsSession::finish() {
 ByteView TlsSession::to_send() const { return parts_->out.view(); }
 void TlsSession::sent(size_t bytes) { parts_->out.take(bytes); }
 size_t TlsSession::held_bytes() const { return parts_->in.held() + parts_->out.held(); }
+void TlsSession::release_empty_buffers() {
+    parts_->in.release_if_empty();
+    parts_->out.release_if_empty();
+}
 bool TlsSession::shaken() const { return parts_->shaken; }
 bool TlsSession::trusted_by(const TlsKeys& keys) const {
     if (&keys == parts_->keys.get()) return !expired();  // the handshake has checked the rest

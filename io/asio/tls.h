@@ -46,6 +46,23 @@ private:
     std::unique_ptr<Parts> parts_;
 };
 
+/// A certificate chain from any certificate authority, with its private key, that a server presents to
+/// clients.
+class ServerCertificate {
+public:
+    /// Loads two PEM files. `chain` starts with the server's certificate. Returns bad_input if a file is
+    /// unreadable or if the key does not match the certificate.
+    static Result<std::shared_ptr<const ServerCertificate>> load(const std::string& chain,
+                                                                 const std::string& key);
+    ~ServerCertificate();
+
+private:
+    friend class TlsSession;
+    struct Parts;
+    ServerCertificate();
+    std::unique_ptr<Parts> parts_;
+};
+
 /// A record of a handshake, or an alert. A frame of this protocol begins with its length: its second byte
 /// isn't 3 where the first is one of these.
 bool begins_as_tls(ByteView bytes);
@@ -63,6 +80,8 @@ public:
     TlsSession(const TlsSession&) = delete;
     TlsSession& operator=(const TlsSession&) = delete;
 
+    /// Presents `certificate` instead of the certificate in the session's keys. Call this before received().
+    void present(const ServerCertificate& certificate);
     /// Bytes that came from the network.
     void received(ByteView sealed);
     /// What the other end said; how many bytes, 0: nothing more for now.
@@ -76,6 +95,8 @@ public:
     void sent(size_t bytes);
     /// Memory of its buffers.
     size_t held_bytes() const;
+    /// Frees large buffers that hold no data.
+    void release_empty_buffers();
 
     /// The other end has shown who it is.
     bool shaken() const;

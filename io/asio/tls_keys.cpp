@@ -131,6 +131,28 @@ TlsFiles tls_files_of_gate(const std::string& folder) {
             folder + "/clients-ca.pem"};
 }
 
+ServerCertificate::ServerCertificate() : parts_(std::make_unique<Parts>()) {}
+ServerCertificate::~ServerCertificate() = default;
+
+Result<std::shared_ptr<const ServerCertificate>> ServerCertificate::load(const std::string& chain,
+                                                                         const std::string& key) {
+    std::shared_ptr<ServerCertificate> loaded(new ServerCertificate());
+    loaded->parts_->context.reset(SSL_CTX_new(TLS_method()));
+    SSL_CTX* context = loaded->parts_->context.get();
+    if (context == nullptr) return error(Errc::failed, "TLS: " + last_reason());
+    SSL_CTX_set_default_passwd_cb(context, [](char*, int, int, void*) { return 0; });  // never prompt
+    ERR_clear_error();
+    if (SSL_CTX_use_certificate_chain_file(context, chain.c_str()) != 1)
+        return error(Errc::bad_input, "cannot load the certificate " + chain + ": " + last_reason(),
+                     "provide a readable PEM file with the server's certificate, followed by intermediate "
+                     "certificates");
+    if (SSL_CTX_use_PrivateKey_file(context, key.c_str(), SSL_FILETYPE_PEM) != 1 ||
+        SSL_CTX_check_private_key(context) != 1)
+        return error(Errc::bad_input, "cannot load the private key " + key + ": " + last_reason(),
+                     "provide a readable, unencrypted PEM key that matches " + chain);
+    return std::shared_ptr<const ServerCertificate>(std::move(loaded));
+}
+
 TlsKeys::TlsKeys(std::unique_ptr<Parts> parts) : parts_(std::move(parts)) {}
 TlsKeys::~TlsKeys() = default;
 const Certified& TlsKeys::self() const { return parts_->self; }

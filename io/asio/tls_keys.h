@@ -28,6 +28,10 @@ struct TlsOther {
     std::string refused;         // why it isn't trusted
 };
 
+struct ServerCertificate::Parts {
+    SslContext context;  // only holds the chain and the key
+};
+
 struct TlsKeys::Parts {
     SslContext members, clients;  // by whom the other end's certificate is signed
     Certified self;

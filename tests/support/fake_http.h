@@ -1,6 +1,7 @@
 // An io::Http without sockets: a test asks, and reads what was answered.
 #pragma once
 
+#include <algorithm>
 #include <deque>
 #include <map>
 #include <string>
@@ -14,8 +15,9 @@ struct FakeAnswer {
     std::string body;
     io::HttpFields fields;
     bool begun = false, ended = false, cut = false;
-    bool read_on = false;  // its body is asked for
-    uint64_t queued = 0;   // as if its reader hadn't read so much
+    bool read_on = false;          // its body is asked for
+    uint64_t queued = 0;           // as if its reader hadn't read so much
+    uint64_t window = UINT64_MAX;  // the client accepts only this much of the body, and the rest is queued
 
     std::string field(std::string_view name) const {
         for (const auto& [called, value] : fields)
@@ -34,6 +36,7 @@ public:
         request.method = method;
         request.target = target;
         request.fields = std::move(fields);
+        request.peer = peer;
         if (request.field("host").empty()) request.fields.emplace_back("host", "localhost:7301");
         if (request.field("transfer-encoding").empty()) {
             request.body_bytes = body.size();
@@ -81,9 +84,13 @@ public:
     void send(io::HttpId id, std::string_view bytes) override { answers.at(id).body += bytes; }
     void end(io::HttpId id) override { answers.at(id).ended = true; }
     void cut(io::HttpId id) override { answers.at(id).cut = true; }
-    uint64_t queued_bytes(io::HttpId id) override { return answers.at(id).queued; }
+    uint64_t queued_bytes(io::HttpId id) override {
+        const FakeAnswer& answer = answers.at(id);
+        return answer.queued + answer.body.size() - std::min<uint64_t>(answer.body.size(), answer.window);
+    }
 
     std::map<io::HttpId, FakeAnswer> answers;
+    std::string peer = "127.0.0.1";  // of the following requests
 
 private:
     struct Body {

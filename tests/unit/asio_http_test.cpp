@@ -6,68 +6,10 @@
 
 #include "io/asio/tls.h"
 #include "tests/support/certificates.h"
-#include "tests/unit/asio_support.h"
+#include "tests/unit/asio_http_support.h"
 
 namespace raftd::io::asio {
 namespace {
-
-/// A server on a free port, whose requests are kept, and a client's socket.
-struct HttpOverSockets : ::testing::Test {
-    HttpOverSockets() { open({}); }
-    void open(HttpOptions options) {
-        server = std::make_unique<HttpServer>(world.loop, options);
-        ASSERT_TRUE(server->listen("127.0.0.1:0"));
-    }
-    /// Turns until `done`; each request is answered with its target and its body, unless `silent`.
-    bool run(const std::function<bool()>& done) {
-        return run_until({&world}, [&] {
-            HttpEvent event;
-            while (server->take(event)) take(event);
-            return done();
-        });
-    }
-    void take(HttpEvent& event) {
-        if (auto* asked = std::get_if<HttpAsked>(&event)) {
-            requests.push_back(*asked);
-            if (silent) return;
-            if (asked->request.fault != HttpFault::none) return server->answer(asked->id, {400}, "fault");
-            server->read(asked->id);
-        } else if (auto* body = std::get_if<HttpBody>(&event)) {
-            bodies[body->id] += body->bytes;
-            if (body->fault != HttpFault::none) return server->answer(body->id, {408}, "slow");
-            if (!body->last) return server->read(body->id);
-            server->answer(body->id, {200}, requests.back().request.target + " " + bodies[body->id]);
-        } else if (auto* left = std::get_if<HttpGone>(&event)) {
-            gone.push_back(left->id);
-        } else {
-            ++rooms;
-        }
-    }
-    /// What has arrived at that socket by now is added to `text`; false: its end.
-    static bool receive(const RawSocket& socket, std::string& text) {
-        char bytes[65536];
-        const ssize_t count = ::recv(socket.descriptor, bytes, sizeof bytes, MSG_DONTWAIT);
-        if (count > 0) text.append(bytes, static_cast<size_t>(count));
-        return count != 0;
-    }
-    std::string answer_to(std::string_view bytes, const std::string& until) {
-        RawSocket client(server->address());
-        client.write(bytes);
-        std::string text;
-        EXPECT_TRUE(run([&] {
-            return !receive(client, text) || (!until.empty() && text.find(until) != std::string::npos);
-        })) << text;
-        return text;
-    }
-
-    TestWorld world;
-    std::unique_ptr<HttpServer> server;
-    std::vector<HttpAsked> requests;
-    std::map<HttpId, std::string> bodies;
-    std::vector<HttpId> gone;
-    int rooms = 0;
-    bool silent = false;
-};
 
 TEST_F(HttpOverSockets, PipelinedRequestsAreAnsweredInOrder) {
     std::string bytes;
@@ -250,7 +192,7 @@ TEST_F(HttpOverSockets, WithoutDescriptorsIdleConnectionsMakeRoom) {
 
 // Else a few strangers who read nothing would keep everybody out.
 TEST_F(HttpOverSockets, ManyConnectionsPushOutWhoReadsNoAnswer) {
-    open({.connections_max = 2, .write_timeout = seconds(600)});
+    open({.connections_max = 2, .unread_bytes_max = UINT64_MAX, .write_timeout = seconds(600)});
     silent = true;
     std::vector<std::unique_ptr<RawSocket>> deaf;
     for (int i = 0; i < 2; ++i) {
@@ -258,7 +200,10 @@ TEST_F(HttpOverSockets, ManyConnectionsPushOutWhoReadsNoAnswer) {
         deaf.back()->write("GET / HTTP/1.1\r\nHost: x\r\n\r\n");
     }
     ASSERT_TRUE(run([&] { return requests.size() == 2; }));
-    for (const HttpAsked& asked : requests) server->answer(asked.id, {200}, std::string(64 << 20, 'x'));
+    for (const HttpAsked& asked : requests) {
+        server->identify(asked.id, "alice");
+        server->answer(asked.id, {200}, std::string(64 << 20, 'x'));
+    }
     silent = false;
     std::unique_ptr<RawSocket> client;  // is refused, and tries again, until they have had their time
     std::string text;

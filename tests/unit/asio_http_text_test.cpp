@@ -88,7 +88,20 @@ TEST(HttpReader, RefusesWhatTwoReadersCutInTwoWays) {
     EXPECT_EQ(fault_of_head("Transfer-Encoding: chunked\r\n", "1.0"), HttpFault::malformed);
 }
 
+TEST(HttpReader, RejectsFoldedHeadersAndBareLineFeeds) {
+    const std::string start = "POST / HTTP/1.1\r\nTransfer-Encoding: chunked\r\n";
+    for (const char* rest :
+         {"X: a\r\n b\r\n\r\n0\r\n\r\n", "X:\r\n\tb\r\n\r\n0\r\n\r\n", "X: a\nY: b\r\n\r\n0\r\n\r\n",
+          "\r\n1;a=\"\n\"\r\nx\r\n0\r\n\r\n", "\r\n0;a=\"\n\"\r\n\r\n", "\r\n0\r\nT: a\r\n b\r\n\r\n"})
+        for (size_t piece : {1ul, SIZE_MAX})
+            EXPECT_EQ(parse(start + rest, piece).at(0).fault, HttpFault::malformed) << rest;
+    EXPECT_EQ(parse(start + "\r\n5\r\n\n\r\n \r\r\n0\r\n\r\n").at(0).body, "\n\r\n \r");
+}
+
 TEST(HttpReader, BoundsWhatItKeeps) {
+    std::string tiny;
+    for (int i = 0; i < 200; ++i) tiny += "a:\r\n";
+    EXPECT_EQ(fault_of_head(tiny), HttpFault::head_too_long);
     EXPECT_EQ(fault_of_head("X: " + std::string(9000, 'x') + "\r\n"), HttpFault::head_too_long);
     const auto line = parse("GET /" + std::string(9000, 'x'));
     ASSERT_EQ(line.size(), 1u);

@@ -13,6 +13,11 @@ struct GateReads : GateTest {
         if (!last_id.empty()) fields.emplace_back("last-event-id", last_id);
         return http.ask("GET", "/v1/records?" + query, {}, std::move(fields));
     }
+    /// Returns the ID that an EventSource would send after it has received `text`.
+    static std::string last_event_id(const std::string& text) {
+        const size_t start = text.rfind("id: ") + 4;
+        return text.substr(start, text.find('\n', start) - start);
+    }
 };
 
 TEST_F(GateReads, ARangeInEachFormat) {
@@ -69,11 +74,84 @@ TEST_F(GateReads, AStreamGoesOnBehindTheLastEvent) {
     EXPECT_EQ(whole(follow(cluster_part + "-")).status, 400);
 }
 
+TEST_F(GateReads, ARelativeStartSurvivesAReconnectBeforeTheFirstEvent) {
+    for (const std::string query : {"from=end", "last=2", "from=-1s"}) {
+        cluster.run_for(seconds(5));
+        const io::HttpId first = follow({}, query);
+        ASSERT_TRUE(run_until([&] { return answer(first).begun; }));
+        const std::string position = answer(first).body.substr(0, answer(first).body.find("\n\n") + 2);
+        ASSERT_EQ(position.find("data:"), std::string::npos) << position;
+        const size_t expected = cluster.log().records().size() + (query == "last=2" ? -1 : 1);
+        start();
+        for (int i = 0; i < 3; ++i) post("/v1/records", "missed");
+        cluster.run_for(seconds(5));
+        const io::HttpId second = follow(last_event_id(position), query);
+        if (query == "from=-1s") {  // the fake log does not use the cluster's clock
+            ASSERT_TRUE(run_until([&] { return answer(second).begun; }));
+            EXPECT_EQ(last_event_id(answer(second).body), last_event_id(position));
+            continue;
+        }
+        ASSERT_TRUE(run_until([&] { return has(answer(second), "data:"); })) << query;
+        EXPECT_EQ(answer(second).body.find("\"lsn\":"),
+                  answer(second).body.find("\"lsn\":" + std::to_string(expected)));
+    }
+}
+
+TEST_F(GateReads, ABoundedStreamKeepsItsBoundAndThenStopsReconnects) {
+    for (const char* query : {"from=2&count=2", "from=2&to=3"}) {
+        const std::string all = whole(follow({}, query)).body;
+        const auto& rest = whole(follow(last_event_id(all.substr(0, all.find("data:"))), query));
+        EXPECT_TRUE(rest.ended && has(rest, "\"lsn\":3,") && has(rest, ": end\n")) << rest.body;
+        EXPECT_FALSE(has(rest, "\"lsn\":2,") || has(rest, "\"lsn\":4,")) << rest.body;
+        EXPECT_EQ(whole(follow(last_event_id(all), query)).status, 204) << query;
+    }
+}
+
+TEST_F(GateReads, ARangeAnnouncesItsNumberOfRecords) {
+    for (const auto& [query, count] : {std::pair{"from=first", "4"},
+                                       {"from=2&to=3", "2"},
+                                       {"from=2&to=9", "3"},
+                                       {"last=3&count=2", "2"},
+                                       {"from=5", "0"},
+                                       {"from=2&to=@2100-01-01T00:00Z", "3"}}) {
+        const auto& range = get(std::string("/v1/records?") + query);
+        EXPECT_EQ(range.field("Raftd-Count"), count) << query << range.body;
+        EXPECT_EQ(std::to_string(std::ranges::count(range.body, '\n')), count) << query;
+    }
+}
+
+TEST_F(GateReads, StreamsAreAbortedWhenTheGatewayIsCutOff) {
+    for (const bool has_members : {true, false}) {
+        const std::array streams{follow(), follow({}, "from=1&count=9"),
+                                 http.ask("GET", "/v1/records?follow")};
+        EXPECT_FALSE(run_until([&] { return answer(streams[0]).over(); }, seconds(40)))
+            << "the log is only idle";
+        for (uint64_t member = 1; member <= 3; ++member) {
+            if (has_members) cluster.member(member).tail_code = proto::TailCode::unavailable;
+            if (!has_members) cluster.cut(member);
+        }
+        for (const io::HttpId id : streams) EXPECT_TRUE(whole(id).cut && !answer(id).ended) << has_members;
+        for (uint64_t member = 1; member <= 3; ++member) cluster.member(member).tail_code.reset();
+    }
+}
+
+TEST_F(GateReads, AnEventSourceGetsNoErrorStatusForATemporaryFailure) {
+    for (uint64_t member = 1; member <= 3; ++member) cluster.cut(member);
+    const auto& stream = whole(follow());
+    EXPECT_EQ(stream.status, 200);
+    EXPECT_TRUE(stream.body.starts_with("retry: 1000\n: {")) << stream.body;
+    EXPECT_EQ(get("/v1/records?follow").status, 503);
+}
+
 TEST_F(GateReads, AStreamWithoutNewsSaysThatItLives) {
     const io::HttpId id = follow({}, "from=end");
     ASSERT_TRUE(run_until([&] { return answer(id).begun; }));
-    ASSERT_TRUE(run_until([&] { return answer(id).body == ":\n\n"; }));
+    ASSERT_TRUE(run_until([&] { return answer(id).body.ends_with("-4\n\n:\n\n"); }));
     EXPECT_FALSE(answer(id).over());
+    const io::HttpId json = http.ask("GET", "/v1/records?from=end&follow"),
+                     lines = http.ask("GET", "/v1/records?from=end&follow&format=lines");
+    EXPECT_TRUE(run_until([&] { return answer(json).body == "  "; }));
+    EXPECT_EQ(answer(lines).body, "") << "a heartbeat would become part of a record";
 }
 
 // One reader that stands still must not fill the memory, nor hold up the others.
@@ -141,7 +219,8 @@ TEST_F(GateReads, StoppingEndsStreamsAndAnswersTheRest) {
     const io::HttpId append = http.ask("POST", "/v1/records", "last");
     ASSERT_TRUE(run_until([&] { return cluster.log().records().size() == 5; }));
     gate->stop();
-    EXPECT_TRUE(answer(stream).ended);
+    EXPECT_TRUE(answer(stream).cut);
+    EXPECT_FALSE(answer(stream).ended) << "a normal end means that the result is complete";
     EXPECT_FALSE(gate->stopped(cluster.now()));
     cluster.release(1);
     EXPECT_EQ(whole(append).status, 200);

@@ -18,7 +18,8 @@ struct GateTest : ::testing::Test {
         GateOptions options;
         options.session.endpoints = cluster.addresses();
         options.session.timeout = seconds(5);
-        options.hosts = {"log.example.org"};
+        options.settings = settings;
+        options.log = &log;
         gate.reset();
         gate = std::make_unique<Gate>(cluster, cluster, http, options);
         cluster.attach(*gate);
@@ -51,6 +52,12 @@ struct GateTest : ::testing::Test {
 
     fakes::FakeCluster cluster{3};
     fakes::FakeHttp http;
+    conf::GatewaySettings settings{.hosts = {"log.example.org"}};  // for the next start()
+    struct Log final : LogSink {
+        bool wants(LogLevel) const override { return true; }
+        void write(LogLevel, std::string_view line) override { lines.emplace_back(line); }
+        std::vector<std::string> lines;
+    } log;
     std::unique_ptr<Gate> gate;
 };
 

@@ -1,0 +1,176 @@
+// Tests the gateway's quotas, memory limit, rejection log, health checks and CORS.
+#include "tests/unit/gate_support.h"
+
+namespace raftd::gate {
+namespace {
+
+struct GateLimits : GateTest {
+    io::HttpId ask_from(const std::string& peer, const std::string& target) {
+        http.peer = peer;
+        return http.ask("GET", target);
+    }
+    double metric(const std::string& name) {
+        const std::string text = whole(ask_from("monitor", "/metrics")).body;
+        const size_t found = text.find("\n" + name + " ");
+        return found == text.npos ? -1 : std::stod(text.substr(found + name.size() + 2));
+    }
+    /// Returns a record in which a misplaced piece would show.
+    static std::string large_record(int seed) {
+        std::string record;
+        while (record.size() < 900'000) record += std::to_string(seed++) + "\x01";
+        return record;
+    }
+};
+
+TEST(GatewayQuotas, NoCallerGetsAllOfAResource) {
+    Quotas quotas(
+        {.caller_connections_max = 9999, .caller_streams_max = 9999, .caller_buffer_bytes_max = 1u << 30});
+    for (const Resource resource :
+         {Resource::connections, Resource::streams, Resource::upload_bytes, Resource::download_bytes}) {
+        const uint64_t unit = resource < Resource::upload_bytes ? 1 : 100'000;
+        Quotas::Usage greedy(quotas, "greedy"), other(quotas, "other");
+        while (greedy.try_add(resource, unit)) continue;
+        EXPECT_TRUE(other.try_add(resource, 50 * unit));
+    }
+    EXPECT_EQ(quotas.used(Resource::download_bytes), 0u);
+}
+
+TEST_F(GateLimits, ACallerOverItsQuotaIsRejectedAndOthersAreServed) {
+    settings.caller_streams_max = 2;
+    settings.caller_connections_max = 3;
+    start();
+    const io::HttpId first = ask_from("a", "/v1/records?follow");
+    ask_from("a", "/v1/watch");
+    const auto& rejected = whole(ask_from("a", "/v1/records?follow"));
+    EXPECT_EQ(rejected.status, 429);
+    EXPECT_TRUE(has(rejected, "caller_streams_max")) << rejected.body;
+    EXPECT_EQ(post("/v1/records", "streams leave room for appends").status, 200);
+
+    cluster.member(1).hold = true;
+    http.ask("POST", "/v1/records", "in progress");
+    EXPECT_EQ(post("/v1/records", "one too many").status, 429);
+    EXPECT_EQ(get("/healthz").status, 200);
+    EXPECT_NE(get("/readyz").status, 429);
+    EXPECT_EQ(whole(ask_from("b", "/v1/records/1")).status, 200);
+    http.leave(first);
+    EXPECT_EQ(whole(ask_from("a", "/v1/records?follow&from=1&count=1")).status, 200);
+    EXPECT_EQ(cluster.log().records().size(), 2u);
+}
+
+TEST_F(GateLimits, StalledReadersReleaseTheirMemoryAndLaterResume) {
+    settings.caller_buffer_bytes_max = 4u << 20;
+    start();
+    std::vector<std::pair<std::string, io::HttpId>> readers;
+    const auto stall = [&](const std::string& target) {
+        for (uint64_t window : {1000u, 300'000u, 850'000u}) {
+            readers.emplace_back(target, http.ask("GET", target));
+            answer(readers.back().second).window = window;
+        }
+    };
+    stall("/v1/records?from=1&follow");  // served by the broadcast
+    stall("/v1/records?from=1&follow&count=2");
+    ASSERT_TRUE(run_until([&] { return answer(readers.back().second).begun; }));
+    for (int seed : {1, 7}) post("/v1/records", large_record(seed));
+    stall("/v1/records/1");
+    stall("/v1/records?from=first");
+    EXPECT_TRUE(get("/v1/records/2").body == large_record(7)) << "the same caller still gets its turn";
+    run_until([] { return false; }, seconds(3));
+    uint64_t queued = 0;
+    for (const auto& [target, id] : readers) queued += http.queued_bytes(id);
+    EXPECT_LT(queued, 2u << 20);
+    EXPECT_LE(metric("raftgate_buffered_bytes{direction=\"download\"}"), static_cast<double>(queued));
+
+    for (const auto& [target, id] : readers) answer(id).window = UINT64_MAX;
+    const std::string both = get("/v1/records?from=first").body;
+    for (const auto& reader : readers) {
+        const std::string expected = reader.first == "/v1/records/1" ? large_record(1) : both;
+        EXPECT_TRUE(run_until([&] { return answer(reader.second).body == expected; }, seconds(5)))
+            << reader.first;
+    }
+}
+
+TEST_F(GateLimits, IdleBoundedFollowersDoNotHoldMemoryThatOthersNeed) {
+    settings.caller_buffer_bytes_max = 2u << 20;
+    start();
+    post("/v1/records", "old");
+    std::vector<io::HttpId> polls;
+    for (int i = 0; i < 20; ++i)
+        polls.push_back(http.ask("GET", "/v1/records?from=2&follow&count=1&format=lines"));
+    EXPECT_EQ(get("/v1/records/1").body, "old");
+    post("/v1/records", "new");
+    for (const io::HttpId id : polls) EXPECT_EQ(whole(id).body, "new\n");
+}
+
+TEST_F(GateLimits, UploadsWaitForMemoryAndAllComplete) {
+    settings.caller_buffer_bytes_max = 1u << 20;
+    start();
+    post("/v1/records", "connects");
+    const std::string body(600'000, 'x');
+    std::vector<io::HttpId> uploads;
+    for (int i = 0; i < 12; ++i) {
+        const io::HttpFields chunked{{"transfer-encoding", "chunked"}};
+        uploads.push_back(http.ask("POST", "/v1/records", body, i % 2 ? chunked : io::HttpFields{}, 8000));
+    }
+    cluster.member(1).hold = true;
+    run_until([] { return false; }, seconds(1));
+    EXPECT_LT(cluster.log().records().size(), 5u) << "the other uploads are not read yet";
+    EXPECT_LT(metric("raftgate_buffered_bytes{direction=\"upload\"}"), 4 << 20);
+    cluster.member(1).hold = false;
+    cluster.release(1);
+    for (const io::HttpId id : uploads) EXPECT_EQ(whole(id).status, 200);
+    EXPECT_EQ(metric("raftgate_buffered_bytes{direction=\"upload\"}"), 0);
+}
+
+TEST_F(GateLimits, RejectionsAreCountedAndLoggedWithARateLimit) {
+    for (int i = 0; i < 50; ++i) get("/v1/records?token=secret");
+    get("/nowhere");
+    ASSERT_EQ(log.lines.size(), 6u);
+    EXPECT_TRUE(
+        log.lines[0].starts_with("rejected reason=400 peer=127.0.0.1 request=\"GET /v1/records\" why="))
+        << log.lines[0];
+    EXPECT_EQ(log.lines[0].find("secret"), std::string::npos);
+    cluster.run_for(seconds(11));
+    get("/v1/records?from=x");
+    EXPECT_TRUE(log.lines.back().ends_with("suppressed=45")) << log.lines.back();
+    EXPECT_EQ(metric("raftgate_rejections_total{reason=\"400\"}"), 51);
+}
+
+TEST_F(GateLimits, HealthChecksNeedNoHost) {
+    const auto without_host = [&](const char* target) {
+        return whole(http.ask({.method = "GET", .target = target, .fields = {}, .body_bytes = 0})).status;
+    };
+    EXPECT_EQ(without_host("/healthz"), 200);
+    EXPECT_EQ(get("/healthz", {{"host", "10.1.2.3"}}).status, 200);
+    EXPECT_EQ(without_host("/readyz"), get("/readyz").status);
+    EXPECT_EQ(without_host("/v1/status"), 400);
+    gate->take_certificate({});
+    EXPECT_EQ(without_host("/healthz"), 200);
+}
+
+TEST_F(GateLimits, OnlyAllowedOriginsCanReadResponses) {
+    settings.origins = {"http://localhost:3000"};
+    start();
+    const std::string header = "Access-Control-Allow-Origin";
+    const auto preflight = [&](const std::string& origin) {
+        return whole(http.ask("OPTIONS", "/v1/cursors/c", {},
+                              {{"origin", origin}, {"access-control-request-headers", "authorization"}}));
+    };
+    for (const char* origin : {"http://localhost:3000", "https://log.example.org"}) {
+        EXPECT_EQ(whole(http.ask("POST", "/v1/records", "x", {{"origin", origin}})).field(header), origin);
+        EXPECT_EQ(get("/v1/records", {{"origin", origin}}).field(header), origin);
+        EXPECT_EQ(get("/v1/records/99", {{"origin", origin}}).field(header), origin);
+        EXPECT_EQ(get("/v1/producers/job", {{"origin", origin}, {"sec-fetch-site", "cross-site"}}).status,
+                  404);
+        EXPECT_EQ(preflight(origin).field("Access-Control-Allow-Headers"), "authorization");
+    }
+    for (const char* origin : {"http://localhost:3001", "https://log.example.org.evil.test", "null"}) {
+        EXPECT_EQ(get("/v1/records", {{"origin", origin}}).field(header), "");
+        EXPECT_EQ(preflight(origin).status, 403);
+    }
+    gate->take_certificate({});
+    EXPECT_EQ(preflight("http://localhost:3000").status, 204) << "a preflight request has no credentials";
+    EXPECT_EQ(preflight("http://localhost:3001").field(header), "");
+}
+
+}  // namespace
+}  // namespace raftd::gate
