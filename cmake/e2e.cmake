@@ -2,7 +2,7 @@
 # program marks cases with @long_tier, those cases become the separate test e2e.NAME.long.
 
 # All cases of these programs belong to the long tier.
-set(long_programs bounded catch_up chaos churn disk_fault full_disk kv net page picture power running)
+set(long_programs bounded catch_up chaos churn disk_fault full_disk kv net page picture power proxy running)
 
 function(raftd_e2e_test name script labels)
     add_test(NAME e2e.${name} COMMAND ${Python3_EXECUTABLE} -B ${script})
@@ -13,7 +13,7 @@ function(raftd_e2e_test name script labels)
         set_tests_properties(e2e.${name} PROPERTIES RESOURCE_LOCK default_ports)
     endif()
     # These programs measure a member's memory, and the address sanitizer would retain 256 MiB of freed memory.
-    if(name MATCHES "^(bounded|hung_disk|limits)")
+    if(name MATCHES "^(bounded|gate_limits|hung_disk|limits)")
         set_tests_properties(e2e.${name} PROPERTIES
             ENVIRONMENT_MODIFICATION "ASAN_OPTIONS=string_append::quarantine_size_mb=8")
     endif()

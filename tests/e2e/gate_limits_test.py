@@ -1,0 +1,205 @@
+#!/usr/bin/env python3
+"""Tests gateway.toml, and that a real gateway stays available and within its memory limit under hostile clients."""
+
+import concurrent.futures
+import contextlib
+import http.client
+import json
+import pathlib
+import re
+import resource
+import shutil
+import socket
+import ssl
+import subprocess
+import unittest
+
+from cluster import BASE_PORT, ENVIRONMENT, PATIENCE, Cluster, long_tier, main, until
+
+MIB = 1 << 20
+ADDRESS = ("127.0.0.1", BASE_PORT + 200)
+
+
+class GatewayCase(unittest.TestCase):
+    def start(self, settings=None, tls=False):
+        self.cluster = self.enterContext(Cluster(1, start=False, flags=["--tls"] if tls else []))
+        self.node = self.cluster.folder / "n1"
+        if settings:
+            (self.node / "gateway.toml").write_text("format = 1\n" + settings)
+        self.cluster.run("start")
+        self.tls = ssl.create_default_context(cafile=self.node / "tls/clients-ca.pem") if tls else None
+
+    def token(self, name):
+        token = self.cluster.run("tls", "token", name, "--rights", "append+read").stdout.strip()
+        return {"Authorization": f"Bearer {token}"}
+
+    def connect(self):
+        connection = (http.client.HTTPSConnection(*ADDRESS, timeout=PATIENCE, context=self.tls) if self.tls
+                      else http.client.HTTPConnection(*ADDRESS, timeout=PATIENCE))
+        self.addCleanup(connection.close)
+        return connection
+
+    def request(self, method, path, body=None, headers=None, connection=None):
+        connection = connection or self.connect()
+        connection.request(method, path, body, headers or {})
+        response = connection.getresponse()
+        return response.status, response.read()
+
+    def send(self, data):
+        """Sends `data` on a new connection that has a small receive buffer."""
+        connection = socket.socket()
+        connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
+        connection.settimeout(PATIENCE)
+        connection.connect(ADDRESS)
+        if self.tls:
+            connection = self.tls.wrap_socket(connection, server_hostname=ADDRESS[0])
+        self.enterContext(connection).sendall(data)
+        return connection
+
+    def assert_peak_memory_below(self, limit):
+        process = pathlib.Path("/proc", (self.node / "raftgate.pid").read_text().strip())
+        if re.search(r"lib[at]san", (process / "maps").read_text()):
+            self.skipTest("NOT TESTED: the gateway's memory limit (a sanitizer multiplies memory use)")
+        peak = int(re.search(r"VmHWM:\s*(\d+)", (process / "status").read_text())[1]) << 10
+        print(f"peak memory: {peak // MIB} MiB")
+        self.assertLess(peak, limit)
+
+
+class Settings(GatewayCase):
+    def test_invalid_settings_are_reported_with_their_position(self):
+        with Cluster(1, start=False) as cluster:
+            file = cluster.work / "gateway.toml"
+            for text, message in (('host = ["a"]', "2:1: host: unknown setting; did you mean hosts?"),
+                                  ('origins = ["*"]', "2:11: origins: needs a list"),
+                                  ('memory_bytes_max = "1MiB"', 'from "64MiB"'),
+                                  ("connections_max = 4096", "memory_bytes_max of at least 512MiB"),
+                                  ("body_timeout = 5", "needs a duration"),
+                                  ('key = "a"', "certificate: missing"),
+                                  ('key = "a"\ncertificate = "b"', "needs a cluster with TLS")):
+                file.write_text(f"format = 1\n{text}\n")
+                done = subprocess.run(["raftgate", "--cluster", cluster.folder, "--listen", "127.0.0.1:0", "--settings",
+                                       file], env=ENVIRONMENT, text=True, capture_output=True, timeout=PATIENCE)
+                self.assertEqual(done.returncode, 2, done.stderr)
+                self.assertIn(message, done.stderr)
+
+    def test_quotas_apply_to_each_token(self):
+        self.start("caller_streams_max = 1\nconnections_max = 16\n", tls=True)
+        alice, bob = self.token("alice"), self.token("bob")
+
+        def stream_status(caller):
+            connection = self.connect()
+            connection.request("GET", "/v1/records?follow", headers=caller)
+            return connection.getresponse().status
+
+        self.assertEqual([stream_status(caller) for caller in (alice, alice, bob)], [200, 429, 200])
+        for _ in range(20):
+            self.assertEqual(self.request("GET", "/healthz")[0], 200)
+        self.assertRegex(self.request("GET", "/metrics", headers=bob)[1], rb'rejections_total\{reason="evicted"\} \d')
+        until(lambda: "rejected reason=429 peer=127.0.0.1 caller=alice" in (self.node / "raftgate.log").read_text(),
+              "the rejection in the log")
+
+    @long_tier
+    @unittest.skipUnless(shutil.which("openssl"), "NOT TESTED: a certificate from another CA (openssl is missing)")
+    def test_certificate_from_another_ca(self):
+        self.start(tls=True)
+        token = self.token("alice")
+
+        def issue(name, issuer=None, key=("ec", "-pkeyopt", "ec_paramgen_curve:P-256")):
+            signer = ["-CA", f"{issuer}.pem", "-CAkey", f"{issuer}.key"] if issuer else []
+            subprocess.run(["openssl", "req", "-x509", "-nodes", "-newkey", *key, "-keyout", f"{name}.key", "-out",
+                            f"{name}.pem", "-subj", f"/CN={name}", "-addext", "subjectAltName=IP:127.0.0.1",
+                            "-addext", "keyUsage=keyCertSign,digitalSignature", *signer],
+                           cwd=self.node, check=True, capture_output=True)
+            return (self.node / f"{name}.pem").read_text()
+
+        issue("root")
+        intermediate = issue("intermediate", "root")
+        (self.node / "chain.pem").write_text(issue("server", "intermediate", ["rsa:2048"]) + intermediate)
+        (self.node / "gateway.toml").write_text('format = 1\ncertificate = "chain.pem"\nkey = "server.key"\n')
+        self.cluster.run("restart")
+        self.tls = ssl.create_default_context(cafile=self.node / "root.pem")
+        self.assertEqual(self.request("POST", "/v1/records", "x", token)[0], 200)
+        self.assertEqual(self.request("POST", "/v1/records", "x")[0], 401)
+
+        renewed = issue("server", "intermediate")  # the new key does not match chain.pem yet
+        until(lambda: "reload_failed" in (self.node / "raftgate.log").read_text(), "the mismatch in the log")
+        self.assertEqual(self.request("GET", "/healthz")[0], 200)
+        (self.node / "chain.pem").write_text(renewed + intermediate)
+        until(lambda: ssl.get_server_certificate(ADDRESS) == renewed, "the renewed certificate")
+        self.cluster.run("tls", "client", "bob", "--rights", "read")
+        self.tls.load_cert_chain(*(self.cluster.folder / "bob-tls" / name for name in ("client.pem", "client.key")))
+        self.assertEqual(self.request("GET", "/v1/records/1"), (200, b"x"))
+
+
+@long_tier
+class HostileClients(GatewayCase):
+    def setUp(self):
+        hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+        resource.setrlimit(resource.RLIMIT_NOFILE, (min(hard_limit, 8192), hard_limit))
+
+    def test_unauthenticated_connections_do_not_displace_callers(self):
+        self.start(tls=True)
+        token, idle = self.token("alice"), self.connect()
+        self.assertEqual(self.request("POST", "/v1/records", "before", token, idle)[0], 200)
+        for _ in range(1700):
+            self.enterContext(socket.create_connection(ADDRESS))
+        self.assertEqual(self.request("GET", "/readyz")[0], 200)
+        self.assertEqual(self.request("POST", "/v1/records", "new connection", token)[0], 200)
+        self.assertEqual(self.request("POST", "/v1/records", "old connection", token, idle)[0], 200)
+
+    def test_one_caller_cannot_take_all_connections(self):
+        self.start()
+        for _ in range(1700):
+            self.send(b"GET /v1/records?follow HTTP/1.1\r\nHost: localhost\r\n\r\n")
+        self.assertEqual(self.request("GET", "/healthz")[0], 200)
+        self.assertEqual(self.request("POST", "/v1/records", "x")[0], 200)
+
+    def test_readers_that_never_read(self):
+        self.start()
+        record = b"\x01" * MIB  # six times as large in JSON
+        followers = [self.send(f"GET /v1/records?from=1&follow{form} HTTP/1.1\r\nHost: localhost\r\n\r\n".encode())
+                     for form in [""] * 40 + [f"&bytes={MIB + i}" for i in range(10)]]
+        for follower in followers:
+            follower.recv(1, socket.MSG_PEEK)
+        self.assertEqual(self.request("POST", "/v1/records", record)[0], 200)
+        for _ in range(30):
+            self.send(b"GET /v1/records?from=1 HTTP/1.1\r\nHost: localhost\r\n\r\n")
+        until(lambda: self.request("GET", "/v1/records/1") == (200, record), "a read beside the stalled readers")
+        followers[0].setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, MIB)
+        resumed = http.client.HTTPResponse(followers[0])
+        resumed.begin()
+        self.assertTrue(json.loads(resumed.readline())["data"].encode() == record)
+        self.assert_peak_memory_below(256 * MIB)
+
+    def test_uploads_that_never_finish(self):
+        self.start('memory_bytes_max = "96MiB"\n')
+        for _ in range(100):  # an empty line needs more memory than its one byte
+            upload = self.send(b"POST /v1/records?format=lines HTTP/1.1\r\nHost: localhost\r\n"
+                               b"Content-Length: 900000\r\n\r\n")
+            upload.setblocking(False)
+            with contextlib.suppress(BlockingIOError):
+                upload.send(b"\n" * 250_000)
+        for _ in range(50):
+            self.assertEqual(self.request("POST", "/v1/records", "small")[0], 200)
+        self.assert_peak_memory_below(96 * MIB)
+
+    def test_concurrent_uploads_from_one_address_all_succeed(self):
+        self.start()
+        connections = [self.connect() for _ in range(130)]
+        body = (b"x" * 9999 + b"\n") * 100
+        for connection in connections:  # all uploads are in progress before the first one finishes
+            connection.putrequest("POST", "/v1/records?format=lines")
+            connection.putheader("Content-Length", len(body))
+            connection.endheaders(body[:20_000])
+
+        def finish(connection):
+            connection.send(body[20_000:])
+            return connection.getresponse().status
+
+        with concurrent.futures.ThreadPoolExecutor(len(connections)) as pool:
+            self.assertEqual(set(pool.map(finish, connections)), {200})
+        self.assertIn(b'"lsn":13000,', self.request("GET", "/v1/records?last=1")[1])
+
+
+if __name__ == "__main__":
+    main()
