@@ -45,7 +45,7 @@ void HttpReader::next() {
     parser_->body_limit(boost::none);  // who reads the body knows how much it may have
     head_bytes_ = lines_ = 0;
     release_input();
-    expects_continue_ = old_ = head_only_ = broken_ = false;
+    expects_continue_ = old_ = head_only_ = broken_ = has_parsed_body_ = false;
 }
 
 bool HttpReader::body_done() const { return parser_->is_done(); }
@@ -133,6 +133,8 @@ bool HttpReader::take_body(HttpBody& into, size_t bytes_max) {
     };
     while (!parser_->is_done() && !broken_) {
         if (left() == 0 || used >= bytes_max) return shrink();
+        // Beast asserts if it sees the last chunk twice with fewer than the five bytes of an empty body.
+        if (parser_->chunked() && !has_parsed_body_ && left() < 5 && input_[parsed_] == '0') return shrink();
         into.bytes.resize(bytes_max);
         auto& body = parser_->get().body();
         body.data = into.bytes.data() + used;
@@ -141,6 +143,7 @@ bool HttpReader::take_body(HttpBody& into, size_t bytes_max) {
         // Each call parses either body bytes or one chunk header. The last chunk header includes the
         // trailers.
         const bool is_data = std::exchange(used, bytes_max - body.size) != bytes_max - body.size;
+        has_parsed_body_ |= taken > 0;
         lines_ = 0;
         if (!is_data && (!check_lines(taken) || lines_ > kHeaderLinesMax))
             parser_->code = http::error::bad_chunk;

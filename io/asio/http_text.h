@@ -56,6 +56,7 @@ private:
     size_t head_bytes_ = 0;
     size_t lines_ = 0;  // of the headers, or of the latest chunk header with its trailers
     bool expects_continue_ = false, old_ = false, head_only_ = false, broken_ = false;
+    bool has_parsed_body_ = false;
 };
 
 /// As in the field Date; seconds since 1970.
