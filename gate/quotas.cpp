@@ -7,7 +7,8 @@ namespace raftd::gate {
 namespace {
 
 constexpr uint64_t kProgramBytes = 16u << 20;
-constexpr uint32_t kOverdraftsMax = 3;
+/// Callers that hold much of the upload memory share only half of the overdrafts.
+constexpr uint32_t kOverdraftsMax = 6;
 
 }  // namespace
 
@@ -116,7 +117,10 @@ bool Quotas::Usage::is_over_limit(Resource resource) const {
 }
 
 bool Quotas::Usage::start_overdraft() {
-    if (account_->second.has_overdraft || quotas_.overdrafts_ >= kOverdraftsMax) return false;
+    constexpr auto kIndex = static_cast<size_t>(Resource::upload_bytes);
+    const bool is_heavy = account_->second.used[kIndex] > quotas_.pools_[kIndex].total_max / 16;
+    if (account_->second.has_overdraft || quotas_.overdrafts_ >= kOverdraftsMax / (is_heavy ? 2 : 1))
+        return false;
     account_->second.has_overdraft = true;
     ++quotas_.overdrafts_;
     overdraft_base_ = held(Resource::upload_bytes);
