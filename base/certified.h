@@ -41,6 +41,8 @@ struct Certified {
     NodeId member{};     // 0: a client
     Rights rights{};     // of a client
     std::string name{};  // of a client: letters, digits and `-_.`, 64 at most
+    /// True for a peer whose client certificate also names hosts, which only `raftctl tls gate` issues.
+    bool is_gateway = false;
     bool operator==(const Certified&) const = default;
 };
 /// `client ingest may only read: this needs the right append`, with the hint of who says so.

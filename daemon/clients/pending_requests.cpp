@@ -11,6 +11,7 @@ constexpr size_t kChangesMax = 8192;
 /// wait before appends do.
 constexpr uint64_t kChangeBytesMax = 4u << 20, kSmallChangeBytes = 4096;
 constexpr uint64_t kAnsweredATurn = 1u << 20;
+constexpr size_t kSubjectsMax = 4096;
 
 }  // namespace
 
@@ -52,6 +53,34 @@ std::optional<EntryHeader> PendingRequests::propose(
     bytes_ += placed.body_bytes;
     changes_.push_back({Index{placed.index}, placed.body_bytes, from, std::move(then)});
     return placed;
+}
+
+bool PendingRequests::admit_change(const Requester& from, const pb::Request& request,
+                                   const std::string& subject) {
+    const Term term = replica_.core().term();
+    if (precondition_term_ != term || last_changes_.size() > kSubjectsMax) {
+        precondition_term_ = term;
+        forgotten_serial_ = last_serial_;
+        last_changes_.clear();
+    }
+    const pb::Precondition& given = request.precondition();
+    const uint64_t serial = given.term() == raw(term) && given.serial() <= last_serial_ ? given.serial() : 0;
+    const auto last = last_changes_.find(subject);
+    const bool was_changed = last != last_changes_.end();
+    if (!request.has_precondition() || serial > (was_changed ? last->second.serial : forgotten_serial_)) {
+        last_changes_[subject] = {last_serial_, serial};
+        return true;
+    }
+    pb::Answer response;
+    pb::Error& refusal = *response.mutable_error();
+    refusal.set_code(static_cast<uint32_t>(Errc::conflict));
+    refusal.set_what("the precondition is not valid");
+    refusal.mutable_precondition()->set_term(raw(term));
+    refusal.mutable_precondition()->set_serial(++last_serial_);
+    refusal.set_superseded(was_changed && given.term() != 0 &&
+                           (serial == 0 || last->second.precondition != serial));
+    answer(clients_, from, response);
+    return false;
 }
 
 void PendingRequests::read(const Requester& from, std::function<void(const Requester&, Index)> then) {

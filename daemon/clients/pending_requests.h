@@ -6,6 +6,7 @@
 #include <deque>
 #include <functional>
 #include <map>
+#include <string>
 
 #include "daemon/clients/replies.h"
 #include "daemon/log/apply.h"
@@ -29,6 +30,10 @@ public:
     /// room, and the client was told.
     std::optional<EntryHeader> propose(const Requester& from, const pb::Command& command,
                                        std::function<void(const Requester&, const Effects&)> then);
+    /// Checks the precondition of a request that is about to change `subject`. If the precondition is valid
+    /// or absent, invalidates all preconditions for `subject` and returns true. Otherwise refuses the request
+    /// with a new precondition and returns false.
+    bool admit_change(const Requester& from, const pb::Request& request, const std::string& subject);
     /// `then` is called once the state has everything up to the entry it names, and answers.
     void read(const Requester& from, std::function<void(const Requester&, Index)> then);
     /// Changes in the log that aren't applied yet.
@@ -54,6 +59,10 @@ private:
         std::function<void(const Requester&, Index)> then;
         Index upto{};
     };
+    struct LastChange {
+        uint64_t serial = 0;        // the last precondition that had been issued at the time
+        uint64_t precondition = 0;  // the serial that the change presented, or 0
+    };
     bool takes_requests(const Requester& from);
     void refuse_unknown(const Change& change);
     std::optional<Error> no_room(const Requester& from, const pb::Command& command) const;
@@ -68,6 +77,11 @@ private:
     std::map<ReadId, Question> questions_;
     std::multimap<Index, Question> confirmed_;  // wait until this much is applied
     std::deque<Question> answerable_;
+    // Preconditions need no replication, because none is valid beyond its term.
+    Term precondition_term_{};
+    uint64_t last_serial_ = 0;
+    uint64_t forgotten_serial_ = 0;  // applies to subjects that are not in last_changes_
+    std::map<std::string, LastChange> last_changes_;
 };
 
 }  // namespace raftd::daemon

@@ -66,6 +66,8 @@ void Producers::open(const Requester& from, const pb::Request& request) {
             return pending_.read(from,
                                  [this, wanted](const Requester& to, Index) { tell_epoch(to, wanted); });
     }
+    const bool is_by_name = wanted.id() == 0 && !wanted.name().empty();
+    if (is_by_name && !pending_.admit_change(from, request, "producer " + wanted.name())) return;
     pb::Command command = command_of(request);
     const ClientConn& conn = *clients_.find(from.conn);
     const std::string client =

@@ -86,6 +86,7 @@ void RetentionRequests::trim(const Requester& from, const pb::Request& request) 
                             "puts a new one in its place"));
     if (before == Lsn{}) return refuse(clients_, from, error(Errc::bad_input, "the first LSN is 1"));
     if (before > replica_.buffer().end().lsn_next) return refuse(clients_, from, error_of(Refused::beyond));
+    if (!pending_.admit_change(from, request, "trim")) return;
     auto done = [this](const Requester& to, const Effects& effects) {
         pb::Answer said = retained();
         said.mutable_retained()->set_held_at(raw(effects.retain->floor.lsn));
@@ -101,6 +102,7 @@ void RetentionRequests::policy(const Requester& from, const pb::Request& request
 }
 
 void RetentionRequests::change_policy(const Requester& from, const pb::Request& request) {
+    if (!pending_.admit_change(from, request, "policy")) return;
     pending_.propose(from, command_of(request),
                      [this](const Requester& to, const Effects&) { tell_policy(to, {}); });
 }
@@ -138,7 +140,9 @@ bool RetentionRequests::sees_holds() const {
 void RetentionRequests::change_cursor(const Requester& from, const pb::Request& request) {
     const pb::CursorChange& wanted = request.change_cursor();
     ClientConn& conn = *clients_.find(from.conn);
-    const std::string_view client = conn.certified ? std::string_view(conn.certified->name) : "";
+    std::string_view client = conn.certified ? std::string_view(conn.certified->name) : "";
+    // Only gateways know the tokens, so members have to trust them to name the caller.
+    if (conn.certified && conn.certified->is_gateway && !request.caller().empty()) client = request.caller();
     if (auto why = clients_.denial(conn, right_for(wanted, state_.retained(), client)))
         return refuse(clients_, from, *why);
     if (wanted.name().empty() || wanted.name().size() > kCursorNameBytesMax)
@@ -161,6 +165,7 @@ void RetentionRequests::change_cursor(const Requester& from, const pb::Request& 
         return refuse(clients_, from,
                       error(Errc::unavailable, context_.dir.identity.name +
                                                    " has still to apply what was asked of it before this"));
+    if (!pending_.admit_change(from, request, "cursor " + wanted.name())) return;
     auto done = [this, name = wanted.name()](const Requester& to, const Effects& effects) {
         if (effects.retain->refused != Refused::none)
             return refuse(clients_, to, error_of(effects.retain->refused, name));

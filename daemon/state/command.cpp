@@ -7,6 +7,8 @@ namespace raftd::daemon {
 pb::Command command_of(const pb::Request& request) {
     pb::Command command;
     *command.mutable_request() = request;
+    command.mutable_request()->clear_precondition();
+    command.mutable_request()->clear_caller();
     return command;
 }
 

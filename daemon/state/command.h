@@ -14,7 +14,7 @@ namespace raftd::daemon {
 inline constexpr size_t kProducerNameBytesMax = 128;
 inline constexpr size_t kForgottenAtOnceMax = 64;  // producers, for one that is opened
 
-/// A request that needs no decision.
+/// Returns the command for `request`, without the fields that only the leader evaluates.
 pb::Command command_of(const pb::Request& request);
 /// A body that can't be read gives an empty command, which isn't known.
 pb::Command decode_command(ByteView body);

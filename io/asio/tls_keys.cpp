@@ -65,6 +65,17 @@ std::optional<Certified> certified_of(X509* certificate) {
     return who;
 }
 
+bool names_host(X509* certificate) {
+    std::unique_ptr<GENERAL_NAMES, void (*)(GENERAL_NAMES*)> names(
+        static_cast<GENERAL_NAMES*>(X509_get_ext_d2i(certificate, NID_subject_alt_name, nullptr, nullptr)),
+        GENERAL_NAMES_free);
+    for (int i = 0; i < sk_GENERAL_NAME_num(names.get()); ++i) {
+        const int type = sk_GENERAL_NAME_value(names.get(), i)->type;
+        if (type == GEN_DNS || type == GEN_IPADD) return true;
+    }
+    return false;
+}
+
 std::string judge(const TlsOther& wanted, const std::optional<Certified>& found) {
     if (!found) return "its certificate doesn't say which member or client it is for";
     if (found->cluster != wanted.cluster) return "its certificate is of another cluster: " + uri_of(*found);
@@ -92,6 +103,7 @@ int verify(int good, X509_STORE_CTX* chain) {
         return 0;
     }
     other.certified = *found;
+    other.certified.is_gateway = found->member == NodeId{} && names_host(shown);
     return 1;
 }
 

@@ -183,6 +183,20 @@ TEST_F(RightsTest, OnlyAnAdminMakesOrEndsAHold) {
     EXPECT_TRUE(stage.node().state().retained().cursors().at("backup").hold);
 }
 
+TEST_F(RightsTest, OnlyAGatewayMayNameItsCaller) {
+    start();
+    stage.be_client(client(Rights::all()));
+    ASSERT_TRUE(stage.asked(cursor(pb::CursorChange::SET, "backup", true)).has_retained());
+    pb::Request advance = cursor(pb::CursorChange::ADVANCE, "backup", false);
+    advance.set_caller("backup");
+    for (const bool is_gateway : {false, true}) {
+        Certified certified = client(kReads);
+        certified.is_gateway = is_gateway;
+        stage.be_client(certified);
+        EXPECT_EQ(stage.asked(advance).has_retained(), is_gateway);
+    }
+}
+
 // Whether a cursor holds is known when that is applied: who comes just before must not slip through.
 TEST_F(RightsTest, AHoldThatIsUnderWayCounts) {
     start();
