@@ -131,6 +131,7 @@ void Appender::finish(Pending& pending, Outcome outcome, Instant now) {
     bytes_ -= pending.batch.frame.size();
     pending.batch.frame = {};
     progress_ = now;
+    if (outcome != Outcome::committed && pending.batch.series) pending.batch.series->has_failed = true;
     had_unknown_ |= outcome == Outcome::unknown;
     if (outcome == Outcome::unknown) producer_.tell(pending.sequence());
     if (outcome != Outcome::committed && options_.stop_at_failure && !halted_) {
@@ -229,7 +230,10 @@ void Appender::take_numbered(Pending& pending, const proto::AppendDoneItem& item
                              Instant now) {
     switch (item.code) {
         case AppendCode::repeated:
-        case AppendCode::repeated_forgotten: return commit(pending, item, now);
+        case AppendCode::repeated_forgotten:
+            if (pending.maybe) return commit(pending, item, now);
+            // No earlier attempt can be in a log, so the committed batch belongs to another sender.
+            return refuse_for_good(pending, {item.stream, AppendCode::sequence_reused, 0, 0, 0}, now);
         case AppendCode::bad_batch:
         case AppendCode::too_large:
         case AppendCode::sequence_reused:

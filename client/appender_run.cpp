@@ -184,6 +184,9 @@ void Appender::send(Links::Link& link, Instant now) {
     while (unsent() && room > 0 && (sure_ || in_flight_ == 0) && in_flight_ < in_flight_max) {
         Pending& pending = window_[next_];
         if (halted_ && !pending.maybe) break;
+        if (pending.state != State::done && pending.sequence() == 0 && pending.batch.series &&
+            pending.batch.series->has_failed)
+            refuse(pending, shared_error(Errc::unavailable, "not sent because an earlier batch failed"), now);
         if (pending.state == State::done || !fits(pending, now)) {
             ++next_;
             continue;

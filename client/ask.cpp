@@ -11,7 +11,9 @@ constexpr Duration kGiveUpAsked = milliseconds(50);
 }  // namespace
 
 Result<LeaderAnswer> Client::Parts::ask(std::string request, const std::function<bool()>& give_up, bool any) {
+    const auto scope = use.enter();
     LeaderCall& call = session.question();
+    call.take_lost();
     call.ask(std::move(request), any);
     std::optional<LeaderAnswer> answer;
     const std::function<bool()>& always = session.options().give_up;
@@ -23,6 +25,9 @@ Result<LeaderAnswer> Client::Parts::ask(std::string request, const std::function
     if (answer) return std::move(*answer);
     std::shared_ptr<const Error> why = call.why();
     call.drop();
+    if (call.is_in_doubt())
+        return error(Errc::unknown, "the change may have taken effect: " +
+                                        (why ? why->what : std::string("the leader did not respond")));
     if (auto hopeless = session.links().hopeless()) return *hopeless;
     if (!session.links().any_ready()) return error(Errc::unreachable, session.links().summary());
     return why ? *why : error(Errc::unavailable, "no leader answered");
@@ -33,9 +38,13 @@ Result<pb::Answer> Client::ask(const pb::Request& request, const std::function<b
     return *answer.whole;
 }
 
-MemberCall& Client::call(const std::string& endpoint) { return parts_->session.call(endpoint); }
+MemberCall& Client::call(const std::string& endpoint) {
+    const auto scope = parts_->use.enter();
+    return parts_->session.call(endpoint);
+}
 
 Reply Client::wait(MemberCall& call, const std::function<bool()>& give_up) {
+    const auto scope = parts_->use.enter();
     const Instant until = now() + parts_->session.options().timeout;
     while (!call.ready() && now() < until && !(give_up && give_up()))
         parts_->pump_until(std::min(kGiveUpAsked, until - now()), [&] { return call.ready(); });
@@ -43,6 +52,7 @@ Reply Client::wait(MemberCall& call, const std::function<bool()>& give_up) {
 }
 
 std::vector<Reply> Client::ask_each(const pb::Request& request, const std::function<bool()>& give_up) {
+    const auto scope = parts_->use.enter();
     struct Asked {
         MemberCall* call;
         Reply* answer;

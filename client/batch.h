@@ -1,6 +1,7 @@
 // A batch of records in its final encoding, made once, when it is submitted.
 #pragma once
 
+#include <memory>
 #include <span>
 #include <vector>
 
@@ -19,12 +20,19 @@ struct SendAs {
     uint64_t sequence = 0;
 };
 
+/// Links batches that must be committed without a gap. Once one of them is not committed, the appender
+/// refuses those that cannot be in a log yet.
+struct BatchSeries {
+    bool has_failed = false;
+};
+
 /// The rest of its head is filled in when it is sent.
 struct Batch {
     Slice frame;  // room for the head, then the body
     uint32_t count = 0;
     uint64_t record_bytes_max = 0;  // of its largest record
     Lsn expect{};                   // the LSN that its first record must get, or it is refused; 0: any
+    std::shared_ptr<BatchSeries> series = {};  // null for an independent batch
 
     static constexpr uint32_t kHeadBytes = proto::kFrameHeaderBytes + sizeof(proto::Append);
     uint64_t body_bytes() const { return frame.size() - kHeadBytes; }

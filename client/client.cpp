@@ -20,11 +20,21 @@ Client::Client(std::unique_ptr<Runner> runner, SessionOptions options)
     : parts_(std::make_unique<Parts>(std::move(runner), std::move(options))) {}
 Client::~Client() {
     if (!parts_) return;
+    // A forked child shares the sockets and the epoll instance with its parent, so it must not touch them.
+    if (parts_->use.is_inherited()) {
+        [[maybe_unused]] const Parts* leaked = parts_.release();
+        return;
+    }
+    const auto scope = parts_->use.enter();
     parts_->session.say_farewell();
     parts_->runner->turn(parts_->session, Instant{});
 }
 Client::Client(Client&&) noexcept = default;
-Client& Client::operator=(Client&&) noexcept = default;
+Client& Client::operator=(Client&& other) noexcept {
+    Client replaced(std::move(other));
+    std::swap(parts_, replaced.parts_);
+    return *this;
+}
 
 namespace {
 
@@ -40,6 +50,7 @@ Batch batch_of(std::span<const std::string_view> records, Lsn expect) {
 }  // namespace
 
 Appended Client::append(std::span<const std::string_view> records, Lsn expect) {
+    const auto scope = parts_->use.enter();
     std::optional<Appended> mine;
     uint64_t ticket = 0;
     auto collect = [&] {
@@ -62,10 +73,12 @@ Appended Client::append(std::span<const std::string_view> records, Lsn expect) {
 }
 
 uint64_t Client::submit(std::span<const std::string_view> records, Lsn expect) {
+    const auto scope = parts_->use.enter();
     return parts_->session.submit(batch_of(records, expect));
 }
 
 size_t Client::poll(std::span<Appended> out, Duration wait) {
+    const auto scope = parts_->use.enter();
     size_t count = 0;
     auto collect = [&] {
         while (count < out.size() && !parts_->finished.empty()) {
@@ -80,16 +93,27 @@ size_t Client::poll(std::span<Appended> out, Duration wait) {
     return count;
 }
 
-uint64_t Client::open_appends() const { return parts_->session.appends().size() + parts_->finished.size(); }
+uint64_t Client::open_appends() const {
+    const auto scope = parts_->use.enter();
+    return parts_->session.appends().size() + parts_->finished.size();
+}
 
-Unresolved Client::unresolved() const { return parts_->session.appends().unresolved(); }
-bool Client::hopeless() const { return parts_->session.links().hopeless().has_value(); }
+Unresolved Client::unresolved() const {
+    const auto scope = parts_->use.enter();
+    return parts_->session.appends().unresolved();
+}
+bool Client::hopeless() const {
+    const auto scope = parts_->use.enter();
+    return parts_->session.links().hopeless().has_value();
+}
 
 void Client::cancel_unsent() {
+    const auto scope = parts_->use.enter();
     parts_->session.cancel_unsent(error(Errc::unavailable, "given up before it was sent"));
 }
 
 Result<ProducerFacts> Client::open_producer(Duration wait) {
+    const auto scope = parts_->use.enter();
     Session& session = parts_->session;
     const Producer& producer = session.appends().producer();
     session.want_producer();
@@ -107,7 +131,10 @@ Result<ProducerFacts> Client::open_producer(Duration wait) {
 }
 
 Result<std::vector<BatchFacts>> Client::last_batches(const std::function<bool()>& give_up) {
-    const ProducerFacts& mine = parts_->session.appends().producer().facts();
+    const ProducerFacts mine = [&] {
+        const auto scope = parts_->use.enter();
+        return parts_->session.appends().producer().facts();
+    }();
     TRY(answer,
         parts_->ask(query_producer_request({}, mine.id, mine.last, proto::kProducerInFlightMax), give_up));
     std::vector<BatchFacts> batches;
@@ -130,7 +157,10 @@ uint64_t id_of(std::string_view text) {
 Result<Resolution> Client::resolve(const Appended& unknown, const std::function<bool()>& give_up) {
     if (unknown.outcome != Outcome::unknown || unknown.producer == 0)
         return error(Errc::bad_input, "only an unknown append that was sent by a producer can be resolved");
-    const Appender::Doubt* doubt = parts_->session.appends().doubt(unknown.ticket);
+    const Appender::Doubt* doubt = [&] {
+        const auto scope = parts_->use.enter();
+        return parts_->session.appends().doubt(unknown.ticket);
+    }();
     if (doubt == nullptr) return resolve(std::to_string(unknown.producer), unknown.sequence, give_up);
     TRY(answer, parts_->ask(query_producer_request({}, unknown.producer, unknown.sequence), give_up));
     const auto only = [&](Resolution::Fate fate) { return Resolution{fate, {}, 0, answer.producer}; };
@@ -173,14 +203,21 @@ Result<Resolution> Client::resolve(std::string_view producer, uint64_t sequence,
     return judge(landed, sequence);
 }
 
-int Client::wait_fd() { return parts_->runner->wait_fd(); }
+int Client::wait_fd() {
+    const auto scope = parts_->use.enter();
+    return parts_->runner->wait_fd();
+}
 
 Instant Client::now() const { return parts_->now(); }
 int64_t Client::wall_ms() const { return parts_->runner->clock().wall_ms(); }
 
-Tail Client::tail(const TailOptions& options) { return {*parts_, options}; }
+Tail Client::tail(const TailOptions& options) {
+    const auto scope = parts_->use.enter();
+    return {*parts_, options};
+}
 
 Result<void> Client::connect(Duration wait) {
+    const auto scope = parts_->use.enter();
     parts_->session.want_member(true);
     const Links& links = parts_->session.links();
     parts_->pump_until(wait, [&] { return links.any_ready() || links.hopeless(); });
@@ -191,6 +228,7 @@ Result<void> Client::connect(Duration wait) {
 }
 
 bool Client::connect_leader(Duration wait) {
+    const auto scope = parts_->use.enter();
     parts_->session.want_member(true, true);
     const Links& links = parts_->session.links();
     auto there = [&links] {
@@ -204,6 +242,7 @@ bool Client::connect_leader(Duration wait) {
 }
 
 ClusterView Client::cluster() const {
+    const auto scope = parts_->use.enter();
     const Links& links = parts_->session.links();
     ClusterView view;
     view.id = links.cluster();
@@ -220,12 +259,14 @@ Tail::Tail(Client::Parts& parts, const TailOptions& options)
     : parts_(&parts), id_(static_cast<uint64_t>(parts.session.open_tail(options))) {}
 Tail::Tail(Tail&& other) noexcept : parts_(std::exchange(other.parts_, nullptr)), id_(other.id_) {}
 Tail::~Tail() {
-    if (parts_ == nullptr) return;
+    if (parts_ == nullptr || parts_->use.is_inherited()) return;
+    const auto scope = parts_->use.enter();
     parts_->session.close_tail(TailId{id_});
     parts_->pump();
 }
 
 size_t Tail::next(std::span<Record> out, Duration wait) {
+    const auto scope = parts_->use.enter();
     TailStream& stream = parts_->session.tail(TailId{id_});
     size_t count = stream.next(out);
     if (count > 0 || stream.ended()) return count;
@@ -233,10 +274,25 @@ size_t Tail::next(std::span<Record> out, Duration wait) {
     return count > 0 ? count : stream.next(out);
 }
 
-bool Tail::ended() const { return parts_->session.tail(TailId{id_}).ended(); }
-std::optional<Error> Tail::failure() const { return parts_->session.tail(TailId{id_}).failure(); }
-Lsn Tail::nearest() const { return parts_->session.tail(TailId{id_}).nearest(); }
-bool Tail::caught_up() const { return parts_->session.tail(TailId{id_}).caught_up(); }
-uint64_t Tail::commit_lsn() const { return parts_->session.tail(TailId{id_}).commit_lsn(); }
+bool Tail::ended() const {
+    const auto scope = parts_->use.enter();
+    return parts_->session.tail(TailId{id_}).ended();
+}
+std::optional<Error> Tail::failure() const {
+    const auto scope = parts_->use.enter();
+    return parts_->session.tail(TailId{id_}).failure();
+}
+Lsn Tail::nearest() const {
+    const auto scope = parts_->use.enter();
+    return parts_->session.tail(TailId{id_}).nearest();
+}
+bool Tail::caught_up() const {
+    const auto scope = parts_->use.enter();
+    return parts_->session.tail(TailId{id_}).caught_up();
+}
+uint64_t Tail::commit_lsn() const {
+    const auto scope = parts_->use.enter();
+    return parts_->session.tail(TailId{id_}).commit_lsn();
+}
 
 }  // namespace raftd::client

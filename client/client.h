@@ -1,6 +1,7 @@
 // The client library's interface: append records, read them, follow them. Everything runs on the caller's
-// thread inside these calls; there are no other threads and nothing happens between calls. One Client per
-// thread. Promises: client/appender.h (outcomes), client/tail_stream.h (no gap, no repeat, no other history).
+// thread inside these calls; there are no other threads and nothing happens between calls. Use one Client per
+// thread. The process aborts if two calls on a Client or its tails overlap, or if a forked child uses them.
+// Guarantees: client/appender.h (outcomes), client/tail_stream.h (no gap, no repeat, no other history).
 #pragma once
 
 #include <functional>
@@ -99,7 +100,7 @@ public:
                                const std::function<bool()>& give_up = {});
 
     // What stays of the log (client/retention.cpp). Each waits at most the time-out. Errors of all:
-    // unavailable, unreachable.
+    // unavailable, unreachable. A change fails with unknown if it may have taken effect.
     /// Removes records below `before`, as far as holds let it. Errors besides: not_found (beyond the end).
     Result<Trimmed> trim(Lsn before);
     /// The present state; also estimates what a trim to `before`, or a bound of `keep_bytes`, would do.

@@ -9,6 +9,7 @@
 #include "client/client.h"
 #include "client/runner.h"
 #include "client/session.h"
+#include "client/use_check.h"
 
 namespace raftd::client {
 
@@ -27,11 +28,12 @@ struct Client::Parts {
         Instant until = now() + wait;
         while (!done() && now() < until) runner->turn(session, until);
     }
-    /// Asks the leader, for at most the session's time-out. `any`: see LeaderCall::ask().
+    /// Asks the leader, for at most the session's time-out. `any`: see LeaderCall::ask(). Enters `use`.
     Result<LeaderAnswer> ask(std::string request, const std::function<bool()>& give_up, bool any = false);
     /// The same of requests about what stays of the log. Errors besides: failed (another answer).
     Result<std::shared_ptr<const pb::Retained>> ask_retained(std::string request);
 
+    UseCheck use;
     std::unique_ptr<Runner> runner;  // before the session: its network outlives it
     Session session;
     Instant pumped{};

@@ -75,7 +75,7 @@ void GivenAppends::take_item(const proto::AppendDoneItem& item, NodeId leader, I
     Appended& result = open.result;
     switch (item.code) {
         case AppendCode::repeated:
-        case AppendCode::repeated_forgotten: result.repeated = true; [[fallthrough]];
+        case AppendCode::repeated_forgotten: result.repeated = !open.maybe; [[fallthrough]];
         case AppendCode::committed:
             result.first = Lsn{item.code == AppendCode::repeated_forgotten ? 0 : item.lsn_first};
             result.term = Term{item.term};

@@ -26,7 +26,8 @@ public:
     /// Its ticket; 0: the window is full, and nothing was taken.
     uint64_t submit(Batch batch, const Number& number, Instant now);
     /// An outcome, in no order. Refused with conflict: `observed` is the epoch now (fenced), the last
-    /// sequence (out of order) or the next LSN (condition), see `refusal`.
+    /// sequence (out of order) or the next LSN (condition), see `refusal`. `repeated` is false if the
+    /// batch may have been committed by an earlier attempt of this object.
     bool take(Appended& into);
     size_t size() const { return open_.size(); }
 

@@ -13,6 +13,27 @@ BatchFacts facts_of(const pb::SequenceAnswer& said) {
             said.body_checksum()};
 }
 
+/// Larger requests upload checkpoints or change the membership, and are safe to repeat.
+constexpr size_t kInspectedBytesMax = 4096;
+
+bool is_overwrite(const pb::Request& request) {
+    return request.has_change_retention() ||
+           (request.has_change_cursor() && request.change_cursor().op() != pb::CursorChange::ADVANCE);
+}
+
+bool needs_precondition(const pb::Request& request) {
+    const bool takes_name = request.open_producer().id() == 0 && !request.open_producer().name().empty();
+    return !request.has_precondition() && (takes_name || request.has_change_cursor() ||
+                                           request.has_change_retention() || request.has_trim());
+}
+
+/// Returns bytes that set the precondition of the serialized request that they are appended to.
+std::string encode_precondition(const pb::Precondition& precondition) {
+    pb::Request request;
+    *request.mutable_precondition() = precondition;
+    return request.SerializeAsString();
+}
+
 }  // namespace
 
 std::string open_producer_request(std::string_view name, uint64_t id, uint32_t epoch) {
@@ -62,6 +83,11 @@ Resolution judge(const LeaderAnswer& answer, uint64_t sequence) {
 void LeaderCall::ask(std::string request, bool any) {
     drop();
     request_ = std::move(request);
+    pb::Request parsed;
+    if (request_.size() <= kInspectedBytesMax) parsed.ParseFromString(request_);
+    precondition_ = needs_precondition(parsed) ? encode_precondition(pb::Precondition()) : std::string();
+    is_overwrite_ = is_overwrite(parsed);
+    has_precondition_ = is_in_doubt_ = false;
     any_ = any;
     why_ = nullptr;
     retry_at_ = Instant{INT64_MIN};
@@ -69,8 +95,29 @@ void LeaderCall::ask(std::string request, bool any) {
     redirects_ = 0;
 }
 
+void LeaderCall::lose_attempt() {
+    ++lost_;
+    is_in_doubt_ |= has_precondition_;
+}
+
+/// Prepares the next attempt with the leader's new precondition. Fails instead if a lost attempt may have
+/// taken effect and another client has overwritten it, because the next attempt would then undo that change.
+void LeaderCall::renew_precondition(const pb::Error& refusal) {
+    precondition_ = encode_precondition(refusal.precondition());
+    has_precondition_ = true;
+    if (!is_in_doubt_ || !is_overwrite_ || !refusal.superseded()) return;
+    const Error why =
+        error(Errc::unknown, "the response was lost, and another client has made a newer change since",
+              "check the current value before repeating the change");
+    auto whole = std::make_shared<pb::Answer>();
+    whole->mutable_error()->set_code(static_cast<uint32_t>(why.code));
+    whole->mutable_error()->set_what(why.what);
+    answer_.emplace().error = why;
+    answer_->whole = std::move(whole);
+}
+
 void LeaderCall::drop() {
-    lost_ += conn_ != io::kNoConn;
+    if (conn_ != io::kNoConn) lose_attempt();
     conn_ = io::kNoConn;
     request_.clear();
     answer_.reset();
@@ -102,17 +149,19 @@ void LeaderCall::read(Links::Link& link, ByteView payload, Instant now) {
     bool good = whole->ParseFromArray(message.data(), static_cast<int>(message.size())) &&
                 (any_ || answer.has_error() || answer.has_producer() || answer.has_retained());
     if (!good) {
-        ++lost_;
+        lose_attempt();
         why_ = std::make_shared<const Error>(error(Errc::failed, "a member sent a malformed answer"));
         links_.fail(link, now, Errc::failed, "sent a malformed answer");
         return back_off(now);
     }
+    if (answer.error().has_precondition() && !precondition_.empty())
+        return renew_precondition(answer.error());
     std::optional<Error> refused;
     if (answer.has_error()) {
         const pb::Error& said = answer.error();
         refused = error(static_cast<Errc>(said.code()), said.what(), said.hint());
         // It may still be carried out: the leader that had it in its log stepped down.
-        lost_ += refused->code == Errc::unknown;
+        if (refused->code == Errc::unknown) lose_attempt();
         if (refused->code == Errc::unavailable || refused->code == Errc::unknown)
             return ask_elsewhere(link, NodeId{said.leader()}, std::move(*refused), now);
     }
@@ -145,7 +194,7 @@ void LeaderCall::run(Instant now) {
     if (!asking() || answer_) return;
     if (conn_ != io::kNoConn && links_.ready(conn_) == nullptr) {
         conn_ = io::kNoConn;
-        ++lost_;
+        lose_attempt();
         why_ =
             std::make_shared<const Error>(error(Errc::unavailable, "the connection ended before the answer"));
     }
@@ -153,7 +202,7 @@ void LeaderCall::run(Instant now) {
         why_ = std::make_shared<const Error>(error(Errc::unavailable, "the member gave no answer"));
         links_.fail(*links_.ready(conn_), now, Errc::unavailable, "gave no answer");
         conn_ = io::kNoConn;
-        ++lost_;
+        lose_attempt();
     }
     if (conn_ != io::kNoConn) return links_.watch(*links_.ready(conn_), links_.patience());
     if (now < retry_at_) return;
@@ -165,7 +214,7 @@ void LeaderCall::run(Instant now) {
     conn_ = link->conn;
     stream_ = ++streams_;
     asked_at_ = now;
-    Slice frame = request_frame(stream_, request_);
+    Slice frame = request_frame(stream_, request_ + precondition_);
     network_.send(conn_, {&frame, 1});
     links_.watch(*link, links_.patience());
 }

@@ -1,5 +1,6 @@
 // One control request to the leader, sent again until it is answered: follows redirects, and goes elsewhere
-// when the connection is lost. Single-threaded, sans-io.
+// when the connection is lost. A change that would be harmful if it arrived late is sent with a precondition
+// (proto/control.proto), which the call obtains and renews. Single-threaded, sans-io.
 #pragma once
 
 #include <memory>
@@ -10,6 +11,7 @@
 
 namespace raftd::pb {
 class Answer;
+class Error;
 class Retained;
 }  // namespace raftd::pb
 
@@ -43,7 +45,8 @@ public:
         : network_(network), links_(links), options_(options), streams_(streams) {}
 
     /// Asks from the next turn on; what was asked before is dropped. Only an answer about producers or what
-    /// stays of the log is taken, unless `any` is: then the caller looks at `whole`.
+    /// stays of the log is taken, unless `any` is: then the caller looks at `whole`. If `request` already has
+    /// a precondition, the call does not renew it and reports the leader's refusal.
     void ask(std::string request, bool any = false);
     void drop();
     bool asking() const { return !request_.empty(); }
@@ -53,6 +56,8 @@ public:
     /// Attempts since the last call of this that were sent and not answered: each may have been carried out,
     /// or may still be.
     uint32_t take_lost() { return std::exchange(lost_, 0); }
+    /// Returns true if an attempt with a precondition that this call obtained may have taken effect.
+    bool is_in_doubt() const { return is_in_doubt_; }
     /// Why the last attempt failed; nullptr: it is under way, or the first one.
     const std::shared_ptr<const Error>& why() const { return why_; }
 
@@ -66,12 +71,18 @@ private:
     void read(Links::Link& link, ByteView payload, Instant now);
     void ask_elsewhere(const Links::Link& link, NodeId leader, Error why, Instant now);
     void back_off(Instant now);
+    void lose_attempt();
+    void renew_precondition(const pb::Error& refusal);
 
     io::Network& network_;
     Links& links_;
     const SessionOptions& options_;
     uint32_t& streams_;
     std::string request_;
+    std::string precondition_;       // a serialized Request with only that field; empty if the call adds none
+    bool has_precondition_ = false;  // the leader issued precondition_
+    bool is_overwrite_ = false;      // repeating the request could undo another client's change
+    bool is_in_doubt_ = false;
     bool any_ = false;
     std::optional<LeaderAnswer> answer_;
     io::ConnId conn_ = io::kNoConn;  // where an attempt is under way

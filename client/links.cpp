@@ -165,6 +165,7 @@ void Links::take_hello_ok(Link& link, Instant now, ByteView payload) {
                    "belongs to cluster " + to_hex(found) + ", not " + to_hex(*cluster_));
     cluster_ = found;
     cluster_name_ = ok.cluster_name();
+    genesis_ = ok.genesis();
     link.state = State::ready;
     link.leaderless = 0;
     link.id = NodeId{ok.node_id()};

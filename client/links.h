@@ -106,6 +106,8 @@ public:
     const Limits& limits() const { return limits_; }
     bool met() const { return met_; }  // some member has shaken hands
     const std::optional<ClusterId>& cluster() const { return cluster_; }
+    /// Returns the cluster's genesis hash, which is the same on all members. Valid once met() is true.
+    uint64_t genesis() const { return genesis_; }
     const std::string& cluster_name() const { return cluster_name_; }
     const std::vector<Link>& all() const { return links_; }
     /// All endpoints are barred, or (fail_fast) no member is there: no waiting helps.
@@ -136,6 +138,7 @@ private:
     std::vector<Link> links_;
     std::optional<ClusterId> cluster_;
     std::string cluster_name_;
+    uint64_t genesis_ = 0;
     Limits limits_;
     uint64_t config_index_ = 0;  // of the newest list of members seen
     NodeId leader_{};

@@ -104,8 +104,8 @@ Result<void> Client::advance_cursor(std::string_view name, Lsn lsn) {
 }
 
 Result<void> Client::delete_cursor(std::string_view name) {
-    parts_->session.question().take_lost();
     auto done = change_cursor(change_of(pb::CursorChange::REMOVE, name, Lsn{}));
+    const auto scope = parts_->use.enter();
     // An attempt whose answer was lost may have removed it.
     const bool lost = parts_->session.question().take_lost() != 0;
     if (!done && done.error().code == Errc::not_found && lost) return {};

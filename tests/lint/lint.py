@@ -126,7 +126,8 @@ word_rule("threads", "one loop thread runs all logic; threads and locks live in 
           r"#include <(mutex|atomic|thread|shared_mutex|condition_variable|future|semaphore|latch)>"
           r"|\bstd::(mutex|recursive_mutex|shared_mutex|atomic\w*|jthread|thread\b|condition_variable"
           r"|async\b|future)|\bpthread_\w+|\bthread_local\b",
-          outside=["io/asio/*", "tests/*", "base/bytes.cpp"])  # base/bytes.cpp keeps its books per thread.
+          # base/bytes.cpp keeps per-thread statistics, and client/use_check detects the application's threads.
+          outside=["io/asio/*", "tests/*", "base/bytes.cpp", "client/use_check.*"])
 
 word_rule("foreign", "root may be at work in somebody else's folder, with links in its way: use cli/files/files.h",
           {"cli/a.cpp": "// A.\nvoid f(const char* p) { ::chmod(p, 0600); }\n"},
@@ -166,8 +167,9 @@ word_rule("coroutines", "GCC 12 destroys temporaries of co_await expressions twi
 def file_length(tree):
     for path, text in tree.matching("*.h", "*.cpp", "*.py"):
         length = text.count("\n")
-        if length > FILE_LINES_MAX:
-            yield path, length, f"{length} lines, at most {FILE_LINES_MAX}"
+        limit = 750 if path == "python/raftd.py" else FILE_LINES_MAX  # Users copy this library as one file.
+        if length > limit:
+            yield path, length, f"{length} lines, at most {limit}"
 
 
 @rule("function-length", f"a function fits a screen: {FUNCTION_LINES_MAX} lines",

@@ -1,5 +1,8 @@
 // The synchronous interface, over the cluster in memory: everything happens inside the call.
 #include <gtest/gtest.h>
+#include <unistd.h>
+
+#include <thread>
 
 #include "client/client.h"
 #include "tests/support/fake_runner.h"
@@ -30,6 +33,44 @@ TEST_F(ClientFace, AppendWaitsForItsOutcome) {
     EXPECT_EQ(client.append(two).last(), Lsn{3});
     EXPECT_EQ(client.append({"c", "d"}).last(), Lsn{5});  // and not what lies between two addresses
     EXPECT_EQ(cluster.log().records(), (std::vector<std::string>{"hello", "a", "b", "c", "d"}));
+}
+
+// A death test forks, so each statement opens its own client.
+TEST_F(ClientFace, OverlappingCallsAbort) {
+    const auto call_from_a_callback = [&] {
+        Client client = open();
+        return client.resolve("1", 1, [&] { return client.submit("nested") != 0; }).has_value();
+    };
+    EXPECT_DEATH(call_from_a_callback(), "another call is in progress");
+    const auto call_from_two_threads = [&] {
+        Client client = open();
+        Tail tail = client.tail({});
+        const auto use_tail = [&] {
+            std::thread([&] { tail.ended(); }).join();
+            return true;
+        };
+        return client.resolve("1", 1, use_tail).has_value();
+    };
+    EXPECT_DEATH(call_from_two_threads(), "another call is in progress");
+}
+
+TEST_F(ClientFace, AForkedChildMayOnlyDestroyAnInheritedClient) {
+    Client client = open();
+    ASSERT_EQ(client.append("parent").outcome, Outcome::committed);
+    EXPECT_DEATH(client.append("child"), "used after fork");
+    const auto replace_client = [&] {
+        client = open();
+        const bool is_committed = client.append("child").outcome == Outcome::committed;
+        ::_exit(is_committed && cluster.member(1).closes == 0 ? 0 : 1);
+    };
+    EXPECT_EXIT(replace_client(), testing::ExitedWithCode(0), "");
+}
+
+TEST_F(ClientFace, ARepeatedFirstAttemptIsNotASuccess) {
+    Client client = open();
+    cluster.member(1).script = {proto::AppendCode::repeated};
+    EXPECT_EQ(client.append("same bytes as another sender's").outcome, Outcome::refused);
+    EXPECT_EQ(client.append("next").outcome, Outcome::committed);
 }
 
 // 0 means that the window is full. A caller who tries again until there is room would never get on.

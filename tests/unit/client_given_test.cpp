@@ -92,7 +92,7 @@ TEST_F(GivenAppend, SurvivesALostAnswer) {
     cluster.cut(1);
     cluster.set_leader(2);
     EXPECT_EQ(outcome(1).outcome, Outcome::committed);
-    EXPECT_TRUE(outcome(1).repeated);
+    EXPECT_FALSE(outcome(1).repeated) << "the caller submitted the batch only once";
     EXPECT_EQ(cluster.log().records(), Strings{"a"});
 }
 
