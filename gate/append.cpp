@@ -1,6 +1,7 @@
-// POST /v1/records: a body becomes one batch or, where it is long, several in order. A batch goes out before
-// the body has ended only if it is full, or if the sender doesn't say how long the body is, and so may be
-// waiting. What follows a batch that wasn't committed isn't sent.
+// POST /v1/records. A body becomes one batch or a series of batches. A batch is sent before the body has
+// ended only if the batch is full or the body has no declared length. The committed records are always a
+// prefix of the body. Once any record may be committed, an error has a status that clients and proxies do not
+// retry.
 #include <algorithm>
 #include <deque>
 
@@ -20,6 +21,10 @@ using view::Framing;
 
 /// Of one request: so many batches may be without outcome before more of its body is read.
 constexpr size_t kBatchesAhead = 16;
+/// A body up to this size is read even if the gateway is backlogged.
+constexpr uint64_t kSmallBodyBytes = 64u << 10;
+/// A series that a busy cluster keeps refusing is given up after this long without a commit.
+constexpr Duration kBusyPatience = seconds(300);
 
 /// Records on their way into a batch; the reader's buffer is used again.
 struct Gathered {
@@ -50,23 +55,13 @@ Framing framing_of(const Call& call) {
                               : Framing::raw;
 }
 
-/// What a refusal means, and what it can be resolved with.
+/// Returns the response for a refused batch.
 Problem problem_of(const Appended& outcome) {
     Problem problem = gate::problem_of(*outcome.why);
     const auto observed = [&](const char* word, const char* name) {
         problem.word = word;
         problem.numbers.emplace_back(name, raw(outcome.observed));
     };
-    if (outcome.outcome == Outcome::unknown) {
-        problem.status = 504;
-        problem.error.code = Errc::unknown;
-        problem.error.what = "the append may have landed or not: " + problem.error.what;
-        problem.numbers = {{"producer", outcome.producer}, {"sequence", outcome.sequence}};
-        problem.resolve = "GET /v1/producers/" + std::to_string(outcome.producer) +
-                          "?sequence=" + std::to_string(outcome.sequence);
-        problem.error.hint = problem.resolve + " says what became of it";
-        return problem;
-    }
     switch (outcome.refusal) {
         case Refusal::busy: problem.status = 429, problem.word = "busy"; break;
         case Refusal::disk_full: problem.status = 507, problem.word = "disk_full"; break;
@@ -89,16 +84,19 @@ public:
           single_(!call.has("format")),
           body_bytes_(request.body_bytes),
           expect_(call.number("expect_lsn")),
-          until_(context.clock.now() + context.timeout) {
-        const bool numbered = call.has("producer") || call.has("epoch") || call.has("sequence");
-        const bool whole = call.has("producer") && call.has("epoch") && call.has("sequence");
-        if (numbered && !whole)
-            problem_ = Problem{400, error(Errc::bad_input, "producer, epoch and sequence go together",
-                                          "POST /v1/producers?name=NAME gives the first two")};
+          key_(call.text("key")),
+          is_atomic_(call.flag("atomic") || call.has("producer")),
+          until_(context.clock.now() + context.timeout),
+          progress_at_(context.clock.now()) {
+        const int given = call.has("producer") + call.has("epoch") + call.has("sequence") + call.has("key");
+        if (given != 0 && given != 4)
+            problem_ = Problem{400, error(Errc::bad_input,
+                                          "`producer`, `key`, `epoch` and `sequence` must be given together",
+                                          "POST /v1/producers returns the first three")};
         if (call.number("epoch") > UINT32_MAX)
-            problem_ = Problem{400, error(Errc::bad_input, "epoch=" + call.text("epoch") + " is none",
-                                          "POST /v1/producers?name=NAME gives it")};
-        if (numbered)
+            problem_ = Problem{400, error(Errc::bad_input, "invalid value for `epoch`: " + call.text("epoch"),
+                                          "use the epoch that POST /v1/producers returned")};
+        if (given != 0)
             number_ = {call.number("producer"), static_cast<uint32_t>(call.number("epoch")),
                        call.number("sequence")};
         // It would be an empty record, which hardly anybody means who sends no body.
@@ -107,14 +105,12 @@ public:
                 411, error(Errc::bad_input, "there is no body", "Content-Length: 0 appends an empty record")};
     }
     ~AppendExchange() override {
-        for (uint64_t ticket : open_) context_.appends.forget(ticket);
-        context_.appends.release(held_);
+        for (const Submitted& submitted : open_) context_.appends.forget(submitted.ticket);
     }
 
     void take(io::HttpBody& piece) override {
         if (problem_) return;
         if (piece.fault != io::HttpFault::none) return fail_body(piece.fault);
-        if (!hold(piece.bytes.size())) return;
         std::vector<ByteView> records;
         auto fed = splitter_->feed(as_bytes(piece.bytes), records);
         gather(records);
@@ -129,55 +125,105 @@ public:
             problem_ =
                 Problem{400, error(Errc::bad_input, "a batch with a sequence needs a record",
                                    "send nothing for an empty input, and use the sequence for the next one")};
-        if (all_read_ || (!body_bytes_ && !number_)) close_batch();
+        if (all_read_ || (!body_bytes_ && !is_atomic_)) close_batch();
         if (!all_read_ && !problem_) wants_more_ = true;
     }
 
     bool run(Instant now) override {
         if (!splitter_ && !problem_ && !begin(now)) return false;
-        while (!open_.empty()) {
-            auto outcome = context_.appends.take(open_.front());
-            if (!outcome) break;
-            open_.pop_front();
-            if (outcome->outcome != Outcome::committed) {
-                broken_off_ = true;
-                if (!problem_) problem_ = problem_of(*outcome);
-            } else if (broken_off_) {
-                after_ += outcome->count;
-            } else {
-                add(*outcome);
-            }
-        }
+        if (!all_read_ && !problem_ && now >= context_.appends.read_deadline())
+            problem_ = gate::problem_of(error(Errc::unavailable, "the gateway is shutting down"));
+        take_outcomes(now);
+        if (failure_ && open_.empty()) retry_or_fail(now);
         if (problem_) batches_.clear();
-        // If the condition fails, nothing of this request may land.
-        const bool first_decides = conditional_ && count_ == 0 && !open_.empty();
-        while (!batches_.empty() && !first_decides) {
-            client::Batch& next = batches_.front();
-            const uint64_t ticket = context_.appends.submit(next, number_);
-            if (ticket == 0) break;
-            open_.push_back(ticket);
-            batches_.pop_front();
-            if (conditional_ && count_ == 0) break;
-        }
-        if (wants_more_ && !problem_ && batches_.empty() && open_.size() < kBatchesAhead) {
-            wants_more_ = false;
-            const uint64_t kept = gathered_.bytes.size() + (splitter_ ? splitter_->kept_bytes() : 0);
-            context_.appends.release(std::exchange(held_, kept) - kept);
-            context_.http.read(id_);
+        if (!problem_ && !failure_) {
+            submit_batches();
+            read_more();
         }
         if (!open_.empty()) return false;
         if (problem_) return end_with_problem();
         return all_read_ && batches_.empty() && answer(document());
     }
 
-    Instant deadline() const override { return splitter_ ? kNever : until_; }
+    Instant deadline() const override {
+        if (problem_ || all_read_) return kNever;
+        return splitter_ ? context_.appends.read_deadline() : until_;
+    }
     uint64_t buffered_bytes() const override {
         uint64_t bytes = gathered_.bytes.capacity() + gathered_.ends.capacity() * sizeof(size_t);
         for (const client::Batch& batch : batches_) bytes += batch.frame.size();
+        for (const Submitted& submitted : open_) bytes += submitted.bytes;
         return bytes + (splitter_ ? splitter_->held_bytes() : 0);
     }
 
 private:
+    struct Submitted {
+        uint64_t ticket;
+        size_t bytes;  // the memory that the batch occupies until its outcome is known
+        client::Batch batch;  // kept only for a series, which may have to be submitted again
+    };
+    /// Collects the outcomes from the first batch that was not committed up to the last one submitted.
+    struct Failure {
+        Appended first;
+        std::vector<client::Batch> batches = {};
+        bool is_busy = false;
+        bool is_temporary = true;
+    };
+
+    void take_outcomes(Instant now) {
+        for (; !open_.empty(); open_.pop_front()) {
+            const auto outcome = context_.appends.take(open_.front().ticket);
+            if (!outcome) return;
+            if (outcome->outcome == Outcome::committed && !failure_) {
+                add(*outcome);
+                progress_at_ = now;
+                continue;
+            }
+            if (!failure_) failure_ = Failure{*outcome};
+            failure_->batches.push_back(std::move(open_.front().batch));
+            failure_->is_busy |= outcome->refusal == Refusal::busy;
+            failure_->is_temporary &=
+                outcome->outcome == Outcome::refused && outcome->why->code == Errc::unavailable;
+            if (outcome->outcome == Outcome::refused) continue;
+            receipt_.producer = outcome->producer;
+            receipt_.unknown.push_back({outcome->sequence, outcome->count});
+        }
+    }
+
+    /// Queues a series again if it was refused only because of load. Otherwise fails the request.
+    void retry_or_fail(Instant now) {
+        const Failure failure = *std::exchange(failure_, std::nullopt);
+        if (series_ && !problem_ && failure.is_busy && failure.is_temporary &&
+            now < progress_at_ + kBusyPatience) {
+            batches_.insert(batches_.begin(), failure.batches.begin(), failure.batches.end());
+            series_ = std::make_shared<client::BatchSeries>();
+        } else {
+            problem_ = problem_of(failure.first);
+        }
+    }
+
+    void submit_batches() {
+        if (!series_ && !batches_.empty() && (!all_read_ || batches_.size() > 1))
+            series_ = std::make_shared<client::BatchSeries>();
+        while (!batches_.empty() && open_.size() < kBatchesAhead) {
+            // The other batches wait for the condition, because they go through a different session.
+            if (conditional_ && count_ == 0 && !open_.empty()) return;
+            client::Batch batch = std::move(batches_.front());
+            batches_.pop_front();
+            batch.series = series_;
+            open_.push_back({0, batch.frame.size() * (series_ ? 2 : 1), series_ ? batch : client::Batch()});
+            open_.back().ticket = context_.appends.submit(std::move(batch), number_);
+        }
+    }
+
+    /// Requests the next piece of the body, unless backpressure applies.
+    void read_more() {
+        if (!wants_more_ || !batches_.empty() || open_.size() >= kBatchesAhead) return;
+        if (context_.appends.is_backlogged() && body_bytes_.value_or(UINT64_MAX) > kSmallBodyBytes) return;
+        wants_more_ = false;
+        context_.http.read(id_);
+    }
+
     /// How large a record may be, a gate that was just started learns from the first member that answers.
     bool begin(Instant now) {
         const client::Limits* limits = context_.appends.limits();
@@ -189,10 +235,9 @@ private:
         record_max_ = limits->record_bytes_max;
         batch_max_ = limits->batch_bytes_max;
         splitter_.emplace(framing_, record_max_);
-        if (single_ && body_bytes_.value_or(0) > record_max_)
-            problem_ = over_limit(*body_bytes_);
-        else
-            context_.http.read(id_);
+        if (number_) problem_ = context_.appends.signer()->check_key(number_->producer, key_);
+        if (single_ && body_bytes_.value_or(0) > record_max_) problem_ = over_limit(*body_bytes_);
+        wants_more_ = true;
         return true;
     }
 
@@ -224,26 +269,16 @@ private:
                                                                          : "the body is malformed")};
     }
 
-    bool hold(uint64_t bytes) {
-        if (context_.appends.hold(bytes)) {
-            held_ += bytes;
-            return true;
-        }
-        problem_ = Problem{429, error(Errc::unavailable, "too many appends wait here already")};
-        problem_->word = "busy";
-        problem_->retry_after_s = 1;
-        return false;
-    }
-
     void gather(const std::vector<ByteView>& records) {
         for (ByteView record : records) {
             if (problem_) return;
             if (!gathered_.ends.empty() && gathered_.body_bytes_with(record) > batch_max_) {
-                if (number_) {
-                    problem_ = Problem{413, error(Errc::bad_input,
-                                                  "what has one sequence is one batch, of " +
-                                                      std::to_string(batch_max_) + " bytes at most",
-                                                  "send fewer records with each sequence")};
+                if (is_atomic_) {
+                    problem_ = Problem{
+                        413, error(Errc::bad_input,
+                                   "the records do not fit in one batch of " + std::to_string(batch_max_) +
+                                       " bytes, which includes 4 bytes per record",
+                                   "send fewer records per request")};
                     problem_->word = "too_large";
                     return;
                 }
@@ -264,8 +299,9 @@ private:
     void add(const Appended& outcome) {
         if (count_ == 0) first_ = outcome.first;
         runs_ += count_ == 0 || outcome.first != last_ + 1;
-        last_ = outcome.last();
+        last_ = outcome.first == Lsn{} ? Lsn{} : outcome.last();
         count_ += outcome.count;
+        ++batch_count_;
         term_ = outcome.term;
         timestamp_ms_ = outcome.timestamp_ms;
         repeated_ = outcome.repeated && number_;
@@ -280,21 +316,49 @@ private:
             .add("term", view::if_any(raw(term_)))
             .add("timestamp_ms", view::if_any(timestamp_ms_));
         if (repeated_) json.add("repeated", true);
+        if (batch_count_ > 1) json.add("batches", batch_count_);
         if (runs_ > 1) json.add("interleaved", true);
         return json;
     }
 
-    bool end_with_problem() {
-        if (!single_ && !number_) {
-            problem_->error.what += "; " + std::to_string(count_) + " records before it are committed";
-            problem_->numbers.emplace_back("committed", count_);
-            if (count_ > 0) problem_->numbers.emplace_back("last_lsn", raw(last_));
-            if (after_ > 0) {
-                problem_->error.what += ", and " + std::to_string(after_) + " after it";
-                problem_->numbers.emplace_back("committed_after", after_);
-            }
+    /// Returns the response for a request whose batches in `receipt_` may or may not be committed.
+    Problem unknown_outcome(const Error& cause) {
+        Problem problem{424, error(Errc::unknown, "the outcome of the append is unknown: " + cause.what)};
+        const std::string producer = std::to_string(receipt_.producer);
+        if (number_) {
+            problem.status = 504;  // The sequence number makes a retry safe.
+            problem.numbers = {{"producer", number_->producer}, {"sequence", number_->sequence}};
+            problem.resolve = "POST /v1/producers?id=" + producer +
+                              "&epoch=" + std::to_string(number_->epoch) + "&key=" + key_;
+            problem.error.hint = "repeat the request, or send the request in `resolve`";
+            return problem;
         }
-        return refuse(*problem_);
+        receipt_.committed = count_;
+        uint64_t records = 0;
+        for (const auto& batch : receipt_.unknown) records += batch.count;
+        problem.numbers = {{"unknown", records}};
+        problem.resolve =
+            "GET /v1/producers/" + producer + "?receipt=" + context_.appends.signer()->encode(receipt_);
+        problem.error.hint = "the request in `resolve` returns how many records were committed";
+        return problem;
+    }
+
+    bool end_with_problem() {
+        Problem problem = receipt_.unknown.empty() ? *problem_ : unknown_outcome(problem_->error);
+        if (count_ > 0) {
+            problem.error.what += "; the first " + std::to_string(count_) + " records are committed";
+            if (last_ != Lsn{}) problem.numbers.emplace_back("last_lsn", raw(last_));
+        }
+        if (count_ > 0 && receipt_.unknown.empty()) {
+            problem.texts.emplace_back(
+                "cause", problem.word.empty() ? view::name_of(problem.error.code) : problem.word.c_str());
+            problem.status = 422;
+            problem.word = "partially_committed";
+            problem.error.code = Errc::failed;
+            problem.retry_after_s = 0;
+        }
+        if (!number_) problem.numbers.emplace_back("committed", count_);
+        return refuse(problem);
     }
 
     const Framing framing_;
@@ -302,21 +366,24 @@ private:
     const std::optional<uint64_t> body_bytes_;  // nothing: it comes as it is made
     uint64_t expect_;                           // of the first record; 0: any
     const bool conditional_ = expect_ != 0;
-    const Instant until_;  // the cluster's limits must be known
+    const std::string key_;
+    const bool is_atomic_;  // the body must not be split into several batches
+    const Instant until_;   // the cluster's limits must be known
+    Instant progress_at_;   // the start of the request or its latest commit
     uint64_t record_max_ = 0, batch_max_ = 0;
     std::optional<view::Splitter> splitter_;
     std::optional<GivenAppends::Number> number_;
     Gathered gathered_;
     std::deque<client::Batch> batches_;  // not submitted yet
-    std::deque<uint64_t> open_;          // tickets
+    std::deque<Submitted> open_;
+    std::shared_ptr<client::BatchSeries> series_;  // null if the request is a single batch
+    std::optional<Failure> failure_;
+    Signer::Receipt receipt_;
     std::optional<Problem> problem_;
     bool all_read_ = false, wants_more_ = false;
-    uint64_t held_ = 0;
-    bool broken_off_ = false;  // a batch wasn't committed
-    uint64_t after_ = 0;       // records that were sent with it and are committed all the same
     // Committed so far:
     Lsn first_{}, last_{};
-    uint64_t count_ = 0, timestamp_ms_ = 0;
+    uint64_t count_ = 0, batch_count_ = 0, timestamp_ms_ = 0;
     uint32_t runs_ = 0;  // of LSNs without another's in between
     Term term_{};
     bool repeated_ = false;

@@ -1,15 +1,19 @@
-// All appends of the gate: outcomes by ticket, for the requests that wait for them. Batches without a number
-// of their client's go through a session, which numbers them itself. Once the fate of one is unknown, that
-// session takes nothing more, and another one goes on: so the number that the client was told stands for its
-// batch alone, whenever it asks.
+// Queues and sends the batches of all append requests, and keeps each outcome until its request takes it.
+//
+// A batch that its caller has not numbered goes through a session, which numbers it. A session that reports
+// an unknown outcome is retired, so the sequence number in the caller's receipt never refers to another
+// batch. A failed condition stalls a session for a round trip, so conditional batches have a session of their
+// own.
 #pragma once
 
+#include <list>
 #include <map>
 #include <memory>
 #include <optional>
 
 #include "client/given_appends.h"
 #include "client/session.h"
+#include "gate/signer.h"
 
 namespace raftd::gate {
 
@@ -17,46 +21,85 @@ class Appends {
 public:
     Appends(io::Network& network, io::Clock& clock, const client::SessionOptions& options);
 
-    /// Its ticket; 0: no room, try again in a later turn.
+    /// Queues `batch` and returns its ticket. A batch that is still queued after the timeout is refused as
+    /// busy.
     uint64_t submit(client::Batch batch, const std::optional<client::GivenAppends::Number>& number);
-    /// The outcome, once.
+    /// Returns the ticket's outcome once it is known, and forgets the ticket.
     std::optional<client::Appended> take(uint64_t ticket);
-    /// Nobody waits for it any more.
+    /// Discards the ticket's outcome. The batch may still be committed.
     void forget(uint64_t ticket);
 
-    /// Bytes of requests that aren't batches yet. False: too many wait already.
-    bool hold(uint64_t bytes);
-    void release(uint64_t bytes) { held_ -= bytes; }
+    /// Returns true if so many bytes are queued that requests should stop reading their bodies.
+    bool is_backlogged() const;
+    /// Sets the time at which requests give up on the rest of their bodies, because the gateway is stopping.
+    void set_read_deadline(Instant at) { read_deadline_ = at; }
+    Instant read_deadline() const { return read_deadline_; }
 
-    /// Of the cluster; nullptr: no member has told them yet.
+    /// Returns the cluster's limits, or nullptr until a member has responded.
     const client::Limits* limits() const { return limits_ ? &*limits_ : nullptr; }
-    /// Why it hasn't.
-    std::string trouble() const { return sessions_.back().session->links().summary(); }
+    /// Returns the cluster's signer, or nullptr until a member has responded.
+    const Signer* signer() const { return signer_ ? &*signer_ : nullptr; }
+    /// Describes why no member has responded.
+    std::string trouble() const { return plain_.sessions.back().session->links().summary(); }
 
     void handle(io::Event& event);
     void end_turn(Instant now);
-    /// No append is under way.
-    bool idle() const;
-    void say_farewell() { sessions_.back().session->say_farewell(); }
+    /// Returns true if no batch is queued or in flight.
+    bool idle() const {
+        return plain_.is_idle() && conditional_.is_idle() && numbered_.empty() && given_.size() == 0;
+    }
+    void say_farewell();
 
 private:
+    struct Queued {
+        uint64_t ticket;
+        client::Batch batch;
+        client::GivenAppends::Number number;
+        Instant expires_at;
+    };
+    using Queue = std::list<Queued>;
+    using Tickets = std::map<uint64_t, uint64_t>;  // maps a sender's ticket to the ticket from submit()
     struct Numbering {
         std::unique_ptr<client::Session> session;
-        std::map<uint64_t, uint64_t> tickets;  // of the session, to ours
+        Tickets tickets;
         bool retired = false;
     };
+    struct Lane {
+        Queue queue;
+        std::vector<Numbering> sessions;  // all but the last are retired
+        bool is_sending() const { return sessions.size() > 1 || !sessions.back().tickets.empty(); }
+        bool is_idle() const { return queue.empty() && !is_sending(); }
+    };
+
+    void open_session(Lane& lane);
+    bool send(Lane& lane, Queue::iterator queued);
+    void send_plain();
+    void send_conditional();
+    void send_numbered();
+    void dequeue(Queue& queue, Queue::iterator queued);
+    void refuse(Queue& queue, Queue::iterator queued, client::Refusal refusal, Error why, Lsn next = {});
+    void expire(Queue& queue, Instant now);
+    void refuse_failed_conditions(const client::Appended& outcome);
+    void store(uint64_t ticket, client::Appended outcome);
+    void store(Tickets& tickets, client::Appended outcome);
+    void collect(Lane& lane);
     void collect();
-    void open_session();
 
     io::Network& network_;
     io::Clock& clock_;
     client::SessionOptions options_;
-    std::vector<Numbering> sessions_;  // the last one takes batches
+    Lane plain_, conditional_;
+    uint64_t ticket_at_condition_ =
+        0;  // the last ticket issued before the conditional batch in flight was sent
+    Queue numbered_;
     client::GivenAppends given_;
-    std::map<uint64_t, uint64_t> given_tickets_;
+    Tickets given_tickets_;
     std::optional<client::Limits> limits_;
+    std::optional<Signer> signer_;
     std::map<uint64_t, std::optional<client::Appended>> waited_for_;
-    uint64_t last_ticket_ = 0, held_ = 0;
+    uint64_t last_ticket_ = 0, queued_bytes_ = 0;
+    bool has_new_outcome_ = false;
+    Instant read_deadline_ = kNever;
 };
 
 }  // namespace raftd::gate

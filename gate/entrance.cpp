@@ -119,6 +119,7 @@ std::optional<Problem> refusal_of_visitor(const Guard& guard, const io::HttpRequ
                            right,
                        "raftctl tls gate " + guard.own.name + " --rights " + right + " --host HOST lets it")};
     call.rights = who.rights;
+    call.caller = who.name;
     return std::nullopt;
 }
 

@@ -13,6 +13,7 @@ std::string document_of(const Problem& problem) {
         .add("hint", view::if_any(problem.error.hint))
         .add("exit", static_cast<int>(view::exit_of(problem.error.code)));
     for (const auto& [name, number] : problem.numbers) about.add(name, number);
+    for (const auto& [name, text] : problem.texts) about.add(name, std::string_view(text));
     if (!problem.resolve.empty()) about.add("resolve", problem.resolve);
     return view::Json::object().add("error", about).line();
 }

@@ -74,6 +74,9 @@ void answer_problem(io::Http& http, io::HttpId id, const Problem& problem);
 Problem problem_of(const Error& error);
 /// Returns the 429 for an exhausted quota. `settings` names the settings that raise the quota.
 Problem busy_problem(std::string what, const std::string& settings);
+/// Returns a problem if a request that changes something has a header or a body that the gateway would
+/// otherwise ignore, although the caller relies on it.
+std::optional<Problem> check_headers(const io::HttpRequest& request, const Call& call);
 
 ExchangePtr make_append(Context& context, io::HttpId id, const Call& call, const io::HttpRequest& request);
 ExchangePtr make_read(Context& context, io::HttpId id, const Call& call, const io::HttpRequest& request,

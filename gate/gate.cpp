@@ -78,6 +78,7 @@ void Gate::handle(io::Event& event) {
 void Gate::stop() {
     if (stops_++ > 0) return;
     stop_by_ = clock_.now() + kStopTime;
+    appends_.set_read_deadline(clock_.now() + kStopTime / 2);  // leaves time to report what was committed
     exchanges_.merge(resting_);
     std::erase_if(exchanges_, [this](const auto& one) {
         if (!one.second->endless()) return false;
@@ -114,6 +115,7 @@ std::optional<Problem> Gate::check(const io::HttpRequest& request, Call& call, c
     }
     if (!problem) problem = find_route(request.method, path_of(request.target), call);
     if (!problem && guard_) problem = refusal_of_visitor(*guard_, request, call, token);
+    if (!problem) problem = check_headers(request, call);
     return problem;
 }
 
@@ -153,6 +155,7 @@ ExchangePtr Gate::begin(io::HttpId id, const Call& call, const io::HttpRequest& 
         case Does::record: return make_read(context_, id, call, request, caller);
         case Does::open_producer:
         case Does::producer:
+        case Does::close_producer:
         case Does::cursors:
         case Does::cursor:
         case Does::set_cursor:

@@ -45,22 +45,57 @@ for every cursor, except that a reader moves on the one with its name.
 
 constexpr std::string_view kAppends = R"(## Appending exactly once
 
-An append that gets no answer may have landed. A client that numbers its batches can send them again, through any gate,
-and each lands once:
+An append that gets no response may have been committed. A client that numbers its batches can send them again, through
+any gateway, and each batch is committed once:
 
-1. `POST /v1/producers?name=job` gives `id`, `epoch` and `last_sequence`. A client that used that name before can't
-   append under it any more.
-2. `POST /v1/records?producer=ID&epoch=E&sequence=N` appends the next batch, with N = `last_sequence` + 1, then + 2, and
-   so on. Without an answer, send the same once more. Of a repetition the answer says `"repeated":true`.
-3. To find out what landed, open the producer again, with the `id` and `epoch` that you have: from then on nothing sent
-   before can land. If another client has that name now, the answer is `fenced`, and it keeps it.
+1. `POST /v1/producers?name=job` returns `id`, `key`, `epoch` and `last_sequence`, and fences the name's previous user.
+   A process that does not need to resume after a crash omits `name` and closes its producer when it is done.
+2. `POST /v1/records?producer=ID&key=KEY&epoch=E&sequence=N` appends the next batch, where N starts at
+   `last_sequence` + 1. If there is no response, or status 504, repeat the request. `"repeated":true` means that an
+   earlier request committed the batch. If you sent no earlier request, another process is using your producer.
+3. To find out what was committed, reopen the producer with `id`, `key` and `epoch`. No earlier batch can be committed
+   after that. If another client has taken the name, the response is 409 `fenced` and that client keeps the name.
 
-An append without a number whose outcome is unknown gets 504, and `resolve` in its answer is the request that tells.
+The `key` proves that the producer was opened over HTTP and in this cluster. After a restore from a backup, requests
+with an old key get 409 `wrong_cluster`.
 
-A body with `format` is one batch, all or nothing, if its length is known in advance and it fits (`batch_bytes_max`).
-Otherwise it becomes several, in order, and an error says how many records before it are committed. Of those that were
-sent together with what failed, some may land all the same: `committed_after` counts them. `interleaved` says that other
-records came in between.
+## Large bodies and partial results
+
+A body with `format` is committed atomically if you pass `atomic` or `sequence`. It must then fit in one batch of
+`batch_bytes_max` bytes (1 MiB by default), in which **each record takes its length plus 4 bytes**. Without these
+parameters, a body that is larger or has no `Content-Length` is split into batches. The response then has `batches`, and
+`interleaved` if other records were committed between them. A busy gateway or cluster slows an upload down, and fails it
+only after five minutes without progress.
+
+The committed records are always the first records of the body. If an append without a `sequence` fails, the status
+says how many there are:
+
+| status | committed records | what to do |
+|---|---|---|
+| 422 | exactly `committed`; `cause` says why the rest failed | send the rest |
+| 424 | `committed`, and up to `unknown` more | send the request in `resolve`, then send the rest |
+| any other | none | send the body again |
+
+The `resolve` request works through any gateway and returns the final value of `committed`. Its `outcome` describes the
+unknown records: `committed`, `partial`, `never`, or `forgotten` if the cluster has dropped the gateway's producer in
+the meantime. Neither `curl --retry` nor common proxies retry 422 or 424. However, they may retry after a timeout, a
+lost connection or a proxy's own error, and only a `sequence` makes that safe.
+
+The gateway does not decompress bodies. It rejects headers that it would otherwise have to ignore, such as
+`Content-Encoding`, `Content-Range`, `Idempotency-Key` and `If-Match`, and multipart bodies.
+
+## Retrying changes
+
+A request that timed out can still take effect later, for example when a paused gateway resumes. It could then move a
+cursor back or fence a producer's newer user. The `precondition` parameter prevents this:
+
+1. Send the request with `precondition=new`. Nothing changes, and the 412 response contains a `precondition`.
+2. Send the request with that value, and use the same value for retries. The value expires when the cursor or name is
+   changed, so once a request has succeeded, its delayed copies have no effect.
+3. Another 412 contains a new value. If its code is `precondition_expired`, continue with that value. If its code is
+   `superseded`, another client has made a change in the meantime, and continuing would overwrite that change.
+
+The Python and C++ clients do this automatically.
 
 ## Streams
 
@@ -91,20 +126,24 @@ constexpr std::string_view kErrors = R"(## Errors
 | status | `code` | what happened |
 |---|---|---|
 | 400 | `bad_input` | a parameter, a header or the body is wrong; nothing was appended |
+| 400, 415 | `unsupported_header` | the gateway cannot honor the header that the message names |
 | 401 | `denied` | with HTTPS: nobody has said who asks, or the token isn't known |
 | 403 | `denied` | the right is missing that the message names; or a page of another origin asks |
 | 421 | `denied` | without HTTPS: a `Host` that isn't this machine |
 | 404, 405 | `not_found`, `bad_input` | no such path, cursor or producer; not that method |
 | 408, 431 | `bad_input` | sent too slowly; headers over 8 KiB or 128 lines |
 | 409 | `fenced`, `out_of_order`, `sequence_reused`, `expired` | the producer is elsewhere: `epoch`, `last_sequence` |
-| 409 | `wrong_cluster` | `Last-Event-ID` is of the cluster before a restore |
+| 409 | `wrong_cluster` | `Last-Event-ID`, `key`, `receipt` or `precondition` is from before a restore |
 | 410 | `trimmed` | the record is gone; `first_lsn` is the first there is |
 | 411 | `bad_input` | an append without a body; `Content-Length: 0` is an empty record |
 | 412 | `condition_failed` | `expect_lsn` isn't `next_lsn` |
+| 412 | `precondition_expired`, `superseded` | nothing changed; `precondition` has a new value |
 | 413 | `too_large` | a record or batch over the limit; `record` says which one |
 | 416 | `beyond_end` | the record isn't there yet; `last_lsn` is the last |
+| 422 | `partially_committed` | only the first `committed` records of the body were appended |
+| 424 | `unknown_outcome` | the request may have taken effect, and repeating it is **not safe** |
 | 429, 503, 507 | `busy`, `unavailable`, `disk_full` | **nothing happened**; try again after `Retry-After` |
-| 504 | `unknown_outcome` | it may have been done or not; for an append, `resolve` tells |
+| 504 | `unknown_outcome` | the request may have taken effect; it can be repeated |
 )";
 
 std::string needs_of(const Route& route) {

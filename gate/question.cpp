@@ -1,6 +1,8 @@
 // Cursors and producers: questions to the leader, each with its own call, and the answer as a document.
 #include "conf/units.h"
+#include "gate/appends.h"
 #include "gate/exchange.h"
+#include "proto/client.h"
 #include "proto/control.pb.h"
 
 namespace raftd::gate {
@@ -25,7 +27,8 @@ view::Json json_of(const client::ProducerFacts& facts) {
         .add("name", view::if_any(facts.name))
         .add("epoch", facts.epoch)
         .add("last_sequence", facts.last)
-        .add("records", facts.records);
+        .add("records", facts.records)
+        .add("unsure", facts.unsure);
 }
 
 uint64_t id_in(const std::string& text) {
@@ -34,7 +37,7 @@ uint64_t id_in(const std::string& text) {
     return digits ? std::stoull(text) : 0;
 }
 
-std::string change_request(const Call& call) {
+pb::Request change_request(const Call& call) {
     pb::Request request;
     pb::CursorChange& change = *request.mutable_change_cursor();
     change.set_name(call.item);
@@ -44,7 +47,22 @@ std::string change_request(const Call& call) {
     change.set_lsn(call.number("lsn"));
     change.set_hold(call.flag("hold") || call.has("hold_max"));
     change.set_hold_bytes_max(conf::parse_bytes(call.text("hold_max")).value_or(0));
-    return request.SerializeAsString();
+    request.set_caller(call.caller);
+    return request;
+}
+
+/// Parses `TERM.SERIAL`. Returns false if `text` has a different form.
+bool parse_precondition(std::string_view text, pb::Precondition& into) {
+    const size_t dot = text.find('.');
+    if (dot == std::string_view::npos) return false;
+    into.set_term(id_in(std::string(text.substr(0, dot))));
+    into.set_serial(id_in(std::string(text.substr(dot + 1))));
+    return into.term() != 0 && into.serial() != 0;
+}
+
+/// Returns the `epoch` parameter. Saturates, because an epoch truncated to 32 bits could be the current one.
+uint32_t epoch_in(const Call& call) {
+    return static_cast<uint32_t>(std::min<uint64_t>(call.number("epoch"), UINT32_MAX));
 }
 
 std::string cursors_request(const std::string& name) {
@@ -65,24 +83,17 @@ public:
         : Exchange(context, id),
           call_(call),
           leader_(context.session.another_question()),
-          until_(context.clock.now() + context.timeout) {
-        switch (call.route->does) {
-            case Does::open_producer:
-                // An epoch that was cut to 32 bits could be the newest one.
-                leader_.ask(client::open_producer_request(
-                    call.text("name"), call.number("id"),
-                    static_cast<uint32_t>(std::min<uint64_t>(call.number("epoch"), UINT32_MAX))));
-                break;
-            case Does::producer: ask_producer(); break;
-            case Does::cursors: leader_.ask(cursors_request({})); break;
-            case Does::cursor: leader_.ask(cursors_request(call.item)); break;
-            case Does::retention: leader_.ask(retention_request()); break;
-            default: leader_.ask(change_request(call));
-        }
-    }
+          until_(context.clock.now() + context.timeout) {}
     ~Question() override { context_.session.close(leader_); }
 
     bool run(Instant now) override {
+        if (signer_ == nullptr) {
+            signer_ = context_.appends.signer();
+            if (signer_ == nullptr)
+                return now >= until_ &&
+                       refuse(gate::problem_of(error(Errc::unreachable, context_.appends.trouble())));
+            if (const auto problem = start()) return refuse(*problem);
+        }
         const auto answer = leader_.take();
         if (trimmed_ && (answer || now >= until_)) {
             if (answer && answer->retained)
@@ -93,14 +104,17 @@ public:
         if (!answer) {
             const auto why = leader_.why();
             leader_.drop();
-            return refuse_in_doubt(why ? *why : error(Errc::unavailable, "no leader answered"));
+            const Error cause = why ? *why : error(Errc::unavailable, "no leader answered");
+            if (is_in_doubt()) return refuse_as_unknown(cause);
+            return refuse(gate::problem_of(error(Errc::unavailable, cause.what, cause.hint)));
         }
-        const bool removed = call_.route->does == Does::delete_cursor && answer->error &&
-                             answer->error->code == Errc::not_found && leader_.take_lost() != 0;
-        if (answer->error && !removed) return refuse_by(*answer->error);
+        if (receipt_) return resolve(*answer);
+        if (answer->error) return handle_error(*answer);
         if (answer->fenced) return refuse_fenced(answer->producer);
         switch (call_.route->does) {
-            case Does::open_producer: return this->answer(json_of(answer->producer));
+            case Does::open_producer:
+                return this->answer(
+                    json_of(answer->producer).add("key", signer_->make_key(answer->producer.id)));
             case Does::producer: return show_producer(*answer);
             case Does::cursors: return show_cursors(*answer);
             case Does::cursor: return show_cursor(*answer);
@@ -111,9 +125,97 @@ public:
     Instant deadline() const override { return until_; }
 
 private:
-    void ask_producer() {
+    /// Sends the first request to the leader, or returns the reason for not sending it.
+    std::optional<Problem> start() {
+        switch (call_.route->does) {
+            case Does::open_producer: return start_open();
+            case Does::producer: return start_query();
+            case Does::close_producer:
+                if (auto problem = signer_->check_key(id_in(call_.item), call_.text("key"))) return problem;
+                leader_.ask(client::close_producer_request(id_in(call_.item), epoch_in(call_)));
+                break;
+            case Does::cursors: leader_.ask(cursors_request({})); break;
+            case Does::cursor: leader_.ask(cursors_request(call_.item)); break;
+            case Does::retention: leader_.ask(retention_request()); break;
+            default: return start_change(change_request(call_));
+        }
+        return std::nullopt;
+    }
+
+    /// Sends `request` with the caller's precondition. Without one, the call obtains its own.
+    std::optional<Problem> start_change(pb::Request request) {
+        const std::string given = call_.text("precondition");
+        if (given == "new") {
+            request.mutable_precondition();
+        } else if (!given.empty()) {
+            if (auto problem = signer_->check_cluster("precondition", given)) return problem;
+            if (!parse_precondition(given.substr(signer_->prefix().size()), *request.mutable_precondition()))
+                return Problem{400, error(Errc::bad_input, "invalid value for `precondition`",
+                                          "pass `new` or the value from a 412 response")};
+        }
+        leader_.ask(request.SerializeAsString());
+        return std::nullopt;
+    }
+
+    std::optional<Problem> start_open() {
+        const int reopens = call_.has("id") + call_.has("key") + call_.has("epoch");
+        const bool is_valid =
+            call_.has("name") ? reopens == 0 : reopens % 3 == 0 && !call_.has("precondition");
+        if (!is_valid)
+            return Problem{400,
+                           error(Errc::bad_input, "invalid combination of parameters",
+                                 "pass `name` with an optional `precondition`; or `id`, `key` and `epoch`; "
+                                 "or no parameters")};
+        if (reopens != 0)
+            if (auto problem = signer_->check_key(call_.number("id"), call_.text("key"))) return problem;
+        pb::Request request;
+        request.ParseFromString(
+            client::open_producer_request(call_.text("name"), call_.number("id"), epoch_in(call_)));
+        return start_change(std::move(request));
+    }
+
+    std::optional<Problem> start_query() {
+        if (call_.given.size() > 1)
+            return Problem{400,
+                           error(Errc::bad_input, "pass only one of `sequence`, `batches` and `receipt`")};
         const uint64_t id = id_in(call_.item);
-        leader_.ask(client::query_producer_request(id == 0 ? call_.item : "", id, call_.number("sequence")));
+        if (call_.has("receipt")) {
+            if (auto problem = signer_->decode(id, call_.text("receipt"), receipt_.emplace())) return problem;
+            // Reopening fences the batches that are still in flight, which makes the result final.
+            leader_.ask(client::open_producer_request({}, id, 0));
+        } else {
+            leader_.ask(
+                client::query_producer_request(id == 0 ? call_.item : "", id, call_.number("sequence")));
+        }
+        return std::nullopt;
+    }
+
+    /// Counts the receipt's committed records after the producer was reopened, then looks up their last LSN.
+    bool resolve(const LeaderAnswer& response) {
+        if (response.error && response.error->code != Errc::not_found)
+            return refuse(gate::problem_of(*response.error));
+        const bool is_reopened = !std::exchange(has_followed_up_, true);
+        if (is_reopened && !response.error) last_sequence_ = response.producer.last;
+        uint64_t committed = receipt_->committed, sequence = 0;
+        for (const auto& batch : receipt_->unknown) {
+            if (batch.sequence > last_sequence_) break;
+            committed += batch.count;
+            sequence = batch.sequence;
+        }
+        if (is_reopened && sequence != 0) {
+            leader_.ask(client::query_producer_request({}, receipt_->producer, sequence));
+            return false;
+        }
+        const char* outcome = response.error                                  ? "forgotten"
+                              : sequence == 0                                 ? "never"
+                              : sequence == receipt_->unknown.back().sequence ? "committed"
+                                                                              : "partial";
+        const uint64_t last_lsn =
+            response.sequence ? raw(response.sequence->first) + response.sequence->count - 1 : 0;
+        return answer(view::Json::object()
+                          .add("outcome", outcome)
+                          .add("committed", committed)
+                          .add("last_lsn", view::if_any(last_lsn)));
     }
 
     bool done() {
@@ -121,10 +223,30 @@ private:
         return true;
     }
 
-    /// Of a change, an attempt without answer may have been carried out, or may still be.
-    bool refuse_in_doubt(const Error& why) {
-        if (call_.route->method == "GET" || leader_.take_lost() == 0) return refuse(gate::problem_of(why));
-        return refuse(gate::problem_of(error(Errc::unknown, "it may have been done or not: " + why.what)));
+    /// Returns true if the request is a change and an attempt without a response may have taken effect.
+    bool is_in_doubt() { return call_.route->method != "GET" && leader_.take_lost() != 0; }
+
+    bool refuse_as_unknown(const Error& cause) {
+        return refuse(
+            gate::problem_of(error(Errc::unknown, "the change may have taken effect: " + cause.what)));
+    }
+
+    bool handle_error(const LeaderAnswer& response) {
+        const Error& why = *response.error;
+        // A retry would overwrite the newer change that the call detected, so the status is not 504.
+        if (why.code == Errc::unknown) return refuse({424, why});
+        if (is_in_doubt())
+            return call_.route->method == "DELETE" && why.code == Errc::not_found ? done()
+                                                                                  : refuse_as_unknown(why);
+        const pb::Error& refusal = response.whole->error();
+        if (!refusal.has_precondition()) return refuse_by(why);
+        Problem problem{
+            412, error(Errc::conflict, why.what, "repeat the request with the value of `precondition`"),
+            refusal.superseded() ? "superseded" : "precondition_expired"};
+        problem.texts.emplace_back("precondition", signer_->prefix() +
+                                                       std::to_string(refusal.precondition().term()) + "." +
+                                                       std::to_string(refusal.precondition().serial()));
+        return refuse(problem);
     }
 
     /// An attempt of this very request may have raised the epoch: then the client hears of a doubt, as it
@@ -133,8 +255,7 @@ private:
         Problem problem = gate::problem_of(error(Errc::conflict, "producer " + std::to_string(now.id) +
                                                                      " was opened again: its epoch is " +
                                                                      std::to_string(now.epoch)));
-        if (leader_.take_lost() != 0)
-            return refuse(gate::problem_of(error(Errc::unknown, problem.error.what)));
+        if (is_in_doubt()) return refuse_as_unknown(problem.error);
         problem.word = "fenced";
         problem.numbers = {{"epoch", now.epoch}, {"last_sequence", now.last}};
         return refuse(problem);
@@ -143,6 +264,11 @@ private:
     /// A place in the log that isn't there has the status that it has for readers.
     bool refuse_by(const Error& why) {
         Problem problem = gate::problem_of(why);
+        // The leader's message names the gateway, but granting the gateway more would not help this caller.
+        if (why.code == Errc::denied && call_.route->needs == Right::read && !call_.rights.admin)
+            problem.error = denied({{}, {}, call_.rights, call_.caller}, Right::admin,
+                                   "a cursor with a hold can be advanced only by an admin or by the client "
+                                   "with the cursor's name");
         if (why.code == Errc::not_found && call_.route->does == Does::set_cursor) {
             const bool trimmed = why.what.find("first record") != std::string::npos;
             problem.status = trimmed ? 410 : 416;
@@ -183,6 +309,27 @@ private:
                                 .add("kept_bytes", now.kept_bytes()));
     }
 
+    /// Lists the latest batches. That takes a second query, because the first one finds the last sequence.
+    bool show_batches(const LeaderAnswer& response) {
+        if (!std::exchange(has_followed_up_, true) && response.producer.last != 0) {
+            last_sequence_ = response.producer.last;
+            const uint64_t count = std::min<uint64_t>(call_.number("batches"), proto::kProducerInFlightMax);
+            leader_.ask(client::query_producer_request({}, response.producer.id, last_sequence_,
+                                                       static_cast<uint32_t>(count - 1)));
+            return false;
+        }
+        std::vector<client::BatchFacts> batches(response.before.rbegin(), response.before.rend());
+        if (response.sequence) batches.push_back(*response.sequence);
+        view::Json list = view::Json::array();
+        uint64_t sequence = last_sequence_ - batches.size();
+        for (const client::BatchFacts& batch : batches)
+            list.add(view::Json::object()
+                         .add("sequence", ++sequence)
+                         .add("first_lsn", raw(batch.first))
+                         .add("count", batch.count));
+        return answer(json_of(response.producer).add("batches", list));
+    }
+
     bool show_producer(const LeaderAnswer& answer) {
         const uint64_t sequence = call_.number("sequence");
         const client::ProducerFacts& facts = answer.producer;
@@ -197,26 +344,15 @@ private:
                 Errc::conflict, "no producer has the id " + call_.item + ", but one has that name",
                 "GET /v1/producers/" + std::to_string(facts.id) + "?sequence=" + std::to_string(sequence))));
         if (sequence == 0) {
-            if (facts.id != 0) return this->answer(json_of(facts));
+            if (facts.id != 0)
+                return call_.has("batches") ? show_batches(answer) : this->answer(json_of(facts));
             return refuse(gate::problem_of(error(Errc::not_found, "there is no producer " + call_.item,
                                                  "POST /v1/producers?name=NAME opens one")));
         }
         if (facts.id == 0 && id_in(call_.item) == 0)
             return refuse(gate::problem_of(error(Errc::not_found, "there is no producer " + call_.item,
                                                  "POST /v1/producers?name=NAME opens one")));
-        Resolution found = client::judge(answer, sequence);
-        // Nobody but its session sends for a producer without a name. Opened again, it can't bring the batch
-        // any more. One with a name may be in use, which a question must not end.
-        if (found.fate == Resolution::Fate::open && facts.name.empty() && !std::exchange(settled_, true)) {
-            leader_.ask(client::open_producer_request({}, facts.id, 0));
-            return false;
-        }
-        if (settled_ && found.fate == Resolution::Fate::open) found.fate = Resolution::Fate::never;
-        if (settled_ && found.fate == Resolution::Fate::committed && found.count == 0 &&
-            !std::exchange(looked_, true)) {
-            ask_producer();  // it landed in between: where, only a query says
-            return false;
-        }
+        const Resolution found = client::judge(answer, sequence);
         return this->answer(view::Json::object()
                                 .add("producer", facts.id == 0 ? id_in(call_.item) : facts.id)
                                 .add("sequence", sequence)
@@ -228,7 +364,11 @@ private:
     const Call call_;
     client::LeaderCall& leader_;
     const Instant until_;
-    bool settled_ = false, looked_ = false, named_ = false;
+    const Signer* signer_ = nullptr;  // null until a member has responded
+    std::optional<Signer::Receipt> receipt_;
+    bool has_followed_up_ = false;  // the first of two responses from the leader has been handled
+    uint64_t last_sequence_ = 0;    // from that first response
+    bool named_ = false;
     std::optional<Problem> trimmed_;  // the answer, but for the first LSN
 };
 

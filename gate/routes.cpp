@@ -9,12 +9,18 @@
 namespace raftd::gate {
 namespace {
 
-const Parameter kProducer{
-    "producer", Form::number,
-    "with `epoch` and `sequence`: lands once, however often it is sent and through any gate"};
-const Parameter kEpoch{"epoch", Form::number, "of the producer, as it was opened"};
+constexpr size_t kNameBytesMax = 128;  // as the members limit a producer's name
+
+const Parameter kProducer{"producer", Form::number,
+                          "the producer's `id`; with `key`, `epoch` and `sequence`, makes retries safe"};
+const Parameter kKey{"key", Form::opaque, "the `key` that was returned when the producer was opened"};
+const Parameter kEpoch{"epoch", Form::number,
+                       "the `epoch` that was returned when the producer was last opened"};
 const Parameter kSequence{"sequence", Form::number,
                           "1 for the producer's first batch, then always the next number"};
+const Parameter kPrecondition{"precondition", Form::opaque,
+                              "keeps a delayed request from overwriting a newer one; see "
+                              "[Retrying changes](#retrying-changes)"};
 
 const std::optional<Right> kOpen;
 
@@ -23,11 +29,13 @@ const std::vector<Route> kRoutes{
      "/v1/records",
      Does::append,
      Right::append,
-     "Appends. The body is one record, whatever its type, unless `format` says otherwise. Answers once it is "
-     "durable.",
+     "Appends the body as one record, or as many records if `format` is given. Responds once they are "
+     "committed.",
      {{"format", Form::framing, "many records: `lines`, `nul` or `length` (a big-endian u32 before each)"},
       {"expect_lsn", Form::lsn, "append only if the first record gets this LSN"},
+      {"atomic", Form::flag, "commit all records or none; respond with 413 if they do not fit in one batch"},
       kProducer,
+      kKey,
       kEpoch,
       kSequence},
      "--data-binary 'hello' URL/v1/records"},
@@ -59,21 +67,34 @@ const std::vector<Route> kRoutes{
      "/v1/producers",
      Does::open_producer,
      Right::append,
-     "Opens a producer, and fences a client that used that name before. Says which batch was the last.",
-     {{"name", Form::name, "what goes on under it after a crash, for example a job", true},
-      {"id", Form::number, "of the producer, from a client that has opened it before"},
-      {"epoch", Form::number,
-       "with `id`: open it only if nobody else has done so since; otherwise the answer is 409, `fenced`"}},
+     "Opens a producer and returns its `id`, `key`, `epoch`, `last_sequence` and number of `records`. If "
+     "`unsure` is true, the cluster no longer knows how many records the name has appended. Without `name` "
+     "or "
+     "`id`, creates an anonymous producer.",
+     {{"name", Form::name, "a name of 1 to 128 bytes that outlives the process; fences its previous user"},
+      kPrecondition,
+      {"id", Form::number,
+       "with `key` and `epoch`, reopens a producer; responds with 409 `fenced` if it has a newer epoch"},
+      kKey,
+      kEpoch},
      "-X POST 'URL/v1/producers?name=job'"},
     {"GET",
      "/v1/producers/ID",
      Does::producer,
      Right::append,
-     "Where a producer stands, by its id or name; with `sequence`, what became of that batch: `committed`, "
-     "`never`, "
-     "`open` or `forgotten`.",
-     {kSequence},
+     "Returns the state of a producer, given by ID or name.",
+     {{"sequence", Form::number,
+       "instead return this batch's `outcome`: `committed`, `never`, `open` or `forgotten`"},
+      {"batches", Form::number, "also list up to this many of the latest batches, oldest first"},
+      {"receipt", Form::opaque, "instead resolve an append that got status 424"}},
      "'URL/v1/producers/job?sequence=1'"},
+    {"DELETE",
+     "/v1/producers/ID",
+     Does::close_producer,
+     Right::append,
+     "Closes a producer that is no longer needed.",
+     {{kKey.name, kKey.form, kKey.what, true}, {kEpoch.name, kEpoch.form, kEpoch.what, true}},
+     "-X DELETE 'URL/v1/producers/7?epoch=1&key=KEY'"},
     {"GET",
      "/v1/cursors",
      Does::cursors,
@@ -90,14 +111,15 @@ const std::vector<Route> kRoutes{
      {{"lsn", Form::lsn, "the next record to be read", true},
       {"advance", Form::flag, "never back, and the hold stays as it is: for a reader that has come so far"},
       {"hold", Form::flag, "keep all records from there on"},
-      {"hold_max", Form::size, "the hold ends where it keeps more than this"}},
+      {"hold_max", Form::size, "the hold ends where it keeps more than this"},
+      kPrecondition},
      "-X PUT 'URL/v1/cursors/reader?lsn=1'"},
     {"DELETE",
      "/v1/cursors/NAME",
      Does::delete_cursor,
      Right::read,
      "Forgets it.",
-     {},
+     {kPrecondition},
      "-X DELETE URL/v1/cursors/reader"},
     {"GET",
      "/v1/retention",
@@ -222,9 +244,11 @@ std::optional<Error> fault_in(Form form, std::string& value) {
         case Form::format: return one_of(kFormats);
         case Form::data: return one_of(kData);
         case Form::name:
-            if (conf::valid_name(value) && !is_number(value)) return std::nullopt;  // that would be an id
-            return needs(
-                "is a name of letters, digits, `.`, `_` and `-`, of 63 at most, and not just a number");
+            if (!value.empty() && value.size() <= kNameBytesMax) return std::nullopt;
+            return needs("must have 1 to 128 bytes");
+        case Form::opaque:
+            if (!value.empty()) return std::nullopt;
+            return needs("must not be empty");
     }
     return std::nullopt;
 }

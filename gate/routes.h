@@ -20,6 +20,7 @@ enum class Does : uint8_t {
     record,
     open_producer,
     producer,
+    close_producer,
     cursors,
     cursor,
     set_cursor,
@@ -36,7 +37,7 @@ enum class Does : uint8_t {
 };
 
 /// How a parameter's value is written.
-enum class Form : uint8_t { lsn, number, place, duration, size, flag, framing, format, data, name };
+enum class Form : uint8_t { lsn, number, place, duration, size, flag, framing, format, data, name, opaque };
 
 struct Parameter {
     std::string_view name;
@@ -60,6 +61,7 @@ std::span<const Route> routes();
 struct Call {
     const Route* route = nullptr;
     Rights rights = Rights::all();  // of who asks
+    std::string caller = {};        // the authenticated caller's name; empty without TLS
     std::string item;               // what stands in the path's last part, if any value may
     std::map<std::string, std::string, std::less<>> given;
 
@@ -78,7 +80,8 @@ struct Problem {
     std::vector<std::pair<std::string, uint64_t>> numbers = {};
     std::string resolve = {};  // the request that says what became of it
     int retry_after_s = 0;
-    std::string allow = {};  // methods, with 405
+    std::string allow = {};                                       // methods, with 405
+    std::vector<std::pair<std::string, std::string>> texts = {};  // like `numbers`, for string values
 };
 
 /// `target`: path and query as they came. Nothing: `into` is filled.

@@ -113,7 +113,8 @@ class ExactlyOnce(unittest.TestCase):
                 if sequence % 50 == 0:
                     leader = cluster.wait_leader()
                     self.kill_soon(lambda name=leader: cluster.kill(name))
-                path = f"/v1/records?producer={producer['id']}&epoch={producer['epoch']}&sequence={sequence}"
+                path = (f"/v1/records?producer={producer['id']}&key={producer['key']}&epoch={producer['epoch']}"
+                        f"&sequence={sequence}")
 
                 def sent():
                     nonlocal attempts
@@ -166,7 +167,11 @@ class BadInput(unittest.TestCase):
         self.refused(405, "bad_input", "DELETE", "/v1/records")
         self.assertEqual(self.refused(412, "condition_failed", "POST", "/v1/records?expect_lsn=9", "x")["next_lsn"], 2)
         self.assertEqual(self.refused(416, "beyond_end", "GET", "/v1/records/9")["last_lsn"], 1)
-        self.refused(409, "expired", "POST", "/v1/records?producer=999&epoch=1&sequence=1", "x")
+        _, producer = self.gate.json("POST", "/v1/producers")
+        key = f"epoch=1&key={producer['key']}"
+        self.assertEqual(self.gate.ask("DELETE", f"/v1/producers/{producer['id']}?{key}")[0], 204)
+        self.refused(409, "expired", "POST", f"/v1/records?producer={producer['id']}&{key}&sequence=1", "x")
+        self.refused(415, "unsupported_header", "POST", "/v1/records", "x", {"Content-Encoding": "gzip"})
         self.refused(409, "wrong_cluster", "GET", "/v1/records",
                      headers={"Accept": "text/event-stream", "Last-Event-ID": "00000000-1"})
         self.refused(421, "denied", "GET", "/v1/records", headers={"Host": "example.org"})
@@ -186,6 +191,13 @@ class BadInput(unittest.TestCase):
                              (400, b"GET / HTTP/1.1\r\nConnection: close\r\n\r\n")):
             answer = self.gate.raw(data)
             self.assertEqual(answer.split()[1], str(status).encode(), answer)
+
+    def test_a_connection_with_an_unread_body_is_not_reused(self):
+        smuggled = b"POST /v1/records HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1\r\nConnection: close\r\n\r\nx"
+        head = b"POST /v1/unknown HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n" % len(smuggled)
+        response = self.gate.raw(head + smuggled)
+        self.assertEqual(response.count(b"HTTP/1.1 "), 1, response)
+        self.assertIn(b"Connection: close", response)
 
     def test_trimmed_records_are_gone(self):
         with Cluster(1) as cluster:

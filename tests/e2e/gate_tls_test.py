@@ -83,6 +83,21 @@ class Visitors(unittest.TestCase):
         self.assertEqual(self.status("/v1/records/1", *reader, "-H", "Origin: https://example.org"), 403)
         self.assertEqual(self.status("/v1/cursors/reader?lsn=1&hold", "-X", "PUT", *reader), 403)
 
+    def test_a_consumer_advances_its_own_held_cursor(self):
+        with Cluster(1, flags=["--tls"]) as cluster:
+            site = Site(cluster)
+            cluster.run("append", "one", "two")
+            cluster.run("cursor", "set", "audit", 1, "--hold")
+            owner, other = bearer(site.token("audit", "read")), bearer(site.token("other", "read"))
+            status, body = site.curl("/v1/cursors/audit?lsn=3&advance", "-X", "PUT", *other)
+            self.assertEqual(status, 403)
+            self.assertIn("client other may only read", body)
+            self.assertEqual(site.curl("/v1/cursors/audit?lsn=2&advance", "-X", "PUT", *owner)[0], 204)
+            self.assertEqual(site.curl("/v1/cursors/audit?lsn=1", "-X", "PUT", *owner)[0], 403)
+            self.assertEqual(site.curl("/v1/cursors/audit", "-X", "DELETE", *owner)[0], 403)
+            cursor = json.loads(site.curl("/v1/cursors/audit", *owner)[1])
+            self.assertEqual((cursor["lsn"], cursor["hold"]), (2, True))
+
     def test_a_token_works_until_it_is_revoked(self):
         token = self.site.token("alice", "read")
         self.assertEqual(self.status("/metrics", *bearer(token)), 200)

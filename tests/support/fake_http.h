@@ -24,6 +24,15 @@ struct FakeAnswer {
             if (called == name) return value;
         return {};
     }
+    /// Returns the first string or number with this key in the JSON body, or an empty string.
+    std::string value(const std::string& key) const {
+        size_t at = body.find('"' + key + "\":");
+        if (at == std::string::npos) return {};
+        at += key.size() + 3;
+        const bool is_string = body[at] == '"';
+        at += is_string;
+        return body.substr(at, body.find_first_of(is_string ? "\"" : ",}", at) - at);
+    }
     bool over() const { return ended || cut; }
 };
 

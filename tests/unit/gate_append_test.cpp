@@ -7,6 +7,13 @@ namespace {
 using proto::AppendCode;
 using Strings = std::vector<std::string>;
 
+/// Returns three lines, of which no two fit in one batch.
+std::string three_batches() {
+    std::string body;
+    for (char c : {'a', 'b', 'c'}) body += std::string(700'000, c) + "\n";
+    return body;
+}
+
 TEST_F(GateTest, ABodyIsARecordWhateverItHas) {
     const std::string bytes("a\nb\0\xff", 5);
     const auto& done = post("/v1/records", bytes);
@@ -51,7 +58,7 @@ TEST_F(GateTest, ManyRecordsAreOneBatch) {
 
 // An epoch that was cut to 32 bits got past the fence; and a job with an empty file could never go on.
 TEST_F(GateTest, NumbersAreWhatTheyAre) {
-    const std::string number = "&producer=1&sequence=1&epoch=";
+    const std::string number = open_producer() + "&producer=1&sequence=1&epoch=";
     EXPECT_EQ(post("/v1/records?format=lines" + number + "4294967297", "a").status, 400);
     EXPECT_EQ(post("/v1/records?format=lines" + number + "1", "").status, 400);
     EXPECT_EQ(get("/v1/producers/nobody?sequence=1").status, 404);
@@ -94,27 +101,157 @@ TEST_F(GateTest, ARecordOverTheLimitIsNamed) {
     std::string body;
     for (int i = 0; i < 30; ++i) body += std::string(50'000, 'a') + "\n";
     const auto& late = whole(http.ask("POST", "/v1/records?format=lines", body + large, {}, 64 << 10));
-    EXPECT_EQ(late.status, 413);
+    EXPECT_EQ(late.status, 422);
+    EXPECT_EQ(late.value("cause"), "too_large");
     EXPECT_TRUE(has(late, "\"committed\":" + std::to_string(cluster.log().records().size()))) << late.body;
     EXPECT_GT(cluster.log().records().size(), 0u);
 }
 
-// A client goes on behind those that are said to be committed: what landed after the gap isn't one of them.
-TEST_F(GateTest, WhatLandedBehindARefusedBatchCountsApart) {
+TEST_F(GateTest, NoBatchIsCommittedAfterARefusedOne) {
     cluster.member(1).script = {AppendCode::committed, AppendCode::too_large};
-    std::string body;
-    for (char c : {'a', 'b', 'c'}) body += std::string(700'000, c) + "\n";
-    const auto& done = post("/v1/records?format=lines", body);
-    EXPECT_EQ(done.status, 413);
-    EXPECT_EQ(cluster.log().records().size(), 2u);
-    EXPECT_TRUE(has(done, "\"committed\":1,\"last_lsn\":1,\"committed_after\":1")) << done.body;
+    const auto& done = post("/v1/records?format=lines", three_batches());
+    EXPECT_EQ(done.status, 422);
+    EXPECT_EQ(done.value("committed"), "1");
+    cluster.run_for(seconds(10));
+    EXPECT_EQ(cluster.log().records().size(), 1u);
 }
 
-// In the paths of the others it would be an id, and maybe another producer's.
-TEST_F(GateTest, AProducersNameIsNoNumber) {
-    EXPECT_EQ(post("/v1/producers?name=2024", "").status, 400);
-    EXPECT_EQ(post("/v1/producers?name=job-2024", "").status, 200);
-    cluster.log().open_producer("2024", 0);  // by another program
+TEST_F(GateTest, APartlyCommittedBodyGetsNoRetryableStatus) {
+    cluster.member(1).script.assign(1000, AppendCode::disk_full);
+    cluster.member(1).script[0] = AppendCode::committed;
+    const auto& done = post("/v1/records?format=lines", three_batches());
+    EXPECT_EQ(done.status, 422);
+    EXPECT_EQ(done.value("cause"), "disk_full");
+    EXPECT_EQ(done.field("Retry-After"), "");
+}
+
+TEST_F(GateTest, ABusyClusterOnlyDelaysAnUpload) {
+    cluster.member(1).script.assign(80, AppendCode::busy);  // lasts for several timeouts
+    cluster.member(1).script[0] = AppendCode::committed;
+    const Instant start = cluster.now();
+    const auto& done = post("/v1/records?format=lines", three_batches());
+    EXPECT_EQ(done.value("batches"), "3") << done.body;
+    EXPECT_GT(cluster.now() - start, seconds(10));
+    std::string order;
+    for (const std::string& record : cluster.log().records()) order += record[0];
+    EXPECT_EQ(order, "abc");
+}
+
+TEST_F(GateTest, ManyUploadsAreSlowedDownAndDoNotBlockSmallAppends) {
+    ASSERT_EQ(post("/v1/records", "first").status, 200);
+    cluster.member(1).hold = true;
+    std::vector<io::HttpId> uploads;
+    for (int i = 0; i < 34; ++i)
+        uploads.push_back(http.ask("POST", "/v1/records?format=lines", three_batches()));
+    run_until([] { return false; }, milliseconds(100));
+    const io::HttpId late = http.ask("POST", "/v1/records?format=length", std::string(100'000, '\xff'));
+    http.ask("POST", "/v1/records", "small");
+    run_until([] { return false; }, milliseconds(100));
+    EXPECT_EQ(cluster.log().records().back(), "small");
+    EXPECT_FALSE(answer(late).over()) << "the gateway read a body while it was backlogged";
+    cluster.release(1);
+    for (io::HttpId id : uploads) EXPECT_EQ(whole(id).status, 200) << answer(id).body;
+    EXPECT_EQ(whole(late).status, 413);
+}
+
+TEST_F(GateTest, AnUnknownOutcomeTakesPrecedenceOverBadInput) {
+    ASSERT_EQ(post("/v1/records", "first").status, 200);
+    cluster.member(1).answers_left = 1;
+    const std::string body("\0\0\0\1a\0\0\0\1b\0\0\0\1c\xff\xff\xff\xff!", 20);
+    const auto& unknown =
+        whole(http.ask("POST", "/v1/records?format=length", body, {{"transfer-encoding", "chunked"}}, 5));
+    ASSERT_EQ(unknown.status, 424) << unknown.body;
+    EXPECT_EQ(unknown.value("committed"), "1");
+    EXPECT_EQ(unknown.value("unknown"), "2");
+    start();
+    EXPECT_EQ(resolve(unknown).value("committed"), "3");
+    EXPECT_EQ(cluster.log().records(), (Strings{"first", "a", "b", "c"}));
+}
+
+TEST_F(GateTest, AStoppingGatewayReportsWhatItCommitted) {
+    ASSERT_EQ(post("/v1/records", "first").status, 200);
+    cluster.latency = milliseconds(100);
+    const io::HttpId id = http.ask("POST", "/v1/records?format=lines", std::string(1000, '\n'),
+                                   {{"transfer-encoding", "chunked"}}, 1);
+    gate->end_turn(cluster.now());
+    gate->stop();
+    run_until([&] { return answer(id).begun || gate->stopped(cluster.now()); });
+    EXPECT_EQ(answer(id).status, 422);
+    EXPECT_EQ(answer(id).value("committed"), std::to_string(cluster.log().records().size() - 1));
+}
+
+TEST_F(GateTest, AnAtomicOrNumberedBodyIsNeverSplit) {
+    const std::string numbered = "&producer=1&epoch=1&sequence=1" + open_producer();
+    for (const std::string& query : {numbered, std::string("&atomic")}) {
+        const std::string target = "/v1/records?format=lines" + query;
+        EXPECT_EQ(post(target, std::string(300'000, '\n')).status, 413);
+        const uint32_t before = cluster.member(1).appends;
+        EXPECT_EQ(whole(http.ask("POST", target, "a\nb\n", {{"transfer-encoding", "chunked"}}, 2)).status,
+                  200);
+        EXPECT_EQ(cluster.member(1).appends, before + 1);
+    }
+    EXPECT_EQ(cluster.log().records(), (Strings{"a", "b", "a", "b"}));
+}
+
+TEST_F(GateTest, HeadersThatWouldBeIgnoredAreRejected) {
+    const auto status = [&](io::HttpFields fields) {
+        return whole(http.ask("POST", "/v1/records?format=lines", "a", std::move(fields))).status;
+    };
+    EXPECT_EQ(status({{"content-encoding", "gzip"}}), 415);
+    EXPECT_EQ(status({{"content-encoding", "identity"}, {"content-encoding", "br"}}), 415);
+    EXPECT_EQ(status({{"transfer-encoding", "chunked"}, {"transfer-encoding", "gzip"}}), 415);
+    for (const char* type :
+         {"Multipart/form-data; boundary=x", "application/gzip", "text/plain; charset=UTF-16"})
+        EXPECT_EQ(status({{"content-type", type}}), 415) << type;
+    for (const char* name : {"idempotency-key", "content-range", "if-match", "if-none-match"})
+        EXPECT_EQ(status({{name, "x"}}), 400) << name;
+    EXPECT_EQ(whole(http.ask("DELETE", "/v1/cursors/c", {}, {{"if-match", "x"}})).status, 400);
+    EXPECT_EQ(post("/v1/producers", "name=job").status, 400);
+    EXPECT_TRUE(cluster.log().records().empty());
+    EXPECT_EQ(status({{"content-encoding", "Identity"}, {"content-type", "text/plain"}}), 200);
+}
+
+TEST_F(GateTest, FailingConditionsDoNotDelayOtherAppends) {
+    ASSERT_EQ(post("/v1/records?expect_lsn=1", "first").status, 200);
+    ASSERT_EQ(post("/v1/records", "second").status, 200);
+    std::vector<io::HttpId> failing;
+    for (int i = 0; i < 800; ++i)
+        failing.push_back(
+            http.ask("POST", "/v1/records?expect_lsn=" + std::to_string(i % 2 == 0 ? 1 : 1000 + i), "x"));
+    const Instant start = cluster.now();
+    EXPECT_EQ(post("/v1/records?expect_lsn=3", "conditional").status, 200);
+    EXPECT_LT(cluster.now() - start, cluster.latency * 20);
+    for (io::HttpId id : failing) EXPECT_EQ(whole(id).status, 412);
+    EXPECT_EQ(cluster.log().records().size(), 3u);
+}
+
+TEST_F(GateTest, AProducerCannotBeUsedWithoutItsKey) {
+    ASSERT_EQ(post("/v1/records", "from producer 1, the gateway's own").status, 200);
+    const std::string key = open_producer("");
+    EXPECT_EQ(post("/v1/records?producer=1&epoch=1&sequence=2", "x").status, 400);
+    EXPECT_EQ(post("/v1/records?producer=1&epoch=1&sequence=2" + key, "x").status, 403);
+    EXPECT_EQ(post("/v1/producers?name=mine&id=1", "").status, 400);
+    EXPECT_EQ(post("/v1/producers?id=1&epoch=1" + key, "").status, 403);
+    EXPECT_EQ(whole(http.ask("DELETE", "/v1/producers/1?epoch=1" + key)).status, 403);
+    EXPECT_EQ(get("/v1/producers/1?receipt=" + key.substr(5) + ".0.2.1").status, 403);
+    EXPECT_EQ(get("/v1/producers/1?sequence=2").value("outcome"), "open");
+    EXPECT_EQ(get("/v1/producers/1").value("epoch"), "1");
+}
+
+TEST_F(GateTest, AKeyIsRefusedByARestoredCluster) {
+    const std::string key = open_producer();
+    for (uint64_t id : {1, 2, 3}) cluster.member(id).cluster = {UINT64_MAX, 1};
+    start();
+    EXPECT_EQ(post("/v1/records?producer=1&epoch=1&sequence=1" + key, "x").value("code"), "wrong_cluster");
+    EXPECT_EQ(post("/v1/producers?id=1&epoch=1" + key, "").value("code"), "wrong_cluster");
+}
+
+TEST_F(GateTest, ProducerNamesFollowTheRulesOfTheMembers) {
+    EXPECT_EQ(post("/v1/producers?name=a%20b%2F%C3%BC", "").status, 200);
+    EXPECT_EQ(get("/v1/producers/a%20b%2F%C3%BC").status, 200);
+    EXPECT_EQ(post("/v1/producers?name=" + std::string(128, 'n'), "").status, 200);
+    EXPECT_EQ(post("/v1/producers?name=" + std::string(129, 'n'), "").status, 400);
+    EXPECT_EQ(post("/v1/producers?name=2024", "").status, 200);
     EXPECT_TRUE(has(get("/v1/producers/2024"), "\"name\":\"2024\""));
     EXPECT_EQ(get("/v1/producers/2024?sequence=1").status, 409);
     EXPECT_TRUE(has(get("/v1/producers/2025?sequence=1"), "\"outcome\":\"forgotten\""));
@@ -154,7 +291,7 @@ TEST_F(GateTest, AFullDiskHasItsOwnStatus) {
     EXPECT_EQ(post("/v1/records", "a").status, 507);
     cluster.member(1).script.assign(1000, AppendCode::busy);
     EXPECT_EQ(post("/v1/records", "a").status, 429);
-    const std::string numbered = "/v1/records?producer=9&epoch=1&sequence=1";
+    const std::string numbered = "/v1/records?producer=2&epoch=1&sequence=1" + open_producer();
     cluster.member(1).script.assign(1000, AppendCode::disk_full);
     EXPECT_EQ(post(numbered, "a").status, 507);
 }
@@ -167,28 +304,22 @@ TEST_F(GateTest, AnUnknownOutcomeCanBeResolved) {
     ASSERT_TRUE(run_until([&] { return cluster.log().records().size() == 2; }));
     for (uint64_t id : {1, 2, 3}) cluster.member(id).deaf_to_requests = true;
     const auto& unknown = whole(doubted);
-    ASSERT_EQ(unknown.status, 504);
-    const size_t at = unknown.body.find("GET /v1/producers/");
-    ASSERT_NE(at, std::string::npos) << unknown.body;
-    const std::string resolve =
-        unknown.body.substr(at + 4, unknown.body.find_first_of("\" ", at + 4) - at - 4);
+    ASSERT_EQ(unknown.status, 424);
     cluster.member(1).answers_left = UINT32_MAX;
     for (uint64_t id : {1, 2, 3}) cluster.member(id).deaf_to_requests = false;
     ASSERT_EQ(post("/v1/records", "later").status, 200);
-    const auto& found = get(resolve);
-    EXPECT_TRUE(has(found, "\"outcome\":\"committed\",\"first_lsn\":2,")) << found.body;
+    const auto& found = resolve(unknown);
+    EXPECT_TRUE(has(found, "\"outcome\":\"committed\",\"committed\":1,\"last_lsn\":2")) << found.body;
 }
 
 TEST_F(GateTest, ANumberIsNeverGivenToAnotherBatch) {
     ASSERT_EQ(post("/v1/records", "first").status, 200);
     for (uint64_t id : {1, 2, 3}) cluster.member(id).mute = true;
     const auto& unknown = post("/v1/records", "lost");
-    ASSERT_EQ(unknown.status, 504) << unknown.body;
-    const size_t at = unknown.body.find("GET /v1/producers/") + 4;
-    const std::string resolve = unknown.body.substr(at, unknown.body.find_first_of("\" ", at) - at);
+    ASSERT_EQ(unknown.status, 424) << unknown.body;
     for (uint64_t id : {1, 2, 3}) cluster.member(id).mute = false;
     ASSERT_EQ(post("/v1/records", "later").status, 200);
-    const auto& found = get(resolve);
+    const auto& found = resolve(unknown);
     EXPECT_TRUE(has(found, "\"outcome\":\"never\"")) << found.body;
 }
 
@@ -196,8 +327,7 @@ TEST_F(GateTest, ANumberIsNeverGivenToAnotherBatch) {
 TEST_F(GateTest, ANumberedBatchLandsOnceThroughAnyGate) {
     const auto& opened = post("/v1/producers?name=job", "");
     ASSERT_EQ(opened.status, 200) << opened.body;
-    const std::string id = opened.body.substr(
-        opened.body.find("\"id\":") + 5, opened.body.find(",\"name\"") - opened.body.find("\"id\":") - 5);
+    const std::string id = opened.value("id") + "&key=" + opened.value("key");
     const std::string first = "/v1/records?producer=" + id + "&epoch=1&sequence=1";
     EXPECT_FALSE(has(post(first, "a"), "repeated"));
     start();
@@ -220,9 +350,9 @@ TEST_F(GateTest, ANumberedBatchLandsOnceThroughAnyGate) {
 
 // A client that comes back took the name from the one that goes on in its place.
 TEST_F(GateTest, AnEpochThatIsNotTheNewestOpensNothing) {
-    post("/v1/producers?name=job", "");
-    post("/v1/records?producer=1&epoch=1&sequence=1", "a");
-    const std::string again = "/v1/producers?name=job&id=1&epoch=";
+    const std::string key = open_producer();
+    post("/v1/records?producer=1&epoch=1&sequence=1" + key, "a");
+    const std::string again = "/v1/producers?id=1" + key + "&epoch=";
     EXPECT_TRUE(has(post(again + "1", ""), "\"epoch\":2,"));
     for (const char* old : {"1", "4294967298"}) {
         const auto& fenced = post(again + old, "");
@@ -245,15 +375,15 @@ TEST_F(GateTest, AChangeWithoutAnswerIsInDoubt) {
 
 // A leader that dies with a batch is the case that numbers are for.
 TEST_F(GateTest, ANumberedBatchSurvivesAChangeOfLeader) {
-    post("/v1/producers?name=job", "");
+    const std::string key = open_producer();
     cluster.member(1).answers_left = 0;
-    const io::HttpId id = http.ask("POST", "/v1/records?producer=1&epoch=1&sequence=1", "a");
+    const io::HttpId id = http.ask("POST", "/v1/records?producer=1&epoch=1&sequence=1" + key, "a");
     ASSERT_TRUE(run_until([&] { return cluster.log().records().size() == 1; }));
     cluster.cut(1);
     cluster.set_leader(2);
     const auto& done = whole(id);
     EXPECT_EQ(done.status, 200) << done.body;
-    EXPECT_TRUE(has(done, "\"repeated\":true"));
+    EXPECT_FALSE(has(done, "repeated")) << "the caller sent only one request";
     EXPECT_EQ(cluster.log().records(), Strings{"a"});
 }
 

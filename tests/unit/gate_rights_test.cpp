@@ -37,6 +37,7 @@ const struct {
     {"GET", "/v1/records/1", "r+*"},
     {"POST", "/v1/producers?name=job", "a+*"},
     {"GET", "/v1/producers/job", "a+*"},
+    {"DELETE", "/v1/producers/7?epoch=1&key=k", "a+*"},
     {"GET", "/v1/cursors", "r+*"},
     {"GET", "/v1/cursors/c", "r+*"},
     {"PUT", "/v1/cursors/c?lsn=1", "r+*"},
@@ -152,6 +153,18 @@ TEST_F(GuardedGate, ARevokedTokenEndsItsStreams) {
     gate->take_tokens(conf::Tokens());
     EXPECT_TRUE(answer(stream).cut);
     EXPECT_EQ(whole(ask_by_token("/v1/cursors")).status, 401);
+}
+
+TEST_F(GuardedGate, ATokenThatIsReplacedUnderItsNameLosesItsStreams) {
+    const conf::Tokens other_secret{{"alice", {.read = true}, conf::hash_of_token("raftd_other")}};
+    const conf::Tokens other_rights{{"alice", {.append = true}, conf::hash_of_token(kToken)}};
+    for (const conf::Tokens& replacement : {other_secret, other_rights}) {
+        gate->take_tokens(tokens);
+        const io::HttpId stream = ask_by_token("/v1/records?from=first&follow");
+        ASSERT_TRUE(run_until([&] { return answer(stream).begun; }));
+        gate->take_tokens(replacement);
+        EXPECT_TRUE(answer(stream).cut);
+    }
 }
 
 // Half a file says nothing about who was let in before.

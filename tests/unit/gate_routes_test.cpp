@@ -46,7 +46,7 @@ TEST(Routes, ValuesHaveTheirForms) {
     for (const char* good :
          {"count=1", "from=-2h", "follow=1", "follow=false", "max_lag=500ms", "", "&&", "last=5"})
         EXPECT_EQ(outcome("GET", std::string("/v1/records?") + good), "/v1/records") << good;
-    EXPECT_TRUE(outcome("POST", "/v1/producers").starts_with("400 name is missing"));
+    EXPECT_TRUE(outcome("PUT", "/v1/cursors/c").starts_with("400 lsn is missing"));
 }
 
 // A page elsewhere, or a name that suddenly leads to this machine, must not reach the log.

@@ -49,6 +49,16 @@ struct GateTest : ::testing::Test {
     static bool has(const fakes::FakeAnswer& answer, const std::string& text) {
         return answer.body.find(text) != std::string::npos;
     }
+    /// Opens a producer and returns its `key` parameter, starting with `&`.
+    std::string open_producer(const std::string& query = "?name=job") {
+        return "&key=" + post("/v1/producers" + query, "").value("key");
+    }
+    /// Sends the request in the `resolve` field of `response`.
+    const fakes::FakeAnswer& resolve(const fakes::FakeAnswer& response) {
+        const std::string request = response.value("resolve");
+        const size_t space = request.find(' ');
+        return whole(http.ask(request.substr(0, space), request.substr(space + 1)));
+    }
 
     fakes::FakeCluster cluster{3};
     fakes::FakeHttp http;

@@ -1,5 +1,7 @@
 // The gate between real members and its own clients, in the simulator: leaders die, connections break, and so
 // does the gate itself, while clients do what docs/http.md tells them.
+#include <sstream>
+
 #include "gate/gate.h"
 #include "tests/support/fake_http.h"
 #include "tests/support/sim_fixture.h"
@@ -22,10 +24,13 @@ public:
         machine_.io().clock.wake_at(machine_.io().clock.now());
     }
     void handle(io::Event& event) override { gate_->handle(event); }
-    void end_turn(Instant now) override { gate_->end_turn(now); }
+    void end_turn(Instant now) override {
+        do gate_->end_turn(now);
+        while (http_.ready());
+    }
     io::HttpId ask(const std::string& method, const std::string& target, const std::string& body = {},
-                   io::HttpFields fields = {}) {
-        const io::HttpId id = http_.ask(method, target, body, std::move(fields));
+                   io::HttpFields fields = {}, size_t piece = SIZE_MAX) {
+        const io::HttpId id = http_.ask(method, target, body, std::move(fields), piece);
         machine_.io().clock.wake_at(machine_.io().clock.now());
         return id;
     }
@@ -40,6 +45,8 @@ private:
     std::unique_ptr<gate::Gate> gate_;
 };
 
+constexpr uint32_t kGatewayHost = 180;
+
 struct SimGate : SimFixture {
     explicit SimGate(uint64_t seed) : SimFixture(seed), random(seed * 31) {
         start_all();
@@ -47,10 +54,11 @@ struct SimGate : SimFixture {
     }
     void restart_gate() {
         gate.reset();
-        gate = std::make_unique<GateProcess>(*this, 180, ++lives);
+        gate = std::make_unique<GateProcess>(*this, kGatewayHost, ++lives);
     }
     /// Sends it until it is answered with 200. Whatever runs may end meanwhile.
-    std::string insist(const std::string& method, const std::string& target, const std::string& body = {}) {
+    fakes::FakeAnswer insist(const std::string& method, const std::string& target,
+                             const std::string& body = {}) {
         for (int attempt = 0; attempt < 200; ++attempt) {
             const io::HttpId id = gate->ask(method, target, body);
             const Instant patience = kernel.now() + milliseconds(static_cast<int64_t>(random.below(8000)));
@@ -59,7 +67,7 @@ struct SimGate : SimFixture {
                 restart_gate();
                 ++kills;
             } else if (gate->answer(id).status == 200) {
-                return gate->answer(id).body;
+                return gate->answer(id);
             } else {
                 const int status = gate->answer(id).status;
                 EXPECT_TRUE(status == 429 || status == 503 || status == 504) << gate->answer(id).body;
@@ -80,6 +88,35 @@ struct SimGate : SimFixture {
             isolate(leads, false);
         }
     }
+    /// Sends one request and waits for its response.
+    fakes::FakeAnswer request(const std::string& method, const std::string& target) {
+        const io::HttpId id = gate->ask(method, target);
+        until([&] { return gate->answer(id).over(); });
+        return gate->answer(id);
+    }
+    /// Blocks or unblocks the members' responses to the gateway.
+    void block_responses(bool is_blocked) {
+        for (uint32_t member = 1; member <= cluster.count(); ++member)
+            network.cut(member, kGatewayHost, is_blocked);
+    }
+    /// Injects one fault, which often lasts longer than the gateway's timeout, and heals it.
+    void inject_outage() {
+        const uint64_t kind = random.below(5);
+        if (kind == 0) return hurt();
+        const Duration duration = milliseconds(3000 + static_cast<int64_t>(random.below(6000)));
+        for (const bool is_active : {true, false}) {
+            if (kind == 1) block_responses(is_active);
+            for (uint32_t member = 1; member <= cluster.count(); ++member) {
+                if (kind == 2) network.cut(kGatewayHost, member, is_active);
+                if (kind == 3) isolate(member, is_active);
+                if (kind == 4 && is_active && cluster.up(member)) {
+                    cluster.kill(member);
+                    cluster.start_in(member, duration);
+                }
+            }
+            if (is_active) run_for(duration);
+        }
+    }
 
     Random random;
     std::unique_ptr<GateProcess> gate;
@@ -92,22 +129,137 @@ TEST(GateInSimulation, NumberedBatchesLandOnce) {
     uint32_t kills = 0;
     for (uint64_t seed = 1; seed <= 6; ++seed) {
         SimGate world(seed);
-        const std::string opened = world.insist("POST", "/v1/producers?name=job");
-        const size_t id = opened.find("\"id\":") + 5, epoch = opened.find("\"epoch\":") + 8;
-        const std::string batch = "/v1/records?producer=" + opened.substr(id, opened.find(',', id) - id) +
-                                  "&epoch=" + opened.substr(epoch, opened.find(',', epoch) - epoch) +
+        const fakes::FakeAnswer opened = world.insist("POST", "/v1/producers?name=job");
+        const std::string batch = "/v1/records?producer=" + opened.value("id") +
+                                  "&key=" + opened.value("key") + "&epoch=" + opened.value("epoch") +
                                   "&sequence=";
         std::string wanted;
         for (int i = 1; i <= 40; ++i) {
             if (world.random.below(5) == 0) world.hurt();
-            const std::string done = world.insist("POST", batch + std::to_string(i), std::to_string(i));
+            const std::string done = world.insist("POST", batch + std::to_string(i), std::to_string(i)).body;
             EXPECT_NE(done.find("\"count\":1,"), std::string::npos) << done;
             wanted += std::to_string(i) + "\n";
         }
-        EXPECT_EQ(world.insist("GET", "/v1/records?from=first&format=lines"), wanted) << "seed " << seed;
+        EXPECT_EQ(world.insist("GET", "/v1/records?from=first&format=lines").body, wanted) << "seed " << seed;
         kills += world.kills;
     }
     EXPECT_GT(kills, 5u);  // or the test proves little
+}
+
+struct GatewayUpload {
+    std::string name;
+    uint64_t records = 0;
+    io::HttpId id{};
+    fakes::FakeAnswer response = {};
+    uint64_t claimed = 0;  // the number of committed records according to the gateway
+};
+
+/// Starts a chunked upload that becomes many batches. Some have a condition, and some end in an invalid
+/// record.
+GatewayUpload start_upload(SimGate& world, const std::string& name) {
+    GatewayUpload upload{name, 1 + world.random.below(120)};
+    std::string body, target = "/v1/records?format=length";
+    for (uint64_t i = 0; i < upload.records; ++i) {
+        const std::string record = name + ":" + std::to_string(i);
+        body += std::string(3, '\0') + static_cast<char>(record.size()) + record;
+    }
+    if (world.random.chance(0.3)) body += "\xff\xff\xff\xff";
+    if (world.random.chance(0.2))
+        target += "&expect_lsn=" + std::to_string(raw(world.cluster.truth().committed_lsn_end()));
+    upload.id =
+        world.gate->ask("POST", target, body, {{"transfer-encoding", "chunked"}}, 8 + world.random.below(40));
+    return upload;
+}
+
+// The status and at most one follow-up request tell exactly which records of a body are ever committed.
+TEST(GateInSimulation, EveryResponseIsTruthful) {
+    std::map<std::string, int> seen;
+    for (uint64_t seed = 1; seed <= 8; ++seed) {
+        SimGate world(seed);
+        std::vector<GatewayUpload> uploads;
+        for (int round = 0; round < 10; ++round) {
+            const size_t first = uploads.size();
+            for (int i = 0; i < 5; ++i) {
+                uploads.push_back(start_upload(world, std::to_string(uploads.size())));
+                world.run_for(microseconds(static_cast<int64_t>(world.random.below(3000))));
+            }
+            world.inject_outage();
+            const std::span<GatewayUpload> started = std::span(uploads).subspan(first);
+            for (GatewayUpload& upload : started) {
+                world.until([&] { return world.gate->answer(upload.id).over(); });
+                upload.response = world.gate->answer(upload.id);
+            }
+            if (world.random.chance(0.3)) world.restart_gate();
+            for (GatewayUpload& upload : started) {
+                const fakes::FakeAnswer& response = upload.response;
+                ++seen[std::to_string(response.status)];
+                if (response.status == 200) upload.claimed = upload.records;
+                if (response.status == 422) upload.claimed = std::stoull(response.value("committed"));
+                if (response.status != 424) continue;
+                const fakes::FakeAnswer resolved = world.insist("GET", response.value("resolve").substr(4));
+                ++seen[resolved.value("outcome")];
+                upload.claimed = std::stoull(resolved.value("committed"));
+            }
+            world.insist("GET", "/v1/retention");
+        }
+        world.run_for(seconds(20));  // Delayed batches get their chance.
+        std::map<std::string, uint64_t> committed;
+        std::istringstream log(world.insist("GET", "/v1/records?from=first&format=lines").body);
+        for (std::string record; std::getline(log, record);) {
+            const std::string name = record.substr(0, record.find(':'));
+            ASSERT_EQ(record, name + ":" + std::to_string(committed[name]++)) << "seed " << seed;
+        }
+        for (const GatewayUpload& upload : uploads)
+            EXPECT_EQ(committed[upload.name], upload.claimed)
+                << "seed " << seed << ": " << upload.response.body;
+    }
+    for (const char* result : {"200", "412", "422", "424", "503", "committed", "partial", "never"})
+        EXPECT_GT(seen[result], 0) << "no upload had the result " << result;
+}
+
+TEST(GateInSimulation, APreconditionExpiresWithAChangeOrATerm) {
+    SimGate world(1);
+    const std::pair<std::string, std::string> changes[] = {{"PUT", "/v1/cursors/c?lsn=1&"},
+                                                           {"PUT", "/v1/cursors/c?lsn=1&advance&"},
+                                                           {"DELETE", "/v1/cursors/c?"},
+                                                           {"POST", "/v1/producers?name=job&"}};
+    for (const auto& change : changes) {
+        const auto send = [&](const std::string& precondition) {
+            return world.request(change.first, change.second + "precondition=" + precondition);
+        };
+        const std::string delayed = send("new").value("precondition"),
+                          used = send("new").value("precondition");
+        EXPECT_LT(send(used).status, 300) << change.second;
+        EXPECT_EQ(send(used).value("code"), "precondition_expired");
+        EXPECT_EQ(send(delayed).value("code"), "superseded");
+    }
+    const std::string target = "/v1/cursors/other?lsn=1&precondition=";
+    const std::string of_old_term = world.request("PUT", target + "new").value("precondition");
+    const uint32_t old_leader = world.leader();
+    world.cluster.kill(old_leader);
+    world.until([&] { return world.leader() != 0 && world.leader() != old_leader; });
+    world.insist("GET", "/v1/retention");
+    for (int i = 0; i < 50; ++i) world.request("PUT", target + "new");  // passes the old serial
+    EXPECT_EQ(world.request("PUT", target + of_old_term).status, 412);
+}
+
+// Without a precondition from its caller, the gateway retries through the same code as the C++ client.
+TEST(GateInSimulation, ARetryDoesNotOverwriteANewerChange) {
+    SimGate world(1);
+    world.insist("POST", "/v1/records", "record");
+    GateProcess other(world, kGatewayHost + 1, 99);
+    const auto& cursors = world.state(world.leader()).retained().cursors();
+    const uint64_t before = world.cluster.truth().committed();
+    const io::HttpId older = world.gate->ask("PUT", "/v1/cursors/audit?lsn=1");
+    while (raw(world.cluster.node(world.leader())->core().last()) <= before) world.run_for(microseconds(10));
+    world.block_responses(true);
+    const io::HttpId newer = other.ask("PUT", "/v1/cursors/audit?lsn=2&hold");
+    world.run_for(seconds(2));
+    ASSERT_EQ(other.answer(newer).status, 204);
+    world.block_responses(false);
+    world.until([&] { return world.gate->answer(older).over(); });
+    EXPECT_EQ(world.gate->answer(older).status, 424) << world.gate->answer(older).body;
+    EXPECT_TRUE(cursors.at("audit").hold);
 }
 
 }  // namespace

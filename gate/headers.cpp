@@ -1,0 +1,75 @@
+// Rejects headers that would change the meaning of a request if the gateway supported them.
+#include <algorithm>
+
+#include "gate/exchange.h"
+
+namespace raftd::gate {
+namespace {
+
+struct UnsupportedHeader {
+    std::string_view name;
+    int status;
+    std::string_view harmless_value;  // empty if no value is harmless
+    const char* hint;
+};
+
+constexpr const char* kSendPlainBody = "send the records without compression or encoding";
+constexpr const char* kUseProducer =
+    "to make retries safe, open a producer and pass `producer`, `key`, `epoch` and `sequence`";
+constexpr const char* kUseCondition = "use the parameter `expect_lsn` or `precondition`";
+
+constexpr UnsupportedHeader kUnsupportedHeaders[] = {
+    {"content-encoding", 415, "identity", kSendPlainBody},
+    {"content-transfer-encoding", 415, "binary", kSendPlainBody},
+    {"transfer-encoding", 415, "chunked", kSendPlainBody},
+    {"content-range", 400, {}, "send whole records in each request"},
+    {"idempotency-key", 400, {}, kUseProducer},
+    {"x-idempotency-key", 400, {}, kUseProducer},
+    {"if-match", 400, {}, kUseCondition},
+    {"if-none-match", 400, {}, kUseCondition},
+    {"if-unmodified-since", 400, {}, kUseCondition},
+    {"x-http-method-override", 400, {}, "use the method itself"},
+};
+
+/// A body whose `Content-Type` contains one of these strings cannot be split at single delimiter bytes.
+constexpr std::string_view kUnsplittableTypes[] = {"zip", "zstd", "x-xz", "utf-16", "utf-32"};
+
+std::string fold_case(std::string text) {
+    for (char& c : text)
+        if (c >= 'A' && c <= 'Z') c = static_cast<char>(c - 'A' + 'a');
+    return text;
+}
+
+bool is_supported_type(const std::string& type, const Call& call) {
+    if (type.starts_with("multipart/")) return false;
+    return !call.has("format") || std::ranges::none_of(kUnsplittableTypes, [&](std::string_view part) {
+        return type.find(part) != std::string::npos;
+    });
+}
+
+Problem unsupported_header(const std::string& name, const std::string& value, int status, const char* hint) {
+    return {status,
+            error(Errc::bad_input, "the header `" + name + ": " + value.substr(0, 100) + "` is not supported",
+                  hint),
+            "unsupported_header"};
+}
+
+}  // namespace
+
+std::optional<Problem> check_headers(const io::HttpRequest& request, const Call& call) {
+    if (call.route->method == "GET") return std::nullopt;
+    const bool is_append = call.route->does == Does::append;
+    if (!is_append && request.body_bytes.value_or(0) != 0)
+        return Problem{400, error(Errc::bad_input, "this request does not accept a body",
+                                  "pass the parameters in the URL")};
+    for (const auto& [name, value] : request.fields) {
+        for (const UnsupportedHeader& header : kUnsupportedHeaders)
+            if (name == header.name && !value.empty() && fold_case(value) != header.harmless_value)
+                return unsupported_header(name, value, header.status, header.hint);
+        if (is_append && name == "content-type" && !is_supported_type(fold_case(value), call))
+            return unsupported_header(name, value, 415, kSendPlainBody);
+    }
+    return std::nullopt;
+}
+
+}  // namespace raftd::gate

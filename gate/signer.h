@@ -1,0 +1,47 @@
+// Signs the values that entitle an HTTP caller to use a producer. Members see only the gateway, so without a
+// signature any caller could append as, or fence, a producer whose ID it has guessed. The secret is the
+// cluster's genesis hash, which covers random IDs, is known to every gateway and is never sent over HTTP. A
+// restored cluster has a new ID and a new hash.
+#pragma once
+
+#include "gate/routes.h"
+
+namespace raftd::gate {
+
+class Signer {
+public:
+    Signer(const ClusterId& cluster, uint64_t genesis);
+
+    /// Returns the first eight digits of the cluster's ID and a hyphen. Every signature starts with them.
+    const std::string& prefix() const { return prefix_; }
+    /// Returns a 409 problem if `value`, the value of `parameter`, does not start with prefix().
+    std::optional<Problem> check_cluster(std::string_view parameter, std::string_view value) const;
+
+    /// Returns the value of the `key` parameter for a producer that was opened over HTTP.
+    std::string make_key(uint64_t producer) const;
+    /// Returns a problem unless `key` is the producer's key.
+    std::optional<Problem> check_key(uint64_t producer, std::string_view key) const;
+
+    /// Describes a request without a sequence number whose outcome is partly or entirely unknown.
+    struct Receipt {
+        struct Batch {
+            uint64_t sequence = 0, count = 0;
+        };
+        uint64_t producer = 0;       // the gateway's own producer, which sent the batches
+        uint64_t committed = 0;      // the number of leading records that are known to be committed
+        std::vector<Batch> unknown;  // the batches that follow those records, in order
+    };
+    /// Returns the value of the `receipt` parameter.
+    std::string encode(const Receipt& receipt) const;
+    /// Fills `into` from `text`. Returns a problem unless encode() produced `text` for `producer`.
+    std::optional<Problem> decode(uint64_t producer, std::string_view text, Receipt& into) const;
+
+private:
+    std::string sign(const std::string& subject) const;
+    std::optional<Problem> verify(std::string_view parameter, const std::string& subject,
+                                  std::string_view signature) const;
+
+    std::string prefix_, secret_;
+};
+
+}  // namespace raftd::gate
