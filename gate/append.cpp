@@ -159,7 +159,7 @@ public:
 private:
     struct Submitted {
         uint64_t ticket;
-        size_t bytes;  // the memory that the batch occupies until its outcome is known
+        size_t bytes;
         client::Batch batch;  // kept only for a series, which may have to be submitted again
     };
     /// Collects the outcomes from the first batch that was not committed up to the last one submitted.
@@ -211,7 +211,7 @@ private:
             client::Batch batch = std::move(batches_.front());
             batches_.pop_front();
             batch.series = series_;
-            open_.push_back({0, batch.frame.size() * (series_ ? 2 : 1), series_ ? batch : client::Batch()});
+            open_.push_back({0, batch.frame.size(), series_ ? batch : client::Batch()});
             open_.back().ticket = context_.appends.submit(std::move(batch), number_);
         }
     }

@@ -1,42 +1,51 @@
-"""The log of a raftd cluster, over HTTP (docs/http.md). One file, for Python 3.11 and newer, that needs nothing else:
-copy it, or put its folder into PYTHONPATH.
+"""A client for a raftd cluster's HTTP API (docs/http.md). It needs Python 3.11 or newer and has no dependencies: copy
+this file, or add its directory to PYTHONPATH.
 
     import raftd
 
-    log = raftd.Log("http://127.0.0.1:7301")
-    print(log.append("hello").last_lsn)
-    for record in log.tail("first"):
-        print(record.lsn, record.data)
+    with raftd.Log("http://127.0.0.1:7301") as log:
+        print(log.append("hello").last_lsn)
+        for record in log.tail("first"):
+            print(record.lsn, record.data)
 
-A gate with TLS wants a token, or a client's certificate, and `ca` says which gates to trust:
+A gateway with TLS requires a token or a client certificate, and `ca` selects the gateways to trust:
 
     log = raftd.Log("https://log.example.org:7301", token="raftd_...", ca="clients-ca.pem")
 
-An append has one of three outcomes: it returns Committed, or raises Refused (nothing happened) or Unknown (it may have
-landed). A Log is for one thread at a time.
+A program that appends an input exactly once, even if it is killed and started again, names its producer:
+
+    with raftd.Log("http://127.0.0.1:7301", producer="import") as log, open("input.txt") as lines:
+        for line in log.resume(lines):
+            log.append(line)
+
+An append returns Committed, or raises Refused (nothing happened) or Unknown (the records may have been committed).
 """
 
 import base64
 import contextlib
+import copyreg
 import dataclasses
 import http.client
+import itertools
 import json
 import os
-import secrets
+import re
+import selectors
 import socket
 import ssl
 import threading
 import time
 import urllib.parse
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 __all__ = ["Committed", "Error", "Log", "Record", "Refused", "Unknown"]
 
-_ATTEMPT_S = 10  # then another gate is tried
-_SILENCE_S = 40  # of a stream, which has a comment every 15 s
-_PAUSE_MAX_S = 1.0
+_ATTEMPT_S = 10  # After this time without a response, the next gateway is tried.
+_SILENCE_S = 40  # A stream has a heartbeat every 15 s.
+_CLOSE_S = 1  # the time that close() waits for the cluster
+_PAUSE_MIN_S, _PAUSE_MAX_S = 0.05, 1.0
 _LOOKUP_S, _FRESH_LOOKUP_S = 2.0, 0.1  # wait for a name without, and with, a last known address
-_LATE_S = 60  # a request without an answer may be carried out for so long, by a gate that was paused
+_COMPARED_BATCHES = 1024  # The cluster remembers at most this many batches of a producer.
 
 
 @dataclasses.dataclass(frozen=True)
@@ -48,46 +57,49 @@ class Record:
 
 @dataclasses.dataclass(frozen=True)
 class Committed:
-    """A majority has it on disk. LSNs are None only if an old batch was asked about, and no more is remembered."""
+    """The records are on the disks of a majority. The LSNs are None if the cluster no longer remembers them."""
     first_lsn: int | None
     last_lsn: int | None
     count: int
 
 
 class Error(Exception):
-    """`code` is a stable word (docs/http.md), `details` has the other fields of the answer, such as `next_lsn`."""
+    """`code` is a stable name (docs/http.md). `details` has the other fields of the response, such as `next_lsn`."""
 
     def __init__(self, code: str, message: str, hint: str | None = None, details: dict | None = None):
         super().__init__(message + (f" ({hint})" if hint else ""))
         self.code = code
         self.details = details or {}
 
+    def __reduce__(self):
+        return copyreg.__newobj__, (type(self), *self.args), self.__dict__
+
 
 class Refused(Error):
-    """Nothing happened, and nothing of it will."""
+    """The request had no effect and never will."""
 
 
 class Unknown(Error):
-    """The append may have landed, or may yet land. Log.resolve() settles it."""
+    """The append may have been committed, or may be committed later. Log.resolve() finds out."""
 
     def __init__(self, why: str, producer: int, sequence: int):
-        super().__init__("unknown_outcome", f"the append may have landed or not: {why}", "Log.resolve() settles it",
+        super().__init__("unknown_outcome", f"the outcome of the append is unknown: {why}", "call Log.resolve()",
                          {"producer": producer, "sequence": sequence})
-        self.landed: bool | None = None  # once that is settled
+        self.landed: bool | None = None  # whether the append was committed, once that is known
 
 
-class _NoAnswer(Exception):
-    def __init__(self, why: Exception, sent: bool):
+class _NoResponse(Exception):
+    def __init__(self, why: Exception, was_sent: bool):
         super().__init__(str(why) or type(why).__name__)
-        self.sent = sent  # all or a part of the request
+        self.was_sent = was_sent  # The request may have reached a gateway.
         self.why = why
 
-    def check(self):
-        """Raises Refused if it is no use to try again. Requires: nothing was sent."""
+    def raise_if_permanent(self):
+        """Raises Refused if retrying cannot help."""
         if isinstance(self.why, ssl.SSLCertVerificationError):
-            raise Refused("untrusted", f"the gate isn't trusted: {self}", "ca=FILE is the cluster's clients-ca.pem")
+            raise Refused("untrusted", f"the gateway isn't trusted: {self}", "pass the cluster's clients-ca.pem as ca")
         if getattr(self.why, "reason", None) == "WRONG_VERSION_NUMBER":
-            raise Refused("bad_input", "the gate speaks plain HTTP", "ask for http:// and not https://")
+            raise Refused("bad_input", "the gateway speaks plain HTTP", "use http:// instead of https://")
 
 
 _lookups = {}  # (process ID, host) -> the thread of the latest lookup; a forked child inherits no threads
@@ -117,110 +129,397 @@ def _open_socket(address, timeout, *_):
     raise failure
 
 
-class _Gates:
-    """One connection, to any gate that answers."""
+def _parse_url(text, headers):
+    """Returns the parsed URL and the headers for its requests, which include any `user:password@` as Basic auth."""
+    url = urllib.parse.urlsplit(text)
+    if url.scheme not in ("http", "https") or not url.hostname:
+        raise ValueError(f"invalid URL {re.sub('[^/]*@', '', text)!r}: expected a URL like http://127.0.0.1:7301")
+    if url.username is None:
+        return url, headers
+    if any(name.lower() == "authorization" for name in headers):
+        raise ValueError("a URL with user:password@ cannot be combined with a token or an Authorization header")
+    if url.scheme == "http" and not re.fullmatch(r"localhost|::1|127\.[\d.]+", url.hostname):
+        raise ValueError(f"refusing to send a password to {url.hostname} unencrypted; use https://")
+    credentials = urllib.parse.unquote_to_bytes(f"{url.username}:{url.password or ''}")
+    return url, {**headers, "Authorization": "Basic " + base64.b64encode(credentials).decode()}
 
-    def __init__(self, urls, headers, tls):
-        self._urls = [urllib.parse.urlsplit(url) for url in urls]
-        for url in self._urls:
-            if url.scheme not in ("http", "https") or not url.hostname:
-                raise ValueError(f"{url.geturl()!r} is no address like http://127.0.0.1:7301")
-        self._headers = headers
+
+def _error_document(code, message):
+    return {"error": {"code": code, "message": message}}
+
+
+def _read_document(response):
+    """Returns the JSON document of a response. An error that a proxy generated becomes a document without `schema`."""
+    body = response.read()
+    with contextlib.suppress(ValueError):
+        document = json.loads(body.partition(b"\n")[0])
+        if isinstance(document, dict) and "schema" in document and (response.status < 300) != ("error" in document):
+            return document
+    if response.status == 204 or (not body and response.headers.get_content_type() == "application/x-ndjson"):
+        return {}
+    message = f"HTTP status {response.status} {response.reason} from a server that is not a raftd gateway"
+    if response.status < 300:
+        raise http.client.HTTPException(message)
+    codes = {401: "denied", 403: "denied", 407: "denied", 413: "too_large", 429: "busy"}
+    return _error_document(codes.get(response.status, "unavailable" if response.status >= 500 else "proxy"), message)
+
+
+def _is_temporary(status):
+    return status >= 500 or status == 429
+
+
+def _refused(document) -> Refused:
+    about = dict(document["error"])
+    return Refused(about.pop("code"), about.pop("message"), about.pop("hint", None), about)
+
+
+def _is_readable(sock):
+    with selectors.DefaultSelector() as selector:
+        selector.register(sock, selectors.EVENT_READ)
+        return bool(selector.select(0))
+
+
+class _Gateways:
+    """The connections of one process. Thread-safe without a lock: a request owns its connection, and the shared
+    containers are changed only by atomic operations."""
+
+    def __init__(self, targets, tls, shared):
+        self._targets = targets  # pairs of URL and headers
         self._tls = tls
-        self._connection = None
+        self._shared = shared  # Log._shared
+        self._current = 0  # the index of the preferred target
+        self._idle = []  # pairs of index and connection
+        self._reading = set()  # the sockets of GET requests in progress
 
-    def connect(self, timeout):
-        url = self._urls[0]
+    @property
+    def is_closed(self):
+        return "closed" in self._shared
+
+    def interrupt_reads(self):
+        for sock in self._reading.copy():
+            with contextlib.suppress(OSError):
+                socket.socket.shutdown(sock, socket.SHUT_RDWR)  # SSLSocket.shutdown() is not thread-safe.
+
+    def close_idle(self):
+        with contextlib.suppress(IndexError):
+            while True:
+                self._idle.pop()[1].close()
+
+    def sleep(self, seconds):
+        """Sleeps, but returns early once the Log is closed."""
+        end = time.monotonic() + seconds
+        while not self.is_closed and (left := end - time.monotonic()) > 0:
+            time.sleep(min(left, _PAUSE_MIN_S))
+
+    def check_cluster(self, value):
+        """Raises Refused unless `value`, which is a key, a precondition or an event ID, is from the Log's cluster."""
+        found = value[:8]
+        if (expected := self._shared.setdefault("cluster", found)) != found:
+            raise Refused("wrong_cluster", f"the gateway serves cluster {found} instead of {expected}",
+                          "if the cluster was restored from a backup, check which records it has and create a new Log")
+
+    def _connect(self, index, timeout):
+        """Returns an idle connection that the gateway has not closed, or a new one."""
+        with contextlib.suppress(IndexError):
+            while True:
+                idle_index, connection = self._idle.pop()
+                if idle_index == index and not _is_readable(connection.sock):
+                    return connection
+                connection.close()
+        url = self._targets[index][0]
         if url.scheme == "https":
             connection = http.client.HTTPSConnection(url.hostname, url.port, timeout=timeout, context=self._tls)
         else:
             connection = http.client.HTTPConnection(url.hostname, url.port, timeout=timeout)
         connection._create_connection = _open_socket
-        try:
-            connection.connect()
-        except OSError as why:
-            self.leave()
-            raise _NoAnswer(why, sent=False) from why
+        connection.connect()
         return connection
 
-    def request(self, connection, method, path, body=None, headers=None):
-        connection.request(method, self._urls[0].path.rstrip("/") + path, body, {**self._headers, **(headers or {})})
-        return connection.getresponse()
+    @contextlib.contextmanager
+    def request(self, method, path, body, timeout, headers=None):
+        """Makes one attempt and yields its response. Raises _NoResponse if the connection fails."""
+        index = self._current
+        url, common_headers = self._targets[index]
+        connection = sock = response = None
+        is_reusable = False
+        try:
+            connection = self._connect(index, min(timeout, _ATTEMPT_S))
+            sock = connection.sock
+            sock.settimeout(timeout)
+            if method == "GET":
+                self._reading.add(sock)
+                if self.is_closed:
+                    raise OSError("the Log is closed")
+            connection.request(method, url.path.rstrip("/") + path, body, {**common_headers, **(headers or {})})
+            response = connection.getresponse()
+            yield response
+            if response.status >= 500:
+                self._current = (index + 1) % len(self._targets)
+            is_reusable = response.isclosed() and not response.will_close and not headers
+        except (OSError, http.client.HTTPException) as why:
+            self._current = (index + 1) % len(self._targets)
+            raise _NoResponse(why, was_sent=connection is not None) from why
+        finally:
+            self._reading.discard(sock)
+            if is_reusable and not self.is_closed:
+                self._idle.append((index, connection))
+            else:
+                for resource in filter(None, (response, connection)):
+                    resource.close()
+
+    def call(self, method, path, query, end, body=None):
+        """Repeats a request until it gets a final response, or until the time `end`. Returns the last status, the last
+        document, and the number of attempts that may have had an effect without reporting it."""
+        path += "?" + urllib.parse.urlencode(query, quote_via=urllib.parse.quote) if query else ""
+        lost, pause = 0, _PAUSE_MIN_S
+        while True:
+            wait = pause
+            try:
+                with self.request(method, path, body, min(max(end - time.monotonic(), 0.1), _ATTEMPT_S)) as response:
+                    status, document = response.status, _read_document(response)
+                if not _is_temporary(status):
+                    return status, document, lost
+                # A proxy may respond with 503 after it has forwarded the request.
+                lost += status >= 500 and not (status in (503, 507) and "schema" in document)
+                if (retry_after := response.headers.get("Retry-After", "")).isdecimal():
+                    wait = max(wait, int(retry_after))
+            except _NoResponse as why:
+                lost += why.was_sent
+                if not lost:
+                    why.raise_if_permanent()
+                status, document = 503, _error_document("unavailable", f"no gateway responds: {why}")
+            if time.monotonic() + wait >= end:
+                return status, document, lost
+            self.sleep(wait)
+            if self.is_closed:
+                return status, document, lost
+            pause = min(pause * 2, _PAUSE_MAX_S)
+
+    def get(self, path, query, end):
+        status, document, _ = self.call("GET", path, query, end)
+        if status >= 300:
+            raise _refused(document)
+        return document
+
+    def change(self, method, path, query, end, is_overwrite):
+        """Like call(), but with a precondition, so that a delayed attempt cannot overwrite a newer change. With
+        `is_overwrite`, gives up if another client has made a change after a lost attempt."""
+        precondition, lost = "new", 0
+        while True:
+            status, document, lost_now = self.call(method, path, {**query, "precondition": precondition}, end)
+            lost += lost_now if precondition != "new" else 0
+            if status != 412 or "precondition" not in document["error"]:
+                return status, document, lost
+            if lost and is_overwrite and document["error"]["code"] == "superseded":
+                return status, _error_document("superseded", "another client has made a newer change"), lost
+            if time.monotonic() >= end:
+                return 503, _error_document("unavailable", "the cluster did not accept the change in time"), lost
+            precondition = document["error"]["precondition"]
+            self.check_cluster(precondition)
+
+
+def _encode(records):
+    # memoryview() rejects an integer, which bytes() would turn into zeros.
+    encoded = [record.encode() if isinstance(record, str) else bytes(memoryview(record)) for record in records]
+    return b"".join(len(record).to_bytes(4, "big") + record for record in encoded)
+
+
+class _Producer:
+    """Numbers the batches of one process. Callers hold `lock`, except for send().
+
+    An exception such as KeyboardInterrupt can arrive between any two statements. Therefore `_is_open` is cleared before
+    a batch is sent and is set last, and an interrupted call makes the next one reopen the producer."""
+
+    def __init__(self, gateways, name):
+        self.lock = threading.RLock()
+        self.gateways = gateways
+        self._name = name
+        self._state = None  # the response to the last opening, with `last_sequence` kept current
+        self._is_open = False  # The next sequence number is known.
+        self._fenced = None  # the refusal, once another Log has taken the name
+        self._lost_openings = 0  # Each of them may have raised the epoch.
+        self._unsettled = None  # the Unknown for the last batch
+        self._body = b""  # the last batch
+
+    def send(self, state, sequence, body, end, expect_lsn=None):
+        query = {"format": "length", "producer": state["id"], "key": state["key"], "epoch": state["epoch"],
+                 "sequence": sequence, **({} if expect_lsn is None else {"expect_lsn": expect_lsn})}
+        return self.gateways.call("POST", "/v1/records", query, end, body)
+
+    def append(self, body, expect_lsn, end):
+        while True:
+            if not self._is_open:
+                self._open(end)
+            state = self._state
+            sequence = state["last_sequence"] + 1
+            self._is_open, self._body = False, body
+            self._unsettled = Unknown("the call was interrupted", state["id"], sequence)
+            status, document, lost = self.send(state, sequence, body, end, expect_lsn)
+            if status == 200 and document.get("repeated") and not lost:
+                self._unsettled = None
+                raise Unknown("a proxy repeated the request, or another process uses this producer", state["id"],
+                              sequence)
+            if status == 200:
+                self._state, self._unsettled, self._is_open = {**state, "last_sequence": sequence}, None, True
+                return Committed(document["first_lsn"], document["last_lsn"], document["count"])
+            refusal = _refused(document)
+            if lost and refusal.code != "sequence_reused":
+                unknown = self._unsettled = Unknown(str(refusal), state["id"], sequence)
+                if _is_temporary(status):
+                    raise unknown
+                with contextlib.suppress(Refused):  # The lost attempts failed too, so the refusal stands.
+                    return self.resolve(unknown, end)
+            else:
+                self._unsettled = None
+                self._is_open = status != 409  # A conflict means that `_state` is out of date.
+            if refusal.code == "expired":
+                self._state = None
+            # Reopening shows whether this Log's own delayed opening was what fenced it.
+            can_retry = refusal.code == "fenced" or (refusal.code == "expired" and not self._name)
+            if not can_retry:
+                raise refusal
+
+    def resolve(self, unknown, end):
+        why = None
+        try:
+            if unknown.landed is None and unknown is self._unsettled:
+                self._open(end)
+            found = unknown.landed and self.gateways.get(f"/v1/producers/{unknown.details['producer']}",
+                                                         {"sequence": unknown.details["sequence"]}, end)
+        except Refused as refusal:  # This refusal says nothing about the append.
+            why = refusal
+        if unknown.landed is False:
+            raise Refused("never", "the append was not committed and never will be")
+        if unknown.landed is None or why:
+            raise unknown from why
+        first, count = found.get("first_lsn"), found.get("count") or 0
+        return Committed(first, first + count - 1 if first else None, count)
+
+    def take_over(self, end):
+        """Opens the producer, even if another Log has its name, and returns its state."""
+        try:
+            state = self._open(end)
+        except Refused as why:
+            if why.code not in ("fenced", "not_found"):
+                raise
+            self._state = self._unsettled = self._fenced = None
+            state = self._open(end)
+        if state["unsure"]:
+            raise Refused("unsure", f"the cluster no longer knows how many records {self._name} has appended: it "
+                          "dropped the producer, or was restored with --to", "read the log to find where to continue")
+        return state
 
     def close(self):
-        if self._connection is not None:
-            self._connection.close()
-            self._connection = None
+        """Frees an anonymous producer's slot in the cluster, if a gateway responds at once."""
+        state, self._is_open = self._state, False
+        if state and not self._name and not self._unsettled:
+            self._state = None
+            with contextlib.suppress(Refused):
+                self.gateways.call("DELETE", f"/v1/producers/{state['id']}",
+                                   {"epoch": state["epoch"], "key": state["key"]}, time.monotonic() + _CLOSE_S)
 
-    def leave(self):
-        """The next connection is to the next gate."""
-        self.close()
-        self._urls.append(self._urls.pop(0))
+    def _open(self, end):
+        """Opens or reopens the producer, after which no earlier batch can be committed. Raises Refused with the code
+        `fenced` if another Log has taken the name."""
+        self._is_open = False
+        if self._fenced:
+            raise self._fenced
+        lost = 0
+        self._lost_openings += 1  # stays counted if the call is interrupted
+        if self._state:
+            query = {name: self._state[name] for name in ("id", "key", "epoch")}
+            status, document, lost = self.gateways.call("POST", "/v1/producers", query, end)
+        elif self._name:
+            status, document, _ = self.gateways.change("POST", "/v1/producers", {"name": self._name}, end, False)
+        else:
+            status, document, _ = self.gateways.call("POST", "/v1/producers", {}, end)
+        if status == 200:
+            self.gateways.check_cluster(document["key"])
+            if self._unsettled and self._state:
+                self._unsettled.landed = document["last_sequence"] >= self._unsettled.details["sequence"]
+            self._unsettled, self._state, self._lost_openings, self._is_open = None, document, 0, True
+            return document
+        self._lost_openings += lost - 1
+        refusal = _refused(document)
+        if refusal.code == "fenced":
+            current = refusal.details
+            if self._has_fenced_itself(current, end):
+                self._state = {**self._state, "epoch": current["epoch"]}
+                return self._open(end)
+            # Otherwise the batch with that sequence number may be the other Log's.
+            if self._unsettled and current["last_sequence"] < self._unsettled.details["sequence"]:
+                self._unsettled.landed = False
+            self._fenced, self._unsettled = refusal, None
+        elif refusal.code == "not_found" and self._state:  # The cluster has dropped the producer.
+            self._state = self._unsettled = None
+            if not self._name:
+                return self._open(end)
+        raise refusal
 
-    def ask(self, method, path, body, timeout):
-        """(status, what the JSON says, seconds to wait before the next try) of one attempt."""
-        if self._connection is None:
-            self._connection = self.connect(timeout)
-        self._connection.sock.settimeout(timeout)
-        try:
-            answer = self.request(self._connection, method, path, body)
-            text = answer.read()
-            found = answer.status, json.loads(text) if text else {}, int(answer.headers.get("Retry-After") or 0)
-        except (OSError, http.client.HTTPException, ValueError) as why:
-            self.leave()
-            raise _NoAnswer(why, sent=True) from why
-        except BaseException:  # interrupted: the answer may still come, and belongs to nobody
-            self.leave()
-            raise
-        if answer.status >= 500:  # another may do better
-            self.leave()
-        elif answer.will_close:
-            self.close()
-        return found
-
-
-def _refused(document) -> Refused:
-    about = dict(document.get("error") or {"code": "unavailable", "message": "the gate gave no reason"})
-    return Refused(about.pop("code"), about.pop("message"), about.pop("hint", None), about)
+    def _has_fenced_itself(self, current, end):
+        """Returns True if this producer's own lost openings explain the `current` epoch and last sequence."""
+        if not self._name:
+            return True
+        new_epochs = current["epoch"] - self._state["epoch"]
+        new_batches = current["last_sequence"] - self._state["last_sequence"]
+        if new_epochs > self._lost_openings or new_batches > (self._unsettled is not None):
+            return False
+        if new_batches:  # Sending a committed sequence number again only compares the bytes.
+            state = {**self._state, "epoch": current["epoch"]}
+            status, document, _ = self.send(state, current["last_sequence"], self._body, end)
+            if _is_temporary(status):
+                raise _refused(document)
+            if status != 200:
+                return False
+        self._lost_openings -= new_epochs
+        return True
 
 
 class Log:
-    """`urls`: one or more gates of the same cluster; any of them will do.
+    """A client for one cluster. `urls` are one or more of its gateways; `user:password@` in a URL is sent to a proxy.
 
-    `producer`: a name under which appends go on after a crash of this program. The Log that opened it last has it; an
-    older one is refused from then on, with the code `fenced`. Only within a minute of an opening that got no answer,
-    the older one may take that for its own, and has the name again. Without a name, one is made up.
-    `timeout`: seconds for one call, over all attempts. `headers`: sent with each request, for a proxy that wants some.
-    `token`: from `raftctl tls token`. `certificate`: instead of a token, the files client.pem, client.key.
-    `ca`: a file with the authority that signed the gates' certificates, clients-ca.pem.
+    `producer` is a name under which a program can resume after a crash. The name belongs to the Log that opened it
+    last, and an older Log gets Refused with the code `fenced`. `timeout` limits each call, in seconds, over all
+    attempts. `headers` are added to each request. `token` comes from `raftctl tls token`. `certificate` is the pair of
+    files client.pem and client.key, as an alternative to a token. `ca` is the file with the gateways' certificate
+    authority. `cluster` is the expected cluster ID; by default, the Log stays with the first cluster that it finds.
+
+    Threads can share a Log, and their appends are sent one at a time. A forked child gets its own connections and its
+    own anonymous producer. Appending raises RuntimeError in a child whose parent has used the named producer, and in a
+    signal handler that interrupted an append. An append that is interrupted, for example by KeyboardInterrupt, is
+    committed before the next append or not at all.
     """
 
     def __init__(self, *urls: str, producer: str | None = None, timeout: float = 30, headers: dict | None = None,
-                 token: str | None = None, ca: str | None = None, certificate: tuple[str, str] | None = None):
+                 token: str | None = None, ca: str | None = None, certificate: tuple[str, str] | None = None,
+                 cluster: str | None = None):
         if not urls:
-            raise ValueError("the address of a gate is missing, like http://127.0.0.1:7301")
+            raise ValueError("expected the URL of a gateway, like http://127.0.0.1:7301")
         headers = dict(headers or {})
         if token:
             if any(not url.startswith("https:") for url in urls):
-                raise ValueError("a token belongs to https:// only: others could read it on its way")
-            headers["Authorization"] = f"Bearer {token.strip()}"  # read from a file, it ends with a newline
-        tls = ssl.create_default_context(cafile=ca)
+                raise ValueError("refusing to send a token unencrypted; use https://")
+            headers["Authorization"] = f"Bearer {token.strip()}"  # A token from a file ends with a newline.
+        self._targets = [_parse_url(url, headers) for url in urls]
+        self._tls = ssl.create_default_context(cafile=ca)
         if certificate:
-            tls.load_cert_chain(*certificate)
-        self._gates = _Gates(urls, headers, tls)
-        self._name = producer or "python-" + secrets.token_hex(8)
+            self._tls.load_cert_chain(*certificate)
+        self._name = producer
         self._timeout = timeout
-        self._made_up = producer is None  # then nobody else opens it
-        self._producer = None  # as the cluster knows it
-        self._is_open = False  # else it is to be opened, or opened again, before the next batch
-        self._fenced = None  # why it stays closed: another Log has this name now
-        self._lost = 0  # openings without an answer: each may raise the epoch, even after another one has succeeded,
-        self._late_until = 0.0  # until this time
-        self._unsettled = None  # the last Unknown: of this producer
-        self._body = b""  # its batch
+        # Values that are set once and that a forked child inherits: "cluster", "producer_pid" and "closed".
+        self._shared = {"cluster": cluster[:8]} if cluster else {}
+        self._producers = {}  # by process ID
 
     def close(self):
-        self._gates.close()
+        """Ends all tails and closes the connections, after waiting for an append that another thread has in progress.
+        Later calls raise ValueError."""
+        self._shared["closed"] = True
+        if producer := self._producers.get(os.getpid()):
+            producer.gateways.interrupt_reads()
+            if not producer.lock._is_owned():
+                with producer.lock:
+                    producer.close()
+            producer.gateways.close_idle()
 
     def __enter__(self):
         return self
@@ -228,259 +527,192 @@ class Log:
     def __exit__(self, *_):
         self.close()
 
+    def _get_producer(self):
+        """Returns this process's producer, which also holds its connections."""
+        if "closed" in self._shared:
+            raise ValueError("the Log is closed")
+        pid = os.getpid()
+        return self._producers.get(pid) or self._producers.setdefault(
+            pid, _Producer(_Gateways(self._targets, self._tls, self._shared), self._name))
+
+    def _with_producer(self, action):
+        """Returns action(producer, deadline), which runs under the producer's lock."""
+        end = time.monotonic() + self._timeout
+        producer = self._get_producer()
+        if self._name and self._shared.setdefault("producer_pid", os.getpid()) != os.getpid():
+            raise RuntimeError(f"producer {self._name} belongs to the parent process; create a Log with another name")
+        if producer.lock._is_owned():
+            raise RuntimeError("the Log was called while this thread was appending, for example by a signal handler")
+        with producer.lock:
+            if producer.gateways.is_closed:
+                raise ValueError("the Log is closed")
+            if time.monotonic() > end:
+                raise Refused("busy", "timed out waiting for the appends of other threads")
+            return action(producer, end)
+
     # Appending
 
-    def append(self, *records: bytes | str, expect_lsn: int | None = None) -> Committed:
-        """All of them or none, one after the other, exactly once. Text is encoded as UTF-8.
+    def append(self, *records: bytes | str | list | tuple, expect_lsn: int | None = None) -> Committed:
+        """Appends the records, or a single list or tuple of records, atomically and exactly once. Text is encoded as
+        UTF-8. Raises Refused or Unknown.
 
-        `expect_lsn`: only if the first record gets this LSN; else Refused with the code `condition_failed`.
-        Raises Refused or Unknown. Without an answer, the same batch is sent again, through any gate; it has a number,
-        by which the cluster knows it.
+        With `expect_lsn`, raises Refused with the code `condition_failed` unless the first record gets that LSN.
         """
+        if len(records) == 1 and isinstance(records[0], list | tuple):
+            records = records[0]
         if not records:
             raise ValueError("there is no record to append")
-        # bytes(17) would be 17 zeros.
-        batch = [record.encode() if isinstance(record, str) else bytes(memoryview(record)) for record in records]
-        body = b"".join(len(record).to_bytes(4, "big") + record for record in batch)
-        return self._land(body, expect_lsn, time.monotonic() + self._timeout)
-
-    def _land(self, body, expect_lsn, end):
-        if not self._is_open:
-            self._open(end)
-        elif time.monotonic() >= self._late_until:
-            self._lost = 0
-        producer = self._producer
-        sequence = producer["last_sequence"] + 1
-        # Whatever ends this call, even Ctrl-C: without a clear outcome the next batch can't know its number.
-        self._is_open, self._body = False, body
-        self._unsettled = Unknown("this call was interrupted", producer["id"], sequence)
-        status, answer, doubt = self._send(producer, sequence, end, expect_lsn)
-        if status == 200:
-            self._producer, self._is_open, self._unsettled = {**producer, "last_sequence": sequence}, True, None
-            return Committed(answer["first_lsn"], answer["last_lsn"], answer["count"])
-        refusal = _refused(answer)
-        unknown = self._unsettled = Unknown(str(refusal), producer["id"], sequence) if doubt else None
-        if refusal.code == "fenced":  # perhaps by a late opening of this very Log: to open it again tells
-            with contextlib.suppress(Refused):  # it didn't land, and won't
-                if unknown:
-                    return self._resolve(unknown, end)
-            return self._land(body, expect_lsn, end)
-        if refusal.code == "expired":
-            self._producer = self._unsettled = None
-        if unknown:
-            raise unknown
-        self._is_open = self._producer is not None  # its number is still free
-        raise refusal
-
-    def _send(self, producer, sequence, end, expect_lsn=None):
-        query = {"format": "length", "producer": producer["id"], "epoch": producer["epoch"], "sequence": sequence}
-        if expect_lsn is not None:
-            query["expect_lsn"] = expect_lsn
-        return self._insist("POST", "/v1/records", query, self._body, end)
+        body = _encode(records)
+        return self._with_producer(lambda producer, end: producer.append(body, expect_lsn, end))
 
     def resolve(self, unknown: Unknown) -> Committed:
-        """What became of an append: Committed, or Refused is raised, and it will never land. Raises `unknown` itself
-        while no gate can say, if the cluster has forgotten that producer, and if another Log has appended under its
-        name since. Call it before or after further appends.
-        """
-        return self._resolve(unknown, time.monotonic() + self._timeout)
+        """Returns Committed if the append that raised `unknown` was committed, and raises Refused if it never will be.
+        Can be called before or after further appends.
 
-    def _resolve(self, unknown, end):
-        why = None
-        try:
-            if unknown.landed is None and unknown is self._unsettled:
-                self._open(end)
-            found = unknown.landed and self._get(f"/v1/producers/{unknown.details['producer']}",
-                                                 sequence=unknown.details["sequence"])
-        except Refused as refusal:  # the question was refused, not the append
-            why = refusal
-        if unknown.landed is False:
-            raise Refused("never", "the append didn't land, and won't")
-        if unknown.landed is None or why:
-            raise unknown from why
-        first, count = found.get("first_lsn"), found.get("count") or 0
-        return Committed(first, first + count - 1 if first else None, count)
+        Raises `unknown` again while no gateway responds, if the cluster has dropped the producer, or if another Log has
+        appended under the same name since.
+        """
+        return self._with_producer(lambda producer, end: producer.resolve(unknown, end))
 
     def landed(self) -> int:
-        """How many records have landed under this producer's name, so that a program that was killed knows where to go
-        on. Fences others of that name."""
-        end = time.monotonic() + self._timeout
-        try:
-            return self._open(end)["records"]
-        except Refused as why:
-            if why.code not in ("fenced", "not_found"):
-                raise
-        self._producer = self._fenced = None  # opened by its name alone, it is taken from another
-        return self._open(end)["records"]
+        """Returns the number of records that were committed under the producer's name, and fences its other users.
+        Raises Refused with the code `unsure` if the cluster no longer knows. To continue an input, use resume()."""
+        return self._with_producer(_Producer.take_over)["records"]
 
-    def _open(self, end):
-        """Opened again, a producer has no batch under way any more: all that will ever land has landed. If another Log
-        has opened it since, that one keeps it, and `fenced` is raised."""
-        if self._fenced:
-            raise self._fenced
-        query = {"name": self._name}
-        if self._producer:
-            query |= {"id": self._producer["id"], "epoch": self._producer["epoch"]}
-        self._lost += 1  # until it is answered, whatever ends this call
-        status, answer, lost = self._insist("POST", "/v1/producers", query, None, end)
-        self._lost += lost - 1
-        if status == 200:
-            if self._producer:
-                self._lost = 0  # they wanted an epoch that is over
-            if self._unsettled:
-                self._unsettled.landed = answer["last_sequence"] >= self._unsettled.details["sequence"]
-            self._producer, self._is_open, self._unsettled = answer, True, None
-            self._late_until = time.monotonic() + _LATE_S
-            return answer
-        refusal = _refused(answer)
-        if refusal.code == "fenced":
-            now = refusal.details
-            if self._was_own(now, end):
-                self._producer = {**self._producer, "epoch": now["epoch"]}
-                return self._open(end)
-            if self._unsettled and now["last_sequence"] < self._unsettled.details["sequence"]:
-                self._unsettled.landed = False  # else its number may be that of another's batch
-            self._fenced, self._unsettled = refusal, None
-        elif refusal.code == "not_found":  # forgotten by the cluster
-            self._producer = self._unsettled = None
-        raise refusal
+    def resume(self, records: Iterable[bytes | str]) -> Iterator[bytes | str]:
+        """Skips the records that were committed under the producer's name, and returns an iterator over the rest.
 
-    def _was_own(self, now, end):
-        """Whether it was this Log that raised the epoch, by openings whose answers were lost."""
-        if self._made_up:
-            return True
-        risen = now["epoch"] - self._producer["epoch"]
-        landed = now["last_sequence"] - self._producer["last_sequence"]
-        if risen > self._lost or landed > (self._unsettled is not None):
-            return False
-        if landed:  # the batch in doubt, or another's: sent again, it can't land twice, and the answer tells
-            status, answer, _ = self._send({**self._producer, "epoch": now["epoch"]}, now["last_sequence"], end)
-            if status >= 500 or status == 429:
-                raise _refused(answer)
-            if status != 200:
-                return False
-        self._lost -= risen
-        return True
+        Raises Refused with the code `different_input` if `records` is too short or differs from the latest batches,
+        which the cluster remembers. Raises Refused with the code `unsure` as landed() does.
+        """
+        def take_over(producer, end):
+            state = producer.take_over(end)
+            found = producer.gateways.get(f"/v1/producers/{state['id']}", {"batches": _COMPARED_BATCHES}, end)
+            return producer, state, [batch for batch in found["batches"] if batch["sequence"] <= state["last_sequence"]]
+
+        producer, state, batches = self._with_producer(take_over)
+        rest = iter(records)
+        count = sum(1 for _ in itertools.islice(rest, state["records"] - sum(batch["count"] for batch in batches)))
+        for batch in batches:
+            part = list(itertools.islice(rest, batch["count"]))
+            count += len(part)
+            if len(part) < batch["count"]:
+                break
+            # Sending a committed sequence number again only compares the bytes.
+            status, document, _ = producer.send(state, batch["sequence"], _encode(part),
+                                                time.monotonic() + self._timeout)
+            if status == 200:
+                continue
+            if document["error"]["code"] not in ("sequence_reused", "too_large"):
+                raise _refused(document)
+            raise Refused("different_input", f"the input differs at record {count - len(part) + 1} from the batch that "
+                          f"was committed at LSN {batch['first_lsn']}")
+        if count < state["records"]:
+            raise Refused("different_input", f"the input has {count} records, but {state['records']} were committed")
+        return rest
 
     # Reading
 
     def tail(self, start: int | str = "end", follow: bool = True) -> Iterator[Record]:
-        """Records in order, without gap or repetition, from `start` on: an LSN, `first`, `end`, `@TIME` or `-2h`.
+        """Yields records in order, without gaps or duplicates, from `start`: an LSN, `first`, `end`, `@TIME` or `-2h`.
 
-        Outages of any length only pause it. `follow=False` ends after the last record there was when it began.
-        Raises Refused if records that come next were trimmed, or if the cluster was restored from a backup.
+        Once the start is known, an outage of any length only pauses the tail, and close() ends it. With `follow=False`,
+        the tail ends after the record that was last at its start, and raises ValueError if close() cuts it short.
+        Raises Refused if the next record was trimmed or the cluster was restored from a backup.
         """
-        last = None if follow else self._last()
-        lsn = self._place(start)
-        event_id = None
-        pause = 0.05
+        try:
+            yield from self._tail(start, follow)
+        except (Refused, ValueError):
+            if not follow or "closed" not in self._shared:
+                raise
+
+    def _tail(self, start, follow):
+        last = None if follow else self._find_last_lsn()
+        lsn = self._find_lsn(start)
+        event_id, pause = None, _PAUSE_MIN_S
         while last is None or lsn <= last:
-            try:
-                for event_id, record in self._stream(lsn, event_id):
-                    lsn = record.lsn + 1
-                    pause = 0.05
+            gateways, pid = self._get_producer().gateways, os.getpid()
+            with contextlib.closing(_stream(gateways, lsn, event_id)) as events:
+                for event_id, record in events:
+                    lsn, pause = record.lsn + 1, _PAUSE_MIN_S
                     yield record
-                    if last is not None and lsn > last:
-                        return
-            except _NoAnswer as why:
-                why.check()
-            time.sleep(pause)
-            pause = min(pause * 2, _PAUSE_MAX_S)
+                    # A forked child must not read from its parent's connection.
+                    if gateways.is_closed or pid != os.getpid() or (last is not None and lsn > last):
+                        break
+                else:
+                    gateways.sleep(pause)
+                    pause = min(pause * 2, _PAUSE_MAX_S)
 
-    def _stream(self, lsn, event_id):
-        headers = {"Accept": "text/event-stream"}
-        if event_id:
-            headers["Last-Event-ID"] = event_id  # tells a restored cluster from the one that it was
-        with contextlib.closing(self._gates.connect(_SILENCE_S)) as connection:
-            try:
-                answer = self._gates.request(connection, "GET", f"/v1/records?from={lsn}", headers=headers)
-                if answer.status != 200:
-                    document = json.loads(answer.read())
-                    if answer.status >= 500:
-                        self._gates.leave()
-                    if answer.status >= 500 or answer.status == 429:
-                        return
-                    raise _refused(document)
-                for line in answer:
-                    if line.startswith(b"id: "):
-                        event_id = line[4:].strip().decode()
-                    elif line.startswith(b"data: ") and line.endswith(b"\n"):
-                        yield event_id, _record(json.loads(line[6:]))
-                self._gates.leave()  # a gateway that cannot serve the stream sends an empty stream
-            except (OSError, http.client.HTTPException, ValueError) as why:
-                self._gates.leave()
-                raise _NoAnswer(why, sent=True) from why
-
-    def _last(self):
+    def _find_last_lsn(self):
         return self._get("/v1/retention")["last_lsn"]
 
-    def _place(self, start):
-        """As an LSN, so that a stream that breaks before its first record begins at the same place again."""
+    def _find_lsn(self, start):
+        """Converts `start` to an LSN, so that reconnecting before the first record does not move the position."""
         if isinstance(start, int):
             return start
-        end = self._last() + 1
+        end = self._find_last_lsn() + 1
         if start == "end":
             return end
-        # Not all that there is: the first line is enough.
-        found = self._get("/v1/records", **{"from": start, "count": 1, "bytes": 1})
-        return found["lsn"] if found else end
+        return self._get("/v1/records", {"from": start, "count": 1, "bytes": 1}).get("lsn", end)
 
-    # Cursors: positions that the cluster keeps for readers
+    def _get(self, path, query=None):
+        return self._get_producer().gateways.get(path, query, time.monotonic() + self._timeout)
+
+    # Cursors: positions that the cluster keeps for consumers
 
     def cursors(self) -> dict[str, int]:
         return {one["name"]: one["lsn"] for one in self._get("/v1/cursors")["cursors"]}
 
     def cursor(self, name: str) -> int | None:
-        """The next record that its reader wants; None: there is no such cursor."""
+        """Returns the LSN of the next record for the cursor's consumer, or None if there is no such cursor."""
         return self.cursors().get(name)
 
     def set_cursor(self, name: str, lsn: int, advance: bool = False, hold: bool = False):
-        """`advance`: never back. `hold`: the cluster keeps all records from there on."""
-        flags = {flag: "true" for flag, on in (("advance", advance), ("hold", hold)) if on}
-        self._call("PUT", "/v1/cursors/" + urllib.parse.quote(name, safe=""), {"lsn": lsn, **flags})
+        """Creates or moves a cursor. With `advance`, the cursor never moves back. With `hold`, the cluster keeps all
+        records from `lsn` on. Raises Refused, or Error with the code `unknown_outcome`."""
+        flags = {flag: "true" for flag, is_set in (("advance", advance), ("hold", hold)) if is_set}
+        self._change_cursor("PUT", name, {"lsn": lsn, **flags})
 
     def delete_cursor(self, name: str):
-        self._call("DELETE", "/v1/cursors/" + urllib.parse.quote(name, safe=""), {})
+        """Deletes a cursor. Raises Refused, or Error with the code `unknown_outcome`."""
+        self._change_cursor("DELETE", name, {})
 
-    # Asking
+    def _change_cursor(self, method, name, query):
+        status, document, lost = self._get_producer().gateways.change(
+            method, "/v1/cursors/" + urllib.parse.quote(name, safe=""), query, time.monotonic() + self._timeout,
+            is_overwrite="advance" not in query)
+        if status < 300 or (lost and method == "DELETE" and document["error"]["code"] == "not_found"):
+            return
+        if lost:
+            raise Error("unknown_outcome", f"the change may have taken effect: {_refused(document)}")
+        raise _refused(document)
 
-    def _get(self, path, **query):
-        return self._call("GET", path, query)
 
-    def _call(self, method, path, query):
-        status, answer, doubt = self._insist(method, path, query, None, time.monotonic() + self._timeout)
-        if status < 300:
-            return answer
-        refusal = _refused(answer)
-        if not doubt or method == "GET":
-            raise refusal
-        if method == "DELETE" and status == 404:  # an attempt before this one has done it
-            return answer
-        raise Error("unknown_outcome", f"the change may have been made or not: {refusal}")
-
-    def _insist(self, method, path, query, body, end):
-        """(status, answer, doubt) of the last attempt: the first that gets a clear answer, or the one before `end`.
-        `doubt`: how many of them may have had an effect, or may yet have one, that no answer tells."""
-        path += "?" + urllib.parse.urlencode(query, quote_via=urllib.parse.quote) if query else ""
-        doubt, pause = 0, 0.05
-        while True:
-            left = max(end - time.monotonic(), 0.1)
-            wait = 0
-            try:
-                status, answer, wait = self._gates.ask(method, path, body, min(left, _ATTEMPT_S))
-                if status < 500 and status != 429:
-                    return status, answer, doubt
-                doubt += status not in (429, 503, 507)
-            except _NoAnswer as why:
-                doubt += why.sent
-                if not doubt:
-                    why.check()
-                status, answer = 503, {"error": {"code": "unavailable", "message": f"no gate answers: {why}"}}
-            wait = max(wait, pause)
-            if time.monotonic() + wait >= end:
-                return status, answer, doubt
-            time.sleep(wait)
-            pause = min(pause * 2, _PAUSE_MAX_S)
+def _stream(gateways, lsn, last_event_id):
+    """Yields pairs of event ID and record from one connection. Returns when the caller should reconnect."""
+    headers = {"Accept": "text/event-stream", **({"Last-Event-ID": last_event_id} if last_event_id else {})}
+    try:
+        with gateways.request("GET", f"/v1/records?from={lsn}", None, _SILENCE_S, headers) as response:
+            if response.status != 200:
+                document = _read_document(response)
+                if not _is_temporary(response.status):
+                    raise _refused(document)
+                return
+            if response.headers.get_content_type() != "text/event-stream":
+                raise Refused("proxy", "the response is from a server that is not a raftd gateway")
+            event = {}
+            for line in response:
+                if line not in (b"\n", b"\r\n"):
+                    name, _, value = line.partition(b":")
+                    event[name] = value.strip()
+                    continue
+                if b"data" in event and b"event" not in event:
+                    gateways.check_cluster(event_id := event[b"id"].decode())
+                    yield event_id, _record(json.loads(event[b"data"]))
+                event = {}
+            raise http.client.HTTPException("the gateway ended the stream")
+    except _NoResponse as why:
+        why.raise_if_permanent()
 
 
 def _record(document) -> Record:

@@ -3,16 +3,20 @@
 outcomes of an append, with a connection that loses answers or requests."""
 
 import concurrent.futures
+import json
 import os
 import pathlib
+import pickle
 import signal
 import socket
 import sys
 import threading
 import unittest
 import unittest.mock
+import urllib.error
+import urllib.request
 
-from cluster import PATIENCE, Cluster, long_tier, main, until
+from cluster import BASE_PORT, PATIENCE, Cluster, long_tier, main, until
 from lossy import Lossy
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
@@ -127,7 +131,7 @@ class Kills(unittest.TestCase):
             self.assertEqual(caught.exception.code, "wrong_cluster")
 
 
-class Outcomes(unittest.TestCase):
+class OneMember(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
         cls.cluster = cls.enterClassContext(Cluster(1))
@@ -144,6 +148,13 @@ class Outcomes(unittest.TestCase):
     def log(self, *urls, **options):
         return self.enterContext(raftd.Log(*(urls or [self.url]), **options))
 
+    def texts(self, prefix):
+        """Returns the records that start with `prefix`."""
+        return [one.data.decode() for one in self.log().tail("first", follow=False)
+                if one.data.startswith(prefix.encode())]
+
+
+class Outcomes(OneMember):
     def test_committed(self):
         log = self.log()
         records = [b"", "Gr\u00fc\u00dfe", b"\xff\x00\n"]
@@ -271,6 +282,129 @@ class Outcomes(unittest.TestCase):
         self.assertEqual(list(log.tail("end", follow=False)), [])
         with self.assertRaises(raftd.Refused):
             next(log.tail("nowhere"))
+
+    def test_a_list_is_a_batch(self):
+        self.assertEqual(self.log().append(["listed a", b"listed b"]).count, 2)
+        self.assertEqual(self.texts("listed"), ["listed a", "listed b"])
+
+    def test_exceptions_can_be_pickled(self):
+        for error in (raftd.Refused("code", "message", "hint", {"next_lsn": 2}), raftd.Unknown("why", 1, 2)):
+            copy = pickle.loads(pickle.dumps(error))
+            self.assertEqual((type(copy), str(copy), vars(copy)), (type(error), str(error), vars(error)))
+
+    def test_a_lost_attempt_does_not_hide_a_failed_condition(self):
+        with Lossy(self.url) as lossy:
+            log = self.log(lossy.url)
+            log.append("x")
+            lossy.loses = "one answer"
+            with self.assertRaises(raftd.Refused) as caught:
+                log.append("y", expect_lsn=1 << 40)
+            self.assertEqual(caught.exception.code, "condition_failed")
+
+    def test_an_ambiguous_response_is_unknown(self):
+        for loses in ("timeout", 503, "duplicate"):
+            with self.subTest(loses), Lossy(self.url) as lossy:
+                log = self.log(lossy.url, timeout=1)
+                log.append("x")
+                lossy.loses = loses
+                with self.assertRaises(raftd.Unknown):
+                    log.append(f"ambiguous {loses}")
+                lossy.loses = ""
+                log.append(f"ambiguous {loses} was followed")
+                self.assertEqual(len(self.texts(f"ambiguous {loses}")), 2)
+
+    def test_a_proxy_gets_credentials_and_its_refusal_is_reported(self):
+        with Lossy(self.url) as lossy:
+            lossy.loses = 401
+            log = self.log(lossy.url.replace("//", "//me:p%40ss@"), timeout=PATIENCE * 2)
+            for call in (lambda: log.append("x"), log.cursors, lambda: next(log.tail(1))):
+                with self.assertRaisesRegex(raftd.Refused, "401") as caught:
+                    call()
+                self.assertEqual(caught.exception.code, "denied")
+            self.assertEqual(lossy.authorization, "Basic bWU6cEBzcw==")
+        with self.assertRaisesRegex(ValueError, "unencrypted"):
+            raftd.Log("http://me:secret@log.example.org")
+
+    def test_resume_checks_the_input(self):
+        log = self.log(producer="resumed input")
+        self.assertEqual(list(log.resume("abc")), ["a", "b", "c"])
+        log.append("a")
+        log.append("b", "c")
+        for different in ("xyzw", "xbcd", "abxd", "ab"):
+            with self.assertRaises(raftd.Refused) as caught:
+                self.log(producer="resumed input").resume(different)
+            self.assertEqual(caught.exception.code, "different_input")
+        self.assertEqual(list(log.resume("abcd")), ["d"])
+        self.assertEqual(log.landed(), 3)
+
+    def test_an_anonymous_producer_has_no_name_and_is_closed(self):
+        with Lossy(self.url) as lossy, raftd.Log(lossy.url, timeout=1) as log:
+            log.append("x")
+            lossy.loses = "answer"
+            with self.assertRaises(raftd.Unknown) as caught:
+                log.append("x")
+            lossy.loses = ""
+            log.resolve(caught.exception)
+            url = f"{self.url}/v1/producers/{caught.exception.details['producer']}"
+            with urllib.request.urlopen(url) as response:
+                self.assertIsNone(json.load(response)["name"])
+        with self.assertRaisesRegex(urllib.error.HTTPError, "404"):
+            urllib.request.urlopen(url)
+
+    def test_a_delayed_request_does_not_overwrite_a_newer_one(self):
+        direct = self.log()
+        lsn = direct.append("a", "b").last_lsn
+        direct.set_cursor("deleted late", 1)
+        successor = self.log(producer="opened late")
+        for delayed, newer, check in (
+                (lambda log: log.set_cursor("set late", 1), lambda: direct.set_cursor("set late", lsn),
+                 lambda: direct.cursor("set late") == lsn),
+                (lambda log: log.delete_cursor("deleted late"), lambda: direct.set_cursor("deleted late", lsn),
+                 lambda: direct.cursor("deleted late") == lsn),
+                (lambda log: log.landed(), successor.landed, lambda: successor.append("not fenced"))):
+            with Lossy(self.url) as lossy, unittest.mock.patch.object(raftd, "_ATTEMPT_S", 0.5):
+                lossy.loses = "time"
+                delayed(self.log(lossy.url, self.url, producer="opened late"))
+                newer()
+                lossy.goes_on.set()
+                until(lambda: lossy.late, "the delayed request")
+            self.assertTrue(check())
+
+    def test_a_retry_does_not_overwrite_a_newer_change(self):
+        direct = self.log()
+        lsn = direct.append("a", "b").last_lsn
+        with Lossy(self.url) as lossy, concurrent.futures.ThreadPoolExecutor(1) as threads:
+            lossy.loses = "delay"
+            older = threads.submit(self.log(lossy.url).set_cursor, "retried", 1)
+            until(lambda: direct.cursor("retried"), "the first attempt")
+            direct.set_cursor("retried", lsn)
+            lossy.goes_on.set()
+            self.assertEqual(getattr(older.exception(), "code", None), "unknown_outcome")
+        self.assertEqual(direct.cursor("retried"), lsn)
+
+
+class Restores(unittest.TestCase):
+    def test_a_writer_does_not_continue_blindly(self):
+        with Cluster(1) as cluster:
+            running = self.enterContext(raftd.Log(cluster.url(), producer="job"))
+            for text in "abc":
+                running.append(text)
+            backup, restored = cluster.work / "backup.tar", cluster.work / "restored"
+            cluster.run("snapshot", "save", backup)
+            cluster.run("stop")
+            cluster.run("snapshot", "restore", backup, restored, "--to", 2, "--base-port", BASE_PORT)
+            cluster.folder = restored
+            cluster.configure("n1", "log", segment_bytes="4MiB")
+            cluster.run("start")
+            restarted = self.enterContext(raftd.Log(cluster.url(), producer="job"))
+            for code, call in (("wrong_cluster", lambda: running.append("d")),
+                               ("wrong_cluster", lambda: running.set_cursor("reader", 1)),
+                               ("wrong_cluster", lambda: next(running.tail(1))),
+                               ("unsure", restarted.landed), ("unsure", lambda: restarted.resume("abc"))):
+                with self.assertRaises(raftd.Refused) as caught:
+                    call()
+                self.assertEqual(caught.exception.code, code)
+            self.assertEqual(cluster.records("n1"), [(1, "a"), (2, "b")])
 
 
 if __name__ == "__main__":
