@@ -12,12 +12,12 @@ namespace {
 /// A process of the gate; another one has nothing of it.
 class GateProcess final : public io::Handler {
 public:
-    GateProcess(SimFixture& world, uint32_t host, uint64_t seed)
+    GateProcess(SimFixture& world, uint32_t host, uint64_t seed, Duration timeout = seconds(5))
         : machine_(world.kernel, storage_, disk_, clock_, world.network, host, seed) {
         gate::GateOptions options;
         for (const std::string& name : world.cluster.names())
             options.session.endpoints.push_back(name + ":7002");
-        options.session.timeout = seconds(5);
+        options.session.timeout = timeout;
         options.session.seed = seed;
         gate_ = std::make_unique<gate::Gate>(machine_.io().network, machine_.io().clock, http_, options);
         machine_.set_handler(this);
@@ -25,8 +25,8 @@ public:
     }
     void handle(io::Event& event) override { gate_->handle(event); }
     void end_turn(Instant now) override {
-        do gate_->end_turn(now);
-        while (http_.ready());
+        gate_->end_turn(now);
+        if (http_.ready()) machine_.io().clock.wake_at(now + microseconds(200));  // paces request bodies
     }
     io::HttpId ask(const std::string& method, const std::string& target, const std::string& body = {},
                    io::HttpFields fields = {}, size_t piece = SIZE_MAX) {
@@ -101,13 +101,13 @@ struct SimGate : SimFixture {
     }
     /// Injects one fault, which often lasts longer than the gateway's timeout, and heals it.
     void inject_outage() {
-        const uint64_t kind = random.below(5);
+        const uint64_t kind = random.below(8);
         if (kind == 0) return hurt();
         const Duration duration = milliseconds(3000 + static_cast<int64_t>(random.below(6000)));
         for (const bool is_active : {true, false}) {
-            if (kind == 1) block_responses(is_active);
+            if (kind == 1 || kind > 4) block_responses(is_active);
             for (uint32_t member = 1; member <= cluster.count(); ++member) {
-                if (kind == 2) network.cut(kGatewayHost, member, is_active);
+                if (kind == 2 || kind > 4) network.cut(kGatewayHost, member, is_active);
                 if (kind == 3) isolate(member, is_active);
                 if (kind == 4 && is_active && cluster.up(member)) {
                     cluster.kill(member);
@@ -174,7 +174,7 @@ GatewayUpload start_upload(SimGate& world, const std::string& name) {
 // The status and at most one follow-up request tell exactly which records of a body are ever committed.
 TEST(GateInSimulation, EveryResponseIsTruthful) {
     std::map<std::string, int> seen;
-    for (uint64_t seed = 1; seed <= 8; ++seed) {
+    for (uint64_t seed = 1; seed <= 12; ++seed) {
         SimGate world(seed);
         std::vector<GatewayUpload> uploads;
         for (int round = 0; round < 10; ++round) {
@@ -247,6 +247,8 @@ TEST(GateInSimulation, APreconditionExpiresWithAChangeOrATerm) {
 TEST(GateInSimulation, ARetryDoesNotOverwriteANewerChange) {
     SimGate world(1);
     world.insist("POST", "/v1/records", "record");
+    world.gate.reset();
+    world.gate = std::make_unique<GateProcess>(world, kGatewayHost, 98, seconds(30));
     GateProcess other(world, kGatewayHost + 1, 99);
     const auto& cursors = world.state(world.leader()).retained().cursors();
     const uint64_t before = world.cluster.truth().committed();
@@ -254,7 +256,7 @@ TEST(GateInSimulation, ARetryDoesNotOverwriteANewerChange) {
     while (raw(world.cluster.node(world.leader())->core().last()) <= before) world.run_for(microseconds(10));
     world.block_responses(true);
     const io::HttpId newer = other.ask("PUT", "/v1/cursors/audit?lsn=2&hold");
-    world.run_for(seconds(2));
+    world.run_for(seconds(16));  // The gateway gives up its first attempt after half of its timeout.
     ASSERT_EQ(other.answer(newer).status, 204);
     world.block_responses(false);
     world.until([&] { return world.gate->answer(older).over(); });
