@@ -208,7 +208,8 @@ Instant GivenAppends::run(Instant now) {
     if (conn_ != io::kNoConn && links_.ready(conn_) == nullptr) lose(now);
     end_late(now);
     Wants wants;
-    wants.leader = wants.any = !open_.empty();
+    wants.leader = !open_.empty();
+    wants.any = true;  // membership changes arrive only over an open connection
     Instant at = kNever;
     if (!open_.empty()) {
         Links::Link* const leader = links_.ready_leader();
