@@ -5,6 +5,7 @@
 #include <set>
 
 #include "base/uuid.h"
+#include "conf/http_address.h"
 #include "conf/load.h"
 #include "conf/reader.h"
 #include "conf/table.h"
@@ -200,7 +201,7 @@ MemberSpec read_member(TableReader& reader) {
     member.learner = role == "learner";
     member.priority = static_cast<uint8_t>(reader.number("priority", 0, 255, 0));
     member.data = reader.text("data", false);
-    member.http = reader.address("http", false);
+    member.http = reader.address("http", false, kHttpOff);
     return member;
 }
 
@@ -217,6 +218,14 @@ public:
 private:
     std::map<std::string, std::string> seen_;
 };
+
+/// Returns the group in which the member's `http` must be unique. Members on different machines can have the
+/// same loopback or wildcard address.
+std::string http_scope(const MemberSpec& member) {
+    const auto http = parse_host_port(member.http), peer = parse_host_port(member.peer);
+    const bool is_per_machine = http && (is_wildcard_host(http->host) || is_loopback(member.http));
+    return is_per_machine && peer && !is_loopback(member.peer) ? "address on " + peer->host : "address";
+}
 
 void read_members(const toml::table& root, ClusterSpec& spec, Report& report) {
     const toml::array* array = root["member"].as_array();
@@ -241,7 +250,8 @@ void read_members(const toml::table& root, ClusterSpec& spec, Report& report) {
         unique.check(reader, "data", "data", member.data, "the folder" + of);
         unique.check(reader, "peer", "address", member.peer, "the peer address" + of);
         unique.check(reader, "client", "address", member.client, "the client address" + of);
-        unique.check(reader, "http", "address", member.http, "the http address" + of);
+        if (has_gateway(member))
+            unique.check(reader, "http", http_scope(member), member.http, "the http address" + of);
         voters += !member.learner;
         spec.members.push_back(std::move(member));
     }

@@ -99,9 +99,10 @@ public:
         }
         return static_cast<uint64_t>(*value);
     }
-    std::string address(std::string_view key, bool needed) {
+    /// Reads HOST:PORT, or the word `alternative`.
+    std::string address(std::string_view key, bool needed, std::string_view alternative = {}) {
         std::string value = text(key, needed);
-        if (!value.empty() && !parse_host_port(value))
+        if (!value.empty() && value != alternative && !parse_host_port(value))
             complain(key, toml_text(value) + " is not an address like \"127.0.0.1:7101\"");
         return value;
     }

@@ -30,6 +30,13 @@ groups:
         annotations:
           summary: "{{ $labels.member }} of {{ $labels.cluster }} is missing; one more may be one too many"
           description: "raftctl why"
+      - alert: RaftdGatewayDown
+        expr: raftd_gateway_up == 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "the HTTP gateway of {{ $labels.member }} of {{ $labels.cluster }} is down"
+          description: "raftctl start {{ $labels.member }}, on its machine"
       - alert: RaftdAlarm
         expr: raftd_alarm > 0
         for: 1m

@@ -113,11 +113,10 @@ std::optional<Problem> refusal_of_visitor(const Guard& guard, const io::HttpRequ
         return Problem{
             403, denied(who, needed, "raftctl tls token NAME --rights " + right + " makes a token that may")};
     if (!may(guard.own.rights, needed))
-        return Problem{
-            403, error(Errc::denied,
-                       "this gate itself may only " + text_of(guard.own.rights) + ": this needs the right " +
-                           right,
-                       "raftctl tls gate " + guard.own.name + " --rights " + right + " --host HOST lets it")};
+        return Problem{403, error(Errc::denied,
+                                  "this gate itself may only " + text_of(guard.own.rights) +
+                                      ": this needs the right " + right,
+                                  "raftctl tls gate " + guard.own.name + " --rights " + right)};
     call.rights = who.rights;
     call.caller = who.name;
     return std::nullopt;

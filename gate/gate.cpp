@@ -60,7 +60,7 @@ Gate::Gate(io::Network& network, io::Clock& clock, io::Http& http, const GateOpt
       http_(http, clock, quotas_, rejections_),
       session_(network, clock, options.session),
       appends_(network, clock, append_options(options)),
-      observer_(session_, clock, options.session.endpoints, options.spec),
+      observer_(session_, clock, options.session.endpoints, options.spec, options.monitor),
       broadcast_(session_, MemoryBudget(settings_).broadcast_bytes),
       probe_(session_),
       context_{http_,      clock,  session_, appends_,    observer_,

@@ -22,6 +22,7 @@ struct GateOptions {
     std::optional<Certified> certified = {};     // with TLS: the gate's own certificate
     conf::GatewaySettings settings = {};
     LogSink* log = nullptr;  // for rejections
+    MonitorOptions monitor = {};
 };
 
 class Gate : public io::Handler {

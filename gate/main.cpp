@@ -8,9 +8,12 @@
 #include <optional>
 
 #include "conf/gateway.h"
+#include "conf/http_address.h"
 #include "conf/load.h"
 #include "conf/units.h"
 #include "gate/gate.h"
+#include "gate/member_files.h"
+#include "io/asio/health_probe.h"
 #include "io/asio/http.h"
 #include "io/asio/listen_wait.h"
 #include "io/asio/log_file.h"
@@ -38,9 +41,9 @@ constexpr const char* kUsage =
     "  --settings FILE      limits, allowed hosts and origins, and a certificate (docs/gateway.md);\n"
     "                       with --config, the default is gateway.toml next to that file, if it exists\n"
     "  --host NAME          also accept requests with this Host header; may be repeated\n"
-    "  --credentials DIR    for a cluster with TLS: a folder that `raftctl tls gate` or `tls client` made. "
-    "With gate.pem\n"
-    "                       in it, the gate speaks HTTPS, and lets in who has a certificate or a token\n"
+    "  --credentials DIR    for a cluster with TLS: a directory that `raftctl tls gate` created. The\n"
+    "                       gateway then serves HTTPS and requires a certificate or a token\n"
+    "  --share-files        with --config: let the member's group read the gateway's files, and exit\n"
     "  --version, --help\n"
     "\n"
     "SIGTERM stops once appends under way are answered, a second one at once.\n";
@@ -60,7 +63,7 @@ struct Arguments {
     std::string tls;            // where its own certificate is, if it has one
     std::vector<std::string> hosts;
     std::string settings;
-    bool help = false, version = false;
+    bool help = false, version = false, shares_files = false;
     bool none = false;  // the member isn't to have a gate
 };
 
@@ -71,18 +74,18 @@ Result<Arguments> beside_member(Arguments arguments) {
     const std::filesystem::path folder = std::filesystem::absolute(arguments.config, ignored).parent_path();
     arguments.folder = folder.string();
     arguments.name = settings.name;
-    arguments.tls = settings.tls.folder;
+    arguments.tls = settings.tls.folder.empty() ? arguments.credentials : settings.tls.folder;
     arguments.cluster = (folder / settings.cluster).lexically_normal().string();
-    if (!arguments.listen.empty()) return arguments;
+    if (!arguments.listen.empty() || arguments.shares_files) return arguments;
     TRY(spec, conf::load_cluster_spec(arguments.cluster));
     const conf::MemberSpec* member = conf::find_member(spec, settings.name);
     // The unit of every member wants a gate, and this is no failure of it.
-    arguments.none = member != nullptr && member->http.empty() &&
+    arguments.none = member != nullptr && !conf::has_gateway(*member) &&
                      io::asio::notify_service_manager("READY=1\nSTATUS=no `http` in cluster.toml");
     if (arguments.none) return arguments;
-    if (member == nullptr || member->http.empty())
+    if (member == nullptr || !conf::has_gateway(*member))
         return error(Errc::bad_input, settings.name + " has no `http` in " + arguments.cluster,
-                     "http = \"127.0.0.1:7301\" in its block says where the log is to be");
+                     "raftctl member set " + settings.name + " --http HOST:PORT");
     arguments.listen = member->http;
     return arguments;
 }
@@ -96,6 +99,8 @@ Result<Arguments> parse_arguments(std::vector<std::string> words) {
         if (name == "--help" || name == "-h") arguments.help = true;
         if (name == "--version" || name == "-V") arguments.version = true;
         if (arguments.help || arguments.version) return arguments;
+        arguments.shares_files |= name == "--share-files";
+        if (name == "--share-files") continue;
         std::string host;
         std::string* into = name == "--cluster"       ? &arguments.cluster
                             : name == "--endpoint"    ? &arguments.endpoints
@@ -116,28 +121,44 @@ Result<Arguments> parse_arguments(std::vector<std::string> words) {
         return error(Errc::bad_input, "one of --config, --cluster and --endpoint says which cluster it is",
                      "raftgate --help");
     if (!arguments.config.empty()) return beside_member(std::move(arguments));
+    if (arguments.shares_files)
+        return error(Errc::bad_input, "--share-files needs --config", "raftgate --help");
     arguments.tls = arguments.credentials;
     if (arguments.listen.empty())
         return error(Errc::bad_input, "--listen is missing", "raftgate --listen 127.0.0.1:7301 ...");
     return arguments;
 }
 
+/// Returns the directory of cluster.toml. Requires --config or --cluster.
+std::filesystem::path cluster_directory(const Arguments& arguments) {
+    std::error_code ignored;
+    const std::filesystem::path path = std::filesystem::absolute(arguments.cluster, ignored);
+    return std::filesystem::is_directory(path, ignored) ? path : path.parent_path();
+}
+
 /// Where the cluster's folder is known, all gates of it have the same tokens.
 std::string tokens_file(const Arguments& arguments) {
     if (arguments.cluster.empty()) return arguments.tls + "/tokens";
-    std::error_code ignored;
-    std::filesystem::path folder = std::filesystem::absolute(arguments.cluster, ignored);
-    if (!std::filesystem::is_directory(folder, ignored)) folder = folder.parent_path();
-    return (folder / "tls/tokens").string();
+    return (cluster_directory(arguments) / "tls/tokens").string();
 }
 
-/// What the cluster is shown, and with gate.pem visitors, too: `guarded`. Nothing: no TLS.
+/// Loads the certificate that the gateway presents to members and callers, and sets `guarded` if there is
+/// one. Returns null for a cluster without TLS. In a cluster with TLS, a missing certificate is an error.
 Result<std::shared_ptr<const io::asio::TlsKeys>> load_keys(const Arguments& arguments, bool& guarded) {
-    const io::asio::TlsFiles own = io::asio::tls_files_of_gate(arguments.tls);
-    guarded = !arguments.tls.empty() && ::access(own.certificate.c_str(), F_OK) == 0;
-    if (guarded) return io::asio::TlsKeys::load(own);
-    if (arguments.credentials.empty()) return std::shared_ptr<const io::asio::TlsKeys>();
-    return io::asio::TlsKeys::load(io::asio::tls_files_of_client(arguments.credentials));
+    guarded = !arguments.tls.empty();
+    if (!guarded) {
+        if (arguments.cluster.empty() ||
+            ::access((cluster_directory(arguments) / "tls/members-ca.pem").c_str(), F_OK) != 0)
+            return std::shared_ptr<const io::asio::TlsKeys>();
+        return error(Errc::denied, "the cluster uses TLS, so the gateway needs a certificate of its own",
+                     arguments.config.empty()
+                         ? "raftctl tls gate NAME --host HOST, then pass --credentials NAME-tls"
+                         : "raftctl tls init");
+    }
+    auto keys = io::asio::TlsKeys::load(io::asio::tls_files_of_gate(arguments.tls));
+    if (keys || keys.error().code != Errc::not_found) return keys;
+    return error(Errc::denied, "the gateway needs a certificate of its own: " + keys.error().what,
+                 "raftctl tls gate " + arguments.name + " --host HOST");
 }
 
 Result<void> check_listen(const Arguments& arguments, bool guarded) {
@@ -152,7 +173,27 @@ Result<void> check_listen(const Arguments& arguments, bool guarded) {
                  address +
                      " can be reached from other machines, and without a certificate of its own this "
                      "gate can't tell who asks from there",
-                 "raftctl tls gate " + arguments.name + " --host HOST makes one");
+                 "raftctl tls init && raftctl tls gate " + arguments.name + " --host HOST");
+}
+
+/// Returns the options for checking the other gateways in `file`, which is read again for each round.
+MonitorOptions monitor_options(const Arguments& arguments, const std::string& file) {
+    const bool uses_tls = !arguments.tls.empty();
+    auto list = [=, directory = cluster_directory(arguments).string()] {
+        const auto spec = conf::load_cluster_spec(file);
+        if (!spec) return std::vector<view::GatewayView>();
+        std::vector<view::GatewayView> gateways = view::list_gateways(*spec, directory, uses_tls);
+        for (view::GatewayView& gateway : gateways)
+            if (gateway.member == arguments.name &&
+                conf::find_member(*spec, gateway.member)->http == arguments.listen)
+                gateway.set_result("");
+        return gateways;
+    };
+    return {list, [uses_tls](const view::GatewayView& gateway) -> HealthCheck {
+                return [probe = std::make_shared<io::asio::HealthProbe>(gateway.address, uses_tls)] {
+                    return probe->poll();
+                };
+            }};
 }
 
 Result<conf::GatewaySettings> load_settings(const Arguments& arguments) {
@@ -185,13 +226,15 @@ Result<GateOptions> options_for(const Arguments& arguments) {
             options.session.endpoints.push_back(member.client);
         if (spec.id != ClusterId{}) options.session.cluster = spec.id;
         options.spec = std::move(spec);
+        options.monitor = monitor_options(arguments, file.string());
         return options;
     }
     std::string_view rest = arguments.endpoints;
     while (!rest.empty()) {
         const size_t comma = std::min(rest.find(','), rest.size());
         const std::string_view one = rest.substr(0, comma);
-        if (!one.starts_with("unix:") && !conf::parse_host_port(one))
+        // A member's admin socket would give every caller all permissions, even in a cluster with TLS.
+        if (one.starts_with("unix:") || !conf::parse_host_port(one))
             return error(Errc::bad_input, "--endpoint: `" + std::string(one) + "` is not HOST:PORT",
                          "--endpoint 127.0.0.1:7201");
         options.session.endpoints.emplace_back(one);
@@ -309,7 +352,6 @@ private:
     /// What can't be used changes nothing, and is tried again. While files are replaced one by one they don't
     /// fit each other, so it is said only if that is still so at the next look.
     void renew() {
-        if (!guarded_ && ::access(files_.certificate.c_str(), F_OK) != 0) return;  // it still has none
         auto keys = io::asio::TlsKeys::load(files_);
         if (!keys) {
             if (++failures_ == 2)
@@ -321,7 +363,6 @@ private:
         gate_.take_certificate((*keys)->self());
         http_.renew(*keys);
         loop_.renew(std::move(*keys));
-        if (!std::exchange(guarded_, true)) read_tokens();
         LogLine(log_, LogLevel::info, "reloaded")("taken", "certificate");
     }
 
@@ -345,15 +386,15 @@ private:
     const io::asio::TlsFiles files_;
     const std::string tokens_file_;
     WatchedFiles certificate_, tokens_;
-    bool guarded_;           // visitors have to say who they are
+    const bool guarded_;     // visitors have to say who they are
     uint32_t failures_ = 0;  // in a row, to use the certificate
     bool unread_ = false;    // the tokens couldn't be read at the last look
     Instant look_at_{};
 };
 
-/// `folder`: somebody may remove it without stopping what runs there; empty: there is none.
+/// Serves requests until the gateway is stopped or its member's directory is removed.
 void serve(io::asio::Loop& loop, io::asio::HttpServer& http, Gate& gate, Entrance& entrance,
-           CertificateReloader& certificate, const std::string& folder) {
+           CertificateReloader& certificate, const std::optional<GatewayLock>& lock) {
     io::Clock& clock = loop.world().clock;
     entrance.end_turn(clock.now());
     loop.turn(entrance, Instant{});  // begins to connect
@@ -368,7 +409,7 @@ void serve(io::asio::Loop& loop, io::asio::HttpServer& http, Gate& gate, Entranc
             loop.turn(entrance, Instant{});  // sends what that has queued
         }
         if (gate.replaced() && !gate.stopping()) gate.stop();
-        if (!folder.empty() && ::access(folder.c_str(), F_OK) != 0 && !gate.stopping()) gate.stop();
+        if (lock && lock->is_lost() && !gate.stopping()) gate.stop();
         if (gate.stopping() && std::exchange(listens, false)) http.stop_listening();
     }
     gate.say_farewell();
@@ -387,18 +428,16 @@ int run(const Arguments& arguments) {
     if (!options) return refuse(options.error());
     if (auto files = io::asio::raise_descriptor_limit(); !files) return refuse(files.error());
     io::asio::LogFileOptions log_options;
-    log_options.take_stderr = !arguments.folder.empty();
+    // A gateway that runs as its own user cannot write to the member's directory and logs to the journal.
+    log_options.take_stderr = !arguments.folder.empty() && ::access(arguments.folder.c_str(), W_OK) == 0;
     if (log_options.take_stderr) log_options.path = arguments.folder + "/raftgate.log";
     io::asio::LogFile log(log_options);
     if (const int why = log.open_or_use_stderr(); why != 0)
         return refuse(
             error(Errc::io, "can't open " + log_options.path + ": " + std::generic_category().message(why)));
-    std::optional<io::asio::DirectoryLock> lock;
+    std::optional<GatewayLock> lock;
     if (!arguments.folder.empty()) {
-        auto taken = io::asio::DirectoryLock::take(arguments.folder);
-        if (!taken && taken.error().code == Errc::conflict)
-            return refuse(
-                error(Errc::conflict, "another raftgate runs for " + arguments.folder, "raftctl stop"));
+        auto taken = GatewayLock::acquire(arguments.folder);
         if (!taken) return refuse(taken.error());
         lock.emplace(std::move(*taken));
     }
@@ -423,7 +462,7 @@ int run(const Arguments& arguments) {
     LogLine(log, LogLevel::info, "started")("version", RAFTD_VERSION)(
         "url", (guarded ? "https://" : "http://") + http.address())("pid", ::getpid());
     io::asio::notify_service_manager("READY=1");
-    serve(loop, http, gate, entrance, certificate, arguments.folder);
+    serve(loop, http, gate, entrance, certificate, lock);
     if (gate.replaced()) {
         LogLine(log, LogLevel::error, "cluster_replaced")("why", "another cluster answers at its addresses")(
             "hint", "start this gate again, and it serves that one");
@@ -443,5 +482,9 @@ int main(int count, char** words) {
     if (arguments->help) return std::fputs(gate::kUsage, stdout) < 0;
     if (arguments->version) return std::puts("raftgate " RAFTD_VERSION) < 0;
     if (arguments->none) return 0;
+    if (arguments->shares_files) {
+        const auto shared = gate::share_files(arguments->config);
+        return shared ? 0 : gate::refuse(shared.error());
+    }
     return gate::run(*arguments);
 }

@@ -9,6 +9,7 @@ namespace {
 
 constexpr Duration kInterval = seconds(1), kAnswerTimeout = seconds(2), kPatience = milliseconds(500);
 constexpr Duration kInterest = seconds(3);  // after the last question
+constexpr Duration kMonitorPollInterval = milliseconds(5);
 constexpr size_t kEventsMax = 1000;
 
 template <class Members>
@@ -21,10 +22,11 @@ Members members_at(std::vector<std::string>& endpoints) {
 }  // namespace
 
 Observer::Observer(client::Session& session, io::Clock& clock, std::vector<std::string> endpoints,
-                   std::optional<conf::ClusterSpec> spec)
+                   std::optional<conf::ClusterSpec> spec, MonitorOptions monitor)
     : session_(session),
       clock_(clock),
       spec_(std::move(spec)),
+      monitor_(std::move(monitor)),
       members_(members_at<decltype(members_)>(endpoints)) {}
 
 Observer::~Observer() {
@@ -41,6 +43,7 @@ bool Observer::look(Instant now) {
 }
 
 Instant Observer::deadline() const {
+    if (monitor_.is_busy()) return clock_.now() + kMonitorPollInterval;
     if (clock_.now() > wanted_ + kInterest) return kNever;
     if (!under_way_) return began_ + kInterval;
     if (clock_.now() < began_ + kPatience) return began_ + kPatience;
@@ -111,14 +114,35 @@ void Observer::take_events(Member& member, const pb::Events& events) {
     while (events_.size() > kEventsMax) events_.pop_front();
 }
 
+/// Makes the endpoints match the membership in view_. Returns true if an endpoint was added.
+bool Observer::update_endpoints() {
+    bool has_added = false;
+    for (const view::MemberView& member : view_.members)
+        if (!member.status && !member.client.empty()) has_added |= members_.try_emplace(member.client).second;
+    if (view_.leader == nullptr) return has_added;
+    for (auto entry = members_.begin(); entry != members_.end();) {
+        const auto& [endpoint, member] = *entry;
+        const bool is_current =
+            std::ranges::find(view_.members, endpoint, &view::MemberView::client) != view_.members.end();
+        const bool keeps = is_current || (member.latest && member.latest->has_status());
+        if (!keeps && member.call != nullptr) session_.close(*member.call);
+        entry = keeps ? std::next(entry) : members_.erase(entry);
+    }
+    if (!spec_) return has_added;
+    spec_->members.clear();
+    for (const view::MemberView& member : view_.members)
+        spec_->members.push_back(
+            {NodeId{member.id}, member.name, member.peer, member.client, !member.voter, 0, {}});
+    return has_added;
+}
+
 void Observer::finish(Instant now) {
     std::vector<view::MemberAnswer> answers;
     for (const auto& [endpoint, member] : members_)
         if (member.latest) answers.push_back(*member.latest);
     view_ = view::view_of(answers, spec_);
-    bool more = false;
-    for (const view::MemberView& member : view_.members)
-        if (!member.status && !member.client.empty()) more |= members_.try_emplace(member.client).second;
+    view::add_gateways(view_, monitor_.gateways());
+    const bool more = update_endpoints();
     under_way_ = more;
     if (more) {
         for (auto& [endpoint, member] : members_)
@@ -134,10 +158,15 @@ void Observer::run(Instant now) {
     if (!under_way_ && now <= wanted_ + kInterest && now >= began_ + kInterval) {
         under_way_ = true;
         began_ = now;
+        // The session stays connected and follows membership changes, even while nobody observes.
+        for (const client::Links::Link& link : session_.links().all())
+            if (!link.given || link.state == client::Links::State::ready) members_.try_emplace(link.address);
+        monitor_.start_checks(now);
         for (auto& [endpoint, member] : members_) ask(endpoint, member, now);
     }
+    monitor_.poll(now);
     if (!under_way_) return;
-    bool all = true, each_known = true;
+    bool all = !monitor_.is_busy(), each_known = true;
     for (const auto& [endpoint, member] : members_) {
         all &= member.answers_due == 0;
         each_known &= member.latest.has_value();

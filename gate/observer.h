@@ -7,6 +7,7 @@
 #include <map>
 
 #include "client/session.h"
+#include "gate/gateway_monitor.h"
 #include "view/cluster.h"
 #include "view/diagnosis.h"
 #include "view/events.h"
@@ -16,7 +17,7 @@ namespace raftd::gate {
 class Observer {
 public:
     Observer(client::Session& session, io::Clock& clock, std::vector<std::string> endpoints,
-             std::optional<conf::ClusterSpec> spec);
+             std::optional<conf::ClusterSpec> spec, MonitorOptions monitor);
     ~Observer();
 
     /// Somebody wants to know. True: what is below is at most a second old, or two while a member hangs.
@@ -41,11 +42,13 @@ private:
     void ask(const std::string& endpoint, Member& member, Instant now);
     void take(const std::string& endpoint, Member& member, Instant now);
     void take_events(Member& member, const pb::Events& events);
+    bool update_endpoints();
     void finish(Instant now);
 
     client::Session& session_;
     io::Clock& clock_;
-    const std::optional<conf::ClusterSpec> spec_;
+    std::optional<conf::ClusterSpec> spec_;  // with the members that were last seen
+    GatewayMonitor monitor_;
     std::map<std::string, Member> members_;  // by endpoint
     view::ClusterView view_;
     std::deque<view::EventEntry> events_;

@@ -103,6 +103,10 @@ void add_followers(ClusterView& view) {
             member.linked = follower.connected() && !quiet;
             member.silent = follower.connected() && quiet;
             if (member.silent) member.failure = "the leader hears nothing from it";
+            // For one election timeout, the leader still counts its contact with a previous process.
+            if (member.status && member.status->leader() == 0 &&
+                member.status->uptime_ms() < 2 * status.election_timeout_ms())
+                member.linked = false;
             const uint64_t end = status.last_lsn();
             const uint64_t has = records_of(follower, member);
             member.match_index = follower.match_index();
@@ -321,6 +325,8 @@ std::string closing_sentence(const ClusterView& view) {
     for (const MemberView& member : view.members)
         if (const Alarm* alarm = alarm_of(member, [](const Alarm& one) { return one.hurts; }))
             stuck += "; " + member.name + " " + alarm->what;
+    for (const GatewayView* gateway : failed_gateways(view))
+        stuck += "; the gateway of " + gateway->member + " is down";
     if (view.leader == nullptr) {
         // Before the very first election a rule of `init` may apply.
         for (const MemberView& member : view.members)
@@ -485,6 +491,7 @@ Json json_of(const ClusterView& view) {
     // There only when there is something to say.
     if (!view.refused.empty()) json.add("appends_refused", view.refused);
     if (!view.others.empty()) json.add("others", others);
+    if (!view.gateways.empty()) json.add("gateways", json_of(view.gateways));
     return json;
 }
 

@@ -11,6 +11,7 @@
 #include "conf/settings.h"
 #include "proto/control.pb.h"
 #include "view/alarms.h"
+#include "view/gateways.h"
 #include "view/json.h"
 #include "view/text.h"
 
@@ -34,7 +35,7 @@ struct MemberAnswer {
 
 enum class ClusterState : uint8_t {
     healthy,      // appends are taken, and every member is connected to the leader, can write, and is whole
-    degraded,     // a leader, but a member is missing, or appends are refused
+    degraded,     // a leader, but a member or gateway is missing, or appends are refused
     unavailable,  // members answer, but none leads a quorum
     unknown,      // no member answers, or those that may lead don't let us in
 };
@@ -75,7 +76,8 @@ struct ClusterView {
     /// "unknown".
     /// Empty: they are taken.
     std::string refused = "no_leader";
-    std::vector<Tried> tried;  // endpoints that didn't answer
+    std::vector<Tried> tried;           // endpoints that didn't answer
+    std::vector<GatewayView> gateways;  // empty until add_gateways() is called
     size_t up() const;
     VoterCount voters(const std::function<bool(const MemberView&)>& counts) const;
     VoterCount voters_up() const;

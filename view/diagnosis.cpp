@@ -25,6 +25,12 @@ public:
         halves();
         for (const MemberView& member : view_.members) look_at(member);
         for (const MemberView& other : view_.others) stranger(other);
+        for (const GatewayView* gateway : failed_gateways(view_))
+            add({"gateway_down", gateway->member,
+                 "the gateway of " + gateway->member + " at " + gateway->url +
+                     " is down: " + gateway->failure,
+                 "raftctl start " + gateway->member +
+                     (words_.contains(gateway->member) ? "" : " on its machine")});
         if (view_.leader != nullptr) behind();
         if (view_.leader != nullptr) refused();
         if (lsn != 0) record(lsn);

@@ -1,5 +1,6 @@
 #include "view/metrics.h"
 
+#include <algorithm>
 #include <charconv>
 #include <cmath>
 #include <limits>
@@ -221,6 +222,13 @@ std::vector<MetricFamily> metrics_of(const ClusterView& view, const std::string&
     metrics.add("raftd_up", "1: it answers.", [](const MemberView& m) -> Value { return m.status ? 1 : 0; });
     metrics.add("raftd_connected", "1: it leads, or the leader hears it.",
                 [](const MemberView& m) -> Value { return m.linked ? 1 : 0; });
+    metrics.add("raftd_gateway_up", "1: its gateway responds; absent: it has none that can be checked.",
+                [&](const MemberView& m) -> Value {
+                    const auto gateway = std::ranges::find(view.gateways, m.name, &GatewayView::member);
+                    if (gateway == view.gateways.end() || gateway->state == GatewayView::State::unknown)
+                        return {};
+                    return gateway->state == GatewayView::State::up ? 1 : 0;
+                });
     metrics.add("raftd_lag_records", "Records that it is behind the leader's last one.",
                 [](const MemberView& m) { return m.lag_records ? Value(number(*m.lag_records)) : Value(); });
     metrics.add_build_info();

@@ -107,11 +107,7 @@ Result<void> check_address(const LocalMember& member, const std::string& cluster
     const int fault = listen_fault(on.address);
     if (fault == EADDRNOTAVAIL && wait == AddressWait::unresolved_or_not_local) return {};
     if (fault == 0 || (fault == EADDRINUSE && listener_among(running, on.address) != 0)) return {};
-    std::string why = on.address + ": " + std::strerror(fault);
-    if (fault == EADDRNOTAVAIL) why = on.address + " is no address of this machine";
-    if (fault == EADDRINUSE) {
-        why = on.address + " is in use by " + user_of(on.address);
-    }
+    const std::string why = describe_listen_fault(on.address, fault);
     return error(Errc::conflict, member.spec.name + " can't start: " + why,
                  on.own ? "set another " + on.key + " under [listen] in " + member.config_file()
                         : "set another " + on.key + " for " + member.spec.name + " in " + cluster_file +
@@ -120,9 +116,12 @@ Result<void> check_address(const LocalMember& member, const std::string& cluster
 
 }  // namespace
 
-std::string user_of(const std::string& address) {
+std::string describe_listen_fault(const std::string& address, int fault) {
+    if (fault == EADDRNOTAVAIL) return address + " is no address of this machine";
+    if (fault == EACCES) return address + " is a privileged port, on which this user may not listen";
+    if (fault != EADDRINUSE) return address + ": " + std::strerror(fault);
     const pid_t process = listener_among(all_processes(), address);
-    return process == 0 ? "another process" : name_of(process);
+    return address + " is in use by " + (process == 0 ? "another process" : name_of(process));
 }
 
 Result<std::string> ready_to_start(const std::vector<LocalMember>& members, const std::vector<pid_t>& running,

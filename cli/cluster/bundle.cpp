@@ -4,6 +4,7 @@
 #include <filesystem>
 #include <fstream>
 
+#include "cli/cluster/gates.h"
 #include "cli/cluster/services.h"
 #include "cli/files/owner.h"
 
@@ -70,21 +71,33 @@ void Bundle::add(std::string name, std::string text) {
     parts_.push_back({std::move(name), std::move(text)});
 }
 
-void Bundle::add_folder(const LocalMember& member) {
+void Bundle::add_log(const LocalMember& process, const std::string& name) {
     constexpr size_t kJournalLines = 5000;
+    const auto service = service_of(process);
+    const std::string log_file = service && *service ? (*service)->log_file : process.log_file();
+    if (log_file.empty()) {
+        std::string journal;
+        for (const std::string& line : last_words(process, kJournalLines)) journal += line + "\n";
+        if (!journal.empty()) add(name, std::move(journal));
+        return;
+    }
+    const OwnersRights rights{fs::path(process.folder)};  // a link could bring in what only root may read
+    for (const char* suffix : {".1", ""})                 // the log may have been rotated a moment ago
+        if (std::string end = end_of(log_file + suffix, kLogEndBytes); !end.empty())
+            add(name + suffix, std::move(end));
+}
+
+void Bundle::add_folder(const LocalMember& member) {
     const std::string& name = member.spec.name;
-    const auto service = service_of(member);
-    const std::string log_file = service && *service ? (*service)->log_file : member.log_file();
-    std::string journal;
-    if (log_file.empty())
-        for (const std::string& line : last_words(member, kJournalLines)) journal += line + "\n";
-    if (!journal.empty()) add(name + ".raftd.log", std::move(journal));
-    const OwnersRights rights{fs::path(member.folder)};  // a link could bring in what only root may read
-    add(name + ".raftd.toml", end_of(member.config_file(), kSettingsBytesMax));
-    for (const char* suffix :
-         {".1", ""})  // also the previous one: the log may have been rotated a moment ago
-        if (std::string end = log_file.empty() ? "" : end_of(log_file + suffix, kLogEndBytes); !end.empty())
-            add(name + ".raftd.log" + suffix, std::move(end));
+    {
+        const OwnersRights rights{fs::path(member.folder)};
+        add(name + ".raftd.toml", end_of(member.config_file(), kSettingsBytesMax));
+        if (std::string text = end_of(member.folder + "/gateway.toml", kSettingsBytesMax); !text.empty())
+            add(name + ".gateway.toml", std::move(text));
+    }
+    add_log(member, name + ".raftd.log");
+    add_log(gate_beside(member), name + ".raftgate.log");
+    const OwnersRights rights{fs::path(member.folder)};
     add(name + ".files.txt", listing_of(member.data_dir));
 }
 

@@ -36,6 +36,9 @@ public:
                        const std::string& folder) const;
 
 private:
+    /// Adds the end of the log of a member or gateway, from its files or from the journal.
+    void add_log(const LocalMember& process, const std::string& name);
+
     std::vector<Part> parts_;
     std::vector<std::string> left_out_;
     uint64_t bytes_ = 0;

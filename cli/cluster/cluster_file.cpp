@@ -2,10 +2,12 @@
 
 #include <algorithm>
 
+#include "cli/cluster/gates.h"
 #include "cli/cluster/local.h"
 #include "cli/files/files.h"
 #include "cli/files/folders.h"
 #include "conf/edit.h"
+#include "conf/units.h"
 
 namespace raftd::cli {
 namespace {
@@ -62,12 +64,18 @@ Result<FileText> read_file(const std::string& path) {
     return FileText{std::move(text), std::move(spec)};
 }
 
-/// The cluster doesn't know where the log is served over HTTP: that is the file's alone.
+/// Copies `http` from the previous file, because the cluster does not store it. A gateway that shared a
+/// non-loopback host with its member moves with that member.
 void keep_http(const conf::ClusterSpec& before, conf::ClusterSpec& spec) {
-    for (conf::MemberSpec& member : spec.members)
-        if (const conf::MemberSpec* old = conf::find_member(before, member.name);
-            old != nullptr && member.http.empty())
-            member.http = old->http;
+    for (conf::MemberSpec& member : spec.members) {
+        const conf::MemberSpec* old = conf::find_member(before, member.name);
+        if (old == nullptr || !member.http.empty()) continue;
+        member.http = old->http;
+        const auto http = conf::parse_host_port(old->http), from = conf::parse_host_port(old->client),
+                   to = conf::parse_host_port(member.client);
+        if (http && from && to && http->host == from->host && !conf::is_loopback(old->http))
+            member.http = conf::text_of(conf::HostPort{to->host, http->port});
+    }
 }
 
 Result<std::string> render_edit(const FileText& before, conf::ClusterSpec spec) {
@@ -109,6 +117,10 @@ conf::ClusterSpec merge_change(const LocatedCluster& found, const FileText& file
         member.data = old != nullptr && !old->data.empty() ? old->data : folder_of(found, member, made);
         spec.members.push_back(member);
     }
+    for (conf::MemberSpec& member : spec.members)
+        if (const conf::MemberSpec* edited = find(made, member.id);
+            edited != nullptr && !edited->http.empty())
+            member.http = edited->http;
     // Blocks of members that are yet to join.
     for (const conf::MemberSpec& member : file.spec.members) {
         auto taken = [&](const conf::MemberSpec& other) { return other.name == member.name; };
@@ -174,12 +186,13 @@ Result<void> confirm_file(const LocatedCluster& found, const pb::MemberList& lis
 }
 
 Result<void> rebase_file(const LocatedCluster& found, const pb::MemberList& list) {
-    return update_cluster_file(found, make_newest_list(), list);
+    return update_cluster_file(found, make_newest_list(), list, discover_gateways(found, specs_of(list)));
 }
 
 Result<std::string> render_rebased_file(const LocatedCluster& found, const pb::MemberList& list) {
     TRY(file, read_file(found.file));
-    return render_edit(file, merge_change(found, file, make_newest_list(), list, {}));
+    return render_edit(
+        file, merge_change(found, file, make_newest_list(), list, discover_gateways(found, specs_of(list))));
 }
 
 std::string file_hint(const LocatedCluster& found, const ClusterView& view) {

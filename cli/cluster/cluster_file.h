@@ -14,7 +14,8 @@ Result<void> write_new_members(LocatedCluster& found, const pb::MemberList& list
 
 /// Takes a change of the members into the file: from `before` to `after`. Where the file was in step with
 /// `before`, edits that weren't applied yet stay; a file that was behind becomes as the cluster is. `made`:
-/// members whose folders are new on this machine. Errors: io, conflict (somebody else changes it).
+/// the edited members, with new folders on this machine or a new `http`. Errors: io, conflict (somebody else
+/// changes it).
 Result<void> update_cluster_file(const LocatedCluster& found, const pb::MemberList& before,
                                  const pb::MemberList& after, const std::vector<conf::MemberSpec>& made = {});
 
@@ -24,7 +25,7 @@ Result<void> check_editable(const LocatedCluster& found, const pb::MemberList& l
 /// The file's own changes are about to be carried out, so it is in step with `list` but for them.
 Result<void> confirm_file(const LocatedCluster& found, const pb::MemberList& list);
 /// Takes the cluster's members into a file that is behind. Each keeps its `data`; blocks of members that are
-/// yet to join stay.
+/// yet to join stay. A remote member without `http` gets its default address if a gateway responds there.
 Result<void> rebase_file(const LocatedCluster& found, const pb::MemberList& list);
 /// Returns the text that rebase_file() would write, without changing the file.
 Result<std::string> render_rebased_file(const LocatedCluster& found, const pb::MemberList& list);

@@ -1,25 +1,57 @@
-// The gates (raftgate) that serve the log over HTTP beside members of this machine: those whose block in
-// cluster.toml has `http`. A gate is looked after like a member: it holds the lock on NODE/LOCK, and has its
-// own log and pid file.
+// Starts, stops and checks the gateways (raftgate) of the members that have `http` in cluster.toml. A gateway
+// is managed like a member: it holds the lock on NODE/LOCK and has its own log and pid file.
 #pragma once
 
 #include "cli/cluster/local.h"
+#include "cli/cluster/view.h"
 #include "cli/text/command.h"
 
 namespace raftd::cli {
 
-/// By their addresses, `http://HOST:PORT` or `https://HOST:PORT`.
+/// The URLs of gateways.
 using Gates = std::vector<std::string>;
 
-/// Starts those that don't run, and says where they all are. One that doesn't start is a warning: the cluster
-/// works without. `names`: of members; empty: all.
+inline constexpr Duration kGatewayCheckTimeout = seconds(2);
+
+/// Returns a description of the member's gateway for the functions that manage processes and logs.
+LocalMember gate_beside(const LocalMember& member);
+
+/// Starts the gateways of the named local members (of all, if `names` is empty), and restarts those that do
+/// not serve as configured. Returns the gateways that serve. A failure only prints a warning.
 Gates start_gates(const Context& context, const LocatedCluster& found, const std::vector<std::string>& names);
-/// Ends those beside these members; what ran. Errors: as stop_members().
+/// Prints the URLs, unless there are none.
+void print_gates(const Context& context, const Gates& gates);
+/// Runs the member's gateway for as long as this process lives. A failure only prints a warning.
+void supervise_gate(const Context& context, const LocatedCluster& found, const LocalMember& member);
+/// Starts, moves or stops the gateways of the named running members (of all, if `names` is empty) to match
+/// the current contents of cluster.toml.
+void settle_gates(const Context& context, LocatedCluster found, const std::vector<std::string>& names);
+
+/// Stops the gateways of `members` and returns the names of those that ran. Fails like stop_members().
 Result<std::vector<std::string>> stop_gates(const Context& context, const std::vector<LocalMember>& members,
                                             bool kill = false);
-/// Makes the gates beside members that run as cluster.toml has them by now: on, off, or at another address.
-void settle_gates(const Context& context, const LocatedCluster& found);
-/// Those that run.
-Gates running_gates(const LocatedCluster& found);
+/// Stops the gateways in the directories of members that were removed or replaced, even if their data is
+/// lost.
+Result<void> stop_former_gates(const Context& context, const LocatedCluster& found,
+                               const pb::MemberList& list);
+
+/// Returns true if the local member's gateway runs and passes a health check at its configured address.
+bool is_gate_serving(const LocatedCluster& found, const LocalMember& member);
+/// Returns the address on which the local member's gateway listens, or "off" if it does not run. The address
+/// is spelled as in cluster.toml if the two match.
+std::string actual_http(const LocalMember& member);
+/// Checks that the gateway of `member` may listen on `address` and, if the member's `data` is set, that the
+/// address is available on this machine.
+Result<void> check_gate_address(const LocatedCluster& found, const conf::MemberSpec& member,
+                                const std::string& address);
+
+/// Returns those `members` on other machines that have no `http` in cluster.toml but a gateway at the default
+/// address, with `http` set to that address.
+std::vector<conf::MemberSpec> discover_gateways(const LocatedCluster& found,
+                                                std::vector<conf::MemberSpec> members);
+/// Checks the health of all gateways in cluster.toml in parallel, and adds the results to `view`.
+void check_gateways(const LocatedCluster& found, ClusterView& view, Duration timeout);
+/// Observes the members and then checks their gateways. `timeout` applies to each round of requests.
+ClusterView observe_with_gateways(const LocatedCluster& found, Duration timeout);
 
 }  // namespace raftd::cli

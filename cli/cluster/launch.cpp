@@ -2,6 +2,7 @@
 
 #include <fcntl.h>
 #include <poll.h>
+#include <sys/prctl.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
@@ -58,6 +59,14 @@ public:
         }
         variables_.push_back(nullptr);
     }
+    /// Keeps the program from acting as the main process of a service in which raftctl runs.
+    void hide_service_manager() {
+        std::erase_if(variables_, [](const char* variable) {
+            const std::string_view text = variable == nullptr ? "" : variable;
+            return text.starts_with("NOTIFY_SOCKET=") || text.starts_with("WATCHDOG_") ||
+                   text.starts_with("INVOCATION_ID=");
+        });
+    }
     /// Returns only when it fails.
     void run() const { ::execve(arguments_[0], arguments_.data(), variables_.data()); }
 
@@ -105,10 +114,8 @@ Result<Launched> run_by_hand(std::vector<std::string> words, const LocalMember& 
         ::close(log);
         return system_error("make a pipe");
     }
-    // Where raftctl runs in somebody's service, the daemon isn't that service.
-    for (const char* name : {"NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID", "INVOCATION_ID"})
-        ::unsetenv(name);
-    const Call call(std::move(words), user.has_value());
+    Call call(std::move(words), user.has_value());
+    call.hide_service_manager();
     launched.process = ::fork();
     if (launched.process == 0)
         run_child(call, member.folder.c_str(), user ? &*user : nullptr, log, report[1]);
@@ -128,6 +135,30 @@ Result<Launched> run_by_hand(std::vector<std::string> words, const LocalMember& 
 }
 
 int exit_in(int status) { return WIFEXITED(status) ? WEXITSTATUS(status) : 128 + WTERMSIG(status); }
+
+/// Arranges for SIGTERM when `parent` exits. Returns false if it has already exited.
+bool stop_with_parent(pid_t parent) {
+    return ::prctl(PR_SET_PDEATHSIG, SIGTERM) == 0 && ::getppid() == parent;
+}
+
+/// Runs in a forked child, so it makes only async-signal-safe calls.
+[[noreturn]] void supervise(const Call& call, const User* user, pid_t parent) {
+    constexpr int kRestartDelayMs = 1000;
+    ::close_range(STDERR_FILENO + 1, ~0u, 0);  // among them the lock on the cluster's directory
+    for (int number : {SIGINT, SIGTERM, SIGHUP}) ::signal(number, SIG_DFL);
+    if ((user != nullptr && !become_user(*user)) || !stop_with_parent(parent)) ::_exit(1);
+    for (const pid_t self = ::getpid();; ::poll(nullptr, 0, kRestartDelayMs)) {
+        const pid_t child = ::fork();
+        if (child == 0 && stop_with_parent(self)) call.run();
+        if (child == 0) ::_exit(2);
+        int status = 0;
+        if (child < 0 || ::waitpid(child, &status, 0) != child) continue;
+        // A restart is pointless after a requested stop, a configuration error, or a conflict with another
+        // process.
+        for (const int final_code : {0, 2, 6, 7, 9})
+            if (exit_in(status) == final_code) ::_exit(0);
+    }
+}
 
 }  // namespace
 
@@ -174,6 +205,16 @@ std::vector<std::string> its_log(const Launched& launched, size_t lines) {
         if (last.size() > lines) last.pop_front();
     }
     return {last.begin(), last.end()};
+}
+
+Result<void> launch_supervised(std::vector<std::string> words, const LocalMember& member) {
+    const std::optional<User> user = owner_of_way(member.folder);
+    Call call(std::move(words), user.has_value());
+    call.hide_service_manager();
+    const pid_t parent = ::getpid(), child = ::fork();
+    if (child == 0) supervise(call, user ? &*user : nullptr, parent);
+    if (child < 0) return system_error("start " + member.spec.name);
+    return {};
 }
 
 Error become(const std::string& daemon, const LocalMember& member) {

@@ -28,6 +28,9 @@ Result<Launched> launch_new(const std::string& daemon, const LocalMember& member
 void look_after(Launched& launched);
 /// The last log lines of a daemon that ended at once.
 std::vector<std::string> its_log(const Launched& launched, size_t lines);
+/// Runs a program from a child process that restarts it after a crash, and stops it when this process exits.
+/// The supervision continues after become(). `words` are the program's path and arguments.
+Result<void> launch_supervised(std::vector<std::string> words, const LocalMember& member);
 /// Replaces this process by the daemon; returns only when that fails.
 Error become(const std::string& daemon, const LocalMember& member);
 

@@ -264,7 +264,13 @@ pid_t running_process(const LocalMember& member) {
     // The folder's owner could have put the lock of somebody else's daemon there, and root would end that.
     if (process <= 0) return process;
     const std::optional<User> owner = owner_of_way(member.folder);
-    return !owner || runs_as(process, owner->id) ? process : -1;
+    if (!owner || runs_as(process, owner->id)) return process;
+    // A gateway may have its own user. Unlike a file, the directory that it names cannot be a hard link.
+    std::error_code ignored;
+    const bool is_own_gateway =
+        member.program == "raftgate" &&
+        fs::equivalent(fs::path(config_of(process)).parent_path(), member.folder, ignored);
+    return is_own_gateway ? process : -1;
 }
 
 pid_t noted_running(const LocalMember& member) {

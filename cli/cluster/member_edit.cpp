@@ -134,6 +134,7 @@ std::vector<std::string> describe(const pb::MemberList& list, const MemberEdit& 
         if (edit.gone.contains(NodeId{member.id()}))
             lines.push_back("- " + member.name() + " (id " + std::to_string(member.id()) + ", " +
                             role_of(!member.voter()) + ")");
+    lines.insert(lines.end(), edit.gateway_changes.begin(), edit.gateway_changes.end());
     return lines;
 }
 

@@ -19,6 +19,8 @@ using client::Wanted;
 struct MemberEdit {
     std::vector<conf::MemberSpec> put;  // new members, and present ones as they shall be
     std::set<NodeId> gone;
+    /// Lines for describe() about gateways, which are not part of the membership.
+    std::vector<std::string> gateway_changes = {};
     bool empty() const { return put.empty() && gone.empty(); }
 };
 

@@ -5,6 +5,7 @@
 
 #include "cli/cluster/before_start.h"
 #include "cli/cluster/cluster_file.h"
+#include "cli/cluster/gates.h"
 #include "cli/cluster/stop_members.h"
 #include "cli/files/ports.h"
 #include "cli/text/deadline.h"
@@ -47,7 +48,7 @@ Result<void> check_one(const LocatedCluster& found, const LocalMember* local, co
     if (fault == 0 || listens_there(found, member)) return {};
     const pid_t own = local == nullptr ? 0 : running_process(*local);  // `localhost` for 127.0.0.1, say
     if (own > 0 && listener_among(std::array{own}, address) != 0) return {};
-    return error(Errc::conflict, address + " is in use by " + user_of(address) + "; nothing was changed",
+    return error(Errc::conflict, describe_listen_fault(address, fault) + "; nothing was changed",
                  "give " + member.name + " another address");
 }
 
@@ -107,6 +108,7 @@ Result<bool> restart_there(const Context& context, const LocatedCluster& found, 
         if (info.id() == raw(member.id)) info.set_peer(member.peer), info.set_client(member.client);
     TRY_VOID(update_cluster_file(found, list, moved));  // from which it takes its addresses
     if (runs) TRY_VOID(stop_members(context, {*local}));
+    TRY_VOID(stop_gates(context, {*local}));  // the old address may be the only one that the gateway knows
     Context same = context;
     same.output = Output::text;
     same.quiet = true;

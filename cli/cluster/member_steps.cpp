@@ -5,6 +5,7 @@
 #include "cli/cluster/cluster_file.h"
 #include "cli/cluster/consent.h"
 #include "cli/cluster/ending.h"
+#include "cli/cluster/gates.h"
 #include "cli/cluster/member_moves.h"
 #include "cli/cluster/member_plan.h"
 #include "cli/cluster/new_member.h"
@@ -351,7 +352,15 @@ private:
     Exit finish(const std::optional<MemberPlan>& plan) const {
         warn_of_few_voters();
         if (context_.output != Output::text && plan) print_plan(context_, *plan);
-        return finish_change(context_, found_, list_, !plan);
+        const Exit exit = finish_change(context_, found_, list_, !plan);
+        if (exit != Exit::done) return exit;
+        // `member apply` carries out the whole file, and the other commands only their own edit.
+        std::vector<std::string> names;
+        for (const conf::MemberSpec& member : edit_.put)
+            if (!member.http.empty()) names.push_back(member.name);
+        if (options_.plans || !names.empty())
+            settle_gates(context_, found_, options_.plans ? std::vector<std::string>() : names);
+        return exit;
     }
 
     const Context& context_;

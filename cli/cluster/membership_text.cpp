@@ -87,7 +87,7 @@ Result<void> stop_former(const Context& context, const LocatedCluster& found, co
                               " is left as it is");
         say_enabled(context, member);
     }
-    return {};
+    return stop_former_gates(context, found, list);
 }
 
 }  // namespace

@@ -6,9 +6,11 @@
 #include "cli/cluster/launch.h"
 #include "cli/cluster/stop_members.h"
 #include "cli/files/member_folder.h"
+#include "cli/files/new_members.h"
 #include "cli/files/ports.h"
 #include "cli/files/tls_files.h"
 #include "cli/text/deadline.h"
+#include "conf/http_address.h"
 #include "conf/units.h"
 #include "snapshot/identity.h"
 
@@ -78,6 +80,22 @@ Result<void> choose_ports(const LocatedCluster& found, conf::MemberSpec& member)
     member.peer = conf::text_of(conf::HostPort{host, peer});
     if (member.client.empty()) member.client = conf::text_of(conf::HostPort{host, client});
     return {};
+}
+
+/// Returns `http` for a new member that specifies none. A replacement in the same place keeps the address of
+/// its predecessor, and a cluster in which all gateways are turned off stays that way.
+std::string choose_http(const LocatedCluster& found, const conf::MemberSpec& member, const MemberEdit& edit) {
+    std::vector<conf::MemberSpec> others = found.spec ? found.spec->members : std::vector<conf::MemberSpec>();
+    if (const conf::MemberSpec* old = found.spec ? conf::find_member(*found.spec, member.name) : nullptr) {
+        const bool is_same_place = old->peer == member.peer || (!old->data.empty() && !member.data.empty());
+        if (old->http == conf::kHttpOff || (is_same_place && !old->http.empty())) return old->http;
+    }
+    std::erase_if(others,
+                  [&](const conf::MemberSpec& other) { return other.id == NodeId{} && other.http.empty(); });
+    const auto is_off = [](const conf::MemberSpec& other) { return other.http == conf::kHttpOff; };
+    if (!others.empty() && std::ranges::all_of(others, is_off)) return conf::kHttpOff;
+    others.insert(others.end(), edit.put.begin(), edit.put.end());
+    return default_http(member, others, !found.tls.empty(), !member.data.empty());
 }
 
 Result<snapshot::Manifest> ask_genesis(const Context& context, const LocatedCluster& found) {
@@ -175,6 +193,7 @@ Result<bool> complete(const LocatedCluster& found, const pb::MemberList& list, M
             listen_fault(old->client()) == 0)
             member.peer = old->peer(), member.client = old->client();
         if (member.peer.empty()) TRY_VOID(choose_ports(found, member));
+        if (member.http.empty()) member.http = choose_http(found, member, edit);
     }
     return begun;
 }
@@ -251,6 +270,8 @@ Result<void> make_to_move(const Context& context, const LocatedCluster& found, c
         TRY(by, load_authorities(found.folder, found.spec->name));
         Written written;
         TRY_VOID(certify(maker, by, own_holder(folder, *found.spec), {}, written));
+        TRY(tokens, load_tokens(found.folder));
+        if (!tokens.empty()) TRY_VOID(save_tokens(folder, tokens));
     }
     conf::ClusterSpec spec;
     spec.name = genesis.cluster_name;
@@ -258,6 +279,10 @@ Result<void> make_to_move(const Context& context, const LocatedCluster& found, c
     spec.config_index = list.config_index();
     for (const pb::MemberInfo& info : list.members())  // it may take the place of one
         if (info.name() != member.name) spec.members.push_back(spec_of(info));
+    for (conf::MemberSpec& other : spec.members)
+        if (const conf::MemberSpec* listed =
+                found.spec ? conf::find_member(*found.spec, other.name) : nullptr)
+            other.http = listed->http;
     spec.members.push_back(there);
     TRY_VOID(maker.write(folder, "cluster.toml", conf::render_cluster_toml(spec)));
     maker.keep();

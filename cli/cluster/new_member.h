@@ -10,9 +10,9 @@
 
 namespace raftd::cli {
 
-/// Fills in what new members leave out: an id that no member had or is about to have, and, for one of this
-/// machine, free ports. True if an earlier call has made a folder for one of them here, which is used again.
-/// Errors: bad_input, conflict.
+/// Fills in what new members leave out: an id that no member had or is about to have, a gateway, and, for one
+/// of this machine, free ports. True if an earlier call has made a folder for one of them here, which is used
+/// again. Errors: bad_input, conflict.
 Result<bool> complete(const LocatedCluster& found, const pb::MemberList& list, MemberEdit& edit);
 
 /// A member without a certificate could never join, so its folder is made on the machine that signs them.

@@ -162,6 +162,10 @@ std::string next_step(const ClusterView& view, const LocatedCluster& found) {
         if (!std::filesystem::exists(member.data_dir + "/identity.toml", fault)) return "raftctl why";
         names += " " + member.spec.name, ++down;
     }
+    for (const GatewayView* gateway : failed_gateways(view))
+        if (std::ranges::any_of(*local,
+                                [&](const LocalMember& one) { return one.spec.name == gateway->member; }))
+            names += " " + gateway->member, ++down;
     if (down == 0) return "raftctl why";
     return down == found.spec->members.size() ? "raftctl start" : "raftctl start" + names;
 }

@@ -8,6 +8,7 @@
 #include <cstring>
 
 #include "cli/cluster/bundle.h"
+#include "cli/cluster/gates.h"
 #include "cli/cluster/view.h"
 #include "cli/files/files.h"
 #include "cli/text/flags.h"
@@ -130,7 +131,7 @@ void add_dumps(const Context& context, const ClusterView& view, Bundle& bundle) 
 }
 
 void gather(const Context& context, const LocatedCluster& found, Bundle& bundle) {
-    const ClusterView view = observe(found, context.timeout);
+    const ClusterView view = observe_with_gateways(found, context.timeout);
     bundle.add("versions.txt", versions_of(context, view));
     bundle.add("metrics.txt", exposition_of(metrics_of(view, {})));
     add_dumps(context, view, bundle);

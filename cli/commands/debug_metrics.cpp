@@ -1,6 +1,7 @@
 // `raftctl debug metrics`: what the members count and measure, as Prometheus reads it.
 #include <algorithm>
 
+#include "cli/cluster/gates.h"
 #include "cli/cluster/view.h"
 #include "cli/text/flags.h"
 #include "view/metrics.h"
@@ -22,7 +23,7 @@ Exit debug_metrics(const Context& context, const DebugMetricsOptions& options) {
                                    "raftctl status -o json has most of the numbers"));
     auto found = find_cluster(context);
     if (!found) return fail(context, found.error());
-    const ClusterView view = observe(*found, std::min(context.timeout, kMetricsAskTimeout));
+    const ClusterView view = observe_with_gateways(*found, std::min(context.timeout, kMetricsAskTimeout));
     if (interrupted()) return Exit::interrupted;
     if (view.members.empty())
         return fail(context,

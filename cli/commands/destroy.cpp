@@ -114,7 +114,7 @@ void remove_member(const LocalMember& member, bool with_data, Lock& lock) {
     if (const fs::path link = fs::path(member.folder) / "data"; fs::is_symlink(link, fault))
         remove_file(link);
     for (const char* name : {"raftd.toml", "raftd.log", "raftd.log.1", "raftd.pid", "raftgate.log",
-                             "raftgate.log.1", "raftgate.pid", "LOCK"})
+                             "raftgate.log.1", "raftgate.pid", "gateway.toml", "LOCK"})
         remove_file(fs::path(member.folder) / name);
     remove_file(member.folder);
 }

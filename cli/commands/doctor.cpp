@@ -11,11 +11,14 @@
 #include <sstream>
 
 #include "cli/cluster/address_check.h"
+#include "cli/cluster/before_start.h"
+#include "cli/cluster/gates.h"
 #include "cli/cluster/local.h"
 #include "cli/files/disk_probe.h"
 #include "cli/files/ports.h"
 #include "cli/files/tls_files.h"
 #include "cli/text/flags.h"
+#include "conf/http_address.h"
 #include "conf/load.h"
 #include "conf/units.h"
 
@@ -165,8 +168,25 @@ void check_ports(const LocalMember& member, const conf::NodeSettings& settings, 
         if (fault == EADDRNOTAVAIL) continue;
         const bool free = fault == 0;
         findings.push_back({free ? Verdict::good : Verdict::bad, member.spec.name,
-                            address + (free ? " is free" : " is in use by another process")});
+                            free ? address + " is free" : describe_listen_fault(address, fault)});
     }
+}
+
+void check_gateway(const LocatedCluster& found, const LocalMember& member, Findings& findings) {
+    if (!conf::has_gateway(member.spec)) return;
+    const std::string &name = member.spec.name, &address = member.spec.http;
+    if (is_gate_serving(found, member))
+        return findings.push_back({Verdict::good, name, "the gateway at " + address + " is up"});
+    if (const auto possible = check_gate_address(found, member.spec, address); !possible)
+        return findings.push_back({Verdict::bad, name, possible.error().what + "; " + possible.error().hint});
+    if (const auto program = find_program("raftgate"); !program)
+        return findings.push_back({Verdict::bad, name, program.error().what});
+    if (!found.tls.empty() && !gate_in(member.folder + "/tls"))
+        return findings.push_back(
+            {Verdict::bad, name, "the gateway has no certificate: raftctl tls gate " + name});
+    if (running_process(member) != 0)
+        findings.push_back(
+            {Verdict::bad, name, "the gateway at " + address + " is down: raftctl start " + name});
 }
 
 void check_addresses(const LocatedCluster& found, const std::vector<LocalMember>& members,
@@ -268,7 +288,10 @@ Exit doctor(const Context& context) {
     check_clock(findings);
     check_certificates(*found, findings);
     check_addresses(*found, *members, findings);
-    for (const LocalMember& member : *members) check_member(member, findings);
+    for (const LocalMember& member : *members) {
+        check_member(member, findings);
+        check_gateway(*found, member, findings);
+    }
     if (interrupted()) return Exit::interrupted;
     print(context, findings);
     bool bad = std::any_of(findings.begin(), findings.end(),

@@ -11,6 +11,7 @@
 #include "cli/files/ports.h"
 #include "cli/files/tls_files.h"
 #include "cli/text/flags.h"
+#include "conf/http_address.h"
 #include "conf/load.h"
 #include "conf/units.h"
 #include "snapshot/data_dir.h"
@@ -26,6 +27,7 @@ struct InitOptions {
     uint32_t min_members = 0;          // known before the first election; 0: no such rule
     uint32_t max_members = 0;          // that there may ever be; 0: no such rule
     bool tls = false;                  // with certificates from the start
+    bool has_no_gateways = false;
 };
 
 constexpr Duration kLockPatience = seconds(10);
@@ -56,6 +58,9 @@ Result<void> add_named_members(const InitOptions& options, conf::ClusterSpec& sp
         member.client = conf::text_of(*peer);
         spec.members.push_back(std::move(member));
     }
+    for (conf::MemberSpec& member : spec.members)
+        member.http =
+            options.has_no_gateways ? conf::kHttpOff : default_http(member, spec.members, options.tls, false);
     return {};
 }
 
@@ -138,9 +143,11 @@ Result<conf::ClusterSpec> make_cluster(const InitOptions& options) {
         above = above.parent_path();
     TRY_VOID(check_place(above));
     NewMembers local = options.local;
-    // Without a certificate it lets in all who can reach it.
-    local.http = options.tls || conf::is_loopback(local.host + ":1");
     local.host = without_brackets(local.host);
+    // Without TLS, a gateway cannot authenticate its callers and stays on loopback.
+    if (options.tls || conf::is_loopback(conf::text_of(conf::HostPort{local.host, 1})))
+        local.http_host = local.host;
+    if (options.has_no_gateways) local.http_host.clear();
     local.parent_directory =
         (fs::absolute(folder).lexically_normal() / "").parent_path().parent_path().string();
     TRY_VOID(options.members.empty() ? add_local_members(local, spec) : add_named_members(options, spec));
@@ -210,6 +217,7 @@ void print_made(const conf::ClusterSpec& spec, const std::string& folder) {
                         .add("role", member.learner ? "learner" : "voter")
                         .add("peer", member.peer)
                         .add("client", member.client)
+                        .add("http", conf::has_gateway(member) ? std::optional(member.http) : std::nullopt)
                         .add("folder", member.data));
     print_json(Json::object()
                    .add("cluster", spec.name)
@@ -282,7 +290,7 @@ void add_init(Command& raftctl) {
     Flag nodes = command.number("--nodes N", options.local.voters, "voters, 1 to 9; default 3");
     command.number("--learners N", options.local.learners, "members that receive the log but never vote");
     command.number("--base-port N", options.local.base_port,
-                   "first peer port, default 7101; client ports are 100 higher", {1024, 32000});
+                   "first peer port, default 7101; clients use +100, HTTP +200", {1024, 32000});
     command.text("--host HOST", options.local.host, "address of all members; default 127.0.0.1");
     command
         .text("--member NAME=HOST:PORT", options.members,
@@ -292,6 +300,7 @@ void add_init(Command& raftctl) {
                    "hold the first election only once this many members are up", {1, 16});
     command.number("--max-members N", options.max_members,
                    "never let the cluster grow beyond this many members", {1, 16});
+    command.flag("--no-http", options.has_no_gateways, "do not give the members HTTP gateways");
     command.flag("--tls", options.tls,
                  "encrypt all connections, and admit only members and clients with a certificate");
 }

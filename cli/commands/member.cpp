@@ -3,8 +3,10 @@
 #include <algorithm>
 
 #include "cli/cluster/cluster_file.h"
+#include "cli/cluster/gates.h"
 #include "cli/cluster/member_steps.h"
 #include "cli/text/flags.h"
+#include "conf/http_address.h"
 #include "conf/units.h"
 
 namespace raftd::cli {
@@ -22,7 +24,7 @@ struct MemberNames {
 };
 
 struct MemberAddOptions {
-    std::string name, peer, client;
+    std::string name, peer, client, http;
     bool learner = false;
     int priority = -1;        // -1: as the one that is replaced, else 0
     bool local = false;       // make its folder beside cluster.toml, and start it
@@ -31,7 +33,7 @@ struct MemberAddOptions {
 };
 
 struct MemberSetOptions {
-    std::string name, peer, client;
+    std::string name, peer, client, http;
     int priority = -1;  // -1: as it is
 };
 
@@ -94,19 +96,44 @@ Result<void> check_address(const char* flag, const std::string& address) {
                  "an address is like 10.0.0.4:7101");
 }
 
+/// Checks the value of --http for `member`, whose `data` is set if it runs on this machine.
+Result<void> check_http(const LocatedCluster& found, const conf::MemberSpec& member,
+                        const std::string& http) {
+    if (http.empty() || http == conf::kHttpOff) return {};
+    TRY_VOID(check_address("--http", http));
+    return check_gate_address(found, member, http);
+}
+
 Exit member_set(const Context& context, const MemberSetOptions& options) {
     for (const auto& [flag, address] :
          {std::pair{"--peer", options.peer}, std::pair{"--client", options.client}})
         if (auto checked = check_address(flag, address); !checked) return fail(context, checked.error());
-    if (options.peer.empty() && options.client.empty() && options.priority < 0)
-        return fail(context, error(Errc::bad_input, "nothing to set: give --peer, --client or --priority",
-                                   "raftctl member set " + options.name + " --priority 5"));
-    return change_named(context, {options.name}, {}, [&](MemberEdit& edit, conf::MemberSpec member) {
+    if (options.peer.empty() && options.client.empty() && options.http.empty() && options.priority < 0)
+        return fail(context,
+                    error(Errc::bad_input, "nothing to set: give --peer, --client, --http or --priority",
+                          "raftctl member set " + options.name + " --priority 5"));
+    const EditOf edit_of = [&](const LocatedCluster& found,
+                               const pb::MemberList& list) -> Result<MemberEdit> {
+        const pb::MemberInfo* current = find_name(list, options.name);
+        if (current == nullptr) return no_such_member(list, options.name);
+        conf::MemberSpec member = spec_of(*current);
+        if (!options.http.empty()) {
+            const conf::MemberSpec* listed =
+                found.spec ? conf::find_member(*found.spec, options.name) : nullptr;
+            if (listed == nullptr)
+                return error(
+                    Errc::bad_input,
+                    "--http is stored in cluster.toml, and none was found that lists " + options.name,
+                    "run the command in the cluster's directory, after raftctl member apply --rebase");
+            TRY_VOID(check_http(found, *listed, options.http));
+            member.http = options.http;
+        }
         if (!options.peer.empty()) member.peer = options.peer;
         if (!options.client.empty()) member.client = options.client;
         if (options.priority >= 0) member.priority = static_cast<uint8_t>(options.priority);
-        edit.put.push_back(std::move(member));
-    });
+        return MemberEdit{{member}, {}};
+    };
+    return change_by(context, edit_of, {.consent = {}, .make_folder = {}});
 }
 
 /// The new member as the flags describe it; what they leave out is chosen later.
@@ -117,6 +144,7 @@ Result<conf::MemberSpec> described(const MemberAddOptions& options) {
     member.name = options.name;
     member.peer = options.peer;
     member.client = options.client;
+    member.http = options.http;
     member.learner = options.learner;
     member.priority = static_cast<uint8_t>(std::max(options.priority, 0));
     if (options.local) member.data = options.name;
@@ -137,11 +165,19 @@ Exit member_add(const Context& context, const MemberAddOptions& options) {
     if (!options.local && options.peer.empty())
         return fail(context, error(Errc::bad_input, "say where " + options.name + " will run",
                                    "--local for this machine, else --peer HOST:PORT"));
-    const EditOf edit_of = [&](const LocatedCluster&, const pb::MemberList& list) -> Result<MemberEdit> {
+    const EditOf edit_of = [&](const LocatedCluster& found,
+                               const pb::MemberList& list) -> Result<MemberEdit> {
         TRY(member, described(options));
+        TRY_VOID(check_http(found, member, options.http));
         const pb::MemberInfo* there = find_name(list, options.name);
         if (there == nullptr) return MemberEdit{{member}, {}};
-        if (there->promote()) return MemberEdit{{spec_of(*there)}, {}};  // an earlier call began it
+        if (there->promote()) {  // an earlier call was interrupted
+            member = spec_of(*there);
+            if (const conf::MemberSpec* listed =
+                    found.spec ? conf::find_member(*found.spec, member.name) : nullptr)
+                member.http = listed->http;
+            return MemberEdit{{member}, {}};
+        }
         const bool promotable = !there->voter() && !options.learner;
         return error(Errc::conflict, options.name + " is a member already",
                      promotable
@@ -166,6 +202,7 @@ Exit member_replace(const Context& context, const MemberAddOptions& options) {
             else
                 member.peer = old->peer(), member.client = old->client();
         }
+        TRY_VOID(check_http(found, member, options.http));
         if (options.priority < 0) member.priority = static_cast<uint8_t>(old->priority());
         member.learner |= std::none_of(list.members().begin(), list.members().end(), [&](const auto& other) {
             return other.name() == options.name && (other.voter() || other.promote());
@@ -184,6 +221,8 @@ void add_place(Command& command, MemberAddOptions& options) {
     command.text("--peer HOST:PORT", options.peer, "where the other members reach it").excludes(local);
     command.text("--client HOST:PORT", options.client,
                  "where clients reach it; default: 100 above the peer port");
+    command.text("--http HOST:PORT", options.http,
+                 "address of its gateway, or `off`; default: 100 above the client port");
     command.flag("--learner", options.learner, "it receives the log but never votes");
     command.number("--priority N", options.priority, "members with a higher one are preferred as leader",
                    {0, 255});
@@ -242,6 +281,7 @@ void add_member(Command& raftctl) {
     set.text("NAME", options.name, "member").required();
     set.text("--peer HOST:PORT", options.peer, "where the other members reach it");
     set.text("--client HOST:PORT", options.client, "where clients reach it");
+    set.text("--http HOST:PORT", options.http, "address of its gateway, or `off`");
     set.number("--priority N", options.priority, "members with a higher one are preferred as leader",
                {0, 255});
     add_member_apply(member);

@@ -1,14 +1,17 @@
 // `raftctl member diff` and `member apply`: from the members as they are to those of a cluster.toml.
+#include <algorithm>
 #include <filesystem>
 
 #include "base/uuid.h"
 #include "cli/cluster/cluster_file.h"
 #include "cli/cluster/gates.h"
 #include "cli/cluster/local.h"
+#include "cli/cluster/member_moves.h"
 #include "cli/cluster/member_plan.h"
 #include "cli/cluster/member_steps.h"
 #include "cli/cluster/new_member.h"
 #include "cli/text/flags.h"
+#include "conf/http_address.h"
 
 namespace raftd::cli {
 namespace {
@@ -27,6 +30,31 @@ struct Wish {
     pb::MemberList list;
     MemberEdit edit;
 };
+
+/// Compares the `http` of each current member in the file with the cluster's own cluster.toml and, if those
+/// agree, with the gateway that runs on this machine.
+void add_gateway_changes(Wish& wish) {
+    const auto http_of = [](const conf::MemberSpec& one) {
+        return one.http.empty() ? conf::kHttpOff : one.http;
+    };
+    for (const conf::MemberSpec& member : wish.spec.members) {
+        const pb::MemberInfo* current = find_name(wish.list, member.name);
+        const conf::MemberSpec* listed = conf::find_member(*wish.found.spec, member.name);
+        if (current == nullptr || listed == nullptr) continue;
+        const std::string target = http_of(member);
+        std::string actual = http_of(*listed);
+        if (actual != target) {
+            auto edited = std::ranges::find(wish.edit.put, member.name, &conf::MemberSpec::name);
+            if (edited == wish.edit.put.end()) edited = wish.edit.put.insert(edited, spec_of(*current));
+            edited->http = target;
+        } else if (const auto local = local_member(wish.found, member.name);
+                   local && running_process(*local) != 0) {
+            actual = actual_http(*local);
+        }
+        if (actual != target)
+            wish.edit.gateway_changes.push_back("~ " + member.name + ": http " + actual + " -> " + target);
+    }
+}
 
 Result<Wish> load(const Context& context, LocatedCluster located, const std::string& file,
                   bool rebase = false) {
@@ -58,6 +86,7 @@ Result<Wish> load(const Context& context, LocatedCluster located, const std::str
                      "raftctl member apply --rebase takes the cluster's members into the file");
     TRY(wanted, std::move(edit));
     wish.edit = std::move(wanted);
+    add_gateway_changes(wish);
     return wish;
 }
 
@@ -119,7 +148,8 @@ Exit member_diff(const Context& context, const MemberFileOptions& options) {
     if (auto in_step = check_in_step(context, *wish); !in_step)
         note(context, "hint: " + in_step.error().hint);
     const Exit exit = finish_output(context, Exit::done);
-    return exit == Exit::done && !wish->edit.empty() ? Exit::damaged : exit;
+    return exit == Exit::done && !(wish->edit.empty() && wish->edit.gateway_changes.empty()) ? Exit::damaged
+                                                                                             : exit;
 }
 
 Exit member_apply(const Context& context, const MemberFileOptions& options) {
@@ -131,11 +161,8 @@ Exit member_apply(const Context& context, const MemberFileOptions& options) {
     if (auto in_step = check_in_step(context, *wish); !in_step) return fail_change(context, in_step.error());
     const bool own_file = wish->path == wish->found.file;
     begun->found = std::move(wish->found);
-    const Exit exit =
-        change_by(context, *begun, wish->list, std::move(wish->edit),
-                  {.consent = options.consent, .plans = true, .own_file = own_file, .make_folder = {}});
-    if (exit == Exit::done && own_file && !options.consent.dry_run) settle_gates(context, begun->found);
-    return exit;
+    return change_by(context, *begun, wish->list, std::move(wish->edit),
+                     {.consent = options.consent, .plans = true, .own_file = own_file, .make_folder = {}});
 }
 
 }  // namespace

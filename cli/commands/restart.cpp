@@ -8,6 +8,7 @@
 #include "cli/cluster/view.h"
 #include "cli/text/deadline.h"
 #include "cli/text/flags.h"
+#include "conf/http_address.h"
 
 namespace raftd::cli {
 namespace {
@@ -55,15 +56,6 @@ Result<std::vector<LocalMember>> make_sure(const Context& context, const Located
     return members;
 }
 
-/// Returns true if the member reports that it leads or follows the current leader. Requires a healthy view.
-///
-/// A healthy view alone is not enough after a restart: for one election timeout, the leader still counts its
-/// last contact with the member's previous process.
-bool has_rejoined(const ClusterView& view, const LocalMember& member) {
-    const MemberView* seen = view.find(member.spec.name);
-    return seen == nullptr || seen->status->leader() == view.leader->id;
-}
-
 /// Waits until the other voters can commit appends without `member`. A healthy cluster is not enough, because
 /// the member that was restarted before may still be catching up.
 Result<void> wait_until_dispensable(const Context& context, const LocatedCluster& found,
@@ -93,6 +85,7 @@ Exit restart_one(const Context& context, const LocatedCluster& found, const Loca
     }
     if (auto ready = wait_until_dispensable(context, found, member); !ready)
         return interrupted() ? Exit::interrupted : fail(context, ready.error());
+    const bool had_gateway = conf::has_gateway(member.spec) && running_process(gate_beside(member)) != 0;
     std::string said;
     Exit exit = Exit::done;
     {
@@ -106,11 +99,11 @@ Exit restart_one(const Context& context, const LocatedCluster& found, const Loca
     const Deadline deadline(context.timeout);
     while (true) {
         const ClusterView after = observe(found, kRestartAskTimeout);
-        const bool is_healthy = after.state == ClusterState::healthy;
-        if (is_healthy && has_rejoined(after, member)) return Exit::done;
+        // A gateway that does not come back must stop the restart before all gateways are down.
+        const bool has_lost_gateway = had_gateway && !is_gate_serving(found, member);
+        if (after.state == ClusterState::healthy && !has_lost_gateway) return Exit::done;
         if (deadline.over()) {
-            const std::string problem =
-                is_healthy ? "has not heard from the leader" : closing_sentence(after);
+            const std::string problem = has_lost_gateway ? "its gateway is down" : closing_sentence(after);
             return fail(context, error(Errc::degraded, member.spec.name + " was restarted, but " + problem,
                                        "raftctl why"));
         }

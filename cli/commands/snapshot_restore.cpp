@@ -62,7 +62,6 @@ Result<conf::ClusterSpec> local_spec(const Source& source, const RestoreOptions&
     wanted.parent_directory = directory.parent_path().string();
     // The new cluster may take over the original's ports if the original is lost or the user chose the ports.
     if (options.recover || options.base_port != 0) wanted.replaced = source.dir.manifest.cluster_id;
-    wanted.http = true;
     if (wanted.voters == 0)
         for (const Member& member : source.config.membership.now) wanted.voters += !member.learner;
     TRY_VOID(add_local_members(wanted, spec));
@@ -149,6 +148,11 @@ Result<RestoredCluster> plan(const Source& source, const RestoreOptions& options
         if (!raise_ids(cluster.spec, source.next_id)) cluster.cluster_toml = text;
     }
     cluster.settings = new_settings(source, options);
+    // With --config, all machines must choose the same addresses, regardless of which ports are free there.
+    for (conf::MemberSpec& member : cluster.spec.members)
+        if (member.http.empty())
+            member.http = default_http(member, cluster.spec.members, !cluster.settings.tls.folder.empty(),
+                                       options.config.empty());
     cluster.salt_seed = random_number();
     cluster.go_on = [] { return !interrupted(); };
     TRY_VOID(check_target(source, cluster));

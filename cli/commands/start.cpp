@@ -325,6 +325,7 @@ Exit run_in_foreground(const Context& context, const Plan& plan) {
         return fail(context, error(Errc::bad_input,
                                    "--foreground runs one member, not " + std::to_string(plan.idle.size()),
                                    "raftctl start " + plan.idle.front().spec.name + " --foreground"));
+    supervise_gate(context, plan.found, plan.idle.front());
     return fail(context, become(plan.daemon, plan.idle.front()));
 }
 
@@ -333,7 +334,7 @@ Exit failed_start(const Context& context, const Plan& plan, const std::vector<La
                   const std::vector<std::string>& asked, const Error& why) {
     const bool some_run =
         !plan.running.empty() || std::ranges::any_of(launched, [](const Launched& one) { return !one.exit; });
-    if (some_run && !interrupted()) (void)start_gates(context, plan.found, asked);
+    if (some_run && !interrupted()) print_gates(context, start_gates(context, plan.found, asked));
     const Exit exit = fail(context, why);
     return interrupted() ? Exit::interrupted : exit;
 }
@@ -355,13 +356,16 @@ Exit start(const Context& context, const StartOptions& options) {
     if (!answered) return failed_start(context, *plan, launched, options.nodes, answered.error());
     if (options.wait == StartWait::none) {
         const Gates gates = start_gates(context, plan->found, options.nodes);
+        print_gates(context, gates);
         if (context.output != Output::text) print_started(*plan, launched, nullptr, gates);
         return finish_output(context, Exit::done);
     }
     auto view = wait_for(context, *plan, launched, options.wait);
     if (!view) return failed_start(context, *plan, launched, options.nodes, view.error());
-    if (context.output == Output::text) note(context, closing_sentence(*view));
     const Gates gates = start_gates(context, plan->found, options.nodes);
+    check_gateways(plan->found, *view, kGatewayCheckTimeout);
+    if (context.output == Output::text) note(context, closing_sentence(*view));
+    print_gates(context, gates);
     if (context.output != Output::text) print_started(*plan, launched, &*view, gates);
     return finish_output(context, Exit::done);
 }
@@ -379,7 +383,8 @@ void add_start(Command& raftctl) {
     command.choice("--wait", options.wait,
                    {{"leader", StartWait::leader}, {"none", StartWait::none}, {"ready", StartWait::ready}},
                    "wait until there is a leader (default), until members are ready, or only until they run");
-    command.flag("--foreground", options.foreground, "run one member in the foreground");
+    command.flag("--foreground", options.foreground,
+                 "run one member in the foreground, together with its gateway");
 }
 
 }  // namespace raftd::cli

@@ -53,6 +53,23 @@ Row row_of(const MemberView& member) {
             {notes, tone}};
 }
 
+/// Returns one line for all gateways that are up, and one line for each other gateway whose member is up.
+std::string gateways_text(const ClusterView& view, bool color) {
+    std::string up, others;
+    for (const GatewayView& gateway : view.gateways) {
+        if (gateway.state != GatewayView::State::up && !view.find(gateway.member)->status) continue;
+        const std::string subject = printable("gateway of " + gateway.member + " at " + gateway.url);
+        if (gateway.state == GatewayView::State::up)
+            up += " " + printable(gateway.url);
+        else if (gateway.state == GatewayView::State::down)
+            others += subject + ": " + toned("down", color ? Tone::bad : Tone::plain) + ", " +
+                      printable(gateway.failure) + "\n";
+        else
+            others += subject + ": can be checked only on its own machine\n";
+    }
+    return (up.empty() ? "" : "gateways up:" + up + "\n") + others;
+}
+
 /// Lines for people. Where they are too long for the terminal, the notes come below the table.
 std::string text_of(const ClusterView& view, bool color, size_t width) {
     std::vector<Row> rows = {{"MEMBER", "ROLE", "STATE", "TERM", "COMMIT", "LAG", "WAL", "ADDRESS"}};
@@ -72,7 +89,7 @@ std::string text_of(const ClusterView& view, bool color, size_t width) {
         text += name + (was_removed(other) ? " was removed, and still runs: raftctl stop " + name + "\n"
                                            : " runs, and hasn't joined yet\n");
     }
-    return text + closing_line(view, color) + "\n";
+    return text + gateways_text(view, color) + closing_line(view, color) + "\n";
 }
 
 /// Without --check only what keeps appends from being taken is a failure.
@@ -81,7 +98,7 @@ Exit exit_for(const ClusterView& view, bool check) {
 }
 
 Exit show(const Context& context, const LocatedCluster& found, const StatusOptions& options) {
-    ClusterView view = observe(found, std::min(context.timeout, kStatusAskTimeout));
+    ClusterView view = observe_with_gateways(found, std::min(context.timeout, kStatusAskTimeout));
     if (interrupted()) return Exit::interrupted;
     if (view.members.empty())
         return fail(context,
@@ -103,8 +120,6 @@ Exit show(const Context& context, const LocatedCluster& found, const StatusOptio
     const size_t width = terminal_columns();
     if (options.watch && width != 0) write_out("\x1b[H\x1b[2J");
     write_out(text_of(view, shows_color(context, STDOUT_FILENO), width == 0 ? SIZE_MAX : width));
-    for (const std::string& gate : options.watch ? Gates() : running_gates(found))
-        note(context, "also over HTTP: " + gate);
     if (std::string hint = next_step(view, found); !hint.empty() && !options.watch)
         note(context, "hint: " + hint);
     if (std::string hint = file_hint(found, view); !hint.empty() && !options.watch)
@@ -135,7 +150,7 @@ void add_status(Command& raftctl) {
     StatusOptions& options = command.runs(status);
     command.flag("--watch", options.watch, "refresh every second");
     command.flag("--check", options.check,
-                 "exit with 10 also if a member is missing; with -q, print only trouble");
+                 "exit with 10 also if a member or gateway is down; with -q, print only trouble");
 }
 
 }  // namespace raftd::cli

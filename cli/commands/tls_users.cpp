@@ -2,6 +2,7 @@
 #include "cli/cluster/local.h"
 #include "cli/files/tls_files.h"
 #include "cli/text/flags.h"
+#include "conf/http_address.h"
 #include "conf/load.h"
 #include "conf/units.h"
 
@@ -70,26 +71,35 @@ Exit tls_gate(const Context& context, const TlsUserOptions& options) {
                                                     : options.into;
     if (!member)
         if (auto fresh = check_new(into); !fresh) return fail(context, fresh.error());
+    const conf::MemberSpec* listed = conf::find_member(*found->spec, options.user);
+    Holder gate{into, who, options.user, options.hosts};
+    if (gate.hosts.empty() && listed != nullptr)
+        gate.hosts = gate_holder(found->folder, into, *found->spec, *listed).hosts;
+    if (gate.hosts.empty())
+        return fail(context,
+                    error(Errc::bad_input, "--host is required because " + options.user + " is not a member",
+                          "raftctl tls gate " + options.user + " --host HOST"));
     FolderMaker maker;
     Written written;
-    auto made = certify(maker, *by, {into, who, options.user, options.hosts}, {options.days, true}, written);
+    auto made = certify(maker, *by, gate, {options.days, true}, written);
+    if (made && listed != nullptr && !member) made = keep_gate_copy(maker, found->folder, gate);
     if (!made) return fail(context, made.error());
     maker.keep();
     if (context.output != Output::text) {
-        print_json(Json::object().add("folder", into).add("hosts", Json::list(options.hosts)));
+        print_json(Json::object().add("folder", into).add("hosts", Json::list(gate.hosts)));
         return finish_output(context, Exit::done);
     }
     std::string hosts;
-    for (const std::string& host : options.hosts) hosts += (hosts.empty() ? "" : ", ") + host;
+    for (const std::string& host : gate.hosts) hosts += (hosts.empty() ? "" : ", ") + host;
     note(context, "made the certificate of a gate at " + hosts + " in " +
                       (member ? options.user + "/tls" : into) +
                       ", with the rights: " + text_of(options.rights));
-    if (member && conf::is_loopback(member->spec.http.empty() ? "localhost:1" : member->spec.http))
-        note(context, "hint: http = \"0.0.0.0:7301\" in the block of " + options.user +
-                          " in cluster.toml says where it listens; then: raftctl start");
+    if (member && (!conf::has_gateway(member->spec) ||
+                   (conf::is_loopback(member->spec.http) && !options.hosts.empty())))
+        note(context, "hint: raftctl member set " + options.user + " --http 0.0.0.0:7301");
     else if (member)
-        note(context, "hint: raftctl start");
-    else if (conf::find_member(*found->spec, options.user) != nullptr)
+        note(context, "a running gateway loads the certificate within a few seconds");
+    else if (listed != nullptr)
         note(context, "move its files into tls/ of " + options.user + "'s folder on its machine");
     else
         note(context,
@@ -176,11 +186,12 @@ void add_tls_users(Command& tls) {
         tls.add({.name = "gate",
                  .summary = "create the certificate with which a gate serves HTTPS to other machines",
                  .examples = "raftctl tls gate n1 --host log.example.org --host 10.0.0.1\n"
+                             "raftctl tls gate n1 --rights admin\n"
                              "raftctl tls gate n2 --host log2.example.org --into for-n2"});
     TlsUserOptions& served = gate.runs(tls_gate, {.rights = kRightsOfGate});
     gate.text("NAME", served.user, "the member beside which it runs, or any name").required();
-    gate.text("--host HOST", served.hosts, "name or address under which others reach it; may be repeated")
-        .required();
+    gate.text("--host HOST", served.hosts,
+              "host name or address; may be repeated; default for a member: unchanged");
     add_rights(gate, served);
     gate.text("--into DIR", served.into, "folder to create; default: tls/ of the member, or NAME-tls");
     gate.number("--days N", served.days, kDaysOfUser, {1, kAuthorityDays});

@@ -1,6 +1,7 @@
 // `raftctl top`: a live view of the cluster: rates, lag, disks; refreshed every second, until `q`.
 #include <unistd.h>
 
+#include "cli/cluster/gates.h"
 #include "cli/cluster/view.h"
 #include "cli/text/deadline.h"
 #include "cli/text/flags.h"
@@ -24,7 +25,7 @@ Exit top(const Context& context) {
         const LiveScreen screen;
         auto since = std::make_unique<Deadline>(kTopLongest);
         do {
-            ClusterView view = observe(*found, kTopAskTimeout);
+            ClusterView view = observe_with_gateways(*found, kTopAskTimeout);
             rates.add(view, since->passed());
             since = std::make_unique<Deadline>(kTopLongest);
             if (!interrupted()) write_out("\x1b[H\x1b[J" + top_text(view, rates, terminal_columns(), color));

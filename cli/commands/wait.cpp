@@ -1,4 +1,5 @@
 // `raftctl wait`: until the cluster is as a script needs it, at most the global time-out.
+#include "cli/cluster/gates.h"
 #include "cli/cluster/membership.h"
 #include "cli/cluster/view.h"
 #include "cli/text/deadline.h"
@@ -60,6 +61,8 @@ Exit wait(const Context& context, const WaitOptions& options) {
     Deadline deadline(context.timeout);
     while (true) {
         ClusterView view = observe(*found, std::min(context.timeout, kWaitAskTimeout));
+        if (view.state == ClusterState::healthy && options.what == WaitFor::healthy)
+            check_gateways(*found, view, std::min(context.timeout, kWaitAskTimeout));
         if (interrupted()) return Exit::interrupted;
         if (fulfilled(view, options)) {
             if (context.output == Output::text)
@@ -98,7 +101,7 @@ void add_wait(Command& raftctl) {
         .runs(wait, {.what = WaitFor::leader});
     command
         .add({.name = "healthy",
-              .summary = "until appends are taken and all members are up",
+              .summary = "until appends are taken and all members and gateways are up",
               .examples = "raftctl wait healthy\nraftctl wait healthy --timeout 1m"})
         .runs(wait, {.what = WaitFor::healthy});
     Command& lsn = command.add({.name = "lsn",

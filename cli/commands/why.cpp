@@ -7,6 +7,7 @@
 
 #include "cli/cluster/address_check.h"
 #include "cli/cluster/ending.h"
+#include "cli/cluster/gates.h"
 #include "cli/cluster/services.h"
 #include "cli/cluster/view.h"
 #include "cli/text/flags.h"
@@ -108,7 +109,7 @@ Exit exit_of(const ClusterView& view, const std::vector<Finding>& findings) {
 Exit why(const Context& context, const WhyOptions& options) {
     auto found = find_cluster(context);
     if (!found) return fail(context, found.error());
-    ClusterView view = observe(*found, std::min(context.timeout, kWhyAskTimeout));
+    ClusterView view = observe_with_gateways(*found, std::min(context.timeout, kWhyAskTimeout));
     if (interrupted()) return Exit::interrupted;
     std::vector<Finding> findings = diagnose(view, words_of(*found, view), options.lsn);
     add_address_findings(*found, view, findings);

@@ -1,6 +1,9 @@
 #include "cli/files/new_members.h"
 
+#include <algorithm>
+
 #include "cli/files/ports.h"
+#include "conf/http_address.h"
 #include "conf/units.h"
 
 namespace raftd::cli {
@@ -19,6 +22,8 @@ Result<void> add_local_members(const NewMembers& wanted, conf::ClusterSpec& spec
     if (count > kMembersMax)
         return error(Errc::bad_input, std::to_string(count) + " members: a cluster has at most 16");
     PortAllocator ports(wanted.host, wanted.parent_directory, wanted.replaced);
+    PortAllocator other_host_ports(wanted.http_host, wanted.parent_directory, wanted.replaced);
+    PortAllocator& http_ports = wanted.http_host == wanted.host ? ports : other_host_ports;
     uint32_t peer = wanted.base_port, client = wanted.base_port + kClientsAbovePeers;
     for (uint32_t i = 1; i <= count; ++i) {
         TRY(peer_port, ports.allocate(peer));
@@ -30,13 +35,37 @@ Result<void> add_local_members(const NewMembers& wanted, conf::ClusterSpec& spec
         member.peer = conf::text_of(conf::HostPort{wanted.host, peer_port});
         member.client = conf::text_of(conf::HostPort{wanted.host, client_port});
         member.learner = i > wanted.voters;
-        if (i == 1 && wanted.http) {
-            TRY(http_port, ports.allocate(wanted.base_port + 2 * kClientsAbovePeers));
-            member.http = conf::text_of(conf::HostPort{wanted.host, http_port});
+        member.http = conf::kHttpOff;
+        if (!wanted.http_host.empty()) {
+            TRY(http_port, http_ports.allocate(client_port + kClientsAbovePeers));
+            member.http = conf::text_of(conf::HostPort{wanted.http_host, http_port});
         }
         spec.members.push_back(std::move(member));
     }
     return {};
+}
+
+std::string default_http(const conf::MemberSpec& member, const std::vector<conf::MemberSpec>& others,
+                         bool uses_tls, bool is_local) {
+    const auto client = conf::parse_host_port(member.client);
+    if (!client) return conf::kHttpOff;
+    std::set<uint32_t> used_ports;
+    const auto reserve = [&](const conf::MemberSpec& other) {
+        const auto its_client = conf::parse_host_port(other.client);
+        const bool shares_machine = (its_client && its_client->host == client->host) ||
+                                    (conf::is_loopback(other.client) && conf::is_loopback(member.client));
+        for (const std::string& text : {other.peer, other.client, other.http})
+            if (const auto address = conf::parse_host_port(text); address && shares_machine)
+                used_ports.insert(address->port);
+    };
+    reserve(member);
+    std::ranges::for_each(others, reserve);
+    const std::string host = uses_tls || conf::is_loopback(member.client) ? client->host : "127.0.0.1";
+    for (uint32_t port = uint32_t{client->port} + kClientsAbovePeers; port <= UINT16_MAX; ++port) {
+        const std::string address = conf::text_of(conf::HostPort{host, static_cast<uint16_t>(port)});
+        if (!used_ports.contains(port) && (!is_local || can_listen(address))) return address;
+    }
+    return conf::kHttpOff;
 }
 
 }  // namespace raftd::cli

@@ -12,6 +12,7 @@
 #include <map>
 #include <sstream>
 
+#include "conf/http_address.h"
 #include "conf/load.h"
 #include "conf/units.h"
 #include "io/asio/resolver.h"
@@ -40,7 +41,7 @@ io::asio::SocketAddress parse_proc_address(const std::string& hex) {
 }
 
 /// Returns the sockets that listen on `port` in the network namespace of `process` (a process ID or "self").
-/// The keys are the targets of the links in /proc/PROCESS/fd.
+/// Port 0 matches all ports. The keys are the targets of the links in /proc/PROCESS/fd.
 std::map<std::string, io::asio::SocketAddress> sockets_listening(const std::string& process, uint16_t port) {
     std::map<std::string, io::asio::SocketAddress> sockets;
     for (const char* list : {"/net/tcp", "/net/tcp6"}) {
@@ -52,11 +53,26 @@ std::map<std::string, io::asio::SocketAddress> sockets_listening(const std::stri
             words >> number >> local >> remote >> state >> queues >> timer >> retries >> user >> timeout >>
                 inode;
             constexpr const char* kListens = "0A";
-            if (state == kListens && std::stoul(local.substr(local.rfind(':') + 1), nullptr, 16) == port)
-                sockets["socket:[" + inode + "]"] = parse_proc_address(local.substr(0, local.rfind(':')));
+            if (state != kListens) continue;
+            const auto bound =
+                static_cast<uint16_t>(std::stoul(local.substr(local.rfind(':') + 1), nullptr, 16));
+            if (port != 0 && bound != port) continue;
+            io::asio::SocketAddress address = parse_proc_address(local.substr(0, local.rfind(':')));
+            io::asio::set_port(address, bound);
+            sockets["socket:[" + inode + "]"] = address;
         }
     }
     return sockets;
+}
+
+std::optional<io::asio::SocketAddress> find_listening_socket(pid_t process, uint16_t port) {
+    const auto sockets = sockets_listening(std::to_string(process), port);
+    std::error_code fault;
+    for (const auto& entry : fs::directory_iterator("/proc/" + std::to_string(process) + "/fd", fault))
+        if (const auto own = sockets.find(fs::read_symlink(entry.path(), fault).string());
+            own != sockets.end())
+            return own->second;
+    return std::nullopt;
 }
 
 }  // namespace
@@ -96,14 +112,12 @@ pid_t listener_among(std::span<const pid_t> processes, const std::string& addres
 
 std::optional<io::asio::SocketAddress> bound_address(pid_t process, const std::string& address) {
     const auto parsed = conf::parse_host_port(address);
-    if (!parsed) return std::nullopt;
-    const auto sockets = sockets_listening(std::to_string(process), parsed->port);
-    std::error_code fault;
-    for (const auto& entry : fs::directory_iterator("/proc/" + std::to_string(process) + "/fd", fault))
-        if (const auto own = sockets.find(fs::read_symlink(entry.path(), fault).string());
-            own != sockets.end())
-            return own->second;
-    return std::nullopt;
+    return parsed ? find_listening_socket(process, parsed->port) : std::nullopt;
+}
+
+std::string listening_address(pid_t process) {
+    const auto socket = find_listening_socket(process, 0);
+    return socket ? io::asio::text_of(*socket) : std::string();
 }
 
 std::string lookup_error(const std::string& address, Duration timeout) {
@@ -145,8 +159,8 @@ void PortAllocator::reserve_cluster(const fs::path& directory, ClusterId replace
         for (const std::string& text : {member.peer, member.client, member.http}) {
             const auto address = conf::parse_host_port(text);
             if (!address) continue;
-            const bool is_wildcard = address->host == "0.0.0.0" || address->host == "::";
-            if (address->host == host_ || is_wildcard || (is_loopback && conf::is_loopback(text)))
+            if (address->host == host_ || conf::is_wildcard_host(address->host) ||
+                (is_loopback && conf::is_loopback(text)))
                 reserved_.insert(address->port);
         }
 }

@@ -27,6 +27,9 @@ pid_t listener_among(std::span<const pid_t> processes, const std::string& addres
 /// Returns the IP address to which `process` has bound the port of `address`, or std::nullopt if the process
 /// does not listen on that port or cannot be inspected.
 std::optional<io::asio::SocketAddress> bound_address(pid_t process, const std::string& address);
+/// Returns the address (HOST:PORT) on which `process` listens, or an empty string if it does not listen or
+/// cannot be inspected.
+std::string listening_address(pid_t process);
 /// Returns why the host name of `address` does not resolve, or an empty string if it does. Blocks for up to
 /// `timeout`.
 std::string lookup_error(const std::string& address, Duration timeout);

@@ -7,6 +7,7 @@
 
 #include "cli/text/command.h"
 #include "conf/edit.h"
+#include "conf/http_address.h"
 #include "conf/load.h"
 #include "conf/units.h"
 
@@ -18,7 +19,7 @@ constexpr const char* kOfUser = "-tls";  // how the folder of a user's certifica
 constexpr const char *kTls = "tls", *kAuthority = "authority";
 constexpr const char *kMembersCa = "members-ca", *kClientsCa = "clients-ca", *kMember = "member",
                      *kClient = "client", *kGate = "gate";
-constexpr const char* kTokens = "tokens";
+constexpr const char *kTokens = "tokens", *kGatewayCopies = "gateways";
 constexpr const char* kOwnName = "admin";  // of raftctl's certificate here
 
 std::string text_or_empty(const fs::path& file) {
@@ -117,19 +118,8 @@ std::vector<std::pair<conf::MemberSpec, fs::path>> members_here(const fs::path& 
     return here;
 }
 
-/// The gate that a member has by its `http`. Under which name others reach its machine, only its owner knows:
-/// raftctl tls gate tells.
-Holder gate_holder(const fs::path& own, const conf::ClusterSpec& spec, const conf::MemberSpec& member) {
-    if (auto there = gate_in(own / kTls)) {
-        there->who.cluster = spec.id;  // a restored cluster has another one
-        return std::move(*there);
-    }
-    Holder gate{own / kTls, {spec.id, NodeId{}, kRightsOfGate, member.name}, member.name, {}};
-    gate.hosts = {"localhost", "127.0.0.1", "::1"};
-    const std::string host = conf::parse_host_port(member.http)->host;
-    const bool known = std::find(gate.hosts.begin(), gate.hosts.end(), host) != gate.hosts.end();
-    if (!known && host != "0.0.0.0" && host != "::") gate.hosts.insert(gate.hosts.begin(), host);
-    return gate;
+fs::path gate_copy_directory(const fs::path& cluster_folder, const std::string& member) {
+    return cluster_folder / kTls / kGatewayCopies / member;
 }
 
 }  // namespace
@@ -139,6 +129,33 @@ std::optional<Holder> gate_in(const fs::path& folder) {
     const auto who = facts ? parse_certified(facts->uri) : std::nullopt;
     if (!who) return std::nullopt;
     return Holder{folder, *who, who->name, facts->hosts};
+}
+
+Holder gate_holder(const fs::path& cluster_folder, const fs::path& folder, const conf::ClusterSpec& spec,
+                   const conf::MemberSpec& member) {
+    std::optional<Holder> earlier = gate_in(folder);
+    if (!earlier) earlier = gate_in(gate_copy_directory(cluster_folder, member.name));
+    Holder gate{folder,
+                {spec.id, NodeId{}, kRightsOfGate, member.name},
+                member.name,
+                {"localhost", "127.0.0.1", "::1"}};
+    if (earlier) gate = {folder, earlier->who, earlier->name, earlier->hosts};
+    gate.who.cluster = spec.id;  // a restored cluster has a new ID
+    auto address = conf::parse_host_port(member.http);
+    if (!earlier && (!address || conf::is_wildcard_host(address->host)))
+        address = conf::parse_host_port(member.client);
+    const bool is_needed =
+        address && !conf::is_wildcard_host(address->host) && !(earlier && conf::is_loopback(member.http));
+    if (is_needed && std::ranges::find(gate.hosts, address->host) == gate.hosts.end())
+        gate.hosts.insert(earlier ? gate.hosts.end() : gate.hosts.begin(), address->host);
+    return gate;
+}
+
+Result<void> keep_gate_copy(FolderMaker& maker, const fs::path& cluster_folder, const Holder& gate) {
+    const fs::path directory = gate_copy_directory(cluster_folder, gate.name);
+    TRY_VOID(maker.make_folder(directory.parent_path()));
+    TRY_VOID(maker.make_folder(directory));
+    return maker.write(directory, std::string(kGate) + ".pem", pair_in(gate.folder, kGate).certificate);
 }
 
 Result<conf::Tokens> load_tokens(const fs::path& cluster_folder) {
@@ -181,7 +198,7 @@ Result<Authorities> load_authorities(const fs::path& cluster_folder, const std::
     const AuthorityFolder from{cluster_folder / kTls / kAuthority, held.path()};
     TRY(members, load_authority(from, kMembersCa));
     TRY(clients, load_authority(from, kClientsCa));
-    return Authorities{cluster, std::move(members), std::move(clients)};
+    return Authorities{cluster, std::move(members), std::move(clients), cluster_folder};
 }
 
 Result<Authorities> signer_of(const fs::path& cluster_folder, const conf::ClusterSpec& spec,
@@ -237,11 +254,14 @@ Result<void> certify(FolderMaker& maker, const Authorities& by, const Holder& ho
     return write_pair(maker, holder.folder, name, made, written);
 }
 
-Result<void> certify_gate(FolderMaker& maker, const Authorities& by, const fs::path& own,
-                          const conf::ClusterSpec& spec, const conf::MemberSpec& member, const Terms& terms,
+Result<void> certify_gate(FolderMaker& maker, const Authorities& by, const fs::path& folder,
+                          const conf::ClusterSpec& spec, const conf::MemberSpec& member, Terms terms,
                           Written& written) {
-    if (member.http.empty() && !gate_in(own / kTls)) return {};
-    return certify(maker, by, gate_holder(own, spec, member), terms, written);
+    const std::optional<Holder> present = gate_in(folder);
+    if (!conf::has_gateway(member) && !present) return {};
+    const Holder gate = gate_holder(by.cluster_folder, folder, spec, member);
+    terms.replace |= present && present->hosts != gate.hosts;
+    return certify(maker, by, gate, terms, written);
 }
 
 Result<Secured> secure_cluster(FolderMaker& maker, const fs::path& cluster_folder,
@@ -268,7 +288,7 @@ Result<Secured> secure_cluster(FolderMaker& maker, const fs::path& cluster_folde
         const std::string trusted = text_or_empty(own / kTls / (std::string(kMembersCa) + ".pem"));
         done.new_trust |= !trusted.empty() && trusted.find(by.members.certificate) == std::string::npos;
         TRY_VOID(certify(maker, by, member_holder(own, spec, member), terms, done.written));
-        TRY_VOID(certify_gate(maker, by, own, spec, member, terms, done.written));
+        TRY_VOID(certify_gate(maker, by, own / kTls, spec, member, terms, done.written));
     }
     return done;
 }
@@ -284,7 +304,7 @@ Result<void> secure_member(FolderMaker& maker, const Authorities& by, const fs::
     TRY(text, with_tls(own));
     if (text) done.settings.emplace_back(own, std::move(*text));
     TRY_VOID(certify(maker, by, member_holder(own, spec, member), {}, done.written));
-    TRY_VOID(certify_gate(maker, by, own, spec, member, {}, done.written));
+    TRY_VOID(certify_gate(maker, by, own / kTls, spec, member, {}, done.written));
     return write_settings(maker, done);
 }
 
@@ -332,7 +352,9 @@ std::vector<FoundCertificate> certificates_in(const std::vector<fs::path>& folde
         if (!fs::exists(file, fault)) return;
         auto text = conf::read_text(file.string());
         struct stat mode {};
-        const bool exposed = ::stat(key.c_str(), &mode) == 0 && (mode.st_mode & 077) != 0;
+        const mode_t forbidden =
+            name == kGate ? 037 : 077;  // the gateway's own user reads it through the group
+        const bool exposed = ::stat(key.c_str(), &mode) == 0 && (mode.st_mode & forbidden) != 0;
         found.push_back({file.string(), text ? facts_of(*text) : text.error(), exposed});
         if (const KeyPair pair = pair_in(folder, name); found.back().facts && !pair.key.empty())
             found.back().fault = fault_of(pair, *found.back().facts);
@@ -368,6 +390,7 @@ void remove_certificates(const fs::path& folder) {
     for (const char* name : {kMembersCa, kClientsCa, kClient, kMember, kGate})
         for (const char* suffix : {".pem", ".key"}) remove_file(held->path() / (std::string(name) + suffix));
     remove_file(held->path() / kTokens);
+    remove_tree(folder / kGatewayCopies);
     remove_file(folder);
 }
 

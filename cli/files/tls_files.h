@@ -20,6 +20,7 @@ namespace raftd::cli {
 struct Authorities {
     std::string cluster;  // its name
     KeyPair members, clients;
+    std::filesystem::path cluster_folder = {};
 };
 enum class Signing : uint8_t {
     nowhere,    // the cluster has no certificates, as far as this folder tells
@@ -68,10 +69,19 @@ using Written = std::vector<std::string>;  // paths
 Result<void> certify(FolderMaker& maker, const Authorities& by, const Holder& holder, const Terms& terms,
                      Written& written);
 
-/// The same for the gate beside a member whose folder is `own`, if it has one or is to have one.
-Result<void> certify_gate(FolderMaker& maker, const Authorities& by, const std::filesystem::path& own,
-                          const conf::ClusterSpec& spec, const conf::MemberSpec& member, const Terms& terms,
+/// Describes the certificate that the gateway of `member` should have in `folder`. The permissions and hosts
+/// of an earlier certificate are kept, and the host of the member's `http` is added.
+Holder gate_holder(const std::filesystem::path& cluster_folder, const std::filesystem::path& folder,
+                   const conf::ClusterSpec& spec, const conf::MemberSpec& member);
+/// Creates or repairs the certificate of the member's gateway in `folder`. Does nothing if the member has
+/// neither a gateway nor such a certificate.
+Result<void> certify_gate(FolderMaker& maker, const Authorities& by, const std::filesystem::path& folder,
+                          const conf::ClusterSpec& spec, const conf::MemberSpec& member, Terms terms,
                           Written& written);
+/// Stores a copy of a certificate that is about to move to another machine, without its key, so that
+/// gate_holder() can keep its permissions and hosts.
+Result<void> keep_gate_copy(FolderMaker& maker, const std::filesystem::path& cluster_folder,
+                            const Holder& gate);
 
 struct Secured {
     Written written;

@@ -55,7 +55,7 @@ class World(Cluster):
         try:
             members = [part for name in self.names
                        for part in ("--member", f"{name}={self.hosts.address[name]}:7101")]
-            raftctl("init", "demo", "--tls", *members, cwd=self.work)
+            raftctl("init", "demo", "--tls", "--no-http", *members, cwd=self.work)
             for name in HOSTS:
                 (self.work / f"clock-{name}").write_bytes(bytes(8))
             for name in self.names:

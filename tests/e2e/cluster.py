@@ -85,18 +85,25 @@ def until(condition, what):
 
 
 class Cluster:
-    """`with Cluster(3) as cluster:` is a started cluster named demo; its folder is cluster.folder."""
+    """`with Cluster(3) as cluster:` is a started cluster named demo; its folder is cluster.folder.
 
-    def __init__(self, nodes, start=True, flags=()):
+    To save processes, only the first `gateways` members keep the gateway that `init` gives them."""
+
+    def __init__(self, nodes, start=True, flags=(), gateways=1):
         self.names = [f"n{i}" for i in range(1, nodes + 1)]
         self.work = pathlib.Path(tempfile.mkdtemp(prefix="raftd-e2e-"))
         self.folder = self.work / "demo"
         self._start = start
         self._flags = flags  # of init
+        self._gateways = gateways
 
     def __enter__(self):
         raftctl("init", "demo", "--nodes", len(self.names), "--base-port", BASE_PORT, *self._flags, cwd=self.work)
         try:
+            text = (self.folder / "cluster.toml").read_text()
+            for line in re.findall(r'^http = ".*:\d+"\n', text, re.M)[self._gateways:]:
+                text = text.replace(line, "")
+            (self.folder / "cluster.toml").write_text(text)
             for file in self.folder.glob("*/raftd.toml"):
                 # Each member fills a segment with zeros when it starts, and the default size is 64 MiB.
                 self.configure(file.parent.name, "log", segment_bytes="4MiB")
@@ -165,7 +172,7 @@ class Cluster:
             return {}
 
     def url(self):
-        """Of the gate that `init` gives the first member."""
+        """Returns the URL of the first member's gateway."""
         return "http://" + (self.folder / "cluster.toml").read_text().split('http = "')[1].split('"')[0]
 
     def leader(self):

@@ -25,7 +25,7 @@ class Mixed(Cluster):
     def __enter__(self):
         self.folder.parent.mkdir(exist_ok=True)
         program = self.old if self._made_by_old else self.new
-        program("init", "demo", "--nodes", 3, "--base-port", BASE_PORT, cwd=self.work)
+        program("init", "demo", "--nodes", 3, "--no-http", "--base-port", BASE_PORT, cwd=self.work)
         return self
 
     def call(self, folder, arguments, check=0, cwd=None):

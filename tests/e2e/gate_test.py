@@ -214,7 +214,7 @@ class Life(unittest.TestCase):
         with Cluster(1, start=False) as cluster:
             gate = Gate(cluster)
             self.assertIn(f"also over HTTP: http://{gate.address}\n", cluster.run("start").stderr)
-            self.assertIn(f"also over HTTP: http://{gate.address}\n", cluster.run("status").stderr)
+            self.assertIn(f"gateways up: http://{gate.address}\n", cluster.run("status").stdout)
             first = gate.pid()
             cluster.run("restart")
             self.assertNotEqual(gate.pid(), first)
@@ -248,7 +248,7 @@ class Life(unittest.TestCase):
             with socket.create_server((host, int(port))):
                 started = cluster.run("start").stderr
             self.assertIn("Address already in use", started)
-            self.assertIn("healthy", started)
+            self.assertRegex(started, "degraded: .*the gateway of n1 is down")
 
     def test_start_moves_it_to_its_new_address(self):
         with Cluster(1) as cluster:
@@ -256,7 +256,7 @@ class Life(unittest.TestCase):
             host, port = gate.address.split(":")
             file = cluster.folder / "cluster.toml"
             file.write_text(file.read_text().replace(gate.address, f"{host}:{int(port) + 1}"))
-            self.assertNotIn("HTTP", cluster.run("status").stderr)
+            self.assertIn(": down, ", cluster.run("status").stdout)
             cluster.run("start")
             self.assertEqual(Gate(cluster).ask("GET", "/readyz")[0], 200)
             with self.assertRaises(ConnectionRefusedError):

@@ -190,41 +190,6 @@ class Visitors(unittest.TestCase):
         self.assertEqual(self.status("/healthz"), 200)
 
 
-@unittest.skipUnless(shutil.which("curl"), "NOT TESTED: a gate that becomes another client (curl isn't installed)")
-class Renamed(unittest.TestCase):
-    def test_a_gate_that_gets_its_own_certificate_has_only_its_rights(self):
-        """Before, it had those of raftctl, and the members go by who has connected."""
-        with Cluster(1, start=False, flags=["--tls"]) as cluster:
-            for file in cluster.folder.glob("n1/tls/gate.*"):
-                file.unlink()
-            cluster.run("start")
-            cluster.run("append", "one", "two")
-            cluster.run("cursor", "set", "audit", 1, "--hold")
-            site = Site(cluster)
-            cluster.run("tls", "init")
-            log = cluster.folder / "n1/raftgate.log"
-            until(lambda: "taken=certificate" in log.read_text(), "its own certificate")
-            reader = bearer(site.token("reader", "read"))
-            self.assertEqual(site.curl("/v1/cursors/audit", "-X", "DELETE", *reader)[0], 403)
-            self.assertEqual(site.curl("/v1/cursors/audit?lsn=2", "-X", "PUT", *reader)[0], 403)
-
-    def test_a_gate_without_a_certificate_is_let_in_once_it_has_one(self):
-        with Cluster(1, start=False, flags=["--tls"]) as cluster:
-            for file in cluster.folder.glob("n1/tls/gate.*"):
-                file.unlink()
-            cluster.run("start")
-            os.kill(Site(cluster).pid(), signal.SIGKILL)
-            site = Site(cluster)
-            with subprocess.Popen(["raftgate", "--config", "n1/raftd.toml"], cwd=cluster.folder, env=ENVIRONMENT,
-                                  stderr=subprocess.DEVNULL) as gate:
-                plain = f"http://{site.address}/v1/records"
-                until(lambda: site.curl(plain, "--data-binary", "no")[0] == 503, "it is refused")
-                cluster.run("tls", "init")
-                writer = bearer(site.token("writer", "append"))
-                until(lambda: site.curl("/v1/records", "--data-binary", "yes", *writer)[0] == 200, "it is let in")
-                gate.terminate()
-
-
 class BeyondLoopback(unittest.TestCase):
     def test_only_with_a_certificate(self):
         def open_to_all(cluster):

@@ -71,7 +71,7 @@ class Init(Work):
             cluster.run("member", "add", "n2", "--local", "--learner")
             addresses = [address for file in cluster.work.glob("*/cluster.toml")
                          for address in re.findall(r'^(?:peer|client|http) = "(.*?)"', file.read_text(), re.M)]
-            self.assertEqual(len(addresses), 16)
+            self.assertEqual(len(addresses), 18)
             self.assertCountEqual(addresses, set(addresses))
 
     def test_two_voters_bear_no_failure(self):

@@ -34,7 +34,7 @@ class NetCluster(Cluster):
         try:
             members = [part for name in self.names
                        for part in ("--member", f"{name}={self.hosts.address[name]}:7101")]
-            raftctl("init", "demo", *members, cwd=self.work)
+            raftctl("init", "demo", "--no-http", *members, cwd=self.work)
             for name in self.names:
                 # Nobody but these hosts is on the switch: as an operator of a closed network would say it.
                 self.configure(name, "listen", exposure="unencrypted")

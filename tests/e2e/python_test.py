@@ -27,7 +27,7 @@ WRITERS = 8
 
 
 def started_with_gates(cluster):
-    """Their URLs: one beside each member, though `init` gives n1 alone one."""
+    """Their URLs: one beside each member, though Cluster keeps only that of n1."""
     first = cluster.url()
     address, port = first.rsplit(":", 1)
     urls = [first] + [f"{address}:{int(port) + i}" for i in (1, 2)]

@@ -8,6 +8,7 @@ import json
 import os
 import pathlib
 import pwd
+import re
 import shlex
 import signal
 import socketserver
@@ -41,7 +42,7 @@ class Unit:
         self.state, self.code, self.status, self.starts = "inactive", 0, 0, []
         instance = name.partition("@")[2].removesuffix(".service")
         text = text.replace("%i", instance).replace("%I", instance.replace("-", "/"))
-        text = text.replace("User=raftd\n", "").replace("Group=raftd\n", "")  # who has a test's folders: its own user
+        text = re.sub(r"^User=raft(d|gate)\n", "", text, flags=re.M)  # the test's own user has its directories
         text = text.replace("/usr/bin/", f"{manager.programs}/").replace("/var/lib/raftd/", f"{manager.work}/")
         self.file = configparser.ConfigParser(strict=False, interpolation=None, delimiters="=")
         self.file.read_string(text)

@@ -125,7 +125,7 @@ class Service(unittest.TestCase):
                                   stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
         self.addCleanup(daemon.wait)
         self.addCleanup(daemon.kill)
-        self.cluster.run("wait", "healthy")
+        self.cluster.run("wait", "leader")
         self.cluster.run("stop")
         self.assertEqual(daemon.wait(PATIENCE), 0)
         self.assertEqual(self.systemd.calls, [])

@@ -116,8 +116,9 @@ class Certificates(unittest.TestCase):
         before = self.files()
         self.run_("tls", "renew", "n2", "--days", 20)
         changed = {name for name, text in self.files().items() if text != before[name]}
-        self.assertEqual(changed, {"n2/tls/member.pem"}, "the key stays, so that the pair fits at any moment")
-        self.assertEqual({name for name, one in self.shown().items() if one["ends_soon"]}, {"n2/tls/member.pem"})
+        renewed = {"n2/tls/member.pem", "n2/tls/gate.pem"}
+        self.assertEqual(changed, renewed, "the key stays, so that the pair fits at any moment")
+        self.assertEqual({name for name, one in self.shown().items() if one["ends_soon"]}, renewed)
         self.assertIn("hint: raftctl tls renew", self.run_("tls", "show").stderr)
         self.run_("tls", "renew")
         self.assertFalse(any(one["ends_soon"] for one in self.shown().values()))

@@ -19,7 +19,7 @@ import unittest
 from cluster import BUILD, ENVIRONMENT, PATIENCE, main, raftctl, stop_processes_in, until
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
-DEFAULT_PORTS = [*range(7101, 7105), *range(7201, 7205), 7301]
+DEFAULT_PORTS = [*range(7101, 7105), *range(7201, 7205), *range(7301, 7305)]
 MASKS = [
     (r"^n\d(?= +(leader|follower|-) )|n\d(?= leads)|(?<=from )n\d$", "nX"),
     (r"(leader|follower) +up +\d+", r"\1 up TERM"),

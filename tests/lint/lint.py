@@ -51,7 +51,7 @@ HEAVY = {
     "toml++/": ["conf/*", "examples/kv/cluster_file.cpp"],
     "nlohmann/": ["snapshot/*", "daemon/*", "cli/*", "examples/kv/*"],
     "openssl/": ["snapshot/*", "base/*", "io/asio/tls*", "cli/files/authority.cpp", "conf/tokens.cpp",
-                 "examples/kv/checkpoint.cpp"],
+                 "io/asio/health_probe.cpp", "examples/kv/checkpoint.cpp"],
     "leveldb/": ["snapshot/leveldb_store.cpp", "tests/*"],
     "gtest/": ["tests/*"],
 }

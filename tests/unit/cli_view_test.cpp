@@ -25,6 +25,7 @@ MemberAnswer says(uint64_t id, const char* role, uint64_t term) {
     status.set_name("n" + std::to_string(id));
     status.set_role(role);
     status.set_term(term);
+    status.set_uptime_ms(60'000);
     status.set_first_lsn(1);
     status.set_commit_lsn(5);
     status.set_last_lsn(5);
@@ -308,6 +309,36 @@ TEST(View, IsDegradedWhileTheLeaderHearsNothingFromAMember) {
     ClusterView view = view_of({leader, says(2, "follower", 2), says(3, "follower", 2)}, three());
     EXPECT_EQ(view.state, ClusterState::degraded);
     EXPECT_EQ(view.members[1].failure, "the leader hears nothing from it");
+}
+
+TEST(View, IgnoresTheLeadersContactWithAPreviousProcess) {
+    MemberAnswer leader = says(1, "leader", 2), restarted = says(2, "follower", 2),
+                 other = says(3, "follower", 2);
+    leader.answer->mutable_status()->set_election_timeout_ms(1000);
+    leader.answer->mutable_status()->mutable_followers(0)->set_heard_ago_ms(400);
+    other.answer->mutable_status()->set_leader(1);
+    restarted.answer->mutable_status()->set_uptime_ms(100);
+    const ClusterView view = view_of({leader, restarted, other}, three());
+    EXPECT_EQ(view.state, ClusterState::degraded);
+    EXPECT_EQ(view.members[1].failure, "not connected to the leader");
+    restarted.answer->mutable_status()->set_leader(1);
+    EXPECT_EQ(view_of({leader, restarted, other}, three()).state, ClusterState::healthy);
+}
+
+TEST(View, AGatewayOnTheLoopbackOfAnotherMachineIsNotChecked) {
+    conf::ClusterSpec spec = three();
+    for (conf::MemberSpec& member : spec.members)
+        member.peer = "10.0.0.2:7101", member.client = "10.0.0.2:7201";
+    spec.members[0].http = "127.0.0.1:7301";
+    spec.members[1].http = "0.0.0.0:7301";
+    spec.members[2].http = "off";
+    const std::vector<GatewayView> gateways = list_gateways(spec, "/nonexistent", true);
+    ASSERT_EQ(gateways.size(), 2u);
+    EXPECT_EQ(gateways[0].address, "");
+    EXPECT_EQ(gateways[1].url, "https://10.0.0.2:7301");
+    ClusterView view = view_of({says(1, "leader", 2), says(2, "follower", 2), says(3, "follower", 2)}, spec);
+    add_gateways(view, gateways);
+    EXPECT_EQ(view.state, ClusterState::healthy);
 }
 
 TEST(View, HasTheMembersOfTheNewestConfiguration) {

@@ -33,6 +33,7 @@ MemberAnswer why_says(uint64_t id, const char* role, const std::vector<std::stri
     status.set_name("n" + std::to_string(id));
     status.set_role(role);
     status.set_term(2);
+    status.set_uptime_ms(60'000);
     status.set_first_lsn(1);
     status.set_commit_lsn(5);
     status.set_last_lsn(7);

@@ -1,0 +1,29 @@
+// A non-blocking `GET /healthz` request to a gateway. The server's certificate is not verified: it may come
+// from any certificate authority, and the request carries no credentials.
+#pragma once
+
+#include <memory>
+#include <optional>
+#include <string>
+
+namespace raftd::io::asio {
+
+class HealthProbe {
+public:
+    /// Prepares a request to `address` (HOST:PORT).
+    HealthProbe(const std::string& address, bool uses_tls);
+    ~HealthProbe();
+    HealthProbe(const HealthProbe&) = delete;
+    HealthProbe& operator=(const HealthProbe&) = delete;
+
+    /// Advances the request without blocking. Returns std::nullopt while it is in flight, an empty string if
+    /// the gateway is healthy, and otherwise the reason for the failure. The caller enforces the timeout and
+    /// must not call poll() again after it has returned a result.
+    std::optional<std::string> poll();
+
+private:
+    struct Request;
+    std::unique_ptr<Request> request_;
+};
+
+}  // namespace raftd::io::asio
