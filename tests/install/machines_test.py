@@ -6,6 +6,7 @@ must let through what the page names, and nothing else.
 usage: machines_test.py TREE PRESET
 """
 
+import json
 import os
 import pathlib
 import re
@@ -138,7 +139,8 @@ def let_through(hosts, sender, address):
 
 def check_firewall(hosts):
     step("ports that are open")
-    for sender, wanted in (("n2", {22, 7101, 7201}), ("app", {22, 7201}), ("monitoring", {22, 7201, 9100})):
+    for sender, wanted in (("n2", {22, 7101, 7201, 7301}), ("app", {22, 7201, 7301}),
+                           ("monitoring", {22, 7201, 7301, 9100})):
         found = let_through(hosts, sender, "10.0.0.1")
         assert found == wanted, f"from {sender}: {sorted(found)}, not {sorted(wanted)}"
 
@@ -152,6 +154,13 @@ def check_metrics(machines, name):
     machine.run("env", "-i", *settings, "sh", "-c", command)
     text = machine.run("cat", "/var/lib/prometheus/node-exporter/raftd.prom").stdout
     assert set(re.findall(r'member="(\w+)"', text)) == {name} and "raftd_up{" in text, text
+
+
+def check_gateways(machines, name, count):
+    """Checks that machine `name` finds `count` gateways up, and that its own one runs as a separate user."""
+    gateways = json.loads(machines.raftctl(name, "status", "-o", "json"))["gateways"]
+    assert [gateway["state"] for gateway in gateways] == ["up"] * count, gateways
+    assert machines.all[name].run("ps", "-o", "user=", "-C", "raftgate").stdout.split() == ["raftgate"]
 
 
 def check_backup(machines):
@@ -178,6 +187,9 @@ def follow_page(machines, hosts):
     # The operator takes the keys away.
     keys = pathlib.Path(f"/proc/{machines.all['n1'].manager}/root/root/authority.tar").read_bytes()
     check_firewall(hosts)
+    machines.follow("HTTP")
+    machines.follow("HTTP", n2="n3", alice="bob")
+    check_gateways(machines, "n2", 3)
     for name in ("n1", "n2", "n3"):
         machines.follow("Monitoring", n1=name)
         check_metrics(machines, name)
@@ -187,6 +199,7 @@ def follow_page(machines, hosts):
     appending = Appending(machines, "n3")
     appending.check()
     files = "sha256sum", f"{HOME}/n2/tls/member.pem", f"{HOME}/n2/tls/member.key", f"{HOME}/tls/client.pem"
+    files += (f"{HOME}/n2/tls/gate.pem",)
     before = machines.all["n2"].run(*files).stdout.split()
     machines.follow("New certificates, each year")
     machines.follow("New certificates, each year", n2="n3")
@@ -207,6 +220,7 @@ def follow_page(machines, hosts):
     machines.follow("Each further machine", ["n1", "n2", "n3", "n4", "n5"], n1="n2", n2="n5")
     appending.finish()
     machines.raftctl("n5", "status", "--check")
+    check_gateways(machines, "n5", 5)
     machines.raftctl("n5", "verify")
     assert machines.raftctl("n5", "tail", "-n", "all").startswith("first\n")
     there = {heading for heading in re.findall("^## (.*)", PAGE, re.M) if blocks_of(heading)}

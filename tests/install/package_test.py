@@ -22,7 +22,8 @@ HOME = "/var/lib/raftd/demo"
 # Archives and a backup; settings; dead and paused leaders. In others raftctl does what the unit forbids a daemon, such
 # as giving a file to its owner.
 UNDER_THE_UNIT = ("snapshot", "reload", "failover")
-FIVE_MINUTES = 'raftctl init demo && cd demo && raftctl start && test "$(raftctl append hello)" = 1 && raftctl stop'
+FIVE_MINUTES = ('raftctl init demo && cd demo && raftctl start && test "$(raftctl append hello)" = 1 && '
+                'raftctl status --check | grep "^gateways up" && raftctl stop')
 
 
 def step(what):
@@ -78,11 +79,15 @@ def check_members(members):
     until(lambda: any(members.show(n, "StatusText").startswith("follows n") for n in (1, 2, 3)), "a follower says so")
     assert system.run("stat", "-c", "%U %a", f"{HOME}/n1/raftd.log").stdout == "raftd 600\n"
 
-    step("the log over HTTP, beside the member that has it")
+    step("each member has a gateway, which runs as a separate user")
     ask = "import raftd; print(next(iter(raftd.Log('http://127.0.0.1:7301').tail('first'))).data)"
     until(lambda: "hello" in system.run("/usr/bin/python3", "-c", ask, check=False).stdout, "the gate of n1 answers")
     gates = [system.run("systemctl", "is-active", f"raftgate@demo-n{n}", check=False).stdout for n in (1, 2)]
-    assert gates == ["active\n", "inactive\n"], gates
+    assert gates == ["active\n", "active\n"], gates
+    pid = system.run("systemctl", "show", "-P", "MainPID", "raftgate@demo-n1").stdout.strip()
+    assert system.run("stat", "-c", "%U", f"/proc/{pid}").stdout == "raftgate\n"
+    as_gateway = "setpriv", "--reuid=raftgate", "--regid=raftgate", "--groups=raftd"
+    assert system.run(*as_gateway, "cat", f"{HOME}/n1/data/identity.toml", check=False).returncode != 0
 
     step("a backup by its unit")
     system.run("systemctl", "start", "raftd-backup@demo")

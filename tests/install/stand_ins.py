@@ -50,9 +50,10 @@ class Unit:
 
     def spawn(self, line, **options):
         user, rights = self.one("User"), {}
-        if user:
+        prefix, line = re.fullmatch(r"([-+]*)(.*)", line).groups()
+        if user and "+" not in prefix:
             who = pwd.getpwnam(user)
-            rights = {"user": who.pw_uid, "group": who.pw_gid, "extra_groups": []}
+            rights = {"user": who.pw_uid, "group": who.pw_gid, "extra_groups": self.one("SupplementaryGroups").split()}
         environment = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "LANG": "C.UTF-8", **options.pop("environment", {})}
         return subprocess.Popen(shlex.split(line), env=environment, umask=int(self.one("UMask", "0022"), 8), cwd="/",
                                 stdin=subprocess.DEVNULL, start_new_session=True, **rights, **options)
@@ -66,7 +67,14 @@ class Unit:
                 if self.spawn(line).wait() != 0:
                     sys.exit(f"Job for {self.name} failed.")
         elif not self.process():
+            for line in self.all("ExecStartPre"):
+                self.spawn(line).wait()
             self.start_daemon()
+            for unit in self.wanted_services():
+                unit.start()
+
+    def wanted_services(self):
+        return [Unit(name) for name in self.one("Wants").split() if name.endswith(".service")]
 
     def start_daemon(self):
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as ready:
@@ -89,6 +97,9 @@ class Unit:
                  + pathlib.Path(f"{self.note}.output").read_text()[-2000:])
 
     def stop(self):
+        for unit in self.wanted_services():
+            if unit.one("PartOf") == self.name:
+                unit.stop()
         if pid := self.process():
             os.kill(pid, signal.SIGTERM)
             while self.process():
