@@ -65,7 +65,7 @@ class NamedCluster(Cluster):
         for number, name in enumerate(self.names):
             self.resolve(name, "127.0.0.1")
             members += ["--member", f"{name}={name}.test:{BASE_PORT + number}"]
-        raftctl("init", "demo", *members, cwd=self.work)
+        raftctl("init", "demo", "--no-http", *members, cwd=self.work)
         for name in self.names:
             self.configure(name, "listen", exposure="unencrypted")
             self.configure(name, "log", segment_bytes="4MiB")
