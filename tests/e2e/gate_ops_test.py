@@ -201,7 +201,7 @@ class Monitoring(unittest.TestCase):
             self.assertIn(down, cluster.run("debug", "metrics").stdout)
             until(lambda: down in request(cluster.url() + "/metrics")[1], "the other gateway reports the failure")
             self.assertEqual(request(cluster.url() + "/readyz")[0], 200)
-            (cluster.folder / "n2/gateway.toml").write_text("# no settings\n")
+            (cluster.folder / "n2/gateway.toml").write_text("format = 1\n")
             cluster.run("debug", "bundle", "../report.tar")
             with tarfile.open(cluster.work / "report.tar") as report:
                 self.assertIn(b" started ", report.extractfile("report/n2.raftgate.log").read())
@@ -326,6 +326,7 @@ class Security(unittest.TestCase):
 
         with Cluster(1, start=False, flags=["--tls"]) as cluster:
             (cluster.folder / "n1/gateway.toml").touch(0o600)
+            (cluster.folder / "n1/gateway.toml").write_text("format = 1\n")
             (cluster.folder / "n1/tls/member.key").chmod(0o644)  # protected only by its directory
             for path in (cluster.work, *cluster.work.rglob("*")):
                 os.chown(path, owner.pw_uid, owner.pw_gid)

@@ -82,8 +82,9 @@ def check_members(members):
     step("each member has a gateway, which runs as a separate user")
     ask = "import raftd; print(next(iter(raftd.Log('http://127.0.0.1:7301').tail('first'))).data)"
     until(lambda: "hello" in system.run("/usr/bin/python3", "-c", ask, check=False).stdout, "the gate of n1 answers")
-    gates = [system.run("systemctl", "is-active", f"raftgate@demo-n{n}", check=False).stdout for n in (1, 2)]
-    assert gates == ["active\n", "active\n"], gates
+    gateways = [f"raftgate@demo-n{n}" for n in (1, 2, 3)]
+    until(lambda: system.run("systemctl", "is-active", *gateways, check=False).stdout == "active\n" * 3,
+          "all gateways are active")
     pid = system.run("systemctl", "show", "-P", "MainPID", "raftgate@demo-n1").stdout.strip()
     assert system.run("stat", "-c", "%U", f"/proc/{pid}").stdout == "raftgate\n"
     as_gateway = "setpriv", "--reuid=raftgate", "--regid=raftgate", "--groups=raftd"
