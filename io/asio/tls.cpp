@@ -43,6 +43,46 @@ private:
     size_t taken_ = 0;
 };
 
+/// Finds the lengths of unencrypted handshake messages before OpenSSL sees them. OpenSSL allocates up to
+/// 128 KiB as soon as a peer announces a ClientHello of that size, and has no setting to lower this limit.
+class HelloSizeCheck {
+public:
+    /// Scans the next received bytes. Returns false if they announce a message that is too large.
+    bool accepts(ByteView bytes) {
+        for (const std::byte byte : bytes) {
+            if (record_left_ == 0) {
+                if (record_header_bytes_++ == 0) is_handshake_ = byte == std::byte{SSL3_RT_HANDSHAKE};
+                record_header_ = record_header_ << 8 | std::to_integer<uint32_t>(byte);
+                record_header_bytes_ %= SSL3_RT_HEADER_LENGTH;
+                if (record_header_bytes_ == 0) record_left_ = record_header_ & 0xffff;
+                continue;
+            }
+            --record_left_;
+            if (is_handshake_ && !accepts_message_byte(byte)) return false;
+        }
+        return true;
+    }
+
+private:
+    static constexpr uint32_t kMessageBytesMax = 8u << 10;
+
+    bool accepts_message_byte(std::byte byte) {
+        if (message_left_ > 0) {
+            --message_left_;
+            return true;
+        }
+        message_header_ = message_header_ << 8 | std::to_integer<uint32_t>(byte);
+        message_header_bytes_ = (message_header_bytes_ + 1) % SSL3_HM_HEADER_LENGTH;
+        if (message_header_bytes_ == 0) message_left_ = message_header_ & 0xffffff;
+        return message_left_ <= kMessageBytesMax;
+    }
+
+    // A message and its header may span several records.
+    uint32_t record_header_ = 0, record_header_bytes_ = 0, record_left_ = 0;
+    uint32_t message_header_ = 0, message_header_bytes_ = 0, message_left_ = 0;
+    bool is_handshake_ = false;
+};
+
 int write_pipe(BIO* bio, const char* bytes, int count) {
     static_cast<Pipe*>(BIO_get_data(bio))->add(as_bytes({bytes, static_cast<size_t>(count)}));
     return count;
@@ -93,6 +133,7 @@ struct TlsSession::Parts {
     SslPointer ssl;
     TlsOther other;
     Pipe in, out;
+    HelloSizeCheck hello_size;
     bool heard = false;  // anything at all
     uint64_t owed = 0;   // bytes of data, for records that had none
     bool shaken = false;
@@ -142,6 +183,8 @@ void TlsSession::received(ByteView sealed) {
     if (sealed.empty()) return;
     if (!std::exchange(parts_->heard, true) && !begins_as_tls(sealed))
         return parts_->end(Fault::no_tls, "doesn't speak TLS");
+    if (!parts_->shaken && !parts_->hello_size.accepts(sealed))
+        return parts_->end(Fault::broken, "the TLS hello message exceeds 8 KiB");
     parts_->in.add(sealed);
     if (!parts_->shaken && parts_->fault == Fault::none) parts_->shake();
 }

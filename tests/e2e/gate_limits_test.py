@@ -147,6 +147,19 @@ class HostileClients(GatewayCase):
         self.assertEqual(self.request("POST", "/v1/records", "new connection", token)[0], 200)
         self.assertEqual(self.request("POST", "/v1/records", "old connection", token, idle)[0], 200)
 
+    def test_unfinished_tls_handshakes(self):
+        self.start(tls=True)
+        token, hello = self.token("alice"), ssl.MemoryBIO()
+        with contextlib.suppress(ssl.SSLWantReadError):
+            self.tls.wrap_bio(ssl.MemoryBIO(), hello, server_hostname=ADDRESS[0]).do_handshake()
+        # The second variant announces a ClientHello of 128 KiB in a header that spans two records.
+        for start in (hello.read() + b"\x17\3\3\x40\0" + bytes(16_000), b"\x16\3\1\0\2\1\2\x16\3\1\0\3\0\0\3"):
+            with contextlib.ExitStack() as connections:
+                for _ in range(1500):
+                    connections.enter_context(socket.create_connection(ADDRESS, PATIENCE)).sendall(start)
+                self.assertEqual(self.request("POST", "/v1/records", "x", token)[0], 200)
+            self.assert_peak_memory_below(112 * MIB)  # the share of the program and its connections
+
     def test_one_caller_cannot_take_all_connections(self):
         self.start()
         for _ in range(1700):
