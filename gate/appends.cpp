@@ -104,11 +104,12 @@ void Appends::refuse(Queue& queue, Queue::iterator queued, client::Refusal refus
     dequeue(queue, queued);
 }
 
-/// Refuses the queued batches that have timed out or that follow a failed batch.
+/// Refuses the queued batches that have timed out or that follow a failed batch. Also drops the batches of
+/// callers that have disconnected, because those batches no longer count against any quota.
 void Appends::expire(Queue& queue, Instant now) {
     for (auto next = queue.begin(); next != queue.end();) {
         const auto queued = next++;
-        if (now >= queued->expires_at)
+        if (now >= queued->expires_at || !waited_for_.contains(queued->ticket))
             refuse(queue, queued, client::Refusal::busy,
                    error(Errc::unavailable, "the append timed out in the gateway's queue"));
         else if (queued->batch.series && queued->batch.series->has_failed)

@@ -26,7 +26,7 @@ public:
     uint64_t submit(client::Batch batch, const std::optional<client::GivenAppends::Number>& number);
     /// Returns the ticket's outcome once it is known, and forgets the ticket.
     std::optional<client::Appended> take(uint64_t ticket);
-    /// Discards the ticket's outcome. The batch may still be committed.
+    /// Discards the ticket's outcome. The batch may still be committed if it has left the queue.
     void forget(uint64_t ticket);
 
     /// Returns true if so many bytes are queued that requests should stop reading their bodies.

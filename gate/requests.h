@@ -32,6 +32,7 @@ public:
     bool has_begun(io::HttpId id) const;
 
     /// Returns the next event. Withholds a piece of a body until there is memory to process the piece.
+    /// Reports the fault too_slow for a slow upload that holds memory for which another caller is waiting.
     bool take(io::HttpEvent& into) override;
     void read(io::HttpId id) override;
     void answer(io::HttpId id, const io::HttpAnswer& head, std::string body) override;
@@ -47,14 +48,21 @@ private:
         const Exchange* exchange = nullptr;
         std::string peer, cors_origin;
         std::optional<uint64_t> body_bytes;
-        std::optional<Quotas::Usage> usage;  // once the caller is known
-        uint64_t reserved_bytes = 0;         // upload bytes that are held until the request ends
+        std::optional<Quotas::Usage> usage;    // once the caller is known
+        uint64_t reserved_bytes = 0;           // upload bytes that are held until the request ends
+        uint64_t read_ahead_bytes = 0;         // upload bytes that are held for the pending read
+        std::optional<Instant> reading_since;  // set while the gateway waits for the client
+        Duration waited{};                     // for the client, since the last full step of progress
+        uint64_t step_bytes = 0;               // received since the last full step of progress
         bool wants_events = false, has_begun = false;
 
         uint64_t buffered_bytes() const { return exchange == nullptr ? 0 : exchange->buffered_bytes(); }
     };
     Request* find(io::HttpId id);
+    void note_progress(const io::HttpBody& piece);
     bool can_deliver(const io::HttpBody& piece);
+    bool take_withheld(io::HttpEvent& into);
+    bool take_slow_upload(io::HttpEvent& into);
     void count_rejection(const Request& request, int status, std::string_view document);
     void close(io::HttpId id);
 
@@ -64,6 +72,7 @@ private:
     Rejections& rejections_;
     std::map<io::HttpId, Request> open_;
     std::map<io::HttpId, io::HttpBody> withheld_;
+    Instant check_uploads_at_{};
 };
 
 }  // namespace raftd::gate

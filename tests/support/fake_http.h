@@ -63,6 +63,8 @@ public:
     void leave(io::HttpId id) { events_.emplace_back(io::HttpGone{id}); }
     /// The next piece of the body won't come.
     void break_body(io::HttpId id, io::HttpFault fault) { bodies_[id].fault = fault; }
+    /// Makes the client stop sending before the last piece of the body.
+    void stall_body(io::HttpId id) { bodies_[id].is_stalled = true; }
     bool ready() const { return !events_.empty(); }
 
     bool take(io::HttpEvent& into) override {
@@ -73,6 +75,7 @@ public:
     }
     void read(io::HttpId id) override {
         Body& body = bodies_.at(id);
+        if (body.is_stalled && body.left.size() <= body.piece) return;
         io::HttpBody piece{id, body.left.substr(0, body.piece), false, body.fault};
         body.left.erase(0, piece.bytes.size());
         piece.last = body.left.empty() && body.fault == io::HttpFault::none;
@@ -106,6 +109,7 @@ private:
         std::string left;
         size_t piece = SIZE_MAX;
         io::HttpFault fault = io::HttpFault::none;
+        bool is_stalled = false;
     };
     std::map<io::HttpId, Body> bodies_;
     std::deque<io::HttpEvent> events_;

@@ -121,6 +121,46 @@ TEST_F(GateLimits, UploadsWaitForMemoryAndAllComplete) {
     EXPECT_EQ(metric("raftgate_buffered_bytes{direction=\"upload\"}"), 0);
 }
 
+TEST_F(GateLimits, StalledUploadsYieldTheirMemoryToOtherCallers) {
+    post("/v1/records", "connects");
+    std::vector<io::HttpId> stalled;
+    for (int i = 0; i < 200; ++i) {
+        http.peer = "stalled" + std::to_string(i / 20);
+        const io::HttpRequest request{.method = "POST",
+                                      .target = "/v1/records",
+                                      .fields = {{"host", "localhost"}, {"content-length", "1000000"}},
+                                      .body_bytes = 1'000'000,
+                                      .peer = http.peer};
+        stalled.push_back(http.ask(request, std::string(10'000, 'x'), 8000));
+        http.stall_body(stalled.back());
+    }
+    run_until([] { return false; }, seconds(1));
+    http.peer = "honest";
+    const io::HttpId upload = http.ask("POST", "/v1/records", std::string(1'000'000, 'y'));
+    ASSERT_TRUE(run_until([&] { return answer(upload).over(); }, seconds(8)));
+    EXPECT_EQ(answer(upload).status, 200);
+    EXPECT_EQ(answer(stalled.front()).status, 408);
+    EXPECT_EQ(cluster.log().records().size(), 2u);
+}
+
+TEST_F(GateLimits, QueuedBatchesOfDisconnectedCallersAreDropped) {
+    settings.memory_bytes_max = 64u << 20;
+    settings.connections_max = 384;
+    start();
+    post("/v1/records", "connects");
+    cluster.member(1).hold = true;
+    for (int i = 0; i < 100; ++i) {
+        const io::HttpId id = http.ask("POST", "/v1/records", std::string(60'000, 'x'));
+        run_until([] { return false; }, milliseconds(5));
+        http.leave(id);
+    }
+    run_until([] { return false; }, milliseconds(5));
+    cluster.member(1).hold = false;
+    cluster.release(1);
+    EXPECT_EQ(post("/v1/records", "last").status, 200);
+    EXPECT_LT(cluster.log().records().size() * 60'000, MemoryBudget(settings).append_window_bytes + 200'000);
+}
+
 TEST_F(GateLimits, RejectionsAreCountedAndLoggedWithARateLimit) {
     for (int i = 0; i < 50; ++i) get("/v1/records?token=secret");
     get("/nowhere");
