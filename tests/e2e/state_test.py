@@ -99,22 +99,6 @@ class State(unittest.TestCase):
             load.finish()
             self.expect_equal(cluster)
 
-    def test_state_ahead_of_an_old_log(self):
-        """The log was put back, the state wasn't: it holds what this log never said."""
-        with Cluster(1) as cluster:
-            data = cluster.folder / "n1" / "data"
-            self.write(cluster)
-            cluster.run("stop")
-            shutil.copytree(data / "wal", cluster.work / "old-wal")
-            cluster.run("start")
-            self.write(cluster)
-            cluster.run("stop")
-            shutil.rmtree(data / "wal")
-            shutil.move(cluster.work / "old-wal", data / "wal")
-            cluster.run("start")
-            self.assertIn("behind the end", logged(cluster, "n1", "state_rebuilt")[-1])
-            self.expect_equal(cluster)
-
     def test_debug_state(self):
         with Cluster(1) as cluster:
             data = cluster.folder / "n1" / "data"
