@@ -230,7 +230,13 @@ void Universe::check_commit(const World& world, const Machine& before, const Mac
         // Up to the configuration of before it was that one which decided; behind it, perhaps its successor.
         const bool old = led && at < raw(before.core().view().membership.index);
         const Machine& decider = old ? before : machine;
-        if (quorum_reaches(decider.core().view().membership.members, holds) != 1)
+        const auto decides = [&](const Machine& by) {
+            return quorum_reaches(by.core().view().membership.members, holds) == 1;
+        };
+        // The response that completes a write check can commit entries before the joint configuration is
+        // appended.
+        const bool precedes_new_config = led && at + 1 < raw(machine.core().view().membership.index);
+        if (!decides(decider) && !(precedes_new_config && decides(before)))
             throw Violation("committed without a durable majority of each half");
         history.committed.push_back(entry);
         history.committed_in.push_back(raw(machine.core().term()));
