@@ -70,8 +70,12 @@ void Producers::open(const Requester& from, const pb::Request& request) {
     if (is_by_name && !pending_.admit_change(from, request, "producer " + wanted.name())) return;
     pb::Command command = command_of(request);
     const ClientConn& conn = *clients_.find(from.conn);
-    const std::string client =
+    std::string client =
         conn.certified ? conn.certified->name : "#" + std::to_string(static_cast<uint64_t>(conn.id));
+    // Each caller of a gateway has its own quota. Without TLS, a gateway cannot be told from other clients.
+    constexpr size_t kCallerBytesMax = 64;
+    if (!request.caller().empty() && (!conn.certified || conn.certified->is_gateway))
+        client += "/" + request.caller().substr(0, kCallerBytesMax);
     const bool adds_one = table_.adds_one(wanted);
     if (adds_one) {
         if (!wanted.name().empty()) command.set_last_sequence(table_.last_of_former(wanted.name()));

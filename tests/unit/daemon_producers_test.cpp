@@ -218,6 +218,31 @@ TEST_F(ProducersTest, WhoHasManyGivesUpItsOwnFirst) {
     EXPECT_EQ(answered(query("slow", 0, 0)).id(), slow.id());
 }
 
+TEST_F(ProducersTest, EachCallerOfAGatewayHasItsOwnQuota) {
+    stage.options.state_limits.producers_max = 40;
+    lead();
+    const auto open_for = [](const std::string& caller) {
+        pb::Request request = open("");
+        request.set_caller(caller);
+        return request;
+    };
+    const uint64_t own = answered(open("")).id();
+    for (int i = 0; i < 39; ++i) answered(open_for("greedy"));
+    EXPECT_EQ(refused(open_for("greedy")), Errc::unavailable);
+    answered(open_for("other"));
+    EXPECT_EQ(answered(query("", own, 0)).id(), own);
+
+    // With TLS, only a gateway can name a caller.
+    Certified client{.cluster = stage.manifest.cluster_id, .rights = Rights::all(), .name = "n1"};
+    stage.be_client(client);
+    int opened = 0;
+    while (opened < 40 && stage.asked(open_for(std::to_string(opened))).has_producer()) ++opened;
+    EXPECT_LT(opened, 40);
+    client.is_gateway = true;
+    stage.be_client(client);
+    answered(open_for("other"));
+}
+
 TEST_F(ProducersTest, SeveralSequencesAreToldAtOnce) {
     lead();
     pb::ProducerAnswer job = answered(open("job"));
