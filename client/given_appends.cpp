@@ -36,6 +36,11 @@ bool GivenAppends::take(Appended& into) {
     return true;
 }
 
+void GivenAppends::cancel(uint64_t ticket) {
+    bytes_ -= open_.at(ticket).batch.frame.size();
+    open_.erase(ticket);
+}
+
 void GivenAppends::finish(Place at, Outcome outcome) {
     at->second.result.outcome = outcome;
     bytes_ -= at->second.batch.frame.size();

@@ -29,6 +29,12 @@ public:
     /// sequence (out of order) or the next LSN (condition), see `refusal`. `repeated` is false if the
     /// batch may have been committed by an earlier attempt of this object.
     bool take(Appended& into);
+    /// Stops retrying the batch and frees its share of the window. take() will not report the batch, which
+    /// may still be committed. Requires: take() has been called until it returned false, and has not reported
+    /// `ticket`.
+    void cancel(uint64_t ticket);
+    /// Returns the size of the batches in the window.
+    uint64_t bytes() const { return bytes_; }
     size_t size() const { return open_.size(); }
 
     void handle(io::Event& event);

@@ -1,11 +1,13 @@
 #include "conf/gateway.h"
 
 #include "conf/reader.h"
+#include "conf/tokens.h"
 
 namespace raftd::conf {
 namespace {
 
 constexpr uint64_t kGatewayCountMax = 1'000'000;
+constexpr std::string_view kSigningSecretLabel = "raftgate signing secret: ";
 
 bool is_host_name(std::string_view text) { return !text.empty() && text.find_first_of("/*@ ") == text.npos; }
 
@@ -61,9 +63,8 @@ void read_limits(const toml::table& root, TableReader& reader, GatewaySettings& 
 
 }  // namespace
 
-Result<GatewaySettings> load_gateway_settings(const std::string& path) {
-    TRY(text, read_text(path));
-    std::vector<Problem> problems;
+GatewaySettings parse_gateway_settings(const std::string& text, const std::string& path,
+                                       std::vector<Problem>& problems) {
     Report report(text, path, problems);
     const std::optional<toml::table> root = parse_toml(text, path, report);
     GatewaySettings settings;
@@ -82,11 +83,28 @@ Result<GatewaySettings> load_gateway_settings(const std::string& path) {
             if (!file->empty()) *file = resolve_beside(path, *file);
         read_limits(*root, reader, settings);
     }
-    if (problems.empty()) return settings;
     report.sort();
-    Error first = error_of(problems);
-    first.hint = "docs/gateway.md describes the settings";  // `raftctl config check` does not read this file
-    return first;
+    return settings;
+}
+
+Result<GatewaySettings> load_gateway_settings(const std::string& path) {
+    TRY(text, read_text(path));
+    std::vector<Problem> problems;
+    GatewaySettings settings = parse_gateway_settings(text, path, problems);
+    if (!problems.empty()) return error_of(problems);
+    return settings;
+}
+
+std::string make_signing_secret_line(const std::string& ca_key) {
+    const std::string label(kSigningSecretLabel);
+    return label + hash_of_token(label + ca_key) + "\n";
+}
+
+std::string find_signing_secret(std::string_view key_file) {
+    const size_t label = key_file.find(kSigningSecretLabel);
+    if (label == key_file.npos) return {};
+    key_file.remove_prefix(label + kSigningSecretLabel.size());
+    return std::string(key_file.substr(0, key_file.find_first_of("\r\n")));
 }
 
 }  // namespace raftd::conf

@@ -6,6 +6,7 @@
 
 #include "base/instant.h"
 #include "base/result.h"
+#include "conf/load.h"
 
 namespace raftd::conf {
 
@@ -24,8 +25,18 @@ struct GatewaySettings {
     Duration body_timeout = seconds(30);
 };
 
+/// Parses the contents of the gateway.toml at `path`, and adds each invalid setting to `problems`.
+GatewaySettings parse_gateway_settings(const std::string& text, const std::string& path,
+                                       std::vector<Problem>& problems);
 /// Reads a gateway.toml. Paths in the file are relative to its directory. Returns not_found if the file does
 /// not exist, and bad_input with the line and column of the first invalid setting.
 Result<GatewaySettings> load_gateway_settings(const std::string& path);
+
+/// Returns the line that follows the private key in gate.key. The line contains the secret with which
+/// gateways sign producer keys, which is derived from `ca_key` and is therefore the same for all gateways of
+/// a cluster.
+std::string make_signing_secret_line(const std::string& ca_key);
+/// Returns the secret in the contents of a gate.key, or an empty string if there is none.
+std::string find_signing_secret(std::string_view key_file);
 
 }  // namespace raftd::conf

@@ -24,7 +24,7 @@ constexpr size_t kBatchesAhead = 16;
 /// A body up to this size is read even if the gateway is backlogged.
 constexpr uint64_t kSmallBodyBytes = 64u << 10;
 /// A series that a busy cluster keeps refusing is given up after this long without a commit.
-constexpr Duration kBusyPatience = seconds(300);
+constexpr Duration kBusyTimeout = seconds(300);
 
 /// Records on their way into a batch; the reader's buffer is used again.
 struct Gathered {
@@ -78,8 +78,10 @@ Problem problem_of(const Appended& outcome) {
 
 class AppendExchange final : public Exchange {
 public:
-    AppendExchange(Context& context, io::HttpId id, const Call& call, const io::HttpRequest& request)
+    AppendExchange(Context& context, io::HttpId id, const Call& call, const io::HttpRequest& request,
+                   std::string caller)
         : Exchange(context, id),
+          caller_(std::move(caller)),
           framing_(framing_of(call)),
           single_(!call.has("format")),
           body_bytes_(request.body_bytes),
@@ -125,6 +127,9 @@ public:
             problem_ =
                 Problem{400, error(Errc::bad_input, "a batch with a sequence needs a record",
                                    "send nothing for an empty input, and use the sequence for the next one")};
+        if (all_read_ && expect_ != 0 && gathered_.ends.empty() && !problem_)
+            problem_ =
+                Problem{400, error(Errc::bad_input, "an append with `expect_lsn` needs at least one record")};
         if (all_read_ || (!body_bytes_ && !is_atomic_)) close_batch();
         if (!all_read_ && !problem_) wants_more_ = true;
     }
@@ -133,7 +138,7 @@ public:
         if (!splitter_ && !problem_ && !begin(now)) return false;
         if (!all_read_ && !problem_ && now >= context_.appends.read_deadline())
             problem_ = gate::problem_of(error(Errc::unavailable, "the gateway is shutting down"));
-        take_outcomes(now);
+        collect_outcomes(now);
         if (failure_ && open_.empty()) retry_or_fail(now);
         if (problem_) batches_.clear();
         if (!problem_ && !failure_) {
@@ -170,7 +175,7 @@ private:
         bool is_temporary = true;
     };
 
-    void take_outcomes(Instant now) {
+    void collect_outcomes(Instant now) {
         for (; !open_.empty(); open_.pop_front()) {
             const auto outcome = context_.appends.take(open_.front().ticket);
             if (!outcome) return;
@@ -194,7 +199,7 @@ private:
     void retry_or_fail(Instant now) {
         const Failure failure = *std::exchange(failure_, std::nullopt);
         if (series_ && !problem_ && failure.is_busy && failure.is_temporary &&
-            now < progress_at_ + kBusyPatience) {
+            now < progress_at_ + kBusyTimeout) {
             batches_.insert(batches_.begin(), failure.batches.begin(), failure.batches.end());
             series_ = std::make_shared<client::BatchSeries>();
         } else {
@@ -212,7 +217,7 @@ private:
             batches_.pop_front();
             batch.series = series_;
             open_.push_back({0, batch.frame.size(), series_ ? batch : client::Batch()});
-            open_.back().ticket = context_.appends.submit(std::move(batch), number_);
+            open_.back().ticket = context_.appends.submit(std::move(batch), number_, caller_);
         }
     }
 
@@ -330,7 +335,9 @@ private:
             problem.numbers = {{"producer", number_->producer}, {"sequence", number_->sequence}};
             problem.resolve = "POST /v1/producers?id=" + producer +
                               "&epoch=" + std::to_string(number_->epoch) + "&key=" + key_;
-            problem.error.hint = "repeat the request, or send the request in `resolve`";
+            problem.error.hint =
+                "repeat the request; or send the request in `resolve`, compare `last_sequence`, and continue "
+                "with the new `epoch`";
             return problem;
         }
         receipt_.committed = count_;
@@ -361,6 +368,7 @@ private:
         return refuse(problem);
     }
 
+    const std::string caller_;
     const Framing framing_;
     const bool single_;                         // the body is one record
     const std::optional<uint64_t> body_bytes_;  // nothing: it comes as it is made
@@ -391,8 +399,9 @@ private:
 
 }  // namespace
 
-ExchangePtr make_append(Context& context, io::HttpId id, const Call& call, const io::HttpRequest& request) {
-    return std::make_unique<AppendExchange>(context, id, call, request);
+ExchangePtr make_append(Context& context, io::HttpId id, const Call& call, const io::HttpRequest& request,
+                        const std::string& caller) {
+    return std::make_unique<AppendExchange>(context, id, call, request, caller);
 }
 
 }  // namespace raftd::gate

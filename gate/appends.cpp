@@ -1,5 +1,7 @@
 #include "gate/appends.h"
 
+#include <set>
+
 namespace raftd::gate {
 namespace {
 
@@ -26,11 +28,12 @@ void Appends::open_session(Lane& lane) {
     lane.sessions.back().session->want_member(true);  // Only a connected session learns of new members.
 }
 
-uint64_t Appends::submit(client::Batch batch, const std::optional<client::GivenAppends::Number>& number) {
+uint64_t Appends::submit(client::Batch batch, const std::optional<client::GivenAppends::Number>& number,
+                         const std::string& caller) {
     Queue& queue = number ? numbered_ : batch.expect != Lsn{} ? conditional_.queue : plain_.queue;
-    queued_bytes_ += batch.frame.size();
+    if (!number) queued_bytes_ += batch.frame.size();
     queue.push_back({++last_ticket_, std::move(batch), number.value_or(client::GivenAppends::Number{}),
-                     clock_.now() + options_.timeout});
+                     clock_.now() + options_.timeout, caller});
     waited_for_.emplace(last_ticket_, std::nullopt);
     return last_ticket_;
 }
@@ -43,12 +46,24 @@ std::optional<client::Appended> Appends::take(uint64_t ticket) {
     return outcome;
 }
 
-void Appends::forget(uint64_t ticket) { waited_for_.erase(ticket); }
+void Appends::forget(uint64_t ticket) {
+    waited_for_.erase(ticket);
+    const auto found = numbered_in_flight_.find(ticket);
+    if (found == numbered_in_flight_.end()) return;
+    given_.cancel(found->second.given_ticket);
+    given_tickets_.erase(found->second.given_ticket);
+    release_numbered(ticket);
+}
+
+void Appends::set_signing_secret(std::string secret) {
+    signing_secret_ = std::move(secret);
+    if (signer_) signer_->set_secret(signing_secret_);
+}
 
 bool Appends::is_backlogged() const { return queued_bytes_ >= kQueuedBytesMax; }
 
 void Appends::dequeue(Queue& queue, Queue::iterator queued) {
-    queued_bytes_ -= queued->batch.frame.size();
+    if (&queue != &numbered_) queued_bytes_ -= queued->batch.frame.size();
     queue.erase(queued);
 }
 
@@ -83,14 +98,43 @@ void Appends::send_conditional() {
     send(conditional_, conditional_.queue.begin());
 }
 
+/// Moves a numbered batch into the window, or returns false if the batch has to wait. A quarter of the window
+/// is reserved for small batches, and a caller gets more only while it holds less than remains free.
+bool Appends::send_numbered(Queue::iterator queued) {
+    const uint64_t bytes = queued->batch.frame.size();
+    const bool is_small = bytes <= kSmallBatchBytes;
+    if (!is_small && given_.bytes() >= options_.window_bytes / 4 * 3) return false;
+    const Shares::key_type key(queued->caller, is_small);
+    if (const auto held = shares_.find(key);
+        held != shares_.end() && (held->second.bytes + given_.bytes() >= options_.window_bytes ||
+                                  held->second.batches + given_.size() >= options_.window_batches))
+        return false;
+    const uint64_t ticket = given_.submit(queued->batch, queued->number, clock_.now());
+    if (ticket == 0) return false;
+    const auto share = shares_.try_emplace(key).first;
+    share->second.bytes += bytes;
+    ++share->second.batches;
+    given_tickets_.emplace(ticket, queued->ticket);
+    numbered_in_flight_.emplace(queued->ticket, NumberedInFlight{ticket, bytes, share});
+    dequeue(numbered_, queued);
+    return true;
+}
+
+/// Sends the numbered batches that fit. A batch that has to wait delays only later batches of its producer.
 void Appends::send_numbered() {
-    while (!numbered_.empty()) {
-        const Queued& first = numbered_.front();
-        const uint64_t ticket = given_.submit(first.batch, first.number, clock_.now());
-        if (ticket == 0) return;
-        given_tickets_.emplace(ticket, first.ticket);
-        dequeue(numbered_, numbered_.begin());
+    std::set<uint64_t> blocked_producers;
+    for (auto next = numbered_.begin(); next != numbered_.end();) {
+        const auto queued = next++;
+        const uint64_t producer = queued->number.producer;
+        if (!blocked_producers.contains(producer) && !send_numbered(queued))
+            blocked_producers.insert(producer);
     }
+}
+
+void Appends::release_numbered(uint64_t ticket) {
+    const NumberedInFlight batch = numbered_in_flight_.extract(ticket).mapped();
+    batch.share->second.bytes -= batch.bytes;
+    if (--batch.share->second.batches == 0) shares_.erase(batch.share);
 }
 
 void Appends::refuse(Queue& queue, Queue::iterator queued, client::Refusal refusal, Error why, Lsn next) {
@@ -167,7 +211,10 @@ void Appends::collect() {
     collect(plain_);
     collect(conditional_);
     client::Appended outcome;
-    while (given_.take(outcome)) store(given_tickets_, std::move(outcome));
+    while (given_.take(outcome)) {
+        release_numbered(given_tickets_.at(outcome.ticket));
+        store(given_tickets_, std::move(outcome));
+    }
 }
 
 void Appends::handle(io::Event& event) {
@@ -176,7 +223,7 @@ void Appends::handle(io::Event& event) {
     given_.handle(event);
     if (const client::Links& links = plain_.sessions.back().session->links(); links.met()) {
         limits_ = links.limits();
-        if (!signer_) signer_.emplace(*links.cluster(), links.genesis());
+        if (!signer_) signer_.emplace(*links.cluster(), links.genesis(), signing_secret_);
     }
     collect();
 }

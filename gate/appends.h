@@ -22,14 +22,17 @@ public:
     Appends(io::Network& network, io::Clock& clock, const client::SessionOptions& options);
 
     /// Queues `batch` and returns its ticket. A batch that is still queued after the timeout is refused as
-    /// busy.
-    uint64_t submit(client::Batch batch, const std::optional<client::GivenAppends::Number>& number);
+    /// busy. A numbered batch counts against the share of the send window that `caller` may use.
+    uint64_t submit(client::Batch batch, const std::optional<client::GivenAppends::Number>& number,
+                    const std::string& caller);
     /// Returns the ticket's outcome once it is known, and forgets the ticket.
     std::optional<client::Appended> take(uint64_t ticket);
-    /// Discards the ticket's outcome. The batch may still be committed if it has left the queue.
+    /// Discards the ticket's outcome and stops retrying a numbered batch. The batch may still be committed if
+    /// it has left the queue.
     void forget(uint64_t ticket);
 
-    /// Returns true if so many bytes are queued that requests should stop reading their bodies.
+    /// Returns true if so many bytes are queued that requests should stop reading their bodies. Numbered
+    /// batches do not count, because a caller can keep its own batches queued by sending them out of order.
     bool is_backlogged() const;
     /// Sets the time at which requests give up on the rest of their bodies, because the gateway is stopping.
     void set_read_deadline(Instant at) { read_deadline_ = at; }
@@ -39,6 +42,8 @@ public:
     const client::Limits* limits() const { return limits_ ? &*limits_ : nullptr; }
     /// Returns the cluster's signer, or nullptr until a member has responded.
     const Signer* signer() const { return signer_ ? &*signer_ : nullptr; }
+    /// Replaces the secret with which signer() signs.
+    void set_signing_secret(std::string secret);
     /// Describes why no member has responded.
     std::string trouble() const { return plain_.sessions.back().session->links().summary(); }
 
@@ -56,6 +61,17 @@ private:
         client::Batch batch;
         client::GivenAppends::Number number;
         Instant expires_at;
+        std::string caller;
+    };
+    /// The part of the window for numbered batches that one caller's small or large batches occupy.
+    struct Share {
+        uint64_t bytes = 0, batches = 0;
+    };
+    using Shares =
+        std::map<std::pair<std::string, bool>, Share>;  // by caller and whether the batches are small
+    struct NumberedInFlight {
+        uint64_t given_ticket, bytes;
+        Shares::iterator share;
     };
     using Queue = std::list<Queued>;
     using Tickets = std::map<uint64_t, uint64_t>;  // maps a sender's ticket to the ticket from submit()
@@ -75,7 +91,9 @@ private:
     bool send(Lane& lane, Queue::iterator queued);
     void send_plain();
     void send_conditional();
+    bool send_numbered(Queue::iterator queued);
     void send_numbered();
+    void release_numbered(uint64_t ticket);
     void dequeue(Queue& queue, Queue::iterator queued);
     void refuse(Queue& queue, Queue::iterator queued, client::Refusal refusal, Error why, Lsn next = {});
     void expire(Queue& queue, Instant now);
@@ -94,7 +112,10 @@ private:
     Queue numbered_;
     client::GivenAppends given_;
     Tickets given_tickets_;
+    Shares shares_;
+    std::map<uint64_t, NumberedInFlight> numbered_in_flight_;  // by the ticket from submit()
     std::optional<client::Limits> limits_;
+    std::string signing_secret_;
     std::optional<Signer> signer_;
     std::map<uint64_t, std::optional<client::Appended>> waited_for_;
     uint64_t last_ticket_ = 0, queued_bytes_ = 0;

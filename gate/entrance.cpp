@@ -9,13 +9,6 @@ namespace {
 
 constexpr std::string_view kScheme = "://";
 
-std::string in_lower_case(std::string_view text) {
-    std::string lower(text);
-    for (char& c : lower)
-        if (c >= 'A' && c <= 'Z') c = static_cast<char>(c + 32);
-    return lower;
-}
-
 /// `HOST:PORT` or `HOST` without its port and in lower case; brackets stay.
 std::string host_in(std::string_view authority) {
     const size_t bracket = authority.rfind(']');
@@ -120,6 +113,13 @@ std::optional<Problem> refusal_of_visitor(const Guard& guard, const io::HttpRequ
     call.rights = who.rights;
     call.caller = who.name;
     return std::nullopt;
+}
+
+std::string in_lower_case(std::string_view text) {
+    std::string lower(text);
+    for (char& c : lower)
+        if (c >= 'A' && c <= 'Z') c = static_cast<char>(c + 32);
+    return lower;
 }
 
 std::string_view path_of(std::string_view target) {

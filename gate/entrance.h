@@ -29,6 +29,9 @@ struct Guard {
 std::optional<Problem> refusal_of_visitor(const Guard& guard, const io::HttpRequest& request, Call& call,
                                           conf::Token& token);
 
+/// Returns `text` with A to Z converted to lower case.
+std::string in_lower_case(std::string_view text);
+
 /// Path and query of a target that may name its host, too: `http://HOST/PATH`, as a proxy is asked.
 std::string_view path_of(std::string_view target);
 

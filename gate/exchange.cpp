@@ -1,5 +1,6 @@
 #include "gate/exchange.h"
 
+#include "gate/signer.h"
 #include "view/errors.h"
 
 namespace raftd::gate {
@@ -56,6 +57,12 @@ Problem busy_problem(std::string what, const std::string& settings) {
 bool Exchange::refuse(const Problem& problem) {
     answer_problem(context_.http, id_, problem);
     return true;
+}
+
+io::HttpAnswer Exchange::with_cluster(io::HttpAnswer head) const {
+    if (const auto& cluster = context_.session.links().cluster())
+        head.fields.emplace_back("Raftd-Cluster", cluster_digits(*cluster));
+    return head;
 }
 
 bool Exchange::answer(const view::Json& document) {

@@ -47,6 +47,9 @@ public:
     /// Returns the memory that the exchange holds for the request body, which counts against the caller's
     /// quota.
     virtual uint64_t buffered_bytes() const { return 0; }
+    /// Called when the client has disconnected. Returns true if the exchange has to keep running, because the
+    /// cluster is still working on a request that counts against the caller's quota.
+    virtual bool detach() { return false; }
     /// It ends only when somebody ends it.
     virtual bool endless() const { return false; }
     /// It has nothing to do before the broadcast has news, but to look after its heartbeat.
@@ -61,6 +64,8 @@ protected:
     bool refuse(const Problem& problem);
     /// One JSON document.
     bool answer(const view::Json& document);
+    /// Adds the Raftd-Cluster header, which tells the client to which cluster the LSNs in a response belong.
+    io::HttpAnswer with_cluster(io::HttpAnswer head) const;
 
     Context& context_;
     const io::HttpId id_;
@@ -78,11 +83,12 @@ Problem busy_problem(std::string what, const std::string& settings);
 /// otherwise ignore, although the caller relies on it.
 std::optional<Problem> check_headers(const io::HttpRequest& request, const Call& call);
 
-ExchangePtr make_append(Context& context, io::HttpId id, const Call& call, const io::HttpRequest& request);
+ExchangePtr make_append(Context& context, io::HttpId id, const Call& call, const io::HttpRequest& request,
+                        const std::string& caller);
 ExchangePtr make_read(Context& context, io::HttpId id, const Call& call, const io::HttpRequest& request,
                       const std::string& caller);
 /// Questions to the leader: cursors and producers.
-ExchangePtr make_question(Context& context, io::HttpId id, const Call& call);
+ExchangePtr make_question(Context& context, io::HttpId id, const Call& call, const std::string& caller);
 /// What the observer sees.
 ExchangePtr make_look(Context& context, io::HttpId id, const Call& call);
 

@@ -1,6 +1,7 @@
 #include "gate/gate.h"
 
 #include "gate/page_html.h"
+#include "gate/read_query.h"
 
 namespace raftd::gate {
 namespace {
@@ -126,6 +127,11 @@ void Gate::ask(io::HttpId id, const io::HttpRequest& request) {
     const bool is_cors_allowed =
         is_allowed_origin(request.field("origin"), settings_.hosts, settings_.origins);
     http_.open(id, request, call.route, is_cors_allowed);
+    if (wants_events(request, call.route) && call.route->does == Does::records &&
+        request.field("last-event-id").empty()) {
+        const int64_t now_ms = clock_.wall_ms();
+        http_.set_retry_id(id, ReadQuery(call, request, now_ms).retry_id(now_ms));
+    }
     if (is_cors_allowed && request.method == "OPTIONS")
         return http_.answer(id, {204, preflight_fields(request)}, {});
     if (problem) return answer_problem(http_, id, *problem);
@@ -150,7 +156,7 @@ void Gate::ask(io::HttpId id, const io::HttpRequest& request) {
 ExchangePtr Gate::begin(io::HttpId id, const Call& call, const io::HttpRequest& request,
                         const std::string& caller) {
     switch (call.route->does) {
-        case Does::append: return make_append(context_, id, call, request);
+        case Does::append: return make_append(context_, id, call, request, caller);
         case Does::records:
         case Does::record: return make_read(context_, id, call, request, caller);
         case Does::open_producer:
@@ -160,7 +166,7 @@ ExchangePtr Gate::begin(io::HttpId id, const Call& call, const io::HttpRequest& 
         case Does::cursor:
         case Does::set_cursor:
         case Does::delete_cursor:
-        case Does::retention: return make_question(context_, id, call);
+        case Does::retention: return make_question(context_, id, call, caller);
         default: return make_look(context_, id, call);
     }
 }
@@ -175,7 +181,9 @@ void Gate::take_events() {
                 found->second->take(*body);
             http_.charge_upload(body->id);
         } else if (const auto* gone = std::get_if<io::HttpGone>(&event)) {
-            exchanges_.erase(gone->id);
+            if (const auto found = exchanges_.find(gone->id);
+                found != exchanges_.end() && !found->second->detach())
+                exchanges_.erase(found);
             resting_.erase(gone->id);
         }
     }
@@ -211,7 +219,7 @@ void Gate::end_turn(Instant now) {
     if (!resting_.empty()) at = std::min(at, woken_at_ + kRestMax);
     for (const auto& [id, exchange] : exchanges_) at = std::min(at, exchange->deadline());
     if (stops_ > 0) at = std::min(at, stop_by_);
-    if (quotas_.take_progress()) at = now;
+    if (quotas_.consume_progress()) at = now;
     if (at != kNever) clock_.wake_at(at);
 }
 

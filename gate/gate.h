@@ -38,6 +38,8 @@ public:
         if (!guard_) guard_.emplace();
         guard_->own = own;
     }
+    /// Sets the secret that signs producer keys and receipts. All gateways of a cluster need the same secret.
+    void set_signing_secret(std::string secret) { appends_.set_signing_secret(std::move(secret)); }
     /// As the file has them now; what a visitor began by one that isn't there any more ends. An error: nobody
     /// new gets in by a token.
     void take_tokens(Result<conf::Tokens> tokens);

@@ -1,6 +1,7 @@
 // Rejects headers that would change the meaning of a request if the gateway supported them.
 #include <algorithm>
 
+#include "gate/entrance.h"
 #include "gate/exchange.h"
 
 namespace raftd::gate {
@@ -34,12 +35,6 @@ constexpr UnsupportedHeader kUnsupportedHeaders[] = {
 /// A body whose `Content-Type` contains one of these strings cannot be split at single delimiter bytes.
 constexpr std::string_view kUnsplittableTypes[] = {"zip", "zstd", "x-xz", "utf-16", "utf-32"};
 
-std::string fold_case(std::string text) {
-    for (char& c : text)
-        if (c >= 'A' && c <= 'Z') c = static_cast<char>(c - 'A' + 'a');
-    return text;
-}
-
 bool is_supported_type(const std::string& type, const Call& call) {
     if (type.starts_with("multipart/")) return false;
     return !call.has("format") || std::ranges::none_of(kUnsplittableTypes, [&](std::string_view part) {
@@ -59,14 +54,14 @@ Problem unsupported_header(const std::string& name, const std::string& value, in
 std::optional<Problem> check_headers(const io::HttpRequest& request, const Call& call) {
     if (call.route->method == "GET") return std::nullopt;
     const bool is_append = call.route->does == Does::append;
-    if (!is_append && request.body_bytes.value_or(0) != 0)
+    if (!is_append && request.body_bytes.value_or(1) != 0)
         return Problem{400, error(Errc::bad_input, "this request does not accept a body",
                                   "pass the parameters in the URL")};
     for (const auto& [name, value] : request.fields) {
         for (const UnsupportedHeader& header : kUnsupportedHeaders)
-            if (name == header.name && !value.empty() && fold_case(value) != header.harmless_value)
+            if (name == header.name && !value.empty() && in_lower_case(value) != header.harmless_value)
                 return unsupported_header(name, value, header.status, header.hint);
-        if (is_append && name == "content-type" && !is_supported_type(fold_case(value), call))
+        if (is_append && name == "content-type" && !is_supported_type(in_lower_case(value), call))
             return unsupported_header(name, value, 415, kSendPlainBody);
     }
     return std::nullopt;

@@ -323,12 +323,16 @@ public:
           log_(log),
           files_(io::asio::tls_files_of_gate(arguments.tls)),
           tokens_file_(tokens_file(arguments)),
+          reissue_command_("raftctl tls gate " + arguments.name +
+                           (arguments.config.empty() ? " --host HOST" : "")),
           certificate_(arguments.tls.empty() ? std::vector<std::string>()
                                              : std::vector{files_.certificate, files_.key, files_.members_ca,
                                                            files_.clients_ca}),
           tokens_({tokens_file_}),
           guarded_(guarded) {
-        if (guarded_) read_tokens();
+        if (!guarded_) return;
+        read_tokens();
+        gate_.set_signing_secret(load_signing_secret(files_.key, reissue_command_, log_));
     }
     void handle(io::Event& event) override { gate_.handle(event); }
     void end_turn(Instant now) override {
@@ -361,6 +365,7 @@ private:
         }
         failures_ = 0;
         gate_.take_certificate((*keys)->self());
+        gate_.set_signing_secret(load_signing_secret(files_.key, reissue_command_, log_));
         http_.renew(*keys);
         loop_.renew(std::move(*keys));
         LogLine(log_, LogLevel::info, "reloaded")("taken", "certificate");
@@ -384,7 +389,7 @@ private:
     Gate& gate_;
     io::asio::LogFile& log_;
     const io::asio::TlsFiles files_;
-    const std::string tokens_file_;
+    const std::string tokens_file_, reissue_command_;
     WatchedFiles certificate_, tokens_;
     const bool guarded_;     // visitors have to say who they are
     uint32_t failures_ = 0;  // in a row, to use the certificate

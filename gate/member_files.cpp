@@ -10,6 +10,7 @@
 #include <cstring>
 #include <filesystem>
 
+#include "conf/gateway.h"
 #include "conf/load.h"
 #include "conf/tokens.h"
 
@@ -58,6 +59,17 @@ Result<void> share_files(const std::string& config) {
           tls / "gate.pem", tls / "gate.key", tls / "members-ca.pem", tls / "clients-ca.pem"})
         change_mode(file, S_IWGRP, S_IRGRP);
     return {};
+}
+
+std::string load_signing_secret(const std::string& key_file, const std::string& reissue_command,
+                                LogSink& log) {
+    const auto text = conf::read_text(key_file);
+    std::string secret = text ? conf::find_signing_secret(*text) : std::string();
+    if (secret.empty())
+        LogLine(log, LogLevel::warn, "no_signing_secret")(
+            "why", key_file + " has no signing secret, so callers can forge producer keys")("hint",
+                                                                                            reissue_command);
+    return secret;
 }
 
 Result<GatewayLock> GatewayLock::acquire(const std::string& directory) {

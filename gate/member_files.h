@@ -6,6 +6,7 @@
 
 #include <string>
 
+#include "base/log.h"
 #include "base/result.h"
 
 namespace raftd::gate {
@@ -14,6 +15,11 @@ namespace raftd::gate {
 /// denies the group access to the member's data and to all other keys. Must run as the member's user. Fails
 /// if the settings are invalid, or if data or a key is accessible to others and cannot be protected.
 Result<void> share_files(const std::string& config);
+
+/// Returns the signing secret in `key_file`. If there is none, logs a warning that recommends
+/// `reissue_command` and returns an empty string.
+std::string load_signing_secret(const std::string& key_file, const std::string& reissue_command,
+                                LogSink& log);
 
 /// The lock on NODE/LOCK, by which raftctl finds the gateway of a member. Held until the process exits.
 class GatewayLock {

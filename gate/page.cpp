@@ -57,7 +57,12 @@ any gateway, and each batch is committed once:
    after that. If another client has taken the name, the response is 409 `fenced` and that client keeps the name.
 
 The `key` proves that the producer was opened over HTTP and in this cluster. After a restore from a backup, requests
-with an old key get 409 `wrong_cluster`.
+with an old key get 409 `wrong_cluster`. In a cluster with TLS, keys and receipts are signed with a secret that
+`raftctl` derives from the clients' certificate authority and stores in each `gate.key`. Replacing that authority
+invalidates them. Without TLS, no caller is authenticated and keys can be forged, so they only guard against mistakes.
+
+Responses with records, cursors or the retention policy have the header `Raftd-Cluster`, which contains the first eight
+digits of the cluster's ID. If that value changes, LSNs from earlier responses may refer to different records.
 
 ## Large bodies and partial results
 
@@ -74,7 +79,7 @@ says how many there are:
 |---|---|---|
 | 422 | exactly `committed`; `cause` says why the rest failed | send the rest |
 | 424 | `committed`, and up to `unknown` more | send the request in `resolve`, then send the rest |
-| any other | none | send the body again |
+| any other from the gateway | none | fix the cause, then send the body again |
 
 The `resolve` request works through any gateway and returns the final value of `committed`. Its `outcome` describes the
 unknown records: `committed`, `partial`, `never`, or `forgotten` if the cluster has dropped the gateway's producer in
@@ -106,7 +111,9 @@ sends the last `id` unchanged as `Last-Event-ID`, as browsers do, resumes at the
 - A stream with `count` or `to` ends with the comment `: end`. Resuming a finished stream returns 204, which stops an
   `EventSource`.
 - An `EventSource` closes permanently after an error status. Instead of 429 or 5xx, an event stream therefore gets
-  status 200 and a body with only `retry:` and the error as a comment. Reconnect, preferably to another gateway.
+  status 200 and a body with only `retry:` and the error as a comment. Reconnect, preferably to another gateway. If
+  `from` is `end` or a time, the body also has an `id` with that time, so that the next attempt skips no records. For
+  `end`, this relies on the gateway's clock. `last` is counted from the end of the log when the stream finally opens.
 
 Every 15 seconds without a record, an event stream gets a comment, and `follow` with `jsonl` gets a space before the
 next line. The other formats have no heartbeat. The gateway aborts a stream when it stops, when it has not reached the

@@ -2,6 +2,7 @@
 #include "conf/units.h"
 #include "gate/appends.h"
 #include "gate/exchange.h"
+#include "gate/quotas.h"
 #include "proto/client.h"
 #include "proto/control.pb.h"
 
@@ -79,19 +80,25 @@ std::string retention_request() {
 
 class Question final : public Exchange {
 public:
-    Question(Context& context, io::HttpId id, const Call& call)
+    Question(Context& context, io::HttpId id, const Call& call, const std::string& caller)
         : Exchange(context, id),
           call_(call),
+          usage_(context.quotas, caller),
           leader_(context.session.another_question()),
           until_(context.clock.now() + context.timeout) {}
     ~Question() override { context_.session.close(leader_); }
 
     bool run(Instant now) override {
+        if (is_detached_) return leader_.answered() || now >= until_;
         if (signer_ == nullptr) {
-            signer_ = context_.appends.signer();
-            if (signer_ == nullptr)
+            if (context_.appends.signer() == nullptr)
                 return now >= until_ &&
                        refuse(gate::problem_of(error(Errc::unreachable, context_.appends.trouble())));
+            if (now >= until_)
+                return refuse(gate::problem_of(
+                    error(Errc::unavailable, "the request timed out in the gateway's queue")));
+            if (!acquire_quota()) return false;
+            signer_ = context_.appends.signer();
             if (const auto problem = start()) return refuse(*problem);
         }
         const auto answer = leader_.take();
@@ -123,8 +130,28 @@ public:
         }
     }
     Instant deadline() const override { return until_; }
+    /// A change is dropped instead, because retrying it could overwrite the client's next change.
+    bool detach() override {
+        is_detached_ = true;
+        return leader_.asking() && call_.route->method == "GET";
+    }
 
 private:
+    /// Returns false if the request has to wait for earlier queries.
+    bool acquire_quota() {
+        if (call_.route->does == Does::cursors && usage_.held(Resource::cursor_lists) == 0 &&
+            !usage_.acquire(Resource::cursor_lists, 1))
+            return false;
+        return usage_.acquire(Resource::queries, 1);
+    }
+
+    /// Sends a document that contains LSNs. Always returns true.
+    bool answer_with_cluster(const view::Json& document) {
+        context_.http.answer(id_, with_cluster({200, {{"Content-Type", "application/json"}}}),
+                             document.line());
+        return true;
+    }
+
     /// Sends the first request to the leader, or returns the reason for not sending it.
     std::optional<Problem> start() {
         switch (call_.route->does) {
@@ -171,6 +198,7 @@ private:
         pb::Request request;
         request.ParseFromString(
             client::open_producer_request(call_.text("name"), call_.number("id"), epoch_in(call_)));
+        request.set_caller(usage_.caller());
         return start_change(std::move(request));
     }
 
@@ -240,9 +268,12 @@ private:
                                                                                   : refuse_as_unknown(why);
         const pb::Error& refusal = response.whole->error();
         if (!refusal.has_precondition()) return refuse_by(why);
-        Problem problem{
-            412, error(Errc::conflict, why.what, "repeat the request with the value of `precondition`"),
-            refusal.superseded() ? "superseded" : "precondition_expired"};
+        const std::string what = call_.text("precondition") == "new"
+                                     ? "nothing was changed; this response contains a new precondition"
+                                     : why.what;
+        Problem problem{412,
+                        error(Errc::conflict, what, "repeat the request with the value of `precondition`"),
+                        refusal.superseded() ? "superseded" : "precondition_expired"};
         problem.texts.emplace_back("precondition", signer_->prefix() +
                                                        std::to_string(refusal.precondition().term()) + "." +
                                                        std::to_string(refusal.precondition().serial()));
@@ -286,11 +317,11 @@ private:
         view::Json list = view::Json::array();
         if (answer.retained)
             for (const pb::CursorInfo& cursor : answer.retained->cursors()) list.add(json_of(cursor));
-        return this->answer(view::Json::object().add("cursors", list));
+        return answer_with_cluster(view::Json::object().add("cursors", list));
     }
     bool show_cursor(const LeaderAnswer& answer) {
         if (answer.retained && !answer.retained->cursors().empty())
-            return this->answer(json_of(answer.retained->cursors(0)));
+            return answer_with_cluster(json_of(answer.retained->cursors(0)));
         return refuse(
             gate::problem_of(error(Errc::not_found, "there is no cursor " + call_.item, "GET /v1/cursors")));
     }
@@ -299,14 +330,14 @@ private:
         if (!answer.retained)
             return refuse(gate::problem_of(error(Errc::failed, "the leader gave another answer")));
         const pb::Retained& now = *answer.retained;
-        return this->answer(view::Json::object()
-                                .add("bytes", view::if_any(now.bytes()))
-                                .add("age_ms", view::if_any(now.age_ms()))
-                                .add("records", view::if_any(now.records()))
-                                .add("first_lsn", now.first_lsn())
-                                .add("last_lsn", now.last_lsn())
-                                .add("kept_records", now.last_lsn() + 1 - now.first_lsn())
-                                .add("kept_bytes", now.kept_bytes()));
+        return answer_with_cluster(view::Json::object()
+                                       .add("bytes", view::if_any(now.bytes()))
+                                       .add("age_ms", view::if_any(now.age_ms()))
+                                       .add("records", view::if_any(now.records()))
+                                       .add("first_lsn", now.first_lsn())
+                                       .add("last_lsn", now.last_lsn())
+                                       .add("kept_records", now.last_lsn() + 1 - now.first_lsn())
+                                       .add("kept_bytes", now.kept_bytes()));
     }
 
     /// Lists the latest batches. That takes a second query, because the first one finds the last sequence.
@@ -362,20 +393,22 @@ private:
     }
 
     const Call call_;
+    Quotas::Usage usage_;
     client::LeaderCall& leader_;
     const Instant until_;
-    const Signer* signer_ = nullptr;  // null until a member has responded
+    const Signer* signer_ = nullptr;  // null until the request has left the queue
     std::optional<Signer::Receipt> receipt_;
     bool has_followed_up_ = false;  // the first of two responses from the leader has been handled
     uint64_t last_sequence_ = 0;    // from that first response
     bool named_ = false;
+    bool is_detached_ = false;
     std::optional<Problem> trimmed_;  // the answer, but for the first LSN
 };
 
 }  // namespace
 
-ExchangePtr make_question(Context& context, io::HttpId id, const Call& call) {
-    return std::make_unique<Question>(context, id, call);
+ExchangePtr make_question(Context& context, io::HttpId id, const Call& call, const std::string& caller) {
+    return std::make_unique<Question>(context, id, call, caller);
 }
 
 }  // namespace raftd::gate

@@ -9,6 +9,8 @@ namespace {
 constexpr uint64_t kProgramBytes = 16u << 20;
 /// Callers that hold much of the upload memory share only half of the overdrafts.
 constexpr uint32_t kOverdraftsMax = 6;
+/// Queries share a connection with all readers, and a member stops reading a connection at 64 open requests.
+constexpr uint64_t kQueriesMax = 32, kCallerQueriesMax = 8, kCursorListsMax = 4;
 
 }  // namespace
 
@@ -31,10 +33,12 @@ Quotas::Quotas(const conf::GatewaySettings& settings) {
     pools_ = {{{requests, settings.caller_connections_max, 7},
                {requests * 7 / 8, settings.caller_streams_max, 7},
                {budget.upload_bytes, settings.caller_buffer_bytes_max, 3},
-               {budget.download_bytes, settings.caller_buffer_bytes_max, 3}}};
+               {budget.download_bytes, settings.caller_buffer_bytes_max, 3},
+               {kQueriesMax, kCallerQueriesMax, 3},
+               {kCursorListsMax, 1, 1}}};
 }
 
-bool Quotas::take_progress() { return std::exchange(has_progress_, false); }
+bool Quotas::consume_progress() { return std::exchange(has_progress_, false); }
 
 Quotas::Usage::Usage(Quotas& quotas, const std::string& caller)
     : quotas_(quotas),

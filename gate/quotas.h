@@ -13,7 +13,14 @@
 
 namespace raftd::gate {
 
-enum class Resource : uint8_t { connections, streams, upload_bytes, download_bytes };
+enum class Resource : uint8_t {
+    connections,
+    streams,
+    upload_bytes,
+    download_bytes,
+    queries,       // requests about cursors, producers and retention that are in flight to the leader
+    cursor_lists,  // those queries whose response lists all cursors, which can take megabytes
+};
 
 /// The parts of memory_bytes_max that remain after the program itself and its connections.
 struct MemoryBudget {
@@ -36,10 +43,10 @@ public:
     /// Returns true if a request is waiting in Usage::acquire(). Holders should then take turns.
     bool is_contended(Resource resource) const { return pool(resource).waiting > 0; }
     /// Returns true if a waiting request may have become able to proceed since the previous call.
-    bool take_progress();
+    bool consume_progress();
 
 private:
-    static constexpr size_t kResources = 4;
+    static constexpr size_t kResources = 6;
     struct Pool {
         uint64_t total_max, caller_max;
         uint64_t share;  // a caller gets more only while it holds at most this many times what remains free
@@ -79,7 +86,7 @@ public:
     /// Adds `amount` and returns true if the limits allow it and no earlier request of the caller is waiting.
     /// Otherwise queues this request and returns false; call again in a later turn. Half-received uploads
     /// could wait for each other forever, so one upload per caller may exceed the limits until it has made
-    /// progress.
+    /// progress. That exception is called an overdraft.
     bool acquire(Resource resource, uint64_t amount);
     /// Leaves the queue that acquire() has put this request in, if any.
     void stop_waiting(Resource resource) { leave_queue(static_cast<size_t>(resource)); }

@@ -8,11 +8,11 @@
 // bounded without ever aborting a slow client.
 #include <algorithm>
 
-#include "base/uuid.h"
 #include "gate/exchange.h"
 #include "gate/leader_probe.h"
 #include "gate/quotas.h"
 #include "gate/read_query.h"
+#include "gate/signer.h"
 
 namespace raftd::gate {
 namespace {
@@ -27,9 +27,6 @@ constexpr Duration kHeartbeat = seconds(15);
 /// A reader keeps its buffers for kTimeSlice while other readers wait, and for kStallTime while its client
 /// does not read.
 constexpr Duration kTimeSlice = milliseconds(100), kStallTime = seconds(1);
-
-/// Digits of the cluster's id in the ids of events: a restored cluster has other records under the same LSNs.
-std::string cluster_digits(const ClusterId& id) { return to_hex(id).substr(0, 8); }
 
 class ReadExchange final : public Exchange {
 public:
@@ -291,7 +288,7 @@ private:
                              {"Raftd-Term", std::to_string(raw(record.term))},
                              {"Raftd-Timestamp-Ms", std::to_string(record.timestamp_ms)}}};
         if (record.data.size() <= io::kSmallWriteBytes) {
-            context_.http.answer(id_, head, std::string(as_text(record.data)));
+            context_.http.answer(id_, with_cluster(head), std::string(as_text(record.data)));
             return true;
         }
         head.fields.emplace_back("Content-Length", std::to_string(record.data.size()));
@@ -316,7 +313,7 @@ private:
     }
 
     void begin_with(const io::HttpAnswer& head, Instant now) {
-        context_.http.begin(id_, head);
+        context_.http.begin(id_, with_cluster(head));
         has_begun_ = true;
         sent_at_ = progress_at_ = now;
         heartbeat_at_ = now + kHeartbeat;

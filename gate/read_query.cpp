@@ -16,6 +16,7 @@ using view::Framing;
 using Shape = RecordForm::Shape;
 
 constexpr uint64_t kUsualCount = 10;
+constexpr std::string_view kAnyClusterPrefix = "any-@";
 
 /// Removes a number below 2^53 from the front of `text`. Returns false if the text does not start with one.
 bool consume_number(std::string_view& text, uint64_t& number) {
@@ -111,6 +112,12 @@ std::string ReadQuery::id_suffix(uint64_t count_left) const {
     return text(count_left) + text(to_ms);
 }
 
+std::string ReadQuery::retry_id(int64_t now_ms) const {
+    if (problem || (tail.from != From::end && tail.from != From::time_ms)) return {};
+    const uint64_t start_ms = tail.from == From::end ? static_cast<uint64_t>(now_ms) : tail.value;
+    return std::string(kAnyClusterPrefix) + std::to_string(start_ms) + id_suffix(count);
+}
+
 bool ReadQuery::resume(const std::string& id) {
     const size_t prefix_bytes = id.find('-') + 1;
     std::string_view rest = std::string_view(id).substr(prefix_bytes);
@@ -123,7 +130,7 @@ bool ReadQuery::resume(const std::string& id) {
                "send the ID of the last event unchanged");
         return false;
     }
-    if (id.substr(0, prefix_bytes) != form.id_prefix) {
+    if (id.substr(0, prefix_bytes) != form.id_prefix && !id.starts_with(kAnyClusterPrefix)) {
         problem =
             Problem{409, error(Errc::conflict,
                                "Last-Event-ID is of another cluster: this one may have other records there",

@@ -23,6 +23,10 @@ struct ReadQuery {
     /// records after the event.
     std::string id_suffix(uint64_t count_left) const;
 
+    /// Returns an event ID that fixes a start at the end of the log or at a time, for a stream that could not
+    /// be opened. Returns an empty string for any other start. The ID is valid in every cluster.
+    std::string retry_id(int64_t now_ms) const;
+
     RecordForm form;
     client::TailOptions tail;
     bool is_single = false;  // the request is for the bytes of one record

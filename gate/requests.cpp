@@ -202,6 +202,7 @@ void Requests::answer(io::HttpId id, const io::HttpAnswer& head, std::string bod
         // An EventSource closes permanently after an error status, but reconnects after an empty stream.
         const io::HttpAnswer retry{200,
                                    {{"Content-Type", "text/event-stream"}, {"Cache-Control", "no-store"}}};
+        if (!request->retry_id.empty()) body += "id: " + request->retry_id + "\n";
         server_.answer(id, with_cors(retry, request->cors_origin), "retry: 1000\n: " + body + "\n");
     } else if (request->cors_origin.empty()) {
         server_.answer(id, head, std::move(body));

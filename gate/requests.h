@@ -22,6 +22,8 @@ public:
 
     /// Registers a request before any response to it. `route` is null if the request matches no route.
     void open(io::HttpId id, const io::HttpRequest& request, const Route* route, bool is_cors_allowed);
+    /// Sets the event ID with which the client reconnects if its event stream fails before it has begun.
+    void set_retry_id(io::HttpId id, std::string event_id) { open_.at(id).retry_id = std::move(event_id); }
     /// Counts an authenticated request against the quotas of `caller`. Returns a 429 if a quota is exhausted.
     std::optional<Problem> admit(io::HttpId id, const std::string& caller, bool is_stream);
     /// Names the exchange whose buffers count as the request's upload bytes.
@@ -46,7 +48,7 @@ private:
     struct Request {
         const Route* route = nullptr;
         const Exchange* exchange = nullptr;
-        std::string peer, cors_origin;
+        std::string peer, cors_origin, retry_id;
         std::optional<uint64_t> body_bytes;
         std::optional<Quotas::Usage> usage;    // once the caller is known
         uint64_t reserved_bytes = 0;           // upload bytes that are held until the request ends

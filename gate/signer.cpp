@@ -27,19 +27,24 @@ uint64_t pop_number(std::string_view& text) {
 
 }  // namespace
 
-Signer::Signer(const ClusterId& cluster, uint64_t genesis)
-    : prefix_(to_hex(cluster).substr(0, 8) + "-"), secret_(to_hex(cluster) + to_hex(genesis)) {}
+std::string cluster_digits(const ClusterId& cluster) { return to_hex(cluster).substr(0, 8); }
+
+Signer::Signer(const ClusterId& cluster, uint64_t genesis, std::string secret)
+    : prefix_(cluster_digits(cluster) + "-"),
+      secret_(std::move(secret)),
+      identity_(to_hex(cluster) + to_hex(genesis)) {}
 
 std::string Signer::sign(const std::string& subject) const {
     // Truncating the SHA-256 digest prevents length extension.
-    return prefix_ + conf::hash_of_token(secret_ + subject).substr(0, kSignatureDigits);
+    return prefix_ + conf::hash_of_token(secret_ + identity_ + subject).substr(0, kSignatureDigits);
 }
 
 std::optional<Problem> Signer::check_cluster(std::string_view parameter, std::string_view value) const {
     if (value.starts_with(prefix_)) return std::nullopt;
     return Problem{
         409,
-        error(Errc::conflict, "`" + std::string(parameter) + "` was issued by a different cluster",
+        error(Errc::conflict,
+              "`" + std::string(parameter) + "` is malformed or was issued by a different cluster",
               "if this cluster was restored from a backup, check which records it has and start over"),
         "wrong_cluster"};
 }

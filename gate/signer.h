@@ -1,6 +1,7 @@
 // Signs the values that entitle an HTTP caller to use a producer. Members see only the gateway, so without a
-// signature any caller could append as, or fence, a producer whose ID it has guessed. The secret is the
-// cluster's genesis hash, which covers random IDs, is known to every gateway and is never sent over HTTP. A
+// signature any caller could append as, or fence, a producer whose ID it has guessed. In a cluster with TLS,
+// all gateways share a secret that raftctl stores in gate.key. Without that secret, a signature depends only
+// on the cluster's ID and genesis hash, which a caller can reconstruct, so it guards only against mistakes. A
 // restored cluster has a new ID and a new hash.
 #pragma once
 
@@ -8,9 +9,15 @@
 
 namespace raftd::gate {
 
+/// Returns the first eight digits of the cluster's ID. Keys, event IDs and the Raftd-Cluster header contain
+/// them, because a restored cluster has other records at the same LSNs.
+std::string cluster_digits(const ClusterId& cluster);
+
 class Signer {
 public:
-    Signer(const ClusterId& cluster, uint64_t genesis);
+    /// `secret` is empty if the gateway has none.
+    Signer(const ClusterId& cluster, uint64_t genesis, std::string secret);
+    void set_secret(std::string secret) { secret_ = std::move(secret); }
 
     /// Returns the first eight digits of the cluster's ID and a hyphen. Every signature starts with them.
     const std::string& prefix() const { return prefix_; }
@@ -41,7 +48,7 @@ private:
     std::optional<Problem> verify(std::string_view parameter, const std::string& subject,
                                   std::string_view signature) const;
 
-    std::string prefix_, secret_;
+    std::string prefix_, secret_, identity_;
 };
 
 }  // namespace raftd::gate

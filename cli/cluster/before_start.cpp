@@ -107,7 +107,7 @@ Result<void> check_address(const LocalMember& member, const std::string& cluster
     const int fault = listen_fault(on.address);
     if (fault == EADDRNOTAVAIL && wait == AddressWait::unresolved_or_not_local) return {};
     if (fault == 0 || (fault == EADDRINUSE && listener_among(running, on.address) != 0)) return {};
-    const std::string why = describe_listen_fault(on.address, fault);
+    const std::string why = describe_listen_error(on.address, fault);
     return error(Errc::conflict, member.spec.name + " can't start: " + why,
                  on.own ? "set another " + on.key + " under [listen] in " + member.config_file()
                         : "set another " + on.key + " for " + member.spec.name + " in " + cluster_file +
@@ -116,7 +116,7 @@ Result<void> check_address(const LocalMember& member, const std::string& cluster
 
 }  // namespace
 
-std::string describe_listen_fault(const std::string& address, int fault) {
+std::string describe_listen_error(const std::string& address, int fault) {
     if (fault == EADDRNOTAVAIL) return address + " is no address of this machine";
     if (fault == EACCES) return address + " is a privileged port, on which this user may not listen";
     if (fault != EADDRINUSE) return address + ": " + std::strerror(fault);

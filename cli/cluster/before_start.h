@@ -7,7 +7,7 @@
 namespace raftd::cli {
 
 /// Describes why listening on `address` fails with the errno value `fault`, including who uses the port.
-std::string describe_listen_fault(const std::string& address, int fault);
+std::string describe_listen_error(const std::string& address, int fault);
 /// Which unavailable listen addresses ready_to_start() accepts, so that the daemon waits for them.
 enum class AddressWait : uint8_t { none, unresolved, unresolved_or_not_local };
 /// The program raftd, when all of these can start: their settings, cluster.toml, certificates and addresses

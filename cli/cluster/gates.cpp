@@ -81,12 +81,12 @@ bool is_bound_to(pid_t process, const std::string& address) {
 bool is_listening(const LocalMember& member) { return actual_http(member) == member.spec.http; }
 
 /// Waits for systemd, which starts the gateway of a service once the member is ready.
-bool is_started_by_systemd(const LocatedCluster& found, const LocalMember& member) {
+bool wait_for_systemd_gateway(const LocatedCluster& found, const LocalMember& member) {
     const LocalMember gate = gate_beside(member);
     const auto service = service_of(gate);
     if (!service || !*service) return false;
     for (const Deadline deadline(kGateStartTime); !deadline.over() && pause_for(kGateInterval);)
-        if (is_listening(member)) return is_gate_serving(found, member);
+        if (is_listening(member)) return is_gateway_serving(found, member);
     return false;
 }
 
@@ -106,7 +106,7 @@ Result<void> provide_certificate(const Context& context, const LocatedCluster& f
     TRY(authorities, load_authorities(found.folder, found.spec->name));
     FolderMaker maker;
     Written written;
-    TRY_VOID(certify_gate(maker, authorities, tls, *found.spec, member.spec, {}, written));
+    TRY_VOID(certify_gateway(maker, authorities, tls, *found.spec, member.spec, {}, written));
     maker.keep();
     note(context, "issued a certificate for the gateway of " + member.spec.name);
     return {};
@@ -186,14 +186,18 @@ LocalMember gate_beside(const LocalMember& member) {
     return gate;
 }
 
-Gates start_gates(const Context& context, const LocatedCluster& found,
-                  const std::vector<std::string>& names) {
+Gates start_gates(const Context& context, const LocatedCluster& found, const std::vector<std::string>& names,
+                  const std::vector<std::string>& running) {
     Gates gates;
-    for (const LocalMember& member : local_members_named(found, names))
-        if (conf::has_gateway(member.spec) &&
-            (is_gate_serving(found, member) || is_started_by_systemd(found, member) ||
-             succeeds_or_warns(context, member, start_gate(context, found, member))))
-            gates.push_back(url_of(member));
+    for (const LocalMember& member : local_members_named(found, names)) {
+        if (!conf::has_gateway(member.spec)) continue;
+        if (!is_gateway_serving(found, member) && !wait_for_systemd_gateway(found, member)) {
+            if (!succeeds_or_warns(context, member, start_gate(context, found, member))) continue;
+            if (std::ranges::find(running, member.spec.name) != running.end())
+                note(context, "started the gateway of " + member.spec.name);
+        }
+        gates.push_back(url_of(member));
+    }
     return gates;
 }
 
@@ -203,7 +207,7 @@ void print_gates(const Context& context, const Gates& gates) {
     if (!urls.empty()) note(context, "also over HTTP:" + urls);
 }
 
-void supervise_gate(const Context& context, const LocatedCluster& found, const LocalMember& member) {
+void supervise_gateway(const Context& context, const LocatedCluster& found, const LocalMember& member) {
     if (!conf::has_gateway(member.spec)) return;
     const auto service = service_of(gate_beside(member));
     if (service && *service) return;  // the gateway has a unit of its own
@@ -212,7 +216,7 @@ void supervise_gate(const Context& context, const LocatedCluster& found, const L
         succeeds_or_warns(context, member, launch_supervised(*words, gate_beside(member)));
 }
 
-void settle_gates(const Context& context, LocatedCluster found, const std::vector<std::string>& names) {
+void reconcile_gateways(const Context& context, LocatedCluster found, const std::vector<std::string>& names) {
     auto spec = conf::load_cluster_spec(found.file);
     if (!spec) return;
     found.spec = std::move(*spec);
@@ -220,7 +224,7 @@ void settle_gates(const Context& context, LocatedCluster found, const std::vecto
     for (const LocalMember& member : local_members_named(found, names)) {
         if (running_process(member) == 0) continue;
         if (conf::has_gateway(member.spec)) {
-            if (!is_gate_serving(found, member) &&
+            if (!is_gateway_serving(found, member) &&
                 succeeds_or_warns(context, member, start_gate(context, found, member)))
                 started.push_back(url_of(member));
         } else if (running_process(gate_beside(member)) != 0 &&
@@ -260,7 +264,7 @@ Result<void> stop_former_gates(const Context& context, const LocatedCluster& fou
     return {};
 }
 
-bool is_gate_serving(const LocatedCluster& found, const LocalMember& member) {
+bool is_gateway_serving(const LocatedCluster& found, const LocalMember& member) {
     if (!is_listening(member)) return false;
     conf::ClusterSpec alone;
     alone.members = {member.spec};
@@ -299,7 +303,7 @@ Result<void> check_gate_address(const LocatedCluster& found, const conf::MemberS
     const int fault = listen_fault(address);
     const pid_t own = local ? running_process(gate_beside(*local)) : 0;
     if (fault == 0 || own < 0 || (fault == EADDRINUSE && own > 0 && bound_address(own, address))) return {};
-    return error(Errc::conflict, "the gateway cannot listen: " + describe_listen_fault(address, fault), hint);
+    return error(Errc::conflict, "the gateway cannot listen: " + describe_listen_error(address, fault), hint);
 }
 
 std::vector<conf::MemberSpec> discover_gateways(const LocatedCluster& found,

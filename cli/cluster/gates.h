@@ -17,15 +17,17 @@ inline constexpr Duration kGatewayCheckTimeout = seconds(2);
 LocalMember gate_beside(const LocalMember& member);
 
 /// Starts the gateways of the named local members (of all, if `names` is empty), and restarts those that do
-/// not serve as configured. Returns the gateways that serve. A failure only prints a warning.
-Gates start_gates(const Context& context, const LocatedCluster& found, const std::vector<std::string>& names);
+/// not serve as configured. Returns the gateways that serve. A failure only prints a warning. Prints a note
+/// for each gateway that is started for one of the `running` members.
+Gates start_gates(const Context& context, const LocatedCluster& found, const std::vector<std::string>& names,
+                  const std::vector<std::string>& running);
 /// Prints the URLs, unless there are none.
 void print_gates(const Context& context, const Gates& gates);
 /// Runs the member's gateway for as long as this process lives. A failure only prints a warning.
-void supervise_gate(const Context& context, const LocatedCluster& found, const LocalMember& member);
+void supervise_gateway(const Context& context, const LocatedCluster& found, const LocalMember& member);
 /// Starts, moves or stops the gateways of the named running members (of all, if `names` is empty) to match
 /// the current contents of cluster.toml.
-void settle_gates(const Context& context, LocatedCluster found, const std::vector<std::string>& names);
+void reconcile_gateways(const Context& context, LocatedCluster found, const std::vector<std::string>& names);
 
 /// Stops the gateways of `members` and returns the names of those that ran. Fails like stop_members().
 Result<std::vector<std::string>> stop_gates(const Context& context, const std::vector<LocalMember>& members,
@@ -36,7 +38,7 @@ Result<void> stop_former_gates(const Context& context, const LocatedCluster& fou
                                const pb::MemberList& list);
 
 /// Returns true if the local member's gateway runs and passes a health check at its configured address.
-bool is_gate_serving(const LocatedCluster& found, const LocalMember& member);
+bool is_gateway_serving(const LocatedCluster& found, const LocalMember& member);
 /// Returns the address on which the local member's gateway listens, or "off" if it does not run. The address
 /// is spelled as in cluster.toml if the two match.
 std::string actual_http(const LocalMember& member);

@@ -48,7 +48,7 @@ Result<void> check_one(const LocatedCluster& found, const LocalMember* local, co
     if (fault == 0 || listens_there(found, member)) return {};
     const pid_t own = local == nullptr ? 0 : running_process(*local);  // `localhost` for 127.0.0.1, say
     if (own > 0 && listener_among(std::array{own}, address) != 0) return {};
-    return error(Errc::conflict, describe_listen_fault(address, fault) + "; nothing was changed",
+    return error(Errc::conflict, describe_listen_error(address, fault) + "; nothing was changed",
                  "give " + member.name + " another address");
 }
 

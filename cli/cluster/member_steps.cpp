@@ -359,7 +359,7 @@ private:
         for (const conf::MemberSpec& member : edit_.put)
             if (!member.http.empty()) names.push_back(member.name);
         if (options_.plans || !names.empty())
-            settle_gates(context_, found_, options_.plans ? std::vector<std::string>() : names);
+            reconcile_gateways(context_, found_, options_.plans ? std::vector<std::string>() : names);
         return exit;
     }
 

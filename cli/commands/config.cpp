@@ -5,6 +5,7 @@
 #include "cli/cluster/local.h"
 #include "cli/files/files.h"
 #include "cli/text/flags.h"
+#include "conf/gateway.h"
 #include "conf/load.h"
 #include "conf/table.h"
 #include "snapshot/data_dir.h"
@@ -14,12 +15,29 @@ namespace raftd::cli {
 namespace {
 
 struct ConfigOptions {
-    std::vector<std::string> files;  // empty: cluster.toml and every raftd.toml on this machine
+    std::vector<std::string> files;  // empty: cluster.toml and the files of every member on this machine
 };
 
 bool is_cluster_file(const std::string& path, const std::string& text) {
     return std::filesystem::path(path).filename() == "cluster.toml" ||
            text.find("[[member]]") != std::string::npos;
+}
+
+/// Also recognizes a file for `raftgate --settings`, which can have any name but has no tables.
+bool is_gateway_file(const std::string& path, const std::string& text) {
+    const std::filesystem::path name = std::filesystem::path(path).filename();
+    if (name == "gateway.toml") return true;
+    const auto has_line = [&](const char* start) {
+        return ("\n" + text).find(std::string("\n") + start) != text.npos;
+    };
+    const auto keys = {"hosts",           "origins", "certificate", "memory_bytes_max",
+                       "connections_max", "caller_", "body_timeout"};
+    return name != "raftd.toml" && !has_line("[") && std::ranges::any_of(keys, has_line);
+}
+
+void add_gateway_file(const std::string& directory, std::vector<std::string>& files) {
+    const std::string file = directory + "/gateway.toml";
+    if (std::error_code ignored; std::filesystem::exists(file, ignored)) files.push_back(file);
 }
 
 /// The files asked for, or all of this machine's cluster.
@@ -30,6 +48,8 @@ Result<std::vector<std::string>> files_of(const Context& context, const ConfigOp
         for (std::string& file : files)  // a cluster's folder, or a member's, stands for the file in it
             for (const char* name : {"/cluster.toml", "/raftd.toml"})
                 if (std::error_code fault; std::filesystem::exists(file + name, fault)) file += name;
+        if (with_cluster)
+            for (const std::string& directory : options.files) add_gateway_file(directory, files);
         return files;
     }
     auto found_or = find_local_cluster(context);
@@ -42,7 +62,10 @@ Result<std::vector<std::string>> files_of(const Context& context, const ConfigOp
     TRY(members, local_members(found, {}));
     std::vector<std::string> files;
     if (with_cluster) files.push_back(found.file);
-    for (const LocalMember& member : members) files.push_back(member.config_file());
+    for (const LocalMember& member : members) {
+        files.push_back(member.config_file());
+        if (with_cluster) add_gateway_file(member.folder, files);
+    }
     return files;
 }
 
@@ -51,6 +74,10 @@ Result<std::vector<std::string>> files_of(const Context& context, const ConfigOp
 Result<std::vector<conf::Problem>> problems_of(const std::string& path, std::vector<conf::Problem>& doubts) {
     TRY(text, conf::read_text(path));
     std::vector<conf::Problem> problems;
+    if (is_gateway_file(path, text)) {
+        conf::parse_gateway_settings(text, path, problems);
+        return problems;
+    }
     if (is_cluster_file(path, text)) {
         LocatedCluster found;
         found.spec = conf::parse_cluster_spec(text, path, problems);
@@ -188,7 +215,7 @@ void add_config(Command& raftctl) {
                                   .summary = "report every problem with file, line and column",
                                   .examples = "raftctl config check\nraftctl config check n1/raftd.toml"});
     check.text("FILE", check.runs(config_check).files,
-               "default: cluster.toml and each raftd.toml on this machine");
+               "default: cluster.toml and each raftd.toml and gateway.toml on this machine");
     Command& show =
         command.add({.name = "show",
                      .summary = "show every setting with its value, default and origin",

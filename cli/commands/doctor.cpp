@@ -168,14 +168,14 @@ void check_ports(const LocalMember& member, const conf::NodeSettings& settings, 
         if (fault == EADDRNOTAVAIL) continue;
         const bool free = fault == 0;
         findings.push_back({free ? Verdict::good : Verdict::bad, member.spec.name,
-                            free ? address + " is free" : describe_listen_fault(address, fault)});
+                            free ? address + " is free" : describe_listen_error(address, fault)});
     }
 }
 
 void check_gateway(const LocatedCluster& found, const LocalMember& member, Findings& findings) {
     if (!conf::has_gateway(member.spec)) return;
     const std::string &name = member.spec.name, &address = member.spec.http;
-    if (is_gate_serving(found, member))
+    if (is_gateway_serving(found, member))
         return findings.push_back({Verdict::good, name, "the gateway at " + address + " is up"});
     if (const auto possible = check_gate_address(found, member.spec, address); !possible)
         return findings.push_back({Verdict::bad, name, possible.error().what + "; " + possible.error().hint});

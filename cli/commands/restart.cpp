@@ -100,7 +100,7 @@ Exit restart_one(const Context& context, const LocatedCluster& found, const Loca
     while (true) {
         const ClusterView after = observe(found, kRestartAskTimeout);
         // A gateway that does not come back must stop the restart before all gateways are down.
-        const bool has_lost_gateway = had_gateway && !is_gate_serving(found, member);
+        const bool has_lost_gateway = had_gateway && !is_gateway_serving(found, member);
         if (after.state == ClusterState::healthy && !has_lost_gateway) return Exit::done;
         if (deadline.over()) {
             const std::string problem = has_lost_gateway ? "its gateway is down" : closing_sentence(after);

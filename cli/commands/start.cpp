@@ -325,8 +325,15 @@ Exit run_in_foreground(const Context& context, const Plan& plan) {
         return fail(context, error(Errc::bad_input,
                                    "--foreground runs one member, not " + std::to_string(plan.idle.size()),
                                    "raftctl start " + plan.idle.front().spec.name + " --foreground"));
-    supervise_gate(context, plan.found, plan.idle.front());
+    supervise_gateway(context, plan.found, plan.idle.front());
     return fail(context, become(plan.daemon, plan.idle.front()));
+}
+
+Gates start_planned_gateways(const Context& context, const Plan& plan,
+                             const std::vector<std::string>& names) {
+    std::vector<std::string> running;
+    for (const auto& [member, process] : plan.running) running.push_back(member.spec.name);
+    return start_gates(context, plan.found, names, running);
 }
 
 /// Those that run are used meanwhile, also over HTTP.
@@ -334,7 +341,7 @@ Exit failed_start(const Context& context, const Plan& plan, const std::vector<La
                   const std::vector<std::string>& asked, const Error& why) {
     const bool some_run =
         !plan.running.empty() || std::ranges::any_of(launched, [](const Launched& one) { return !one.exit; });
-    if (some_run && !interrupted()) print_gates(context, start_gates(context, plan.found, asked));
+    if (some_run && !interrupted()) print_gates(context, start_planned_gateways(context, plan, asked));
     const Exit exit = fail(context, why);
     return interrupted() ? Exit::interrupted : exit;
 }
@@ -355,14 +362,14 @@ Exit start(const Context& context, const StartOptions& options) {
     if (context.output == Output::text) say_started(context, *plan, launched);
     if (!answered) return failed_start(context, *plan, launched, options.nodes, answered.error());
     if (options.wait == StartWait::none) {
-        const Gates gates = start_gates(context, plan->found, options.nodes);
+        const Gates gates = start_planned_gateways(context, *plan, options.nodes);
         print_gates(context, gates);
         if (context.output != Output::text) print_started(*plan, launched, nullptr, gates);
         return finish_output(context, Exit::done);
     }
     auto view = wait_for(context, *plan, launched, options.wait);
     if (!view) return failed_start(context, *plan, launched, options.nodes, view.error());
-    const Gates gates = start_gates(context, plan->found, options.nodes);
+    const Gates gates = start_planned_gateways(context, *plan, options.nodes);
     check_gateways(plan->found, *view, kGatewayCheckTimeout);
     if (context.output == Output::text) note(context, closing_sentence(*view));
     print_gates(context, gates);

@@ -117,7 +117,7 @@ Result<Written> renew_into(const LocatedCluster& found, const Authorities& by, c
     Written written;
     const Certified who{found.spec->id, member->id};
     TRY_VOID(certify(maker, by, {options.into, who, member->name}, {options.days, true}, written));
-    TRY_VOID(certify_gate(maker, by, options.into, *found.spec, *member, {options.days, true}, written));
+    TRY_VOID(certify_gateway(maker, by, options.into, *found.spec, *member, {options.days, true}, written));
     maker.keep();
     return written;
 }
@@ -137,7 +137,8 @@ Result<Written> renew_here(const LocatedCluster& found, const Authorities& by, c
         TRY_VOID(certify(maker, by, own_holder(found.folder, *found.spec), terms, written));
     for (const LocalMember& member : members ? *members : std::vector<LocalMember>{}) {
         TRY_VOID(certify(maker, by, member_holder(member.folder, *found.spec, member.spec), terms, written));
-        TRY_VOID(certify_gate(maker, by, member.folder + "/tls", *found.spec, member.spec, terms, written));
+        TRY_VOID(
+            certify_gateway(maker, by, member.folder + "/tls", *found.spec, member.spec, terms, written));
     }
     maker.keep();
     return written;

@@ -58,7 +58,8 @@ std::optional<LocalMember> member_here(const LocatedCluster& found, const std::s
 Exit tls_gate(const Context& context, const TlsUserOptions& options) {
     auto found = find_by_file(context);
     if (!found) return fail(context, found.error());
-    const Certified who{found->spec->id, {}, options.rights, options.user};
+    const bool has_rights = options.rights != Rights{};
+    const Certified who{found->spec->id, {}, has_rights ? options.rights : kRightsOfGate, options.user};
     if (auto uri = certifiable(who); !uri) return fail(context, uri.error());
     auto lock = lock_cluster(context, *found);
     if (!lock) return fail(context, lock.error());
@@ -73,8 +74,11 @@ Exit tls_gate(const Context& context, const TlsUserOptions& options) {
         if (auto fresh = check_new(into); !fresh) return fail(context, fresh.error());
     const conf::MemberSpec* listed = conf::find_member(*found->spec, options.user);
     Holder gate{into, who, options.user, options.hosts};
-    if (gate.hosts.empty() && listed != nullptr)
-        gate.hosts = gate_holder(found->folder, into, *found->spec, *listed).hosts;
+    if (listed != nullptr) {
+        const Holder current = gate_holder(found->folder, into, *found->spec, *listed);
+        if (gate.hosts.empty()) gate.hosts = current.hosts;
+        if (!has_rights) gate.who.rights = current.who.rights;
+    }
     if (gate.hosts.empty())
         return fail(context,
                     error(Errc::bad_input, "--host is required because " + options.user + " is not a member",
@@ -82,7 +86,7 @@ Exit tls_gate(const Context& context, const TlsUserOptions& options) {
     FolderMaker maker;
     Written written;
     auto made = certify(maker, *by, gate, {options.days, true}, written);
-    if (made && listed != nullptr && !member) made = keep_gate_copy(maker, found->folder, gate);
+    if (made && listed != nullptr && !member) made = save_gateway_certificate(maker, found->folder, gate);
     if (!made) return fail(context, made.error());
     maker.keep();
     if (context.output != Output::text) {
@@ -93,7 +97,7 @@ Exit tls_gate(const Context& context, const TlsUserOptions& options) {
     for (const std::string& host : gate.hosts) hosts += (hosts.empty() ? "" : ", ") + host;
     note(context, "made the certificate of a gate at " + hosts + " in " +
                       (member ? options.user + "/tls" : into) +
-                      ", with the rights: " + text_of(options.rights));
+                      ", with the rights: " + text_of(gate.who.rights));
     if (member && (!conf::has_gateway(member->spec) ||
                    (conf::is_loopback(member->spec.http) && !options.hosts.empty())))
         note(context, "hint: raftctl member set " + options.user + " --http 0.0.0.0:7301");
@@ -188,10 +192,11 @@ void add_tls_users(Command& tls) {
                  .examples = "raftctl tls gate n1 --host log.example.org --host 10.0.0.1\n"
                              "raftctl tls gate n1 --rights admin\n"
                              "raftctl tls gate n2 --host log2.example.org --into for-n2"});
-    TlsUserOptions& served = gate.runs(tls_gate, {.rights = kRightsOfGate});
+    TlsUserOptions& served = gate.runs(tls_gate);
     gate.text("NAME", served.user, "the member beside which it runs, or any name").required();
     gate.text("--host HOST", served.hosts,
-              "host name or address; may be repeated; default for a member: unchanged");
+              "host name or address; may be repeated; replaces the current hosts (default for a member: keep "
+              "them)");
     add_rights(gate, served);
     gate.text("--into DIR", served.into, "folder to create; default: tls/ of the member, or NAME-tls");
     gate.number("--days N", served.days, kDaysOfUser, {1, kAuthorityDays});

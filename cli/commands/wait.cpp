@@ -101,7 +101,7 @@ void add_wait(Command& raftctl) {
         .runs(wait, {.what = WaitFor::leader});
     command
         .add({.name = "healthy",
-              .summary = "until appends are taken and all members and gateways are up",
+              .summary = "until appends are accepted and all members and gateways are up",
               .examples = "raftctl wait healthy\nraftctl wait healthy --timeout 1m"})
         .runs(wait, {.what = WaitFor::healthy});
     Command& lsn = command.add({.name = "lsn",

@@ -7,6 +7,7 @@
 
 #include "cli/text/command.h"
 #include "conf/edit.h"
+#include "conf/gateway.h"
 #include "conf/http_address.h"
 #include "conf/load.h"
 #include "conf/units.h"
@@ -151,7 +152,8 @@ Holder gate_holder(const fs::path& cluster_folder, const fs::path& folder, const
     return gate;
 }
 
-Result<void> keep_gate_copy(FolderMaker& maker, const fs::path& cluster_folder, const Holder& gate) {
+Result<void> save_gateway_certificate(FolderMaker& maker, const fs::path& cluster_folder,
+                                      const Holder& gate) {
     const fs::path directory = gate_copy_directory(cluster_folder, gate.name);
     TRY_VOID(maker.make_folder(directory.parent_path()));
     TRY_VOID(maker.make_folder(directory));
@@ -246,17 +248,19 @@ Result<void> certify(FolderMaker& maker, const Authorities& by, const Holder& ho
     const KeyPair& signer = member ? by.members : by.clients;
     const KeyPair old = pair_in(holder.folder, name);
     const bool trusted = check_issued(old, signer.certificate, holder.who).has_value();
-    if (!terms.replace && trusted) return {};
+    const std::string secret = name == kGate ? conf::make_signing_secret_line(by.clients.key) : std::string();
+    if (!terms.replace && trusted && old.key.ends_with(secret)) return {};
     // A renewal keeps the key. So a program that reads the two files meanwhile finds a pair that fits, and so
     // does a start after a crash. Against a stolen key only a new authority helps, and that gets new keys.
     TRY(made, issue(signer, holder.who, subject_of(by.cluster, name, holder.name), terms.days, holder.hosts,
                     trusted ? old.key : ""));
+    made.key += secret;
     return write_pair(maker, holder.folder, name, made, written);
 }
 
-Result<void> certify_gate(FolderMaker& maker, const Authorities& by, const fs::path& folder,
-                          const conf::ClusterSpec& spec, const conf::MemberSpec& member, Terms terms,
-                          Written& written) {
+Result<void> certify_gateway(FolderMaker& maker, const Authorities& by, const fs::path& folder,
+                             const conf::ClusterSpec& spec, const conf::MemberSpec& member, Terms terms,
+                             Written& written) {
     const std::optional<Holder> present = gate_in(folder);
     if (!conf::has_gateway(member) && !present) return {};
     const Holder gate = gate_holder(by.cluster_folder, folder, spec, member);
@@ -288,7 +292,7 @@ Result<Secured> secure_cluster(FolderMaker& maker, const fs::path& cluster_folde
         const std::string trusted = text_or_empty(own / kTls / (std::string(kMembersCa) + ".pem"));
         done.new_trust |= !trusted.empty() && trusted.find(by.members.certificate) == std::string::npos;
         TRY_VOID(certify(maker, by, member_holder(own, spec, member), terms, done.written));
-        TRY_VOID(certify_gate(maker, by, own / kTls, spec, member, terms, done.written));
+        TRY_VOID(certify_gateway(maker, by, own / kTls, spec, member, terms, done.written));
     }
     return done;
 }
@@ -304,7 +308,7 @@ Result<void> secure_member(FolderMaker& maker, const Authorities& by, const fs::
     TRY(text, with_tls(own));
     if (text) done.settings.emplace_back(own, std::move(*text));
     TRY_VOID(certify(maker, by, member_holder(own, spec, member), {}, done.written));
-    TRY_VOID(certify_gate(maker, by, own / kTls, spec, member, {}, done.written));
+    TRY_VOID(certify_gateway(maker, by, own / kTls, spec, member, {}, done.written));
     return write_settings(maker, done);
 }
 

@@ -75,13 +75,13 @@ Holder gate_holder(const std::filesystem::path& cluster_folder, const std::files
                    const conf::ClusterSpec& spec, const conf::MemberSpec& member);
 /// Creates or repairs the certificate of the member's gateway in `folder`. Does nothing if the member has
 /// neither a gateway nor such a certificate.
-Result<void> certify_gate(FolderMaker& maker, const Authorities& by, const std::filesystem::path& folder,
-                          const conf::ClusterSpec& spec, const conf::MemberSpec& member, Terms terms,
-                          Written& written);
+Result<void> certify_gateway(FolderMaker& maker, const Authorities& by, const std::filesystem::path& folder,
+                             const conf::ClusterSpec& spec, const conf::MemberSpec& member, Terms terms,
+                             Written& written);
 /// Stores a copy of a certificate that is about to move to another machine, without its key, so that
 /// gate_holder() can keep its permissions and hosts.
-Result<void> keep_gate_copy(FolderMaker& maker, const std::filesystem::path& cluster_folder,
-                            const Holder& gate);
+Result<void> save_gateway_certificate(FolderMaker& maker, const std::filesystem::path& cluster_folder,
+                                      const Holder& gate);
 
 struct Secured {
     Written written;

@@ -206,8 +206,13 @@ class Monitoring(unittest.TestCase):
             with tarfile.open(cluster.work / "report.tar") as report:
                 self.assertIn(b" started ", report.extractfile("report/n2.raftgate.log").read())
                 self.assertIn("report/n2.gateway.toml", report.getnames())
-            cluster.run("start", "n2")
+            self.assertIn("started the gateway of n2\n", cluster.run("start", "n2").stderr)
             cluster.run("wait", "healthy")
+            self.assertIn("n2/gateway.toml: good", cluster.run("config", "check").stderr)
+            for file in ("n2/gateway.toml", "edge.toml"):
+                (cluster.folder / file).write_text("format = 1\nhosts = 1\norigins = 2\n")
+            for files in ([], ["n2"], ["n2/gateway.toml"], ["edge.toml"]):
+                self.assertEqual(cluster.run("config", "check", *files, check=2).stderr.count("needs a list"), 2)
 
     @long_tier
     def test_start_replaces_a_gateway_that_hangs(self):
@@ -262,6 +267,25 @@ class Security(unittest.TestCase):
             self.assertEqual(status, 403)
             cluster.run(*json.loads(body)["error"]["hint"].split()[1:])
             until(lambda: request(*hold)[0] == 204, "the gateway and the members use the new certificate")
+            self.assertIn("rights: admin", cluster.run("tls", "gate", "n1", "--host", "127.0.0.1").stderr)
+
+    def test_gateways_share_a_secret_that_signs_producer_keys(self):
+        with Cluster(2, gateways=2, flags=["--tls"]) as cluster:
+            token = cluster.run("tls", "token", "alice", "--rights", "append").stdout.strip()
+
+            def open_key(name):
+                url = f"https://{addresses(cluster.folder)[name]}/v1/producers?name=job"
+                return json.loads(request(url, "POST", token, cluster.folder / "tls/clients-ca.pem")[1])["key"]
+
+            key, file = open_key("n1"), cluster.folder / "n2/tls/gate.key"
+            self.assertEqual(open_key("n2"), key)
+            file.write_text(file.read_text().partition("raftgate signing secret")[0])
+            kill_gateway(cluster, "n2")
+            cluster.run("start")
+            self.assertNotEqual(open_key("n2"), key)
+            self.assertRegex((cluster.folder / "n2/raftgate.log").read_text(), "no_signing_secret.*tls gate n2")
+            cluster.run("tls", "gate", "n2")
+            until(lambda: open_key("n2") == key, "the gateway loads the secret")
 
     def test_a_gateway_never_runs_without_its_certificate(self):
         with Cluster(1, start=False, flags=["--tls"]) as cluster:

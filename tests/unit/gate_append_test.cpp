@@ -238,6 +238,22 @@ TEST_F(GateTest, AProducerCannotBeUsedWithoutItsKey) {
     EXPECT_EQ(get("/v1/producers/1").value("epoch"), "1");
 }
 
+TEST_F(GateTest, AKeyCannotBeComputedWithoutTheSecret) {
+    const std::string target = "/v1/records?producer=1&epoch=2&sequence=1", public_key = open_producer();
+    gate->set_signing_secret("secret");
+    const std::string key = open_producer();
+    EXPECT_EQ(post(target + public_key, "x").status, 403);
+    start();
+    gate->set_signing_secret("secret");
+    EXPECT_EQ(post(target + key, "x").status, 200);
+}
+
+TEST_F(GateTest, AConditionOrBodyThatWouldBeIgnoredIsRejected) {
+    EXPECT_EQ(post("/v1/records?format=lines&expect_lsn=999", "").status, 400);
+    EXPECT_EQ(whole(http.ask("POST", "/v1/producers", "name=job", {{"transfer-encoding", "chunked"}})).status,
+              400);
+}
+
 TEST_F(GateTest, AKeyIsRefusedByARestoredCluster) {
     const std::string key = open_producer();
     for (uint64_t id : {1, 2, 3}) cluster.member(id).cluster = {UINT64_MAX, 1};

@@ -161,6 +161,64 @@ TEST_F(GateLimits, QueuedBatchesOfDisconnectedCallersAreDropped) {
     EXPECT_LT(cluster.log().records().size() * 60'000, MemoryBudget(settings).append_window_bytes + 200'000);
 }
 
+TEST_F(GateLimits, OutOfOrderBatchesDoNotBlockOtherCallers) {
+    settings.memory_bytes_max = 64u << 20;
+    settings.connections_max = 384;
+    start();
+    const std::string hostile = "/v1/records?producer=1&epoch=1" + open_producer("") + "&sequence=";
+    const std::string honest = "/v1/records?producer=2&epoch=1" + open_producer("") + "&sequence=";
+    uint64_t sequence = 0;
+    for (const bool disconnects : {true, true, false}) {
+        http.peer = "hostile";
+        std::vector<io::HttpId> requests;
+        // The batches are refused one at a time, so the small batches keep the others in the window.
+        for (int i = 0; i < 130; ++i)
+            requests.push_back(
+                http.ask("POST", hostile + std::to_string(1000 + i), std::string(i < 80 ? 1 : 60'000, 'x')));
+        run_until([] { return false; }, milliseconds(20));
+        if (disconnects)
+            for (const io::HttpId id : requests) http.leave(id);
+        // After a disconnect, even the same caller has its whole share again.
+        if (!disconnects) http.peer = "honest";
+        for (const size_t bytes : {60'000u, 500'000u}) {
+            const io::HttpId id =
+                http.ask("POST", honest + std::to_string(++sequence), std::string(bytes, 'y'));
+            ASSERT_TRUE(run_until([&] { return answer(id).over(); }, milliseconds(50))) << sequence;
+            EXPECT_EQ(answer(id).status, 200) << answer(id).body;
+        }
+    }
+}
+
+TEST_F(GateLimits, QueriesWaitForTheirCallersEarlierQueries) {
+    open_producer();
+    FakeMember& leader = cluster.member(1);
+    leader.deaf_to_requests = true;
+    leader.queries = 0;
+    for (int i = 0; i < 100; ++i) {
+        const io::HttpId id = ask_from("greedy", "/v1/producers/job");
+        run_until([] { return false; }, milliseconds(1));
+        if (i % 2 == 0) http.leave(id);
+    }
+    EXPECT_EQ(leader.queries, 8u) << "a query counts until it is answered, even if its client has left";
+    leader.deaf_to_requests = false;
+    const io::HttpId other = ask_from("other", "/v1/producers/job");
+    EXPECT_TRUE(run_until([&] { return answer(other).status == 200; }, milliseconds(50)));
+    EXPECT_EQ(whole(ask_from("greedy", "/v1/producers/job")).status, 200);
+}
+
+TEST_F(GateLimits, ACallerListsCursorsOneRequestAtATime) {
+    open_producer();
+    int responses = 0;
+    cluster.mangle = [&](uint16_t& type, uint32_t& stream, std::vector<std::byte>&) {
+        if (type != static_cast<uint16_t>(proto::FrameType::answer)) return;
+        ++responses;
+        stream = 0;  // The gateway ignores the response and keeps waiting.
+    };
+    for (const char* caller : {"a", "a", "a", "b", "b"}) ask_from(caller, "/v1/cursors");
+    run_until([] { return false; }, milliseconds(10));
+    EXPECT_EQ(responses, 2);
+}
+
 TEST_F(GateLimits, RejectionsAreCountedAndLoggedWithARateLimit) {
     for (int i = 0; i < 50; ++i) get("/v1/records?token=secret");
     get("/nowhere");

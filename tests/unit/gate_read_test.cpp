@@ -143,6 +143,28 @@ TEST_F(GateReads, AnEventSourceGetsNoErrorStatusForATemporaryFailure) {
     EXPECT_EQ(get("/v1/records?follow").status, 503);
 }
 
+TEST_F(GateReads, ARejectedEventSourceKeepsItsStart) {
+    settings.caller_streams_max = 1;
+    start();
+    const io::HttpId other = follow();
+    cluster.run_for(seconds(1));
+    const std::string rejected = whole(follow({}, "from=end&count=1")).body;
+    ASSERT_NE(rejected.find("\nid: "), rejected.npos) << rejected;
+    const std::string id = last_event_id(rejected);
+    EXPECT_TRUE(id.starts_with("any-@" + std::to_string(cluster.wall_ms() / 1000))) << id;
+    EXPECT_FALSE(has(whole(follow(id, "from=end&count=1")), "\nid: ")) << "the first ID stays in effect";
+    http.leave(other);
+    const io::HttpId resumed = follow(id, "from=end&count=1");
+    ASSERT_TRUE(run_until([&] { return answer(resumed).begun; }));
+    EXPECT_EQ(answer(resumed).status, 200);
+    const uint64_t start_ms = std::stoull(id.substr(5));
+    int tails_from_start = 0;
+    for (uint64_t member = 1; member <= 3; ++member)
+        for (const proto::TailOpen& tail : cluster.member(member).opened)
+            tails_from_start += tail.value == start_ms;
+    EXPECT_GT(tails_from_start, 0);
+}
+
 TEST_F(GateReads, AStreamWithoutNewsSaysThatItLives) {
     const io::HttpId id = follow({}, "from=end");
     ASSERT_TRUE(run_until([&] { return answer(id).begun; }));
