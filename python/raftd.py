@@ -18,6 +18,12 @@ A program that appends an input exactly once, even if it is killed and started a
         for line in log.resume(lines):
             log.append(line)
 
+A consumer keeps its position in a cursor, and handles each record at least once:
+
+    for record in log.tail(log.cursor("mailer") or "first"):
+        handle(record)
+        log.set_cursor("mailer", record.lsn + 1, advance=True)
+
 An append returns Committed, or raises Refused (nothing happened) or Unknown (the records may have been committed).
 """
 
@@ -40,7 +46,7 @@ from collections.abc import Iterable, Iterator
 
 __all__ = ["Committed", "Error", "Log", "Record", "Refused", "Unknown"]
 
-_ATTEMPT_S = 10  # After this time without a response, the next gateway is tried.
+_ATTEMPT_S = 12  # After this time without a response, the next gateway is tried. A gateway gives up after 10 s.
 _SILENCE_S = 40  # A stream has a heartbeat every 15 s.
 _CLOSE_S = 1  # the time that close() waits for the cluster
 _PAUSE_MIN_S, _PAUSE_MAX_S = 0.05, 1.0
@@ -82,8 +88,8 @@ class Refused(Error):
 class Unknown(Error):
     """The append may have been committed, or may be committed later. Log.resolve() finds out."""
 
-    def __init__(self, why: str, producer: int, sequence: int):
-        super().__init__("unknown_outcome", f"the outcome of the append is unknown: {why}", "call Log.resolve()",
+    def __init__(self, why: str, producer: int, sequence: int, hint: str = "call Log.resolve()"):
+        super().__init__("unknown_outcome", f"the outcome of the append is unknown: {why}", hint,
                          {"producer": producer, "sequence": sequence})
         self.landed: bool | None = None  # whether the append was committed, once that is known
 
@@ -212,7 +218,7 @@ class _Gateways:
             time.sleep(min(left, _PAUSE_MIN_S))
 
     def check_cluster(self, value):
-        """Raises Refused unless `value`, which is a key, a precondition or an event ID, is from the Log's cluster."""
+        """Raises Refused unless `value`, which starts with a cluster ID, is from the Log's cluster."""
         found = value[:8]
         if (expected := self._shared.setdefault("cluster", found)) != found:
             raise Refused("wrong_cluster", f"the gateway serves cluster {found} instead of {expected}",
@@ -252,6 +258,8 @@ class _Gateways:
                     raise OSError("the Log is closed")
             connection.request(method, url.path.rstrip("/") + path, body, {**common_headers, **(headers or {})})
             response = connection.getresponse()
+            if cluster := response.headers.get("Raftd-Cluster"):  # Only responses to reads have this header.
+                self.check_cluster(cluster)
             yield response
             if response.status >= 500:
                 self._current = (index + 1) % len(self._targets)
@@ -287,7 +295,9 @@ class _Gateways:
                 lost += why.was_sent
                 if not lost:
                     why.raise_if_permanent()
-                status, document = 503, _error_document("unavailable", f"no gateway responds: {why}")
+                status, document = 503, _error_document(
+                    "unavailable",
+                    f"no response from a gateway (it may be down, or the cluster may have no quorum): {why}")
             if time.monotonic() + wait >= end:
                 return status, document, lost
             self.sleep(wait)
@@ -358,7 +368,7 @@ class _Producer:
             if status == 200 and document.get("repeated") and not lost:
                 self._unsettled = None
                 raise Unknown("a proxy repeated the request, or another process uses this producer", state["id"],
-                              sequence)
+                              sequence, "read the log to find out")
             if status == 200:
                 self._state, self._unsettled, self._is_open = {**state, "last_sequence": sequence}, None, True
                 return Committed(document["first_lsn"], document["last_lsn"], document["count"])
@@ -512,7 +522,7 @@ class Log:
 
     def close(self):
         """Ends all tails and closes the connections, after waiting for an append that another thread has in progress.
-        Later calls raise ValueError."""
+        Later calls raise ValueError, except that a tail with `follow=True` yields no records."""
         self._shared["closed"] = True
         if producer := self._producers.get(os.getpid()):
             producer.gateways.interrupt_reads()
@@ -570,7 +580,8 @@ class Log:
         Can be called before or after further appends.
 
         Raises `unknown` again while no gateway responds, if the cluster has dropped the producer, or if another Log has
-        appended under the same name since.
+        appended under the same name since. An `unknown` that reports a repeated request is always raised again; read
+        the log to find out whether that append was committed.
         """
         return self._with_producer(lambda producer, end: producer.resolve(unknown, end))
 
@@ -630,10 +641,12 @@ class Log:
         last = None if follow else self._find_last_lsn()
         lsn = self._find_lsn(start)
         event_id, pause = None, _PAUSE_MIN_S
-        while last is None or lsn <= last:
+        while follow or (lsn is not None and lsn <= last):
             gateways, pid = self._get_producer().gateways, os.getpid()
-            with contextlib.closing(_stream(gateways, lsn, event_id)) as events:
+            with contextlib.closing(_stream(gateways, start if lsn is None else lsn, event_id)) as events:
                 for event_id, record in events:
+                    if record is None:
+                        continue
                     lsn, pause = record.lsn + 1, _PAUSE_MIN_S
                     yield record
                     # A forked child must not read from its parent's connection.
@@ -647,13 +660,15 @@ class Log:
         return self._get("/v1/retention")["last_lsn"]
 
     def _find_lsn(self, start):
-        """Converts `start` to an LSN, so that reconnecting before the first record does not move the position."""
+        """Converts `start` to an LSN, so that reconnecting before the first record does not move the position.
+        Returns None for an absolute time that no record has reached yet."""
         if isinstance(start, int):
             return start
         end = self._find_last_lsn() + 1
         if start == "end":
             return end
-        return self._get("/v1/records", {"from": start, "count": 1, "bytes": 1}).get("lsn", end)
+        found = self._get("/v1/records", {"from": start, "count": 1, "bytes": 1})
+        return found.get("lsn", None if start.startswith("@") else end)
 
     def _get(self, path, query=None):
         return self._get_producer().gateways.get(path, query, time.monotonic() + self._timeout)
@@ -668,8 +683,9 @@ class Log:
         return self.cursors().get(name)
 
     def set_cursor(self, name: str, lsn: int, advance: bool = False, hold: bool = False):
-        """Creates or moves a cursor. With `advance`, the cursor never moves back. With `hold`, the cluster keeps all
-        records from `lsn` on. Raises Refused, or Error with the code `unknown_outcome`."""
+        """Creates or moves a cursor. With `hold`, the cluster keeps all records from `lsn` on; otherwise an existing
+        hold is removed. With `advance`, the cursor never moves back and keeps its current hold. Raises Refused, or
+        Error with the code `unknown_outcome`."""
         flags = {flag: "true" for flag, is_set in (("advance", advance), ("hold", hold)) if is_set}
         self._change_cursor("PUT", name, {"lsn": lsn, **flags})
 
@@ -688,11 +704,13 @@ class Log:
         raise _refused(document)
 
 
-def _stream(gateways, lsn, last_event_id):
-    """Yields pairs of event ID and record from one connection. Returns when the caller should reconnect."""
+def _stream(gateways, start, last_event_id):
+    """Yields pairs of event ID and record from one connection. The record is None for an event that only has an ID.
+    Returns when the caller should reconnect."""
     headers = {"Accept": "text/event-stream", **({"Last-Event-ID": last_event_id} if last_event_id else {})}
+    path = "/v1/records?from=" + urllib.parse.quote(str(start))
     try:
-        with gateways.request("GET", f"/v1/records?from={lsn}", None, _SILENCE_S, headers) as response:
+        with gateways.request("GET", path, None, _SILENCE_S, headers) as response:
             if response.status != 200:
                 document = _read_document(response)
                 if not _is_temporary(response.status):
@@ -706,9 +724,10 @@ def _stream(gateways, lsn, last_event_id):
                     name, _, value = line.partition(b":")
                     event[name] = value.strip()
                     continue
-                if b"data" in event and b"event" not in event:
+                # An ID that starts with "any-" belongs to no cluster and only repeats `start`.
+                if b"id" in event and b"event" not in event and not event[b"id"].startswith(b"any-"):
                     gateways.check_cluster(event_id := event[b"id"].decode())
-                    yield event_id, _record(json.loads(event[b"data"]))
+                    yield event_id, _record(json.loads(event[b"data"])) if b"data" in event else None
                 event = {}
             raise http.client.HTTPException("the gateway ended the stream")
     except _NoResponse as why:

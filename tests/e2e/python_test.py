@@ -11,6 +11,7 @@ import signal
 import socket
 import sys
 import threading
+import time
 import unittest
 import unittest.mock
 import urllib.error
@@ -283,6 +284,23 @@ class Outcomes(OneMember):
         with self.assertRaises(raftd.Refused):
             next(log.tail("nowhere"))
 
+    def test_a_tail_from_a_future_time_skips_earlier_records(self):
+        log, real, seen = self.log(), raftd._stream, []
+
+        def stream_until_first_event(*arguments):
+            log.append("too early")
+            events = real(*arguments)
+            seen.append(next(events)[1])
+            events.close()
+            log.close()
+            yield from ()
+
+        tomorrow = f"@{int(time.time()) + 86400}"
+        self.assertEqual(list(log.tail(tomorrow, follow=False)), [])
+        with unittest.mock.patch.object(raftd, "_stream", stream_until_first_event):
+            list(log.tail(tomorrow))
+        self.assertEqual(seen, [None])
+
     def test_a_list_is_a_batch(self):
         self.assertEqual(self.log().append(["listed a", b"listed b"]).count, 2)
         self.assertEqual(self.texts("listed"), ["listed a", "listed b"])
@@ -307,7 +325,7 @@ class Outcomes(OneMember):
                 log = self.log(lossy.url, timeout=1)
                 log.append("x")
                 lossy.loses = loses
-                with self.assertRaises(raftd.Unknown):
+                with self.assertRaisesRegex(raftd.Unknown, "read the log" if loses == "duplicate" else "resolve"):
                     log.append(f"ambiguous {loses}")
                 lossy.loses = ""
                 log.append(f"ambiguous {loses} was followed")
@@ -389,6 +407,11 @@ class Restores(unittest.TestCase):
             running = self.enterContext(raftd.Log(cluster.url(), producer="job"))
             for text in "abc":
                 running.append(text)
+            listing, waiting = (self.enterContext(raftd.Log(cluster.url())) for _ in range(2))
+            listing.cursors()
+            self.assertEqual(list(waiting.tail("end", follow=False)), [])
+            streaming = self.enterContext(raftd.Log(cluster.url()))
+            self.assertIsNone(next(raftd._stream(streaming._get_producer().gateways, 4, None))[1])
             backup, restored = cluster.work / "backup.tar", cluster.work / "restored"
             cluster.run("snapshot", "save", backup)
             cluster.run("stop")
@@ -400,6 +423,8 @@ class Restores(unittest.TestCase):
             for code, call in (("wrong_cluster", lambda: running.append("d")),
                                ("wrong_cluster", lambda: running.set_cursor("reader", 1)),
                                ("wrong_cluster", lambda: next(running.tail(1))),
+                               *(("wrong_cluster", lambda log=log: next(log.tail(1)))
+                                 for log in (listing, waiting, streaming)),
                                ("unsure", restarted.landed), ("unsure", lambda: restarted.resume("abc"))):
                 with self.assertRaises(raftd.Refused) as caught:
                     call()
