@@ -162,17 +162,16 @@ TEST_F(GateLimits, QueuedBatchesOfDisconnectedCallersAreDropped) {
 }
 
 TEST_F(GateLimits, OutOfOrderBatchesDoNotBlockOtherCallers) {
-    settings.memory_bytes_max = 64u << 20;
-    settings.connections_max = 384;
+    settings.memory_bytes_max = settings.caller_buffer_bytes_max = 1u << 30;  // Only the window is scarce.
     start();
     const std::string hostile = "/v1/records?producer=1&epoch=1" + open_producer("") + "&sequence=";
     const std::string honest = "/v1/records?producer=2&epoch=1" + open_producer("") + "&sequence=";
     uint64_t sequence = 0;
-    for (const bool disconnects : {true, true, false}) {
+    for (const bool disconnects : {true, false}) {
         http.peer = "hostile";
         std::vector<io::HttpId> requests;
         // The batches are refused one at a time, so the small batches keep the others in the window.
-        for (int i = 0; i < 130; ++i)
+        for (int i = 0; i < 380; ++i)
             requests.push_back(
                 http.ask("POST", hostile + std::to_string(1000 + i), std::string(i < 80 ? 1 : 60'000, 'x')));
         run_until([] { return false; }, milliseconds(20));
