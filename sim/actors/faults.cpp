@@ -109,6 +109,7 @@ void Faults::tell(std::string_view what, uint32_t member) {
 
 uint32_t Faults::any_member() {
     const std::vector<uint32_t> machines = cluster_.machines();
+    if (machines.empty()) return cluster_.count();  // corruption has stopped the last member
     return machines[random_.below(machines.size())];
 }
 

@@ -22,7 +22,7 @@ import unittest
 from cluster import BUILD, ENVIRONMENT, PATIENCE, Cluster, main, until
 from small_disk import enter_own_mounts, mount, mount_image, why_no_mounts
 
-IMAGE_MIB = 48
+IMAGE_MIB = 192  # a member with less than 132 MiB free does not recycle segments
 INODES, INODES_PER_BLOCK = 256, 16
 # Each kill point has a pattern for a line of the shim's trace, and the number of later syncs to choose from.
 KILL_POINTS = {
