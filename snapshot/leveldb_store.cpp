@@ -56,6 +56,18 @@ public:
     void Logv(const char*, va_list) override {}
 };
 
+/// Replaces existing files instead of truncating them. After a power loss on ext4 without a journal, a name
+/// that LevelDB had removed can reappear as a hard link to another file, such as an archive, that reused the
+/// inode.
+class ReplacingEnv final : public leveldb::EnvWrapper {
+public:
+    ReplacingEnv() : EnvWrapper(leveldb::Env::Default()) {}
+    leveldb::Status NewWritableFile(const std::string& path, leveldb::WritableFile** file) override {
+        (void)target()->RemoveFile(path);
+        return target()->NewWritableFile(path, file);
+    }
+};
+
 class LevelDbStore final : public Store {
 public:
     LevelDbStore(std::string path, leveldb::Env* env) : path_(std::move(path)) {
@@ -66,7 +78,7 @@ public:
         cache_.reset(leveldb::NewLRUCache(kBlockCacheBytes));
         options_.block_cache = cache_.get();
         options_.info_log = &no_logger_;
-        if (env != nullptr) options_.env = env;
+        options_.env = env != nullptr ? env : &replacing_env_;
     }
 
     /// Opens an in-memory copy of the database, because LevelDB rewrites files whenever it opens a database.
@@ -194,6 +206,7 @@ private:
 
     std::string path_;
     NoLogger no_logger_;
+    ReplacingEnv replacing_env_;
     std::unique_ptr<leveldb::Env> memory_env_;  // set by open_copy()
     leveldb::Options options_;
     std::unique_ptr<leveldb::Cache> cache_;

@@ -73,7 +73,6 @@ void Churn::made(const ConfigEntry& entry) {
     uint32_t whom = entry.maker;
     if (random_.chance(0.3)) {
         const std::vector<uint32_t> machines = cluster_.machines();
-        if (machines.empty()) return;  // corruption has stopped the last member
         whom = machines[random_.below(machines.size())];
     }
     kernel_.schedule_in(wait, actor_, strike, whom);

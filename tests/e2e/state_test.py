@@ -3,6 +3,7 @@
 starts all the same, makes the state again from the log, and has the same as the others."""
 
 import json
+import os
 import random
 import shutil
 import unittest
@@ -98,6 +99,17 @@ class State(unittest.TestCase):
             load.progress(50)
             load.finish()
             self.expect_equal(cluster)
+
+    def test_a_hard_link_in_the_store_is_not_overwritten(self):
+        """A file system check can leave such a link after a power loss."""
+        with Cluster(1, start=False) as cluster:
+            state, other = cluster.folder / "n1" / "data" / "state", cluster.work / "other"
+            other.write_text("another file")
+            state.mkdir()
+            for name in ("MANIFEST-000001", "MANIFEST-000002", "000003.log"):
+                os.link(other, state / name)
+            cluster.run("start")
+            self.assertEqual(other.read_bytes(), b"another file")
 
     def test_debug_state(self):
         with Cluster(1) as cluster:
