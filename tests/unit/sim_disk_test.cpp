@@ -137,6 +137,7 @@ struct Filled : SimFixture {
         ClientLoad load;
         load.appends_per_second = 400, load.reads_per_second = 0, load.follow = false;
         load.bytes_max = 16u << 10, load.window = 32;
+        load.is_incompressible = true;  // otherwise archiving would keep freeing the disks
         start_writer(load);
     }
     Duration timeouts(int64_t count) const { return cluster.election_timeout() * count; }
