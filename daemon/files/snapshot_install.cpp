@@ -283,7 +283,7 @@ void Installer::next_file() {
     }
     if (!fetch_.connected()) return try_again("the connection ended");
     const uint64_t needed = bytes_to_fetch(missing_.back()) + context_.options.settings.log.disk_free_reserve;
-    if (const uint64_t free = context_.world.disk.free_bytes(); free < needed)
+    if (const uint64_t free = context_.world.disk.free_bytes(); free < needed && !can_finish_within(free))
         return try_again("not enough disk space: " + std::to_string(free) +
                          " bytes are free, but the next file and "
                          "[log] disk_free_reserve need " +
@@ -380,6 +380,14 @@ uint64_t Installer::bytes_to_fetch(size_t file) const {
     const auto part = parts_.lower_bound(prefix);
     const bool is_begun = part != parts_.end() && part->first.starts_with(prefix);
     return bytes_of(file) - (is_begun ? std::min(part->second, bytes_of(file)) : 0);
+}
+
+/// Returns true if all missing files fit into `free` bytes and leave half of the reserve, as entries from the
+/// leader do. When all disks are full, the cluster may need this member to commit a trim.
+bool Installer::can_finish_within(uint64_t free) const {
+    uint64_t needed = context_.options.settings.log.disk_free_reserve / 2;
+    for (const size_t file : missing_) needed += bytes_to_fetch(file);
+    return needed <= free;
 }
 
 void Installer::remove_incoming_note() {

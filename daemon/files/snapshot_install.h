@@ -72,6 +72,7 @@ private:
     std::string name_of(size_t file) const;
     uint64_t bytes_of(size_t file) const;
     uint64_t bytes_to_fetch(size_t file) const;
+    bool can_finish_within(uint64_t free) const;
     void remove_incoming_note();
     void arrived(std::string path);
     void checked(const Job& job);
