@@ -326,7 +326,7 @@ TEST(SimRepair, WhatATrimHasFreedMayBeLost) {
     for (uint32_t i = 1; i <= 3; ++i) {
         world.until([&] { return world.whole(i); });
         EXPECT_EQ(world.cluster.node(i)->repaired().holes, 0u);
-        EXPECT_GT(world.places(i).front().first, lost);
+        EXPECT_GE(world.cluster.node(i)->core().view().base.index, lost);
     }
     world.expect_all_whole();
 }

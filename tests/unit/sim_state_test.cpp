@@ -9,7 +9,7 @@ namespace {
 
 ClusterOptions with_archives_of(uint64_t entries) {
     ClusterOptions options;
-    options.state.archive = {.bytes = UINT64_MAX, .entries = entries};
+    options.state.archive = {.bytes = 1u << 30, .entries = entries};
     return options;
 }
 
