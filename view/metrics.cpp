@@ -223,7 +223,7 @@ std::vector<MetricFamily> metrics_of(const ClusterView& view, const std::string&
     metrics.add("raftd_connected", "1: it leads, or the leader hears it.",
                 [](const MemberView& m) -> Value { return m.linked ? 1 : 0; });
     metrics.add("raftd_gateway_up",
-                "1 if the member's gateway responds, otherwise 0. Absent if the gateway cannot be checked.",
+                "1 if the member's gateway responds, otherwise 0. Absent if it cannot be checked.",
                 [&](const MemberView& m) -> Value {
                     const auto gateway = std::ranges::find(view.gateways, m.name, &GatewayView::member);
                     if (gateway == view.gateways.end() || gateway->state == GatewayView::State::unknown)
