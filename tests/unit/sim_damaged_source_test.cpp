@@ -68,7 +68,8 @@ struct Damaging : CatchUp {
         ASSERT_TRUE(reader);
         const std::vector<snapshot::FrameRecord>& frames = reader->frames();
         const snapshot::FrameRecord& frame = frames.front();
-        bytes[frame.packed_bytes / 2] ^= 8;
+        // A single flipped bit can leave the decompressed content unchanged, so corrupt several bytes.
+        for (size_t i = 0; i < 8; ++i) bytes[frame.packed_bytes / 2 + i] ^= 8;
         const uint64_t footer = bytes.size() - sizeof(snapshot::ArchiveFooter);
         const uint64_t record = footer - frames.size() * sizeof frame;
         put(record + offsetof(snapshot::FrameRecord, checksum),
@@ -79,6 +80,9 @@ struct Damaging : CatchUp {
         for (size_t at = 0; at < bytes.size(); ++at)
             for (int bit = 0; bit < 8; ++bit)
                 if (((bytes[at] ^ whole[at]) >> bit & 1) != 0) storage.flip_bit(path, at, bit);
+        auto forged = snapshot::ArchiveReader::open(files, path);
+        ASSERT_TRUE(forged);
+        ASSERT_FALSE(forged->verify()) << "the flipped bits do not change the decompressed content";
     }
     /// Killed as soon as the part behind this offset of a file of that size is sent.
     void kill_at(uint64_t offset, uint64_t file_bytes) {
