@@ -1,5 +1,6 @@
 #include "view/json.h"
 
+#include <algorithm>
 #include <cstdio>
 
 #include "view/text.h"
@@ -7,8 +8,17 @@
 namespace raftd::view {
 
 std::string json_text(std::string_view text) {
-    std::string out = "\"";
+    const auto is_plain = [](unsigned char c) { return c >= 0x20 && c < 0x7f && c != '"' && c != '\\'; };
+    std::string out;
+    out.reserve(text.size() + 2);
+    out += '"';
     while (!text.empty()) {
+        if (is_plain(static_cast<unsigned char>(text.front()))) {
+            const auto run = static_cast<size_t>(std::ranges::find_if_not(text, is_plain) - text.begin());
+            out += text.substr(0, run);
+            text.remove_prefix(run);
+            continue;
+        }
         size_t count = utf8_bytes(text);
         char c = text.front();
         if (count == 0)
@@ -23,7 +33,8 @@ std::string json_text(std::string_view text) {
             out += text.substr(0, count);
         text.remove_prefix(count == 0 ? 1 : count);
     }
-    return out + "\"";
+    out += '"';
+    return out;
 }
 
 Json& Json::add(std::string_view key, double value) {

@@ -24,7 +24,7 @@ size_t utf8_bytes(std::string_view text) {
 
 bool is_utf8(std::string_view text) {
     while (!text.empty()) {
-        const size_t count = utf8_bytes(text);
+        const size_t count = static_cast<unsigned char>(text.front()) < 0x80 ? 1 : utf8_bytes(text);
         if (count == 0) return false;
         text.remove_prefix(count);
     }

@@ -24,6 +24,11 @@ TEST(Json, HasNullForWhatThereIsNot) {
     EXPECT_EQ(Json::list(std::vector<std::string>{"x", "y"}).text(), R"(["x","y"])");
 }
 
+TEST(Json, EscapesBytesBetweenRunsOfPlainText) {
+    EXPECT_EQ(json_text(""), R"("")");
+    EXPECT_EQ(json_text("a b\"c\\d\ne\x1f~\x7fz"), R"("a b\"c\\d\ne\u001f~\u007fz")");
+}
+
 // A record may hold any bytes; the output must still be a JSON text in UTF-8.
 TEST(Json, ReplacesWhatIsNotUtf8) {
     EXPECT_EQ(json_text("a\xff\xc3\xa9\x01"), "\"a\xef\xbf\xbd\xc3\xa9\\u0001\"");
