@@ -88,11 +88,7 @@ GatewaySettings parse_gateway_settings(const std::string& text, const std::strin
 }
 
 Result<GatewaySettings> load_gateway_settings(const std::string& path) {
-    TRY(text, read_text(path));
-    std::vector<Problem> problems;
-    GatewaySettings settings = parse_gateway_settings(text, path, problems);
-    if (!problems.empty()) return error_of(problems);
-    return settings;
+    return load_file<GatewaySettings>(path, parse_gateway_settings);
 }
 
 std::string make_signing_secret_line(const std::string& ca_key) {

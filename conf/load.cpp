@@ -7,6 +7,7 @@
 #include <fstream>
 
 #include "base/uuid.h"
+#include "conf/reader.h"
 #include "conf/table.h"
 #include "conf/units.h"
 
@@ -51,19 +52,12 @@ Error error_of(const std::vector<Problem>& problems) {
 }
 
 Result<NodeSettings> load_node_settings(const std::string& path) {
-    TRY(text, read_text(path));
-    std::vector<Problem> problems;
-    NodeSettings settings = parse_node_settings(text, path, problems);
-    if (!problems.empty()) return error_of(problems);
-    return settings;
+    return load_file<NodeSettings>(path,
+                                   [](auto&... arguments) { return parse_node_settings(arguments...); });
 }
 
 Result<ClusterSpec> load_cluster_spec(const std::string& path) {
-    TRY(text, read_text(path));
-    std::vector<Problem> problems;
-    ClusterSpec spec = parse_cluster_spec(text, path, problems);
-    if (!problems.empty()) return error_of(problems);
-    return spec;
+    return load_file<ClusterSpec>(path, parse_cluster_spec);
 }
 
 std::string resolve_beside(const std::string& file, const std::string& path) {

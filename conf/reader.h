@@ -70,6 +70,17 @@ std::optional<toml::table> parse_toml(std::string_view text, const std::string& 
 /// Reports a missing or unsupported `format` key.
 void check_format(const toml::table& root, Report& report);
 
+/// Reads the file at `path` and returns the result of `parse(text, path, problems)`. Returns the error of
+/// read_text() if the file cannot be read, and bad_input with the first problem if `parse` reports any.
+template <class Settings, class Parse>
+Result<Settings> load_file(const std::string& path, Parse parse) {
+    TRY(text, read_text(path));
+    std::vector<Problem> problems;
+    Settings settings = parse(text, path, problems);
+    if (!problems.empty()) return error_of(problems);
+    return settings;
+}
+
 /// Reads typed values from one table, and reports each invalid value with the path of its key.
 class TableReader {
 public:
