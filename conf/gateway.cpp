@@ -7,6 +7,9 @@ namespace raftd::conf {
 namespace {
 
 constexpr uint64_t kGatewayCountMax = 1'000'000;
+/// Upload overdrafts, cursor lists and the record that is being encoded need the same memory under any limit.
+/// With TLS, a gateway that is limited to 64 MiB has no room for them.
+constexpr uint64_t kMemoryBytesMin = 96u << 20;
 constexpr std::string_view kSigningSecretLabel = "raftgate signing secret: ";
 
 bool is_host_name(std::string_view text) { return !text.empty() && text.find_first_of("/*@ ") == text.npos; }
@@ -37,7 +40,7 @@ void read_limits(const toml::table& root, TableReader& reader, GatewaySettings& 
             reader.complain(
                 key, "needs a size in quotes, from " + toml_text(text_of_bytes(minimum)) + " to \"1TiB\"");
     };
-    read_bytes("memory_bytes_max", 64u << 20, settings.memory_bytes_max);
+    read_bytes("memory_bytes_max", kMemoryBytesMin, settings.memory_bytes_max);
     read_bytes("caller_buffer_bytes_max", 1u << 20, settings.caller_buffer_bytes_max);
 
     // By default, connections get 3/8 of the memory. They never get more than half.

@@ -4,11 +4,14 @@
 import concurrent.futures
 import contextlib
 import http.client
+import itertools
 import json
 import pathlib
 import re
 import resource
+import selectors
 import shutil
+import signal
 import socket
 import ssl
 import subprocess
@@ -71,7 +74,7 @@ class Settings(GatewayCase):
             file = cluster.work / "gateway.toml"
             for text, message in (('host = ["a"]', "2:1: host: unknown setting; did you mean hosts?"),
                                   ('origins = ["*"]', "2:11: origins: needs a list"),
-                                  ('memory_bytes_max = "1MiB"', 'from "64MiB"'),
+                                  ('memory_bytes_max = "1MiB"', 'from "96MiB"'),
                                   ("connections_max = 4096", "memory_bytes_max of at least 512MiB"),
                                   ("body_timeout = 5", "needs a duration"),
                                   ('key = "a"', "certificate: missing"),
@@ -129,6 +132,56 @@ class Settings(GatewayCase):
         self.cluster.run("tls", "client", "bob", "--rights", "read")
         self.tls.load_cert_chain(*(self.cluster.folder / "bob-tls" / name for name in ("client.pem", "client.key")))
         self.assertEqual(self.request("GET", "/v1/records/1"), (200, b"x"))
+
+
+class Flood(contextlib.ExitStack):
+    """Sends HTTPS requests with nearly the largest allowed headers, taking turns among callers and addresses."""
+
+    def __init__(self, tls, credentials):
+        super().__init__()
+        self.tls = tls
+        self.callers = itertools.cycle(enumerate(credentials, start=2))
+        self.unsent = self.enter_context(selectors.DefaultSelector())
+
+    def connect(self):
+        """Returns a connection of the next caller, and the headers that authenticate the caller."""
+        host, headers = next(self.callers)
+        connection = self.enter_context(socket.socket())
+        # Small buffers and segments keep the kernel from absorbing the data that the gateway has to hold.
+        connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
+        connection.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 32768)
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, 1400)
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        connection.settimeout(PATIENCE)
+        connection.bind((f"127.0.0.{host}", 0))
+        connection.connect(ADDRESS)
+        connection = self.enter_context(self.tls.wrap_socket(connection, server_hostname=ADDRESS[0]))
+        return connection, "Host: localhost\r\n" + "".join(f"{name}: {value}\r\n" for name, value in headers.items())
+
+    def send(self, request, body=b"", missing_bytes=0, headers="", end="\r\n"):
+        """Starts a request whose body lacks `missing_bytes`, and returns its connection."""
+        connection, caller = self.connect()
+        padding = "".join(f"X-{i:03}: {'x' * 55}\r\n" for i in range(120))
+        connection.sendall(f"{request} HTTP/1.1\r\n{caller}{headers}{padding}"
+                           f"Content-Length: {len(body) + missing_bytes}\r\n{end}".encode())
+        if body:
+            connection.setblocking(False)
+            self.unsent.register(connection, selectors.EVENT_WRITE, memoryview(body))
+        return connection
+
+    def push(self):
+        """Sends the bodies until the gateway stops accepting data."""
+        while ready := self.unsent.select(0.2):
+            for key, _ in ready:
+                try:
+                    rest = key.data[key.fileobj.send(key.data[:65536]):]
+                except (BlockingIOError, ssl.SSLWantWriteError):
+                    continue
+                except OSError:  # the gateway rejected the request or evicted the connection
+                    rest = None
+                self.unsent.unregister(key.fileobj)
+                if rest:
+                    self.unsent.register(key.fileobj, selectors.EVENT_WRITE, rest)
 
 
 @long_tier
@@ -195,6 +248,84 @@ class HostileClients(GatewayCase):
         for _ in range(50):
             self.assertEqual(self.request("POST", "/v1/records", "small")[0], 200)
         self.assert_peak_memory_below(96 * MIB)
+
+    def test_all_pools_saturated_at_once(self):
+        limit_mib = 96  # the lowest allowed limit leaves the least room for fixed costs
+        self.start(f'memory_bytes_max = "{limit_mib}MiB"\n', tls=True)
+        credentials = [self.token(f"caller{i}") for i in range(16)]
+        share = 6 * limit_mib // 16  # a sixteenth of connections_max
+        record = b"\x01" * MIB  # six times as large in JSON
+
+        def call(method, path, body=None):
+            with contextlib.closing(self.connect()) as connection:
+                status, response = self.request(method, path, body, credentials[0], connection)
+            self.assertEqual(status, 200, response)
+            return response
+
+        with Flood(self.tls, credentials) as flood:  # creates nearly as many cursors as the cluster allows
+            writers = [flood.connect() for _ in range(25)]
+            for writer, (connection, caller) in enumerate(writers):
+                connection.sendall("".join(f"PUT /v1/cursors/{350 * writer + i:0128}?lsn=1 HTTP/1.1\r\n{caller}\r\n"
+                                           for i in range(350)).encode())
+            for connection, _ in writers:
+                with connection.makefile("rb") as responses:
+                    statuses = itertools.islice((line for line in responses if line.startswith(b"HTTP/")), 350)
+                    self.assertEqual(set(statuses), {b"HTTP/1.1 204 No Content\r\n"})
+        producers = [json.loads(call("POST", "/v1/producers", b"")) for _ in range(limit_mib // 12)]
+
+        with Flood(self.tls, credentials) as flood:
+            forms = ["", "&data=base64", "&format=lines", "&format=length", *(f"&bytes={MIB + i}" for i in range(4))]
+            followers = [flood.send(f"GET /v1/records?from=1&follow{form}") for form in forms]
+            followers += [flood.send("GET /v1/records?from=1", headers="Accept: text/event-stream\r\n")]
+            for follower in followers:
+                self.assertEqual(follower.recv(12), b"HTTP/1.1 200")
+            for body in [record[:100_000]] * 8:  # small enough for the broadcast to keep
+                call("POST", "/v1/records", body)
+            call("POST", "/v1/records?format=lines", (record + b"\n") * 3)
+
+            def start_downloads():
+                paths = ("records?from=9", "records?from=9&follow", "records?from=9&format=raw", "records/9",
+                         "cursors", "watch")
+                return [flood.send(f"GET /v1/{path}") for path in paths * (share // 3)]
+
+            def wait_for_responses(connections):
+                for connection in connections:
+                    with contextlib.suppress(ConnectionError):  # the gateway may drop a client that does not read
+                        connection.recv(1)
+
+            wait_for_responses(start_downloads())
+            self.cluster.signal("n1", signal.SIGSTOP)  # appends and queries now accumulate in the gateway
+            try:
+                for producer in producers:  # batches remain in the send windows after their callers disconnect
+                    number = "producer={id}&key={key}&epoch={epoch}&sequence=1".format(**producer)
+                    with Flood(self.tls, credentials) as abandoned:
+                        for query in (number, "atomic", "expect_lsn=1"):
+                            abandoned.send(f"POST /v1/records?{query}", record)
+                        abandoned.push()
+                for _ in range(share):
+                    flood.send("POST /v1/records", record[1:], missing_bytes=1)
+                    flood.send("POST /v1/records?format=lines", b"\n" * 250_000, missing_bytes=MIB)
+                    flood.send("POST /v1/records", record[:60_000])
+                    flood.send("POST /v1/producers")
+                flood.push()
+                self.assertTrue(flood.unsent.get_map(), "the uploads did not fill the gateway's buffers")
+                downloads = start_downloads()
+                for _ in range(8 * share):
+                    flood.send("GET /v1/records?from=end&follow")
+                for _ in range(4 * share):
+                    flood.send("GET /v1/status", end="")
+                self.assertEqual(self.request("GET", "/healthz")[0], 200)
+            finally:
+                self.cluster.signal("n1", signal.SIGCONT)
+            flood.push()
+            wait_for_responses(downloads)
+            until(lambda: self.request("GET", "/readyz")[0] == 200, "a successful readiness check")
+
+        until(lambda: self.request("POST", "/v1/records", "x", credentials[0])[0] == 200, "an append after the flood")
+        metrics = call("GET", "/metrics").decode()
+        for reason in ("429", "evicted", "not_reading"):
+            self.assertIn(f'raftgate_rejections_total{{reason="{reason}"}}', metrics)
+        self.assert_peak_memory_below(limit_mib * MIB)
 
     def test_concurrent_uploads_from_one_address_all_succeed(self):
         self.start()
