@@ -236,7 +236,7 @@ def programs_of(mutants):
     found = set()
     for mutant in mutants:
         first = mutant.test.split()[0]
-        found |= {"raftd", "raftctl"} if first == "e2e" else {first}
+        found |= {"raftd", "raftctl", "raftgate"} if first == "e2e" else {first}
     return sorted(found)
 
 

@@ -89,6 +89,17 @@ TEST_F(GateLimits, StalledReadersReleaseTheirMemoryAndLaterResume) {
     }
 }
 
+TEST_F(GateLimits, AStalledReaderReleasesItsMemoryEvenIfNoOtherReaderWaits) {
+    post("/v1/records", large_record(1));
+    const io::HttpId reader = http.ask("GET", "/v1/records?from=1");
+    answer(reader).window = 1000;
+    ASSERT_TRUE(run_until([&] { return answer(reader).begun; }));
+    const std::string buffered = "raftgate_buffered_bytes{direction=\"download\"}";
+    EXPECT_GT(metric(buffered), 1 << 20);
+    run_until([] { return false; }, seconds(3));
+    EXPECT_LE(metric(buffered), static_cast<double>(http.queued_bytes(reader)));
+}
+
 TEST_F(GateLimits, IdleBoundedFollowersDoNotHoldMemoryThatOthersNeed) {
     settings.caller_buffer_bytes_max = 2u << 20;
     start();
