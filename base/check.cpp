@@ -42,6 +42,7 @@ void check_failed(const char* file, int line, const char* expression, const Prin
 }
 
 std::string with_name(std::string hint, std::string_view member) {
+    // lint: allow message-text. NAME is a placeholder.
     constexpr std::string_view kName = "NAME";
     for (size_t at = hint.find(kName); at != std::string::npos; at = hint.find(kName, at + member.size()))
         hint.replace(at, kName.size(), member);
@@ -60,9 +61,13 @@ std::string to_string(const Printable& value) {
     return "?";
 }
 
-void fatal(ExitCode code, std::string_view why) {
-    if (fatal_hook != nullptr) fatal_hook(code, why);
-    std::fprintf(stderr, "raftd: %.*s\n", static_cast<int>(why.size()), why.data());
+std::string format_fatal(std::string_view why, std::string_view hint) {
+    return std::string(why) + (hint.empty() ? "" : " (hint: " + std::string(hint) + ")");
+}
+
+void fatal(ExitCode code, std::string_view why, std::string_view hint) {
+    if (fatal_hook != nullptr) fatal_hook(code, why, hint);
+    std::fprintf(stderr, "raftd: %s\n", format_fatal(why, hint).c_str());
     std::fflush(stderr);
     ::_exit(static_cast<int>(code));
 }

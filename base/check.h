@@ -5,6 +5,7 @@
 #pragma once
 
 #include <cstdint>
+#include <string>
 #include <string_view>
 
 #include "base/printable.h"
@@ -27,13 +28,16 @@ enum class ExitCode : int {
 using CheckHook = void (*)(std::string_view message);
 void set_check_hook(CheckHook hook);
 /// Called by fatal(); must not return (exit, or throw in the simulator). Default: stderr and _exit.
-using FatalHook = void (*)(ExitCode code, std::string_view why);
+using FatalHook = void (*)(ExitCode code, std::string_view why, std::string_view hint);
 void set_fatal_hook(FatalHook hook);
 
 [[noreturn]] void check_failed(const char* file, int line, const char* expression);
 [[noreturn]] void check_failed(const char* file, int line, const char* expression, const Printable& a,
                                const Printable& b);
-[[noreturn]] void fatal(ExitCode code, std::string_view why);
+/// Exits with `code`. `why` says what failed, and `hint` says what the operator can do.
+[[noreturn]] void fatal(ExitCode code, std::string_view why, std::string_view hint = {});
+/// Formats the arguments of fatal() as one line.
+std::string format_fatal(std::string_view why, std::string_view hint);
 
 }  // namespace raftd
 

@@ -110,7 +110,7 @@ bool Appender::may_number(Instant now) {
 void Appender::time_out(Instant now) {
     std::shared_ptr<const Error> why;
     if (!links_.any_ready())
-        why = shared_error(Errc::unreachable, links_.summary());
+        why = std::make_shared<const Error>(links_.failure(Errc::unreachable));
     else if (producer_.state() == Producer::State::opening && producer_.trouble())
         why = producer_.trouble();
     else if (put_off_why_)

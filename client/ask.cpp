@@ -29,7 +29,7 @@ Result<LeaderAnswer> Client::Parts::ask(std::string request, const std::function
         return error(Errc::unknown, "the change may have taken effect: " +
                                         (why ? why->what : std::string("the leader did not respond")));
     if (auto hopeless = session.links().hopeless()) return *hopeless;
-    if (!session.links().any_ready()) return error(Errc::unreachable, session.links().summary());
+    if (!session.links().any_ready()) return session.links().failure(Errc::unreachable);
     return why ? *why : error(Errc::unavailable, "no leader answered");
 }
 

@@ -123,10 +123,10 @@ Result<ProducerFacts> Client::open_producer(Duration wait) {
     if (producer.open()) return producer.facts();
     if (ended()) return *producer.why();
     if (auto hopeless = session.links().hopeless()) return *hopeless;
-    if (!session.links().any_ready()) return error(Errc::unreachable, session.links().summary());
+    if (!session.links().any_ready()) return session.links().failure(Errc::unreachable);
     // Not final, whatever it is: the producer is still being opened, and doing that twice is harmless.
     const auto& trouble = producer.trouble();
-    return trouble ? error(Errc::unavailable, trouble->what, trouble->hint)
+    return trouble ? wrap_error(*trouble, Errc::unavailable, trouble->what, trouble->hint)
                    : error(Errc::unavailable, "no leader answered");
 }
 
@@ -224,7 +224,7 @@ Result<void> Client::connect(Duration wait) {
     parts_->session.want_member(false);
     if (links.any_ready()) return {};
     if (auto why = links.hopeless()) return *why;
-    return error(Errc::unreachable, links.summary());
+    return links.failure(Errc::unreachable);
 }
 
 bool Client::connect_leader(Duration wait) {

@@ -184,8 +184,9 @@ void GivenAppends::end_late(Instant now) {
         if (now < open.until) continue;
         open.maybe |= open.sent;
         if (!open.trouble || !links_.any_ready())
-            open.trouble = links_.any_ready() ? shared_error(Errc::unavailable, "no leader answered")
-                                              : shared_error(Errc::unreachable, links_.summary());
+            open.trouble = links_.any_ready()
+                               ? shared_error(Errc::unavailable, "no leader answered")
+                               : std::make_shared<const Error>(links_.failure(Errc::unreachable));
         open.result.why = open.maybe ? shared_error(Errc::unknown, "no answer in time: " + open.trouble->what)
                                      : open.trouble;
         finish(late, open.maybe ? Outcome::unknown : Outcome::refused);

@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "proto/control.pb.h"
+#include "proto/errors.h"
 #include "proto/frame.h"
 
 namespace raftd::client {
@@ -110,8 +111,7 @@ void LeaderCall::renew_precondition(const pb::Error& refusal) {
         error(Errc::unknown, "the response was lost, and another client has made a newer change since",
               "check the current value before repeating the change");
     auto whole = std::make_shared<pb::Answer>();
-    whole->mutable_error()->set_code(static_cast<uint32_t>(why.code));
-    whole->mutable_error()->set_what(why.what);
+    encode_error(why, *whole->mutable_error());
     answer_.emplace().error = why;
     answer_->whole = std::move(whole);
 }
@@ -159,7 +159,7 @@ void LeaderCall::read(Links::Link& link, ByteView payload, Instant now) {
     std::optional<Error> refused;
     if (answer.has_error()) {
         const pb::Error& said = answer.error();
-        refused = error(static_cast<Errc>(said.code()), said.what(), said.hint());
+        refused = raftd::error_of(said);
         // It may still be carried out: the leader that had it in its log stepped down.
         if (refused->code == Errc::unknown) lose_attempt();
         if (refused->code == Errc::unavailable || refused->code == Errc::unknown)

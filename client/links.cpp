@@ -109,12 +109,13 @@ void Links::connect(Link& link, Instant now) {
     link.asked_patience = kEndless;
 }
 
-void Links::fail(Link& link, Instant now, Errc code, std::string_view why) {
+void Links::fail(Link& link, Instant now, Errc code, std::string_view why, Reason reason) {
     if (link.conn != io::kNoConn) network_.close(link.conn);
     if (link.id != NodeId{} && link.id == leader_) leader_ = NodeId{};
     link.conn = io::kNoConn;
     link.state = State::idle;
     link.error = code;
+    link.reason = reason;
     link.result = why;
     link.backoff = std::clamp(link.backoff * 2, options_.backoff_min * 2, options_.backoff_max);
     // Half of it is random, so that clients that lost the same member don't come back all at once.
@@ -127,6 +128,7 @@ void Links::bar(Link& link, Errc code, std::string why) {
     link.conn = io::kNoConn;
     link.state = State::barred;
     link.error = code;
+    link.reason = Reason::none;
     link.result = std::move(why);
 }
 
@@ -173,6 +175,7 @@ void Links::take_hello_ok(Link& link, Instant now, ByteView payload) {
     link.heard = now;
     link.backoff = {};
     link.refusals = 0;
+    link.reason = Reason::none;
     link.result = "ok";
     met_ = true;
     if (ok.record_bytes_max() != 0) limits_ = {ok.record_bytes_max(), ok.batch_bytes_max()};
@@ -275,7 +278,8 @@ bool Links::handle(io::Event& event) {
             const bool nobody =
                 closed->why == refused || closed->why == unreachable || closed->why == unresolved;
             link->refusals = nobody || denied ? link->refusals + 1 : 0;
-            fail(*link, event.now, denied ? Errc::denied : Errc::unreachable, closed->text());
+            fail(*link, event.now, denied ? Errc::denied : Errc::unreachable, closed->text(),
+                 closed->reason());
         }
     }
     return for_others;
@@ -352,8 +356,19 @@ std::optional<Error> Links::hopeless() const {
         if (link.state != State::barred && link.refusals < kRefusalsEnough) nobody = false;
     }
     if (!barred && !nobody) return std::nullopt;
-    if (!barred) return error(denied ? Errc::denied : Errc::unreachable, summary());
-    return error(links_.empty() ? Errc::bad_input : links_.front().error, summary());
+    if (!barred) return failure(denied ? Errc::denied : Errc::unreachable);
+    return failure(links_.empty() ? Errc::bad_input : links_.front().error);
+}
+
+Error Links::failure(Errc code) const {
+    for (const Reason reason : {Reason::name_unresolved, Reason::certificate_expired,
+                                Reason::peer_certificate_expired, Reason::tls_unsupported})
+        if (std::ranges::find(links_, reason, &Link::reason) != links_.end())
+            return error(code, reason, summary());
+    const Reason first = links_.empty() ? Reason::none : links_.front().reason;
+    const bool is_common =
+        std::ranges::all_of(links_, [&](const Link& link) { return link.reason == first; });
+    return error(code, is_common ? first : Reason::none, summary());
 }
 
 std::string Links::summary() const {

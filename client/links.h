@@ -56,7 +56,8 @@ public:
         uint32_t refusals = 0;         // connects in a row that were refused
         Duration backoff{};
         Errc error = Errc::unreachable;
-        std::string result;  // what became of the last attempt
+        Reason reason = Reason::none;  // why the last attempt failed
+        std::string result;            // what became of the last attempt
     };
 
     Links(io::Network& network, const SessionOptions& options);
@@ -101,7 +102,7 @@ public:
     /// From an answer; 0: not known.
     void suggest_leader(NodeId id) { leader_ = id; }
     /// The other end broke the protocol, or is of no use: ends the connection and backs off.
-    void fail(Link& link, Instant now, Errc code, std::string_view why);
+    void fail(Link& link, Instant now, Errc code, std::string_view why, Reason reason = Reason::none);
 
     const Limits& limits() const { return limits_; }
     bool met() const { return met_; }  // some member has shaken hands
@@ -114,6 +115,9 @@ public:
     std::optional<Error> hopeless() const;
     /// What became of each endpoint, as one clause.
     std::string summary() const;
+    /// Returns an error with `code` and the message summary(). If the endpoints failed for different reasons,
+    /// the error has the reason that the user can most likely correct.
+    Error failure(Errc code) const;
 
 private:
     Link* find(io::ConnId conn);

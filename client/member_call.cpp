@@ -39,6 +39,7 @@ Reply MemberCall::take() {
     const bool given_up = link().error == Errc::conflict || link().error == Errc::denied;
     reply.code = ended() && given_up ? link().error : Errc::unavailable;
     reply.late = !ended();
+    reply.reason = reply.late ? Reason::response_timeout : link().reason;
     reply.failure = link().state == Links::State::dialing ? "no connection" : "no answer";
     if (ended()) reply.failure = link().result;
     return reply;

@@ -17,8 +17,9 @@ struct Reply {
     /// Of the failure: conflict (the member is of another cluster), denied (one end doesn't take the other's
     /// certificate), else unavailable.
     Errc code = Errc::ok;
-    bool late = false;  // the failure is that it took too long
-    NodeId member{};    // this and the name are of the handshake
+    Reason reason = Reason::none;  // of the failure
+    bool late = false;             // the failure is that it took too long
+    NodeId member{};               // this and the name are of the handshake
     std::string cluster_name;
     Duration rtt{};  // of the request alone
 };

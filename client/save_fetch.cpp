@@ -2,6 +2,8 @@
 
 #include <algorithm>
 
+#include "proto/errors.h"
+
 namespace raftd::client {
 
 Result<void> SaveFetch::begin() {
@@ -46,8 +48,7 @@ Result<void> SaveFetch::take_names(const pb::Answer& answer) {
 }
 
 Result<void> SaveFetch::take(const pb::Answer& answer) {
-    if (answer.has_error())
-        return error(static_cast<Errc>(answer.error().code()), answer.error().what(), answer.error().hint());
+    if (answer.has_error()) return raftd::error_of(answer.error());
     if (open_.empty() || answer.save_part().data().size() != open_.front().bytes)
         return error(Errc::damaged, "the member sent another part of the backup than it was asked for");
     const Part part = open_.front();

@@ -66,7 +66,8 @@ Links::Link* TailStream::choose() {
     }
     if (Links::Link* link = links_.ready_named(tail_.node)) return link;
     if (links_.met() && !links_.has_name(tail_.node))
-        end(error(Errc::not_found, "no member is called " + tail_.node, "raftctl member list"));
+        end(error(Errc::not_found, Reason::unknown_member, "no member is called " + tail_.node,
+                  "raftctl member list"));
     return nullptr;
 }
 
@@ -123,7 +124,8 @@ void TailStream::take_trimmed(Lsn first, Instant now) {
 
 void TailStream::end_trimmed(Lsn first) {
     nearest_ = first;
-    end(error(Errc::not_found, "the first record there is has LSN " + std::to_string(raw(first))));
+    end(error(Errc::not_found, Reason::trimmed,
+              "the first record there is has LSN " + std::to_string(raw(first))));
 }
 
 /// Goes on at another member, after a while.
@@ -301,7 +303,7 @@ bool TailStream::give_up(Instant now) {
     }
     if (now < patient_until()) return false;
     if (!links_.any_ready())
-        end(error(Errc::unreachable, links_.summary()));
+        end(links_.failure(Errc::unreachable));
     else
         end(last_trouble_ ? *last_trouble_ : error(Errc::unavailable, "no answer in time"));
     return true;

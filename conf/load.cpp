@@ -32,7 +32,9 @@ Result<std::string> read_text(const std::string& path) {
     if (std::error_code fault; !file.is_open() || file.bad() || std::filesystem::is_directory(path, fault)) {
         int number = errno == 0 ? EISDIR : errno;
         const std::string what = "can't read " + path + ": " + std::strerror(number);
-        if (number == EACCES) return error(Errc::denied, what, "run it as the file's owner, or as root");
+        if (number == EACCES)
+            return error(Errc::denied, Reason::permission_denied, what,
+                         "run it as the file's owner, or as root");
         return error(number == ENOENT ? Errc::not_found : Errc::io, what);
     }
     if (content.size() > kTextBytesMax)

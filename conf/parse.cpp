@@ -20,6 +20,7 @@ constexpr uint64_t kMemberIdMax = uint64_t{1} << 32;  // an id is never used aga
 /// The two slips that stop the parser most often, in words of the file. Empty: it is another one.
 std::string slip_of(std::string_view text, const toml::parse_error& e) {
     const toml::source_position& at = e.source().begin;
+    // lint: allow message-text. This is a message of toml++, which has no error codes.
     const bool twice = e.description().find("redefine") != std::string_view::npos;
     for (uint32_t line = 1; line < at.line; ++line)
         text.remove_prefix(std::min(text.find('\n') + 1, text.size()));

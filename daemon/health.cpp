@@ -102,10 +102,11 @@ Duration Health::time_ahead() const {
 
 void Health::add_alarms(std::vector<std::string>& alarms) const {
     if (const auto& skew = context_.log_clock.alarm())
-        alarms.push_back("clock_skew " + text_of(*skew, context_.name_of(skew->member)));
+        alarms.push_back(format_alarm(AlarmKind::clock_skew, text_of(*skew, context_.name_of(skew->member))));
     if (const Duration ahead = time_ahead(); ahead > Duration{})
-        alarms.push_back("log_time_ahead by=" + rounded_up(ahead));
-    for (const std::string& why : context_.options.reload_failed) alarms.push_back("reload_failed " + why);
+        alarms.push_back(format_alarm(AlarmKind::log_time_ahead, "by=" + rounded_up(ahead)));
+    for (const std::string& why : context_.options.reload_failed)
+        alarms.push_back(format_alarm(AlarmKind::reload_failed, why));
 }
 
 }  // namespace raftd::daemon

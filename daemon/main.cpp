@@ -162,18 +162,15 @@ void write_black_box(std::string_view message) {
 }
 
 /// May run on the disk thread: says why, and ends the process without running destructors.
-[[noreturn]] void end_process(ExitCode code, std::string_view why) {
-    constexpr std::string_view kHint = " (hint: ";  // at the end, if there is one
-    const size_t at = std::min(why.rfind(kHint), why.size());
-    std::string hint(why.substr(at));
-    hint = hint.empty() ? with_name(way_out(code), dying.name)
-                        : hint.substr(kHint.size(), hint.size() - kHint.size() - 1);
+[[noreturn]] void end_process(ExitCode code, std::string_view why, std::string_view given_hint) {
+    const std::string hint =
+        given_hint.empty() ? with_name(way_out(code), dying.name) : std::string(given_hint);
     if (dying.log != nullptr)
-        LogLine(*dying.log, LogLevel::error, "fatal")("why", why.substr(0, at))("hint", hint)(
-            "exit", static_cast<int>(code));
+        LogLine(*dying.log, LogLevel::error, "fatal")("why", why)("hint", hint)("exit",
+                                                                                static_cast<int>(code));
     else
-        refuse(std::string(why), {}, code);
-    tell_status(why);
+        refuse(format_fatal(why, given_hint), {}, code);
+    tell_status(format_fatal(why, given_hint));
     ::_exit(static_cast<int>(code));
 }
 

@@ -88,8 +88,8 @@ Result<void> Node::start() {
     auto listen = [&](io::ConnClass kind, const std::string& address) -> Result<void> {
         int failed = context.world.network.listen(kind, address);
         if (failed == 0) return {};
-        return error(Errc::bad_input, "can't listen on " + address + ": " + std::strerror(failed),
-                     "stop what uses the address, or set [listen] in raftd.toml");
+        return os_error(Errc::bad_input, "can't listen on " + address, failed,
+                        "stop what uses the address, or set [listen] in raftd.toml");
     };
     TRY_VOID(listen(io::ConnClass::peer_control, addresses[0]));
     TRY_VOID(listen(io::ConnClass::client, addresses[1]));

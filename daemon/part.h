@@ -6,6 +6,7 @@
 #include <string>
 #include <vector>
 
+#include "base/alarm.h"
 #include "base/entry.h"
 #include "base/instant.h"
 
@@ -28,7 +29,7 @@ public:
     virtual void end_turn() {}
     /// The latest time for the next turn.
     virtual Instant deadline() const { return kNever; }
-    /// Adds one line per alarm: a word, then what it is about. The line stays the same while the alarm lasts.
+    /// Appends the result of format_alarm() for each alarm that is currently raised.
     virtual void add_alarms(std::vector<std::string>&) const {}
 
     /// A client's connection has ended, or is about to.

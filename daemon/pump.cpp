@@ -74,9 +74,10 @@ void Pump::turn() {
 /// Steps 2 to 8 for one output; true when the core was stepped again and owes more.
 bool Pump::perform() {
     if (output_.diverged)
-        fatal(ExitCode::diverged, "the cluster contradicts entry " + std::to_string(raw(*output_.diverged)) +
-                                      " of this member's log: nothing was changed (hint: compare the "
-                                      "members with raftctl verify before going on)");
+        fatal(ExitCode::diverged,
+              "the cluster contradicts entry " + std::to_string(raw(*output_.diverged)) +
+                  " of this member's log: nothing was changed",
+              "compare the members with raftctl verify before going on");
     bool stepped = false;
     if (output_.reset) begin_log_again(*output_.reset);
     if (output_.write) write(*output_.write);

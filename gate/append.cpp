@@ -58,19 +58,19 @@ Framing framing_of(const Call& call) {
 /// Returns the response for a refused batch.
 Problem problem_of(const Appended& outcome) {
     Problem problem = gate::problem_of(*outcome.why);
-    const auto observed = [&](const char* word, const char* name) {
-        problem.word = word;
+    const auto observed = [&](Reason reason, const char* name) {
+        problem.error.reason = reason;
         problem.numbers.emplace_back(name, raw(outcome.observed));
     };
     switch (outcome.refusal) {
-        case Refusal::busy: problem.status = 429, problem.word = "busy"; break;
-        case Refusal::disk_full: problem.status = 507, problem.word = "disk_full"; break;
-        case Refusal::too_large: problem.status = 413, problem.word = "too_large"; break;
-        case Refusal::condition: problem.status = 412, observed("condition_failed", "next_lsn"); break;
-        case Refusal::fenced: observed("fenced", "epoch"); break;
-        case Refusal::out_of_order: observed("out_of_order", "last_sequence"); break;
-        case Refusal::expired: problem.word = "expired"; break;
-        case Refusal::reused: problem.word = "sequence_reused"; break;
+        case Refusal::busy: problem.status = 429, problem.error.reason = Reason::busy; break;
+        case Refusal::disk_full: problem.status = 507, problem.error.reason = Reason::disk_full; break;
+        case Refusal::too_large: problem.status = 413, problem.error.reason = Reason::too_large; break;
+        case Refusal::condition: problem.status = 412, observed(Reason::condition_failed, "next_lsn"); break;
+        case Refusal::fenced: observed(Reason::fenced, "epoch"); break;
+        case Refusal::out_of_order: observed(Reason::out_of_order, "last_sequence"); break;
+        case Refusal::expired: problem.error.reason = Reason::producer_expired; break;
+        case Refusal::reused: problem.error.reason = Reason::sequence_reused; break;
         case Refusal::other: break;
     }
     return problem;
@@ -247,21 +247,18 @@ private:
     }
 
     Problem over_limit(uint64_t bytes) const {
-        Problem problem{
-            413, error(Errc::bad_input,
+        return Problem{
+            413, error(Errc::bad_input, Reason::too_large,
                        "a record of " + std::to_string(bytes) + " bytes is over the limit of " +
                            std::to_string(record_max_),
                        "record_bytes_max under [log] in each member's raftd.toml allows more, up to 16MiB")};
-        problem.word = "too_large";
-        return problem;
     }
 
     /// Which record it is, and whether it is too long or cut off.
     Problem of_input(const Error& why) const {
-        const bool too_long = why.what.find("over the limit") != std::string::npos;
+        const bool too_long = why.reason == Reason::too_large;
         if (single_ && too_long) return over_limit(record_max_ + 1);
         Problem problem{too_long ? 413 : 400, why};
-        if (too_long) problem.word = "too_large";
         if (framing_ == Framing::length)
             problem.error.hint = "format=length reads a big-endian u32 before each record";
         problem.numbers.emplace_back("record", splitter_->number());
@@ -280,11 +277,10 @@ private:
             if (!gathered_.ends.empty() && gathered_.body_bytes_with(record) > batch_max_) {
                 if (is_atomic_) {
                     problem_ = Problem{
-                        413, error(Errc::bad_input,
+                        413, error(Errc::bad_input, Reason::too_large,
                                    "the records do not fit in one batch of " + std::to_string(batch_max_) +
                                        " bytes, which includes 4 bytes per record",
                                    "send fewer records per request")};
-                    problem_->word = "too_large";
                     return;
                 }
                 close_batch();
@@ -357,10 +353,9 @@ private:
             if (last_ != Lsn{}) problem.numbers.emplace_back("last_lsn", raw(last_));
         }
         if (count_ > 0 && receipt_.unknown.empty()) {
-            problem.texts.emplace_back(
-                "cause", problem.word.empty() ? view::name_of(problem.error.code) : problem.word.c_str());
+            problem.texts.emplace_back("cause", view::http_error_code(problem.error));
             problem.status = 422;
-            problem.word = "partially_committed";
+            problem.error.reason = Reason::partially_committed;
             problem.error.code = Errc::failed;
             problem.retry_after_s = 0;
         }

@@ -7,9 +7,7 @@ namespace raftd::gate {
 
 std::string document_of(const Problem& problem) {
     view::Json about = view::Json::object();
-    about
-        .add("code",
-             problem.word.empty() ? view::name_of(problem.error.code) : std::string_view(problem.word))
+    about.add("code", view::http_error_code(problem.error))
         .add("message", problem.error.what)
         .add("hint", view::if_any(problem.error.hint))
         .add("exit", static_cast<int>(view::exit_of(problem.error.code)));
@@ -47,10 +45,20 @@ Problem problem_of(const Error& error) {
 }
 
 Problem busy_problem(std::string what, const std::string& settings) {
-    Problem problem{429, error(Errc::unavailable, std::move(what),
+    Problem problem{429, error(Errc::unavailable, Reason::busy, std::move(what),
                                "retry later, or raise " + settings + " in gateway.toml")};
-    problem.word = "busy";
     problem.retry_after_s = 1;
+    return problem;
+}
+
+Problem cursor_range_problem(Error why, uint64_t lsn, std::optional<uint64_t> first_lsn) {
+    if (why.reason != Reason::trimmed && why.reason != Reason::beyond_end) {
+        if (!first_lsn) return problem_of(error(Errc::unavailable, "cannot set the cursor: " + why.what));
+        why.reason = lsn < *first_lsn ? Reason::trimmed : Reason::beyond_end;
+    }
+    if (why.reason == Reason::beyond_end) return {416, std::move(why)};
+    Problem problem{410, std::move(why)};
+    if (first_lsn) problem.numbers.emplace_back("first_lsn", *first_lsn);
     return problem;
 }
 

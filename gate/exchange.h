@@ -79,6 +79,10 @@ void answer_problem(io::Http& http, io::HttpId id, const Problem& problem);
 Problem problem_of(const Error& error);
 /// Returns the 429 for an exhausted quota. `settings` names the settings that raise the quota.
 Problem busy_problem(std::string what, const std::string& settings);
+/// Returns the response for a cursor that the leader refused to set because `lsn` is outside the log: 410 if
+/// `lsn` was trimmed, and 416 if it is beyond the end. A 0.1.0 leader sends no reason in `why`. In that case
+/// `first_lsn`, the start of the log, decides; if it is unknown too, the status is 503.
+Problem cursor_range_problem(Error why, uint64_t lsn, std::optional<uint64_t> first_lsn);
 /// Returns a problem if a request that changes something has a header or a body that the gateway would
 /// otherwise ignore, although the caller relies on it.
 std::optional<Problem> check_headers(const io::HttpRequest& request, const Call& call);

@@ -86,9 +86,7 @@ private:
             return answer(view::Json::object().add("ready", true).add("state", view::text_of(cluster.state)));
         // With TLS anybody may ask this, and who leads isn't for everybody.
         const std::string why = call_.rights.read ? view::closing_sentence(cluster) : "appends aren't taken";
-        Problem problem = gate::problem_of(error(Errc::unavailable, why, "GET /v1/why"));
-        problem.word = cluster.refused;
-        return refuse(problem);
+        return refuse(gate::problem_of(error(Errc::unavailable, cluster.refusal(), why, "GET /v1/why")));
     }
 
     const Call call_;

@@ -157,8 +157,9 @@ Result<std::shared_ptr<const io::asio::TlsKeys>> load_keys(const Arguments& argu
     }
     auto keys = io::asio::TlsKeys::load(io::asio::tls_files_of_gate(arguments.tls));
     if (keys || keys.error().code != Errc::not_found) return keys;
-    return error(Errc::denied, "the gateway needs a certificate of its own: " + keys.error().what,
-                 "raftctl tls gate " + arguments.name + " --host HOST");
+    return wrap_error(keys.error(), Errc::denied,
+                      "the gateway needs a certificate of its own: " + keys.error().what,
+                      "raftctl tls gate " + arguments.name + " --host HOST");
 }
 
 Result<void> check_listen(const Arguments& arguments, bool guarded) {

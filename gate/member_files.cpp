@@ -46,9 +46,8 @@ Result<void> share_files(const std::string& config) {
     for (const fs::path& secret : {fs::path(settings.data_dir), tls / "member.key",
                                    cluster / "tls/client.key", cluster / "tls/authority"})
         if (!change_mode(secret, S_IRWXG | S_IRWXO, 0))
-            return error(Errc::denied,
-                         "cannot protect " + secret.string() + " from the gateway: " + std::strerror(errno),
-                         "chmod go= " + secret.string());
+            return os_error(Errc::denied, "cannot protect " + secret.string() + " from the gateway", errno,
+                            "chmod go= " + secret.string());
     // raftctl keeps the mode of a file that it replaces, so the gateway can also read later versions.
     create_if_missing(member / "LOCK", "");
     create_if_missing(cluster / "tls/tokens", conf::render_tokens({}));
@@ -79,8 +78,7 @@ Result<GatewayLock> GatewayLock::acquire(const std::string& directory) {
     int file = ::open(path.c_str(), O_RDWR | O_CREAT | kFlags, 0600);  // NFS locks only writable files
     if (file < 0) file = ::open(path.c_str(), O_RDONLY | kFlags);
     struct stat status {};
-    if (file < 0 || ::fstat(file, &status) != 0)
-        return error(Errc::io, "cannot open " + path + ": " + std::strerror(errno));
+    if (file < 0 || ::fstat(file, &status) != 0) return os_error(Errc::io, "cannot open " + path, errno);
     // raftctl holds the lock for a moment when it checks for a gateway, and so does a gateway that is
     // exiting.
     for (int attempt = 1; ::flock(file, LOCK_EX | LOCK_NB) != 0; ++attempt) {
@@ -90,8 +88,7 @@ Result<GatewayLock> GatewayLock::acquire(const std::string& directory) {
             continue;
         }
         ::close(file);
-        if (failure != EWOULDBLOCK)
-            return error(Errc::io, "cannot lock " + path + ": " + std::strerror(failure));
+        if (failure != EWOULDBLOCK) return os_error(Errc::io, "cannot lock " + path, failure);
         return error(Errc::conflict, "another raftgate runs for " + directory, "raftctl stop");
     }
     return GatewayLock(path, status.st_ino);

@@ -77,6 +77,7 @@ void Observer::take(const std::string& endpoint, Member& member, Instant now) {
         view::MemberAnswer said;
         said.endpoint = endpoint;
         said.failure = reply.late ? reply.failure + " within 2 s" : reply.failure;
+        said.reason = reply.reason;
         said.cluster_name = reply.cluster_name;
         said.node_id = raw(reply.member);
         said.rtt_ms = static_cast<double>(reply.rtt.ns) / 1e6;

@@ -102,10 +102,10 @@ public:
             if (const auto problem = start()) return refuse(*problem);
         }
         const auto answer = leader_.take();
-        if (trimmed_ && (answer || now >= until_)) {
-            if (answer && answer->retained)
-                trimmed_->numbers.emplace_back("first_lsn", answer->retained->first_lsn());
-            return refuse(*trimmed_);
+        if (out_of_range_ && (answer || now >= until_)) {
+            std::optional<uint64_t> first_lsn;
+            if (answer && answer->retained) first_lsn = answer->retained->first_lsn();
+            return refuse(cursor_range_problem(*out_of_range_, call_.number("lsn"), first_lsn));
         }
         if (!answer && now < until_) return false;
         if (!answer) {
@@ -113,7 +113,7 @@ public:
             leader_.drop();
             const Error cause = why ? *why : error(Errc::unavailable, "no leader answered");
             if (is_in_doubt()) return refuse_as_unknown(cause);
-            return refuse(gate::problem_of(error(Errc::unavailable, cause.what, cause.hint)));
+            return refuse(gate::problem_of(wrap_error(cause, Errc::unavailable, cause.what, cause.hint)));
         }
         if (receipt_) return resolve(*answer);
         if (answer->error) return handle_error(*answer);
@@ -271,9 +271,9 @@ private:
         const std::string what = call_.text("precondition") == "new"
                                      ? "nothing was changed; this response contains a new precondition"
                                      : why.what;
-        Problem problem{412,
-                        error(Errc::conflict, what, "repeat the request with the value of `precondition`"),
-                        refusal.superseded() ? "superseded" : "precondition_expired"};
+        Problem problem{412, error(Errc::conflict,
+                                   refusal.superseded() ? Reason::superseded : Reason::precondition_expired,
+                                   what, "repeat the request with the value of `precondition`")};
         problem.texts.emplace_back("precondition", signer_->prefix() +
                                                        std::to_string(refusal.precondition().term()) + "." +
                                                        std::to_string(refusal.precondition().serial()));
@@ -287,7 +287,7 @@ private:
                                                                      " was opened again: its epoch is " +
                                                                      std::to_string(now.epoch)));
         if (is_in_doubt()) return refuse_as_unknown(problem.error);
-        problem.word = "fenced";
+        problem.error.reason = Reason::fenced;
         problem.numbers = {{"epoch", now.epoch}, {"last_sequence", now.last}};
         return refuse(problem);
     }
@@ -301,14 +301,11 @@ private:
                                    "a cursor with a hold can be advanced only by an admin or by the client "
                                    "with the cursor's name");
         if (why.code == Errc::not_found && call_.route->does == Does::set_cursor) {
-            const bool trimmed = why.what.find("first record") != std::string::npos;
-            problem.status = trimmed ? 410 : 416;
-            problem.word = trimmed ? "trimmed" : "beyond_end";
-            if (trimmed) {
-                trimmed_ = std::move(problem);
-                leader_.ask(retention_request());  // which has the first one as a number
-                return false;
-            }
+            if (why.reason == Reason::beyond_end)
+                return refuse(cursor_range_problem(why, call_.number("lsn"), {}));
+            out_of_range_ = why;
+            leader_.ask(retention_request());  // The response contains the first LSN.
+            return false;
         }
         return refuse(problem);
     }
@@ -402,7 +399,7 @@ private:
     uint64_t last_sequence_ = 0;    // from that first response
     bool named_ = false;
     bool is_detached_ = false;
-    std::optional<Problem> trimmed_;  // the answer, but for the first LSN
+    std::optional<Error> out_of_range_;  // the leader's refusal, while the first LSN is being requested
 };
 
 }  // namespace

@@ -362,7 +362,7 @@ private:
         if (failure.code != Errc::not_found) return problem;
         const bool trimmed = raw(tail.nearest()) > query_.tail.value;
         problem.status = trimmed ? 410 : 416;
-        problem.word = trimmed ? "trimmed" : "beyond_end";
+        problem.error.reason = trimmed ? Reason::trimmed : Reason::beyond_end;
         problem.numbers.emplace_back(trimmed ? "first_lsn" : "last_lsn", raw(tail.nearest()));
         return problem;
     }

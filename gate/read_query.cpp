@@ -135,7 +135,7 @@ bool ReadQuery::resume(const std::string& id) {
             Problem{409, error(Errc::conflict,
                                "Last-Event-ID is of another cluster: this one may have other records there",
                                "GET /v1/records?from=first shows what is there")};
-        problem->word = "wrong_cluster";
+        problem->error.reason = Reason::wrong_cluster;
         return false;
     }
     tail.from = is_time ? From::time_ms : From::lsn;

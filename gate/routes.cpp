@@ -225,8 +225,8 @@ std::optional<Error> fault_in(Form form, std::string& value) {
         case Form::place: {
             const auto place = view::parse_place(value, 0);
             if (place) return std::nullopt;
-            return error(Errc::bad_input, "is no place in the log: " + place.error().what,
-                         place.error().hint);
+            return wrap_error(place.error(), Errc::bad_input, "is no place in the log: " + place.error().what,
+                              place.error().hint);
         }
         case Form::duration: {
             const auto time = conf::parse_duration(value);

@@ -75,7 +75,6 @@ struct Call {
 struct Problem {
     int status = 400;
     Error error;
-    std::string word = {};  // the error's stable name, where it is finer than its code
     /// What a program may go on with, for example the first LSN there is.
     std::vector<std::pair<std::string, uint64_t>> numbers = {};
     std::string resolve = {};  // the request that says what became of it

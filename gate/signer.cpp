@@ -42,11 +42,9 @@ std::string Signer::sign(const std::string& subject) const {
 std::optional<Problem> Signer::check_cluster(std::string_view parameter, std::string_view value) const {
     if (value.starts_with(prefix_)) return std::nullopt;
     return Problem{
-        409,
-        error(Errc::conflict,
-              "`" + std::string(parameter) + "` is malformed or was issued by a different cluster",
-              "if this cluster was restored from a backup, check which records it has and start over"),
-        "wrong_cluster"};
+        409, error(Errc::conflict, Reason::wrong_cluster,
+                   "`" + std::string(parameter) + "` is malformed or was issued by a different cluster",
+                   "if this cluster was restored from a backup, check which records it has and start over")};
 }
 
 std::optional<Problem> Signer::verify(std::string_view parameter, const std::string& subject,

@@ -6,6 +6,7 @@
 #include <string_view>
 
 #include "base/bytes.h"
+#include "base/reason.h"
 
 namespace raftd::io {
 
@@ -42,6 +43,18 @@ constexpr std::string_view text_of(CloseReason why) {
         case CloseReason::unwelcome: return "doesn't take the certificate of this end";
     }
     return "closed";
+}
+
+/// Returns the Reason that corresponds to `why`, or Reason::none if there is none.
+constexpr Reason error_reason(CloseReason why) {
+    switch (why) {
+        case CloseReason::refused: return Reason::connection_refused;
+        case CloseReason::unresolved: return Reason::name_unresolved;
+        case CloseReason::no_tls: return Reason::tls_unsupported;
+        case CloseReason::untrusted: return Reason::peer_certificate_untrusted;
+        case CloseReason::unwelcome: return Reason::certificate_rejected;
+        default: return Reason::none;
+    }
 }
 
 class Network {

@@ -43,8 +43,11 @@ struct Opened {
 struct Closed {
     ConnId conn;
     CloseReason why;
-    std::string detail{};  // in words, where more is known than `why` says
+    std::string detail{};         // in words, where more is known than `why` says
+    Reason cause = Reason::none;  // set if the cause is more specific than `why`
 
+    /// Returns the reason for an Error that reports this event.
+    Reason reason() const { return cause != Reason::none ? cause : error_reason(why); }
     std::string text() const { return detail.empty() ? std::string(text_of(why)) : detail; }
 };
 struct Writable {

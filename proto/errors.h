@@ -7,7 +7,16 @@
 namespace raftd {
 
 inline Error error_of(const pb::Error& said) {
-    return error(static_cast<Errc>(said.code()), said.what(), said.hint());
+    return error(static_cast<Errc>(said.code()), static_cast<Reason>(said.reason()), said.what(),
+                 said.hint());
+}
+
+/// Copies the code, reason, message and hint of `from` into `to`.
+inline void encode_error(const Error& from, pb::Error& to) {
+    to.set_code(static_cast<uint32_t>(from.code));
+    to.set_reason(static_cast<uint32_t>(from.reason));
+    to.set_what(from.what);
+    to.set_hint(from.hint);
 }
 
 }  // namespace raftd

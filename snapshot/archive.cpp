@@ -106,7 +106,7 @@ public:
 
 private:
     Error fault(std::string_view doing, int number) const {
-        return error(Errc::io, std::string(doing) + " " + path_ + ": " + std::strerror(number));
+        return os_error(Errc::io, std::string(doing) + " " + path_, number);
     }
 
     io::Files& files_;

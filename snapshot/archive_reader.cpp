@@ -27,15 +27,14 @@ bool rises(const LogPoint& earlier, const LogPoint& later) {
 }  // namespace
 
 Error ArchiveReader::bad(uint64_t offset, std::string_view why) const {
-    return error(Errc::damaged, path_ + " at byte " + std::to_string(offset) + ": " + std::string(why));
+    return error_in_file(Errc::damaged, {path_, offset, std::string(why)});
 }
 
 Result<ArchiveReader> ArchiveReader::open(io::Files& files, const std::string& path) {
     int fault = 0;
     const io::FileId file = files.open(path, io::OpenMode::read, fault);
     if (file == io::kNoFile)
-        return error(fault == ENOENT ? Errc::not_found : Errc::io,
-                     "can't open " + path + ": " + std::strerror(fault));
+        return os_error(fault == ENOENT ? Errc::not_found : Errc::io, "can't open " + path, fault);
     ArchiveReader reader(files, path, file);
     TRY_VOID(reader.read_index());
     return reader;
@@ -57,8 +56,8 @@ ArchiveReader::ArchiveReader(ArchiveReader&& other) noexcept
 Result<void> ArchiveReader::read_at(uint64_t offset, MutableBytes into, std::string_view what) {
     const io::FileResult got = files_->read(file_, offset, into);
     if (got.error != 0)
-        return error(Errc::io, path_ + " at byte " + std::to_string(offset) +
-                                   ": can't be read: " + std::strerror(got.error));
+        return error_in_file(Errc::io,
+                             {path_, offset, std::string("can't be read: ") + std::strerror(got.error)});
     if (got.bytes != into.size()) return bad(offset + got.bytes, std::string(what) + " is cut off");
     return {};
 }
@@ -83,7 +82,7 @@ Result<std::vector<std::byte>> ArchiveReader::index_of(ArchiveFooter footer) {
 
 Result<void> ArchiveReader::read_index() {
     const io::FileResult size = files_->size(file_);
-    if (size.error != 0) return error(Errc::io, path_ + ": " + std::strerror(size.error));
+    if (size.error != 0) return error_in_file(Errc::io, {path_, {}, std::strerror(size.error)});
     info_.file_bytes = size.bytes;
     if (size.bytes < kSkippableHeaderBytes + kIndexBytesMin)
         return bad(size.bytes, "too short for an archive");
@@ -97,7 +96,8 @@ Result<void> ArchiveReader::read_index() {
     if (footer.magic_version != kArchiveMagic) {
         const std::string format = "format " + std::to_string(footer.magic_version >> 56);
         if (whole) return bad(footer_at, format + ", with the checksum of format 1");
-        return error(Errc::too_new, path_ + ": an archive of " + format + ", this version knows 1");
+        return error_in_file(Errc::too_new,
+                             {path_, {}, "an archive of " + format + ", this version knows 1"});
     }
     TRY(bytes, std::move(whole));
     const uint64_t at = size.bytes - bytes.size();
@@ -246,7 +246,7 @@ Result<ArchiveInfo> verify_archive(io::Files& files, const std::string& dir, con
     const std::string path = dir + "/" + name;
     TRY(reader, ArchiveReader::open(files, path));
     if (reader.info().name() != name)
-        return error(Errc::damaged, path + " at byte 0: it holds " + reader.info().name());
+        return error_in_file(Errc::damaged, {path, 0, "it holds " + reader.info().name()});
     TRY_VOID(reader.verify());
     return reader.info();
 }

@@ -18,9 +18,9 @@ constexpr uint64_t kBootsBytesMax = 16u << 20;
 /// A copy whose version is a multiple of this number must have a durable end. Version 0.1.0 adds 1 instead.
 constexpr uint64_t kDurableEndVersionStep = 1u << 20;
 
-Error bad_boots(const std::string& why) { return error(Errc::damaged, "boots at byte 0: " + why); }
+Error bad_boots(const std::string& why) { return error_in_file(Errc::damaged, {"boots", 0, why}); }
 Error boots_error(std::string_view doing, const std::string& path, int number) {
-    return error(Errc::io, std::string(doing) + " " + path + ": " + std::strerror(number));
+    return os_error(Errc::io, std::string(doing) + " " + path, number);
 }
 
 void put_content(ByteWriter& writer, const Boots& boots) {

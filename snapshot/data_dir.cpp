@@ -26,11 +26,14 @@ std::string folder_of(std::string_view path) {
     return slash == 0 ? "/" : std::string(path.substr(0, slash));
 }
 Error io_error(std::string_view doing, const std::string& path, int number) {
-    return error(Errc::io, std::string(doing) + " " + path + ": " + std::strerror(number));
+    return os_error(Errc::io, std::string(doing) + " " + path, number);
 }
-Error at_path(Error fault, std::string_view path) {
-    fault.what = std::string(path) + "/" + fault.what;
-    return fault;
+/// Adds the data directory `dir` to an error from a parser, which knows only the name of its file.
+Error at_path(const Error& cause, std::string_view dir) {
+    if (!cause.file) return wrap_error(cause, cause.code, std::string(dir) + ": " + cause.what, cause.hint);
+    FileProblem problem = *cause.file;
+    problem.path = join(dir, problem.path);
+    return error_in_file(cause.code, std::move(problem), cause.hint);
 }
 
 Result<void> write_whole(io::Files& files, const std::string& dir, std::string_view name, ByteView content) {

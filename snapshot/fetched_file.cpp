@@ -12,9 +12,7 @@ namespace {
 constexpr uint64_t kPieceBytes = 1u << 20;
 }
 
-Error FetchedFile::failed(int error) const {
-    return raftd::error(Errc::io, path_ + ": " + std::strerror(error));
-}
+Error FetchedFile::failed(int error) const { return raftd::os_error(Errc::io, path_, error); }
 
 /// One descriptor from the first read to the sync: the system reports to it every write that failed since.
 Result<bool> FetchedFile::go_on(io::Files& files) {

@@ -16,7 +16,7 @@ constexpr std::string_view kChecksumKey = "checksum = \"";
 std::string quoted(std::string_view text) { return "\"" + std::string(text) + "\""; }
 
 Error bad_identity(std::string_view why) {
-    return error(Errc::damaged, "identity.toml at byte 0: " + std::string(why));
+    return error_in_file(Errc::damaged, {"identity.toml", 0, std::string(why)});
 }
 
 using Pairs = std::map<std::string, std::string, std::less<>>;

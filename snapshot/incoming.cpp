@@ -20,7 +20,7 @@ std::string whole_name(const std::string& name) {
 Result<void> note_incoming(io::Files& files, const std::string& snapshots, const SnapshotManifest& manifest) {
     const std::string text = encode_snapshot(manifest);
     const io::FileResult done = io::write_file_atomically(files, snapshots, kIncoming, as_bytes(text));
-    if (done.error != 0) return error(Errc::io, path_of(snapshots) + ": " + std::strerror(done.error));
+    if (done.error != 0) return os_error(Errc::io, path_of(snapshots), done.error);
     return {};
 }
 

@@ -98,7 +98,8 @@ public:
         if (!status.ok()) return error_of(status, path_);
         options_.env = memory_env_.get();
         // Reading from memory cannot fail, so an I/O error means that a file is missing.
-        if (Result<void> opened = open(false); !opened) return error(Errc::damaged, opened.error().what);
+        if (Result<void> opened = open(false); !opened)
+            return wrap_error(opened.error(), Errc::damaged, opened.error().what);
         return {};
     }
 

@@ -8,7 +8,7 @@
 namespace raftd::snapshot {
 
 Error PartCheck::bad(uint64_t offset, const std::string& why) const {
-    return error(Errc::damaged, path_ + " at byte " + std::to_string(offset) + ": " + why);
+    return error_in_file(Errc::damaged, {path_, offset, why});
 }
 
 Result<void> PartCheck::check(io::Files& files, const Part& part) {

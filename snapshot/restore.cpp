@@ -17,7 +17,7 @@ namespace {
 constexpr uint64_t kCopiedAtOnceBytes = 1u << 20;
 
 Error copy_error(std::string_view doing, const std::string& path, int number) {
-    return error(Errc::io, std::string(doing) + " " + path + ": " + std::strerror(number));
+    return os_error(Errc::io, std::string(doing) + " " + path, number);
 }
 
 /// The log after the last batch that is kept; nothing: this archive has none.

@@ -13,7 +13,7 @@ namespace {
 constexpr std::string_view kCurrent = "CURRENT";
 
 Error file_error(std::string_view doing, const std::string& path, int number) {
-    return error(Errc::io, std::string(doing) + " " + path + ": " + std::strerror(number));
+    return os_error(Errc::io, std::string(doing) + " " + path, number);
 }
 
 Result<void> write_text(io::Files& files, const std::string& dir, std::string_view name,
@@ -31,9 +31,10 @@ Result<std::string> read_snapshot_file(io::Files& files, const std::string& dir,
     return content;
 }
 
-Error in_file(Error fault, std::string_view path) {
-    fault.what = std::string(path) + ": " + fault.what;
-    return fault;
+Error in_file(const Error& cause, const std::string& path, std::optional<uint64_t> offset = {}) {
+    Error located = error_in_file(cause.code, {path, offset, cause.what}, cause.hint);
+    located.reason = cause.reason;
+    return located;
 }
 
 std::string current_line(const std::string& name, const std::string& manifest) {
@@ -59,15 +60,15 @@ namespace {
 Result<Current> follow_current(io::Files& files, const std::string& snapshots, const std::string& line) {
     const size_t space = line.find(' ');
     if (space == std::string::npos || line.size() != space + 18 || line.find('/') != std::string::npos)
-        return error(Errc::damaged, snapshots + "/CURRENT at byte 0: not a line of `name hash`");
+        return error_in_file(Errc::damaged, {snapshots + "/CURRENT", 0, "not a line of `name hash`"});
     Current current;
     current.name = line.substr(0, space);
     auto named = read_snapshot_file(files, snapshots, current.name);
-    if (!named) return in_file(named.error(), snapshots + "/CURRENT at byte 0");
+    if (!named) return in_file(named.error(), snapshots + "/CURRENT", 0);
     std::string text = std::move(*named);
     const std::string path = snapshots + "/" + current.name;
     if (to_hex(checksum(as_bytes(text))) + "\n" != line.substr(space + 1))
-        return error(Errc::damaged, path + " at byte 0: its hash isn't the one that CURRENT names");
+        return error_in_file(Errc::damaged, {path, 0, "its hash isn't the one that CURRENT names"});
     current.genesis_name = current.name;
     if (is_snapshot(text)) {
         auto manifest = parse_snapshot(text);
@@ -76,17 +77,18 @@ Result<Current> follow_current(io::Files& files, const std::string& snapshots, c
         current.genesis_name = current.snapshot->genesis_name;
         TRY(genesis, read_snapshot_file(files, snapshots, current.genesis_name));
         if (checksum(as_bytes(genesis)) != current.snapshot->genesis_hash)
-            return error(Errc::damaged, snapshots + "/" + current.genesis_name +
-                                            " at byte 0: its hash isn't the one that the snapshot names");
+            return error_in_file(Errc::damaged, {snapshots + "/" + current.genesis_name, 0,
+                                                 "its hash isn't the one that the snapshot names"});
         text = std::move(genesis);
     }
     auto genesis = parse_manifest(text);
     if (!genesis) return in_file(genesis.error(), snapshots + "/" + current.genesis_name);
     current.genesis = std::move(*genesis);
     if (current.snapshot && current.snapshot->at.index < current.genesis.at.index)
-        return error(Errc::damaged, path + ": the snapshot ends before its cluster's genesis");
+        return error_in_file(Errc::damaged, {path, {}, "the snapshot ends before its cluster's genesis"});
     if (current.snapshot && current.snapshot->cluster_id != current.genesis.cluster_id)
-        return error(Errc::damaged, path + ": the snapshot is of another cluster than the genesis");
+        return error_in_file(Errc::damaged,
+                             {path, {}, "the snapshot is of another cluster than the genesis"});
     return current;
 }
 

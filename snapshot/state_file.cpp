@@ -17,7 +17,7 @@ constexpr uint64_t kReadAtOnceBytes = 256u << 10;
 constexpr uint64_t kStateVersionMask = 0xffull << 56;
 
 Error bad(const std::string& path, uint64_t offset, std::string_view why) {
-    return error(Errc::damaged, path + " at byte " + std::to_string(offset) + ": " + std::string(why));
+    return error_in_file(Errc::damaged, {path, offset, std::string(why)});
 }
 
 /// A new file, written in pieces, hashed on the way.
@@ -40,7 +40,7 @@ public:
     Result<StateFileInfo> finish(std::string name) {
         write();
         if (error_ == 0) error_ = files_.sync(file_).error;
-        if (error_ != 0) return error(Errc::io, "can't write " + path_ + ": " + std::strerror(error_));
+        if (error_ != 0) return os_error(Errc::io, "can't write " + path_, error_);
         StateFileInfo info{std::move(name), bytes_, {}};
         CHECK(EVP_DigestFinal_ex(sha_.get(), info.hash.data(), nullptr) == 1);
         return info;
@@ -110,7 +110,7 @@ Result<StateFile> StateFile::open(io::Files& files, const std::string& dir, cons
     std::string content;
     const io::FileResult got = io::read_file(files, path, kStateFileBytesMax, content);
     if (got.error == ENOENT) return error(Errc::not_found, path + " is missing");
-    if (got.error != 0) return error(Errc::io, "can't read " + path + ": " + std::strerror(got.error));
+    if (got.error != 0) return os_error(Errc::io, "can't read " + path, got.error);
     ContentHash hash{};
     CHECK(EVP_Digest(content.data(), content.size(), hash.data(), nullptr, EVP_sha256(), nullptr) == 1);
     if (content.size() != info.bytes || hash != info.hash)
@@ -127,9 +127,11 @@ Result<StateFile> StateFile::parse(std::string content, const std::string& path)
     if (header.magic_version != kStateFileMagic) {
         if ((header.magic_version & ~kStateVersionMask) != (kStateFileMagic & ~kStateVersionMask))
             return bad(path, 0, "no state file");
-        return error(Errc::too_new, path + ": a state file of format " +
-                                        std::to_string(header.magic_version >> 56) +
-                                        ", this version knows 1");
+        return error_in_file(Errc::too_new,
+                             {path,
+                              {},
+                              "a state file of format " + std::to_string(header.magic_version >> 56) +
+                                  ", this version knows 1"});
     }
     if (header.reserved != 0) return bad(path, 48, "bytes that are reserved aren't zero");
     file.at_ = header.at;

@@ -123,11 +123,11 @@ Result<void> TarWriter::finish() {
 }
 
 Error TarFiles::bad(uint64_t at, std::string_view why) const {
-    return error(Errc::damaged, path_ + " at byte " + std::to_string(at) + ": " + std::string(why));
+    return error_in_file(Errc::damaged, {path_, at, std::string(why)});
 }
 
 Error TarFiles::unreadable(uint64_t at, int number) const {
-    return error(Errc::io, path_ + " at byte " + std::to_string(at) + ": " + std::strerror(number));
+    return os_error(Errc::io, path_ + " at byte " + std::to_string(at), number);
 }
 
 io::FileResult TarFiles::refused() { return {EROFS, 0}; }
@@ -137,8 +137,7 @@ Result<std::unique_ptr<TarFiles>> TarFiles::open(io::Files& files, const std::st
     int failed = 0;
     const io::FileId file = files.open(path, io::OpenMode::read, failed);
     if (file == io::kNoFile)
-        return error(failed == ENOENT ? Errc::not_found : Errc::io,
-                     "can't open " + path + ": " + std::strerror(failed));
+        return os_error(failed == ENOENT ? Errc::not_found : Errc::io, "can't open " + path, failed);
     std::unique_ptr<TarFiles> tar(new TarFiles(files, path, file));
     TRY_VOID(tar->read_headers(size_max));
     return tar;
@@ -148,7 +147,7 @@ TarFiles::~TarFiles() { files_.close(file_); }
 
 Result<void> TarFiles::read_headers(const SizeMax& size_max) {
     const io::FileResult size = files_.size(file_);
-    if (size.error != 0) return error(Errc::io, path_ + ": " + std::strerror(size.error));
+    if (size.error != 0) return os_error(Errc::io, path_, size.error);
     bytes_ = size.bytes;
     for (uint64_t at = 0;;) {
         TarHeader header{};

@@ -54,6 +54,7 @@ void add_answer(Members& members, const MemberAnswer& answer) {
     for (auto& [id, member] : members)
         if (member.client == answer.endpoint && !member.status) {
             member.failure = failure;
+            member.reason = answer.reason;
             member.other_cluster = answer.other_cluster;
             member.denied = answer.denied;
         }
@@ -226,7 +227,9 @@ const char* state_word(const MemberView& member) {
     return member.status ? "up" : member.denied ? "denied" : "down";
 }
 
-bool is_stopped(const MemberView& member) { return !member.status && member.failure == kNobodyListens; }
+bool is_stopped(const MemberView& member) {
+    return !member.status && member.reason == Reason::connection_refused;
+}
 
 const Alarm* cant_write(const MemberView& member) {
     return alarm_of(member, [](const Alarm& one) { return one.cant_write != nullptr; });
@@ -290,7 +293,8 @@ std::string text_of(const pb::InstallStatus& install) {
 std::string cant_write_text(const ClusterView& view, std::string_view word) {
     std::map<std::string, std::string> names;  // by what is said of them
     for (const MemberView& member : view.members)
-        if (const Alarm* alarm = cant_write(member); alarm != nullptr && alarm->word.starts_with(word)) {
+        if (const Alarm* alarm = cant_write(member);
+            alarm != nullptr && (word.empty() || alarm_name(alarm->kind) == word)) {
             std::string& list = names[alarm->cant_write];
             list += (list.empty() ? "" : ", ") + member.name;
         }
@@ -300,16 +304,13 @@ std::string cant_write_text(const ClusterView& view, std::string_view word) {
 }
 
 std::string refusal_text(const ClusterView& view) {
-    struct Reason {
-        std::string_view word;
-        const char* what;  // the leader's name follows
-    };
-    static constexpr Reason kReasons[] = {{"no_majority", "too few voters are connected to"},
-                                          {"new_term", "nothing is committed yet in the term of"},
-                                          {"stopping", "another member takes over from"},
-                                          {"transfer", "another member takes over from"}};
-    for (const Reason& reason : kReasons)
-        if (view.refused == reason.word) return std::string(reason.what) + " " + view.leader->name;
+    switch (view.refusal()) {
+        case Reason::no_majority: return "too few voters are connected to " + view.leader->name;
+        case Reason::new_term: return "nothing is committed yet in the term of " + view.leader->name;
+        case Reason::leader_stopping:
+        case Reason::leadership_transfer: return "another member takes over from " + view.leader->name;
+        default: break;
+    }
     const std::string members = cant_write_text(view, view.refused);
     if (!members.empty()) return members;
     const Alarm* alarm = find_alarm(view.refused);
@@ -317,8 +318,7 @@ std::string refusal_text(const ClusterView& view) {
                                                             : alarm->cant_write + (" " + view.leader->name);
 }
 
-std::string closing_sentence(const ClusterView& view) {
-    std::string text = view.name + " is " + text_of(view.state) + ": ";
+std::string summary_details(const ClusterView& view) {
     std::string up = std::to_string(view.up()) + " of " + std::to_string(view.members.size()) + " members up";
     std::string stuck = cant_write_text(view);
     if (!stuck.empty()) stuck = "; " + stuck;
@@ -331,36 +331,28 @@ std::string closing_sentence(const ClusterView& view) {
         // Before the very first election a rule of `init` may apply.
         for (const MemberView& member : view.members)
             if (member.status && member.status->last_index() == 0 && member.status->min_members() > view.up())
-                return text + "waiting for members (" + std::to_string(view.up()) + " of the " +
+                return "waiting for members (" + std::to_string(view.up()) + " of the " +
                        std::to_string(member.status->min_members()) + " that the first election needs)";
         const auto any = [&](bool MemberView::*what) { return std::ranges::any_of(view.members, what); };
         if (view.up() == 0)
-            return text + (any(&MemberView::denied)          ? "its members don't let this client in"
-                           : any(&MemberView::other_cluster) ? "another cluster answers at its addresses"
-                                                             : "no member answers");
+            return (any(&MemberView::denied)          ? "its members don't let this client in"
+                    : any(&MemberView::other_cluster) ? "another cluster answers at its addresses"
+                                                      : "no member answers");
         std::string closed;
         for (const MemberView& member : view.members)
             if (member.denied) closed += (closed.empty() ? "" : ", ") + member.name;
-        if (!view.led_by.empty()) return text + view.led_by + " leads, and doesn't answer here";
-        if (view.state == ClusterState::unknown) return text + "this client isn't let in by " + closed;
-        return text + "no leader, " + up + stuck;
+        if (!view.led_by.empty()) return view.led_by + " leads, and doesn't answer here";
+        if (view.state == ClusterState::unknown) return "this client isn't let in by " + closed;
+        return "no leader, " + up + stuck;
     }
     const pb::Status& leader = *view.leader->status;
-    text += view.leader->name + " leads term " + std::to_string(leader.term()) + ", " + up;
+    std::string text = view.leader->name + " leads term " + std::to_string(leader.term()) + ", " + up;
     if (leader.end_known()) {
         const uint64_t next = leader.commit_lsn() + 1, first = std::max<uint64_t>(leader.first_lsn(), 1);
         text += ", " + counted(next - std::min(next, first), "record");
     }
     if (!view.refused.empty()) return text + "; appends are refused: " + refusal_text(view);
     return text + stuck;
-}
-
-std::string closing_line(const ClusterView& view, bool color) {
-    std::string text = printable(closing_sentence(view));
-    if (!color || view.state == ClusterState::healthy) return text;
-    const std::string word = text_of(view.state);
-    const Tone tone = view.state == ClusterState::degraded ? Tone::look : Tone::bad;
-    return text.replace(printable(view.name).size() + 4, word.size(), toned(word, tone));
 }
 
 namespace {
@@ -480,6 +472,7 @@ Json json_of(const ClusterView& view) {
                     .add("cluster_id", view.id ? std::optional(to_hex(*view.id)) : std::nullopt)
                     .add("state", text_of(view.state))
                     .add("summary", closing_sentence(view))
+                    .add("details", summary_details(view))
                     .add("leader", leader == nullptr ? std::nullopt : std::optional(view.leader->name))
                     .add("term", its(&pb::Status::term))
                     .add("first_lsn", committed(&pb::Status::first_lsn))

@@ -11,14 +11,12 @@
 #include "conf/settings.h"
 #include "proto/control.pb.h"
 #include "view/alarms.h"
+#include "view/errors.h"
 #include "view/gateways.h"
 #include "view/json.h"
 #include "view/text.h"
 
 namespace raftd::view {
-
-/// Failures that say what to do next, as the network words them.
-inline constexpr std::string_view kNobodyListens = "connection refused", kNoTls = "doesn't speak TLS";
 
 /// What one member said, or why it said nothing.
 struct MemberAnswer {
@@ -26,10 +24,11 @@ struct MemberAnswer {
     std::optional<pb::Answer> answer;
     std::string failure;  // "connection refused", "no answer within 2 s", ...
     std::string cluster_name;
-    uint64_t node_id = 0;        // of the handshake
-    double rtt_ms = 0;           // of the request alone
-    bool other_cluster = false;  // it answers, and belongs to another one
-    bool denied = false;         // it answers, and one end doesn't take the other's certificate
+    uint64_t node_id = 0;          // of the handshake
+    double rtt_ms = 0;             // of the request alone
+    bool other_cluster = false;    // it answers, and belongs to another one
+    bool denied = false;           // it answers, and one end doesn't take the other's certificate
+    Reason reason = Reason::none;  // of `failure`
     bool has_status() const { return answer && answer->has_status(); }
 };
 
@@ -52,6 +51,7 @@ struct MemberView {
     bool silent = false;               // there is a connection, and the leader hears nothing on it
     bool other_cluster = false;        // at its address a member of another cluster answers
     bool denied = false;               // it answers, and one end doesn't take the other's certificate
+    Reason reason = Reason::none;      // why the member did not respond
     double rtt_ms = 0;
     std::optional<uint64_t> lag_records;  // behind the leader's last record
     std::optional<uint64_t> match_index;  // as the leader knows it
@@ -78,6 +78,8 @@ struct ClusterView {
     std::string refused = "no_leader";
     std::vector<Tried> tried;           // endpoints that didn't answer
     std::vector<GatewayView> gateways;  // empty until add_gateways() is called
+    /// Returns `refused` as a Reason. Returns Reason::none if it is empty or unknown to this version.
+    Reason refusal() const { return parse_reason(refused); }
     size_t up() const;
     VoterCount voters(const std::function<bool(const MemberView&)>& counts) const;
     VoterCount voters_up() const;
@@ -94,7 +96,9 @@ struct ClusterView {
 ClusterView view_of(const std::vector<MemberAnswer>& answers, const std::optional<conf::ClusterSpec>& spec);
 /// "demo is healthy: n2 leads term 1, 3 of 3 members up, 0 records".
 std::string closing_sentence(const ClusterView& view);
-/// The same as it is shown, with the state in colour if that is wanted and it needs a look.
+/// Returns the part of closing_sentence() that follows the name and state of the cluster.
+std::string summary_details(const ClusterView& view);
+/// Returns closing_sentence() as it is shown, with the state in colour if that is wanted and it needs a look.
 std::string closing_line(const ClusterView& view, bool color);
 /// Who can't write, and why: "writes hang on the disk of n1, n2"; of one kind of alarm, or of all.
 std::string cant_write_text(const ClusterView& view, std::string_view word = {});

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "view/advice.h"
 #include "view/text.h"
 
 namespace raftd::view {
@@ -62,7 +63,7 @@ private:
             if (first == nullptr || (member.denied && !first->denied)) first = &member;
         if (first != nullptr && first->denied)
             return add({"denied", "", "the members run, and don't let this client in: " + first->failure,
-                        way_in(first->failure), true});
+                        way_in(first->reason), true});
         const auto foreign = std::ranges::find_if(view_.members, &MemberView::other_cluster);
         if (foreign != view_.members.end())
             return add({"other_cluster", "",
@@ -70,11 +71,14 @@ private:
                         kCorrectId, true});
         const auto words = first == nullptr ? words_.end() : words_.find(first->name);
         const bool here = words != words_.end() && words->second.here;
-        add({"nobody_answers", "", "no member of the cluster answers",
-             idle   ? "raftctl start"
-             : here ? absent(*first).hint
-                    : "start the members on their machines: raftctl start",
-             true});
+        Finding finding{"nobody_answers", "", "no member of the cluster answers",
+                        idle ? "raftctl start" : "start the members on their machines: raftctl start", true};
+        if (!idle && here) {
+            Finding of_first = absent(*first);
+            finding.hint = std::move(of_first.hint);
+            finding.restarts = std::move(of_first.restarts);
+        }
+        add(std::move(finding));
     }
 
     /// Appends are refused, and nothing else that was found says why.
@@ -82,12 +86,12 @@ private:
         const bool said =
             std::any_of(found_.begin(), found_.end(), [](const Finding& one) { return one.blocks; });
         if (said || view_.refused.empty()) return;
-        const bool few = view_.refused == "no_majority" && !view_.voters_up().decide();
-        add({view_.refused, "", "appends are refused: " + refusal_text(view_),
-             few                              ? start_hint()
-             : view_.refused == "no_majority" ? "check the network between the members: raftctl events"
-                                              : "raftctl wait healthy",
-             true});
+        const bool lacks_majority = view_.refusal() == Reason::no_majority;
+        const Finding finding{
+            view_.refused, "", "appends are refused: " + refusal_text(view_),
+            lacks_majority ? "check the network between the members: raftctl events" : "raftctl wait healthy",
+            true};
+        add(lacks_majority && !view_.voters_up().decide() ? with_start_hint(finding) : finding);
     }
 
     void transfer() {
@@ -112,17 +116,23 @@ private:
     void no_leader() {
         if (newest()->config_joint() && !joint_whole()) return;  // halves() says what is missing
         if (const VoterCount up = view_.voters_up(); !up.decide())
-            return add({"no_quorum", "",
-                        "only " + std::to_string(up.counted) + " of " + std::to_string(up.all) +
-                            " voters answer, " + std::to_string(up.needed()) + " are needed",
-                        start_hint(), true});
+            return add(
+                with_start_hint({"no_quorum",
+                                 "",
+                                 "only " + std::to_string(up.counted) + " of " + std::to_string(up.all) +
+                                     " voters answer, " + std::to_string(up.needed()) + " are needed",
+                                 {},
+                                 true}));
         links();
         // One whose disk is full still has room for a vote, until its writes wait.
         const VoterCount voting = view_.voters([](const MemberView& one) {
-            return reachable(one) &&
-                   std::none_of(
-                       one.status->alarms().begin(), one.status->alarms().end(),
-                       [](const auto& alarm) { return alarm == "disk_stalled" || alarm == "log_removed"; });
+            return reachable(one) && std::none_of(one.status->alarms().begin(), one.status->alarms().end(),
+                                                  [](const std::string& text) {
+                                                      const Alarm* alarm = find_alarm(text);
+                                                      return alarm != nullptr &&
+                                                             (alarm->kind == AlarmKind::disk_stalled ||
+                                                              alarm->kind == AlarmKind::log_removed);
+                                                  });
         });
         add({"no_leader", "",
              "a majority answers, but there is no leader: " +
@@ -172,20 +182,31 @@ private:
         return found;
     }
 
-    /// What helps when too few answer.
-    std::string start_hint() const {
-        std::string idle, silent;
+    /// Returns `finding` with the hint for a cluster in which too few members respond.
+    Finding with_start_hint(Finding finding) const {
+        std::string idle;
+        std::vector<std::string> silent;
         const bool enough =
             view_.voters([](const MemberView& one) { return reachable(one) || one.denied; }).decide();
         for (const MemberView& member : view_.members) {
-            if (member.denied && enough) return way_in(member.failure);
+            if (member.denied && enough) {
+                finding.hint = way_in(member.reason);
+                return finding;
+            }
             const auto words = words_.find(member.name);
             if (reachable(member) || words == words_.end() || !words->second.here) continue;
-            if (words->second.runs || words->second.has_data)
-                (words->second.runs ? silent : idle) += " " + member.name;
+            if (words->second.runs)
+                silent.push_back(member.name);
+            else if (words->second.has_data)
+                idle += " " + member.name;
         }
-        if (!idle.empty()) return "raftctl start" + idle;
-        if (!silent.empty()) return "raftctl restart" + silent;
+        if (idle.empty() && !silent.empty()) return with_restart_hint(std::move(finding), std::move(silent));
+        finding.hint = idle.empty() ? recovery_hint() : "raftctl start" + idle;
+        return finding;
+    }
+
+    /// Returns the hint for a cluster whose missing members cannot be started from this machine.
+    std::string recovery_hint() const {
         const auto survivor = std::ranges::find_if(words_, [this](const auto& one) {
             const MemberView* member = view_.find(one.first);
             return one.second.here && one.second.has_data && member != nullptr && reachable(*member);
@@ -230,10 +251,12 @@ private:
         for (bool is_new : {false, true}) {
             Half half = half_of(is_new ? newest()->next_voters() : newest()->voters());
             if (half.decides) continue;
-            add({"joint_half", "",
-                 std::string("the membership change waits for a majority of its ") +
-                     (is_new ? "new" : "old") + " half; missing: " + half.missing,
-                 start_hint(), true});
+            add(with_start_hint({"joint_half",
+                                 "",
+                                 std::string("the membership change waits for a majority of its ") +
+                                     (is_new ? "new" : "old") + " half; missing: " + half.missing,
+                                 {},
+                                 true}));
         }
     }
 
@@ -246,8 +269,11 @@ private:
             not_connected(member);
         if (member.status->has_install()) fetches(member);
         const Alarm* first = cant_write(member);  // what keeps it from writing stalls the disk, too
-        for (const std::string& alarm : member.status->alarms())
-            if (alarm != "disk_stalled" || first == nullptr || first->word == alarm) look_at(member, alarm);
+        for (const std::string& alarm : member.status->alarms()) {
+            const Alarm* known = find_alarm(alarm);
+            if (known == nullptr || known->kind != AlarmKind::disk_stalled || known == first)
+                look_at(member, alarm);
+        }
     }
 
     void not_connected(const MemberView& member) {
@@ -296,27 +322,33 @@ private:
     }
 
     void look_at(const MemberView& member, const std::string& alarm) {
-        const std::string word = alarm.substr(0, alarm.find(' '));
+        const AlarmParts parts = split_alarm(alarm);
+        const std::string word(parts.name);
         const Alarm* known = find_alarm(alarm);
         if (known == nullptr)
             return add(
                 {word, member.name, member.name + " has the alarm " + alarm, "raftctl logs " + member.name});
         const bool blocks = known->cant_write != nullptr && !view_.refused.empty() &&
                             (&member == view_.leader || word == view_.refused);
-        std::string more = alarm == known->word ? "" : " (" + alarm.substr(known->word.size() + 1) + ")";
-        if (word == "disk_stalled" && member.status->unsynced_ms() != 0)
+        std::string more = parts.detail == known->detail ? "" : " (" + std::string(parts.detail) + ")";
+        if (known->kind == AlarmKind::disk_stalled && member.status->unsynced_ms() != 0)
             more = " (a write waits for its sync for " + seconds_text(member.status->unsynced_ms()) + ")";
         const auto words = words_.find(member.name);
-        if (word == "log_removed" && words != words_.end() && words->second.has_data)
-            return add({word, member.name,
-                        member.name + " runs, and its folder was moved: it can't write any more",
-                        "raftctl restart " + member.name, blocks});
+        if (known->kind == AlarmKind::log_removed && words != words_.end() && words->second.has_data)
+            return add(
+                with_restart_hint({word,
+                                   member.name,
+                                   member.name + " runs, and its folder was moved: it can't write any more",
+                                   {},
+                                   blocks},
+                                  {member.name}));
         // The leader says it of another one.
-        const std::string subject = word == "clock_skew" ? named_in(alarm) : "";
+        const std::string subject = known->kind == AlarmKind::clock_skew ? named_in(alarm) : "";
         if (!subject.empty())
             return add({word, subject, subject + " " + known->what + more,
                         hint_of(*known, subject, view_.members.size() == 1)});
-        if (word == "disk_full") more = " (" + text_of_bytes(member.status->disk_free_bytes()) + ")";
+        if (known->kind == AlarmKind::disk_full)
+            more = " (" + text_of_bytes(member.status->disk_free_bytes()) + ")";
         add({word, member.name, member.name + " " + known->what + more,
              hint_of(*known, member.name, view_.members.size() == 1), blocks});
     }
@@ -346,46 +378,30 @@ private:
         if (member.denied)
             return {"denied", name,
                     name +
-                        (failure.find("isn't trusted") != std::string::npos
+                        (member.reason == Reason::peer_certificate_untrusted ||
+                                 member.reason == Reason::peer_certificate_expired
                              ? " runs, and this client doesn't let it in: "
                              : " runs, and doesn't let this client in: ") +
                         failure,
-                    way_in(failure)};
-        if (failure.starts_with(kUnresolved) && (!words.here || words.runs))
+                    way_in(member.reason)};
+        if (member.reason == Reason::name_unresolved && (!words.here || words.runs))
             return {"name_unresolved", name, "cannot reach " + name + " at " + member.client + ": " + failure,
                     "check the name, the name server and /etc/hosts"};
         if (!words.here) {
             // Nothing came in time: a process may hang there, and start would be content with it.
-            const bool hangs = failure.find(" within ") != std::string::npos;
-            return {"member_down", name, name + " at " + member.client + " doesn't answer: " + failure,
-                    (hangs ? "raftctl restart " : "raftctl start ") + name + " on its machine"};
+            Finding down{"member_down", name, name + " at " + member.client + " doesn't answer: " + failure,
+                         "raftctl start " + name};
+            if (member.reason == Reason::response_timeout) down = with_restart_hint(std::move(down), {name});
+            down.hint += " on its machine";
+            return down;
         }
-        if (words.runs && !words.client.empty() && words.client != member.client)
-            return {"other_address", name,
-                    name + " runs at " + words.client + ", and not at " + member.client +
-                        " as cluster.toml has it",
-                    "write client = \"" + words.client + "\" into cluster.toml; then raftctl member set " +
-                        name + " --client " + member.client + " moves it"};
-        // A refusal comes from the machine: the process hangs only if nothing comes.
-        const bool refused = words.runs && is_stopped(member);
-        if (refused && words.client.empty())
-            return {"member_silent", name,
-                    name + " runs, and doesn't listen at " + member.client + " yet: it reads its log",
-                    "raftctl logs " + name + " shows how far its start is"};
-        if (refused)
-            return {"member_silent", name,
-                    name + " runs, and doesn't listen at " + member.client +
-                        ": that address is new since it started",
-                    "raftctl restart " + name};
-        if (words.runs)
-            return {"member_silent", name,
-                    name + " runs, but doesn't answer: " + failure +
-                        "; it is stopped by a signal, hangs, or its machine is overloaded",
-                    "raftctl restart " + name};
-        if (!words.has_data)
-            return {
-                "member_down", name, name + " has lost its data: nothing is in " + words.data_dir,
-                view_.voters_up().decide() ? "raftctl member replace " + name + " --local" : start_hint()};
+        if (words.runs) return diagnose_running_member(member, words);
+        if (!words.has_data) {
+            const Finding lost{"member_down", name,
+                               name + " has lost its data: nothing is in " + words.data_dir,
+                               "raftctl member replace " + name + " --local"};
+            return view_.voters_up().decide() ? lost : with_start_hint(lost);
+        }
         if (!words.ending.why.empty())
             return {"member_ended", name, name + " ended by itself: " + words.ending.why,
                     words.ending.hint.empty() ? "raftctl logs " + name : words.ending.hint};
@@ -462,19 +478,6 @@ private:
 };
 
 }  // namespace
-
-bool lacks_tls(std::string_view failure) { return failure.find(kNoTls) != std::string_view::npos; }
-
-std::string way_in(std::string_view failure) {
-    if (failure.find("expired") != std::string_view::npos)
-        return "raftctl tls renew makes new certificates, and says how members that run load them; one for a "
-               "user: raftctl tls client NAME --rights append+read, where the cluster's authority is";
-    if (lacks_tls(failure))
-        return "the members run without certificates: leave out --credentials; or, if they were given some "
-               "since they started: raftctl restart";
-    return "raftctl tls client NAME --rights append+read makes a certificate, where the cluster's authority "
-           "is; pass it with --credentials DIR";
-}
 
 std::vector<Finding> diagnose(const ClusterView& view, const std::map<std::string, LastWords>& words,
                               uint64_t lsn) {

@@ -14,7 +14,8 @@ struct Finding {
     std::string cause;   // a stable word, e.g. "no_quorum"
     std::string member;  // whom it is about; empty: the cluster
     std::string what, hint;
-    bool blocks = false;  // nothing is committed while it lasts
+    bool blocks = false;                  // nothing is committed while it lasts
+    std::vector<std::string> restarts{};  // the members that `hint` recommends restarting
 };
 
 /// How a daemon ended, as its log says.
@@ -33,15 +34,10 @@ struct LastWords {
     bool has_data = true;  // something is in data_dir
 };
 
-/// The start of MemberView::failure if the member's host name has no known address.
-inline constexpr std::string_view kUnresolved = "its name can't be resolved";
 /// What helps if another cluster answers at every address.
 inline constexpr const char* kCorrectId = "correct the id in cluster.toml, or the addresses";
-/// Whether it showed a certificate to a member that runs without.
-bool lacks_tls(std::string_view failure);
-/// What helps a client that isn't let in, by what became of its attempt: it has no certificate, or one that
-/// isn't taken, or one where there are none.
-std::string way_in(std::string_view failure);
+/// Returns the hint for a client whose connection was denied for `reason`.
+std::string way_in(Reason reason);
 
 /// Most important first. `words`: by member's name. `lsn`: also why that record isn't committed; 0: in
 /// general.

@@ -1,6 +1,8 @@
 // What an error is called and how a program ends by it: the same words and numbers wherever one is shown.
 #pragma once
 
+#include <string_view>
+
 #include "base/result.h"
 
 namespace raftd::view {
@@ -23,5 +25,12 @@ enum class Exit : int {
 Exit exit_of(Errc code);
 /// The stable word for a code in JSON, e.g. "unavailable".
 const char* name_of(Errc code);
+/// Returns the `code` of `error` in a JSON response of the HTTP API.
+const char* http_error_code(const Error& error);
+/// Returns the `code` of `error` in the JSON output of raftctl, which publishes fewer reasons than the HTTP
+/// API.
+const char* cli_error_code(const Error& error);
+/// Returns the reason whose published name is `name`, or Reason::none if there is none.
+Reason parse_reason(std::string_view name);
 
 }  // namespace raftd::view

@@ -160,7 +160,8 @@ void Metrics::add_alarms() {
     for (const MemberView* member : members_) {
         if (!member->status) continue;
         std::map<std::string, double> counts;
-        for (const std::string& alarm : member->status->alarms()) ++counts[alarm.substr(0, alarm.find(' '))];
+        for (const std::string& alarm : member->status->alarms())
+            ++counts[std::string(split_alarm(alarm).name)];
         for (const auto& [name, count] : counts) {
             Labels labels = labels_of(*member);
             labels.emplace_back("name", printable(name));

@@ -161,7 +161,7 @@ Result<LogPosition> parse_place(std::string_view text, int64_t now_ms) {
     std::string what = "\"" + std::string(text) + "\" is not a position in the log";
     if (text.starts_with("@")) {
         auto time = parse_moment(text.substr(1));
-        if (!time) return error(Errc::bad_input, what + ": " + time.error().what, kForms);
+        if (!time) return wrap_error(time.error(), Errc::bad_input, what + ": " + time.error().what, kForms);
         return LogPosition{Kind::time, static_cast<uint64_t>(time->ms), time->local};
     }
     const bool dash = text.starts_with("-");

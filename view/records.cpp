@@ -28,7 +28,7 @@ DataForms data_forms() {
 Error Splitter::too_long(uint64_t bytes) const {
     const char* unit = framing_ == Framing::lines ? "line " : "record ";
     return error(
-        Errc::bad_input,
+        Errc::bad_input, Reason::too_large,
         unit + std::to_string(number()) + " is over the limit: at least " + std::to_string(bytes) +
             " bytes, and a record has at most " + std::to_string(max_),
         framing_ == Framing::length

@@ -8,7 +8,13 @@
 namespace raftd::wal {
 
 Error io_error(const std::string& path, const char* verb, int number) {
-    return error(Errc::io, std::string("can't ") + verb + " " + path + ": " + std::strerror(number));
+    return os_error(Errc::io, std::string("can't ") + verb + " " + path, number);
+}
+
+Error segment_create_error(const std::string& path, int number) {
+    Error result = io_error(path, "make", number);
+    if (result.reason == Reason::none) result.reason = Reason::segment_create_failed;
+    return result;
 }
 
 SegmentHeader make_segment_header(const Options& options, SegmentKey key, const LogPoint& base,
@@ -67,7 +73,7 @@ Result<void> create_first(io::Files& files, const Options& options) {
     OpenFile file(files, path, io::OpenMode::create_new);
     if (!file) {
         if (file.error() == EEXIST) return error(Errc::conflict, path + " exists: there is a log already");
-        return io_error(path, "make", file.error());
+        return segment_create_error(path, file.error());
     }
     uint64_t bytes = whole_blocks(options.first_segment_bytes);
     io::FileResult done = files.fill_zeros(file.id(), 0, bytes);
@@ -83,7 +89,7 @@ Result<void> create_first(io::Files& files, const Options& options) {
     size_t slash = options.dir.rfind('/');
     if (done.error == 0 && slash != std::string::npos && slash != 0)
         done = files.sync_dir(options.dir.substr(0, slash));
-    if (done.error != 0) return io_error(path, "make", done.error);
+    if (done.error != 0) return segment_create_error(path, done.error);
     return {};
 }
 

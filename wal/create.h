@@ -17,5 +17,8 @@ Seal make_seal(const Segment& segment, const FooterPlace& footer, uint64_t next_
 GroupHeader make_empty_group(const Segment& segment, NumberedHard hard);
 
 Error io_error(const std::string& path, const char* verb, int number);
+/// Returns the error for a segment that could not be created. The reason is Reason::segment_create_failed
+/// unless the errno value `number` has a reason of its own.
+Error segment_create_error(const std::string& path, int number);
 
 }  // namespace raftd::wal

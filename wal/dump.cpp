@@ -221,8 +221,8 @@ private:
 Result<Dumped> dump_segment(io::Files& files, const std::string& path, DumpForm form) {
     OpenFile file(files, path, io::OpenMode::read);
     if (!file)
-        return error(file.error() == ENOENT ? Errc::not_found : Errc::io,
-                     "can't open " + path + ": " + std::strerror(file.error()));
+        return os_error(file.error() == ENOENT ? Errc::not_found : Errc::io, "can't open " + path,
+                        file.error());
     FileWindow window(files, file.id(), kDumpAheadBytes);
     // The number is in the name; a copy under another name is taken at its header's word.
     const size_t slash = path.rfind('/');

@@ -7,8 +7,9 @@
 namespace raftd::wal {
 
 Error damaged_at(const std::string& path, uint64_t offset, const std::string& what) {
-    return error(Errc::damaged, path + " at byte " + std::to_string(offset) + ": " + what,
-                 "raftctl member replace NAME --local; raftctl debug wal " + path + " shows the damage");
+    return error_in_file(
+        Errc::damaged, {path, offset, what},
+        "raftctl member replace NAME --local; raftctl debug wal " + path + " shows the damage");
 }
 
 GroupsWalk::GroupsWalk(std::string path, const SegmentHeader& header, const KnownBounds& bounds)
@@ -74,7 +75,8 @@ std::optional<Hole> GroupsWalk::hole_at(const GroupSeen& seen,
     hole.group_number = found_.end.last_group + 1;
     hole.hard_number = found_.hard.number;
     hole.hard = found_.hard.state;
-    hole.what = place() + ": " + describe(seen);
+    hole.problem = {path_, found_.end.offset, describe(seen)};
+    hole.what = hole.problem.text();
     return hole;
 }
 
@@ -142,7 +144,8 @@ Result<bool> GroupsWalk::next(FileWindow& window) {
     }
     if (outcome == GroupOutcome::damaged) {
         if (std::optional<Hole> hole = hole_at(seen, later)) {
-            hole->what += why;
+            hole->problem.description += why;
+            hole->what = hole->problem.text();
             step_over(std::move(*hole), later);
             return false;
         }

@@ -99,10 +99,11 @@ Result<void> Recovery::look() {
         all_.push_back(std::move(file));
     }
     if (all_.empty())
-        return error(Errc::damaged, options_.dir + ": identity without a log: there is no segment",
-                     "if init was interrupted and this member never ran, remove its data directory and run "
-                     "init again; "
-                     "else put the directory back, or: raftctl member replace NAME --local");
+        return error_in_file(
+            Errc::damaged, {options_.dir, {}, "identity without a log: there is no segment"},
+            "if init was interrupted and this member never ran, remove its data directory and run "
+            "init again; "
+            "else put the directory back, or: raftctl member replace NAME --local");
     std::sort(all_.begin(), all_.end(), [](const FileFound& a, const FileFound& b) { return a.id < b.id; });
     found_.next_segment_id = all_.back().id + 1;
     for (const FileFound& file : all_) TRY_VOID(settle_file(files_, file.path));
@@ -252,9 +253,9 @@ bool Recovery::holds_base() const {
 Result<RecoveredFiles> Recovery::begin_again() {
     into_.report.began_again = true;
     if (repair_ == Repair::no)
-        return error(Errc::conflict,
-                     options_.dir + ": a snapshot was being installed here when the member ended",
-                     "start the member once: it finishes that by itself");
+        return error_in_file(Errc::conflict,
+                             {options_.dir, {}, "a snapshot was being installed here when the member ended"},
+                             "start the member once: it finishes that by itself");
     const SegmentKey key{found_.next_segment_id,
                          salt_after(found_.segments.back().key.salt, found_.next_segment_id)};
     const std::string path = segment_path(options_.dir, key.id);
@@ -266,13 +267,13 @@ Result<RecoveredFiles> Recovery::begin_again() {
     std::vector<std::byte> block(kBlockBytes);
     std::memcpy(block.data(), &header, sizeof header);
     OpenFile file(files_, path, io::OpenMode::create_new);
-    if (!file) return io_error(path, "make", file.error());
+    if (!file) return segment_create_error(path, file.error());
     io::FileResult done = files_.fill_zeros(file.id(), 0, bytes);
     if (done.error == 0) done = files_.sync(file.id());  // a good header vouches for the size and the seal
     if (done.error == 0) done = files_.write(file.id(), 0, block);
     if (done.error == 0) done = files_.sync(file.id());
     if (done.error == 0) done = files_.sync_dir(options_.dir);
-    if (done.error != 0) return io_error(path, "make", done.error);
+    if (done.error != 0) return segment_create_error(path, done.error);
     Recovered again;
     again.report = into_.report;
     into_ = std::move(again);
@@ -366,9 +367,9 @@ Result<void> Recovery::check_base() const {
                           "the log begins behind entry " + std::to_string(raw(first.index)) +
                               ", but what lies before ends at " + std::to_string(raw(options_.base.index)));
     if (first.index == options_.base.index && first != options_.base)
-        return error(Errc::conflict,
-                     path + ": the log doesn't begin with this directory's genesis or snapshot",
-                     "put the right directory back");
+        return error_in_file(Errc::conflict,
+                             {path, {}, "the log doesn't begin with this directory's genesis or snapshot"},
+                             "put the right directory back");
     return {};
 }
 

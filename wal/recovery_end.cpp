@@ -38,7 +38,7 @@ Result<std::string> check_durable_end(const Options& options, bool has_base, boo
                                 "; the end of the log is corrupt, or an older copy was put back");
     lost.hint = kLostEndHint;
     if (!options.can_lose_end) return lost;
-    if (!has_snapshot_end) return error(Errc::not_found, lost.what);
+    if (!has_snapshot_end) return wrap_error(lost, Errc::not_found, lost.what);
     return lost.what;
 }
 

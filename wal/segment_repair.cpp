@@ -288,7 +288,10 @@ Result<void> RepairJob::seal(io::Files& files) {
     std::memcpy(block.data(), &seal, sizeof seal);
     TRY_VOID(put(files, kSealAt, block));
     holes = std::move(found.holes);
-    for (Hole& other : holes) other.what.replace(0, fresh().size(), path());
+    for (Hole& other : holes) {
+        other.problem.path = path();
+        other.what = other.problem.text();
+    }
     return {};
 }
 

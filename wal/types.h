@@ -9,6 +9,7 @@
 
 #include "base/durable_end.h"
 #include "base/instant.h"
+#include "base/result.h"
 #include "base/types.h"
 
 namespace raftd::wal {
@@ -58,6 +59,7 @@ struct Hole {
     HardState hard;                       // that one
     bool at_start = false;                // found by open(): not all is known of the entries there
     std::string what;                     // file, offset and what is wrong there
+    FileProblem problem{};                // the parts of `what`
     /// Else only those of the first and the last one's neighbours are.
     bool terms_known() const { return from.term == to.term || to.index == from.index + 1; }
 };

@@ -10,14 +10,11 @@
 #include "client/asio_runner.h"
 #include "io/asio/resolver.h"
 #include "io/network.h"
+#include "proto/errors.h"
 #include "view/diagnosis.h"
 
 namespace raftd::cli {
 namespace {
-
-static_assert(kNobodyListens == io::text_of(io::CloseReason::refused));
-static_assert(kUnresolved == io::text_of(io::CloseReason::unresolved));
-static_assert(kNoTls == io::text_of(io::CloseReason::no_tls));
 
 constexpr Duration kUnansweredTime = milliseconds(500), kHungTimeout = milliseconds(250);
 constexpr Duration kFirstTry = seconds(1), kHungFor = seconds(10);
@@ -26,8 +23,8 @@ std::optional<Error> denial;  // the last one
 /// A member that let a whole time-out pass, and what was said of it. A command with many questions waits that
 /// long once. One that goes on looking tries again: a member far away may need more than kHungTimeout.
 struct Hung {
-    explicit Hung(std::string what) : failure(std::move(what)) {}
-    std::string failure;
+    explicit Hung(Error why) : failure(std::move(why)) {}
+    Error failure;
     Deadline forgotten{kHungFor};
 };
 std::map<std::string, Hung> hung;  // by endpoint
@@ -45,16 +42,18 @@ client::Client client_of(const std::vector<std::string>& endpoints, std::optiona
 
 void remember_denial(const pb::Answer& answer) {
     const pb::Error& why = answer.error();
-    if (static_cast<Errc>(why.code()) == Errc::denied) denial = error(Errc::denied, why.what(), why.hint());
+    if (static_cast<Errc>(why.code()) == Errc::denied) denial = raftd::error_of(why);
 }
 
 /// Describes a request that timed out. Names the lookup as the cause if the endpoint was never resolved.
-std::string timeout_text(const std::string& endpoint, const std::string& failure, Duration timeout) {
+Error timeout_error(const std::string& endpoint, const std::string& failure, Duration timeout) {
     if (io::asio::Address address; io::asio::parse_address(endpoint, address) && !address.local)
         if (const auto found = io::asio::last_resolution(address);
             found.addresses.empty() && !found.error.empty())
-            return std::string(kUnresolved) + ": " + found.error;
-    return failure + " within " + text_of_duration(timeout);
+            return error(Errc::unavailable, Reason::name_unresolved,
+                         std::string(io::text_of(io::CloseReason::unresolved)) + ": " + found.error);
+    return error(Errc::unavailable, Reason::response_timeout,
+                 failure + " within " + text_of_duration(timeout));
 }
 
 MemberAnswer told_by(const std::string& endpoint, client::Reply reply, Duration timeout) {
@@ -67,17 +66,21 @@ MemberAnswer told_by(const std::string& endpoint, client::Reply reply, Duration 
     told.rtt_ms = static_cast<double>(reply.rtt.ns) / 1e6;
     told.other_cluster = reply.code == Errc::conflict;
     told.denied = reply.code == Errc::denied;
-    if (!reply.late)
+    if (!reply.late) {
         hung.erase(endpoint);
-    else if (interrupted())
+        told.reason = reply.reason;
+    } else if (interrupted()) {
         told.failure = "interrupted";
-    else
-        told.failure =
-            hung.try_emplace(endpoint, timeout_text(endpoint, told.failure, timeout)).first->second.failure;
+    } else {
+        const Error& first =
+            hung.try_emplace(endpoint, timeout_error(endpoint, told.failure, timeout)).first->second.failure;
+        told.failure = first.what;
+        told.reason = first.reason;
+    }
     record_endpoint_result(endpoint, told.answer ? "ok" : told.failure);
     if (told.answer) remember_denial(*told.answer);
     if (reply.code == Errc::denied)
-        denial = error(Errc::denied, endpoint + " " + told.failure, way_in(told.failure));
+        denial = error(Errc::denied, told.reason, endpoint + " " + told.failure, way_in(told.reason));
     return told;
 }
 
@@ -125,7 +128,7 @@ Result<MemberCall> MemberCall::open(const std::string& endpoint, std::optional<C
     auto there = call.ask(request);
     if (there) return call;
     if (there.error().code != Errc::unavailable) return there.error();
-    return error(Errc::unreachable, there.error().what, "raftctl status");
+    return wrap_error(there.error(), Errc::unreachable, there.error().what, "raftctl status");
 }
 
 Result<pb::Answer> MemberCall::receive() {
@@ -134,7 +137,8 @@ Result<pb::Answer> MemberCall::receive() {
     MemberAnswer told = told_by(endpoint_, std::move(reply), timeout_);
     if (told.answer) return std::move(*told.answer);
     if (code == Errc::denied) return *denial;
-    return error(code, endpoint_ + (told.other_cluster ? " is of another cluster: " : ": ") + told.failure);
+    return error(code, told.reason,
+                 endpoint_ + (told.other_cluster ? " is of another cluster: " : ": ") + told.failure);
 }
 
 Result<std::string> first_to_answer(const std::vector<std::string>& endpoints,

@@ -56,14 +56,14 @@ Result<void> check_directory(const LocalMember& member, const conf::NodeSettings
     const auto text = conf::read_text(settings.data_dir + "/identity.toml");
     if (!text && !runs) return {};
     if (!text)
-        return error(
-            text.error().code, member.config_file() + ": data_dir: " + text.error().what,
+        return wrap_error(
+            text.error(), text.error().code, member.config_file() + ": data_dir: " + text.error().what,
             "correct data_dir there; if the data is lost: raftctl member replace " + member.spec.name);
     const auto identity = snapshot::parse_identity(*text);
     if (!identity) return {};  // the daemon says what is wrong with it
     for (const std::string& name : {settings.name, member.spec.name})
         if (auto own = snapshot::check_owner(*identity, settings.data_dir, cluster, name); !own)
-            return error(Errc::bad_input, own.error().what, own.error().hint);
+            return wrap_error(own.error(), Errc::bad_input, own.error().what, own.error().hint);
     return {};
 }
 

@@ -211,7 +211,7 @@ Result<std::string> render_file(const Context& context, const LocatedCluster& fo
                                 const pb::MemberList& list) {
     conf::ClusterSpec spec;
     const ClusterView view = found.spec ? ClusterView() : observe(found, context.timeout);
-    if (!found.spec && !view.id) return error(Errc::unavailable, closing_sentence(view));
+    if (!found.spec && !view.id) return error(Errc::unavailable, error_reason(view), closing_sentence(view));
     spec.name = found.spec ? found.spec->name : view.name;
     spec.id = found.spec ? found.spec->id : *view.id;
     spec.config_index = list.config_index();

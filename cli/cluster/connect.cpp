@@ -17,12 +17,13 @@ constexpr Duration kLookTimeout = seconds(1);
 /// A step that may change the outcome.
 std::string hint_for(const LocatedCluster& found, const Error& why) {
     const Errc code = why.code;
-    if (why.what.find("can't be resolved") != std::string::npos)
+    if (why.reason == Reason::name_unresolved)
         return "check the spelling of the name, and that this machine knows it: getent hosts NAME";
     if (code == Errc::conflict)
         return "compare the id in cluster.toml with that of the cluster at these addresses";
     if (code == Errc::denied)
-        return found.tls.empty() || lacks_tls(why.what) ? way_in(why.what) : "raftctl tls show";
+        return found.tls.empty() || why.reason == Reason::tls_unsupported ? way_in(why.reason)
+                                                                          : "raftctl tls show";
     if (code != Errc::unreachable) return {};
     if (const std::string step = next_step({}, found); !step.empty()) return step;  // they may run, and hang
     if (!found.folder.empty()) return "raftctl start";
@@ -66,7 +67,8 @@ Exit fail_with_cluster(const Context& context, const Connected& connected, Error
     if (error.code == Errc::unavailable && connected.needs == Needs::leader) {
         const ClusterView view = observe(connected.found, std::min(context.timeout, kLookTimeout));
         if (view.state == ClusterState::unavailable)
-            error.what = closing_sentence(view), error.hint = next_step(view, connected.found);
+            error = raftd::error(Errc::unavailable, Reason::no_leader, closing_sentence(view),
+                                 next_step(view, connected.found));
     }
     error.what = before + error.what;
     std::vector<Tried> tried;
@@ -74,7 +76,7 @@ Exit fail_with_cluster(const Context& context, const Connected& connected, Error
         tried.push_back({member.address, member.result});
     bool nobody = error.code == Errc::unavailable || error.code == Errc::unreachable;
     if (nobody && error.hint.empty()) error.hint = "raftctl why";
-    return fail(context, error, {}, tried);
+    return fail(context, error, tried);
 }
 
 Result<void> check_runs(const Connected& connected, const std::string& node) {

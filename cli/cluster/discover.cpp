@@ -84,8 +84,8 @@ Result<FoundPlace> find_above() {
         fs::path file = folder / kFileName;
         if (fs::exists(file, fault)) return FoundPlace{file, file.string()};
         if (fault == std::errc::permission_denied)
-            return error(Errc::denied, "can't look into " + folder.string() + ": " + fault.message(),
-                         "run it as the owner of that folder, or as root");
+            return os_error(Errc::denied, "can't look into " + folder.string(), EACCES,
+                            "run it as the owner of that folder, or as root");
         if (folder == folder.parent_path()) break;
     }
     return error(Errc::not_found, "no cluster: there is no cluster.toml in this folder or one above it",

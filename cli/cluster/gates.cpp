@@ -162,7 +162,7 @@ template <class Value>
 bool succeeds_or_warns(const Context& context, const LocalMember& member, const Result<Value>& result) {
     if (result) return true;
     note(context, "warning: " + gate_beside(member).spec.name + ": " + result.error().what);
-    if (!result.error().hint.empty()) note(context, "hint: " + result.error().hint);
+    if (!result.error().hint.empty()) note_hint(context, result.error().hint);
     return false;
 }
 

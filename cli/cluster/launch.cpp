@@ -26,20 +26,18 @@ namespace {
 
 constexpr const char* kConfigFlag = "--config";
 
-Error system_error(const std::string& doing) {
-    return error(Errc::io, "can't " + doing + ": " + std::strerror(errno));
-}
+Error system_error(const std::string& doing) { return os_error(Errc::io, "can't " + doing, errno); }
 
 /// Root runs a daemon as the owner of its folder: they decide by raftd.toml what it opens, and need its
 /// files.
 Error cant_run(const std::string& daemon, const LocalMember& member, const std::optional<User>& user,
                int number) {
     const std::string what = "can't run " + daemon;
-    if (!user) return error(Errc::io, what + ": " + std::strerror(number));
-    return error(Errc::io,
-                 what + " as " + user->name + ", who owns " + member.folder + ": " + std::strerror(number),
-                 user->reaches ? "install it where " + user->name + " may run it"
-                               : "they can't reach " + user->from.string() + ": move it, or give it to root");
+    if (!user) return os_error(Errc::io, what, number);
+    return os_error(Errc::io, what + " as " + user->name + ", who owns " + member.folder, number,
+                    user->reaches
+                        ? "install it where " + user->name + " may run it"
+                        : "they can't reach " + user->from.string() + ": move it, or give it to root");
 }
 
 /// The daemon's arguments and environment. If it runs as another user, it gets only root's variables for

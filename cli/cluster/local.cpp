@@ -251,8 +251,8 @@ Result<void> check_folders(const LocatedCluster& found, const std::vector<std::s
 Result<void> check_visible(const std::vector<LocalMember>& members) {
     for (const LocalMember& member : members)
         if (::eaccess(member.data_dir.c_str(), X_OK) != 0 && errno == EACCES)
-            return error(Errc::denied, "can't look into " + member.data_dir + ": " + std::strerror(EACCES),
-                         "run it as the owner of " + member.folder + ", or as root");
+            return os_error(Errc::denied, "can't look into " + member.data_dir, EACCES,
+                            "run it as the owner of " + member.folder + ", or as root");
     return {};
 }
 

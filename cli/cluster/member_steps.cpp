@@ -202,8 +202,8 @@ private:
     Result<bool> make_for_other(const conf::MemberSpec& member, const Error& why) const {
         const bool asked = !options_.make_folder.empty();
         if (!asked && !options_.plans)
-            return error(
-                why.code, why.what,
+            return wrap_error(
+                why, why.code, why.what,
                 "the same command with --make-folder DIR makes its folder: move it there, start it, and "
                 "give the command again");
         const fs::path folder =
@@ -221,8 +221,10 @@ private:
                                    member.name + "\" to its block in " + found_.file);
         }
         const std::string next = "there: raftctl start --wait ready; then here the same command again";
-        if (!asked) return error(why.code, why.what, "move " + folder.string() + " to " + host + "; " + next);
-        note(context_, "hint: " + next + ", without --make-folder");
+        if (!asked)
+            return wrap_error(why, why.code, why.what,
+                              "move " + folder.string() + " to " + host + "; " + next);
+        note_hint(context_, next + ", without --make-folder");
         return false;
     }
 
@@ -275,7 +277,7 @@ private:
                 if (info.id() == raw(member.id)) info.set_voter(!member.learner);
         if (auto updated = update_cluster_file(found_, list_, shown, edit_.put); !updated) {
             note(context_, "warning: the members changed, and " + updated.error().what);
-            note(context_, "hint: raftctl member apply --rebase writes cluster.toml as the cluster is");
+            note_hint(context_, "raftctl member apply --rebase writes cluster.toml as the cluster is");
         }
         list_ = now;
     }

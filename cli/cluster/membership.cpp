@@ -4,6 +4,7 @@
 #include <optional>
 
 #include "cli/text/deadline.h"
+#include "proto/errors.h"
 #include "view/diagnosis.h"
 
 namespace raftd::cli {
@@ -94,14 +95,17 @@ Result<pb::Answer> ask_leader(const std::vector<std::string>& endpoints, const A
     const ClusterView view = look();
     if (trouble_of(view) == Errc::conflict) return error(Errc::conflict, closing_sentence(view), kCorrectId);
     if (view.state == ClusterState::unknown && view.led_by.empty())
-        return or_denial(error(Errc::unreachable, "no member of the cluster answered: " + answer.error().what,
-                               "raftctl start"));
-    if (view.leader == nullptr) return error(Errc::unavailable, closing_sentence(view), "raftctl why");
+        return or_denial(wrap_error(answer.error(), Errc::unreachable,
+                                    "no member of the cluster answered: " + answer.error().what,
+                                    "raftctl start"));
+    if (view.leader == nullptr)
+        return error(Errc::unavailable, error_reason(view), closing_sentence(view), "raftctl why");
     // The one that was asked hangs, and this one was elected meanwhile.
     answer = ask({view.leader->client});
     if (answer) return answer;
     if (interrupted()) return interrupted_change();
-    return error(answer.error().code, view.leader->name + ": " + answer.error().what, "raftctl status");
+    return wrap_error(answer.error(), answer.error().code, view.leader->name + ": " + answer.error().what,
+                      "raftctl status");
 }
 
 ClusterAccess access_to(const Context& context, const LocatedCluster& found) {
@@ -170,8 +174,7 @@ Result<pb::MemberList> change_members(const Context& context, const ClusterAcces
         if (!begun) {
             TRY(answer, cluster.ask(change_request(list, target)));
             if (answer.has_error()) {
-                Error why = error(static_cast<Errc>(answer.error().code()), answer.error().what(),
-                                  answer.error().hint());
+                Error why = raftd::error_of(answer.error());
                 if (why.code != Errc::conflict) return why;
                 // Perhaps it was done and only the answer was lost: the list shows that once it is settled.
                 conflict = {list.config_index(), std::move(why)};

@@ -65,7 +65,7 @@ Error no_such_member(const pb::MemberList& list, const std::string& name) {
     std::vector<std::string_view> known;
     for (const pb::MemberInfo& member : list.members()) known.push_back(member.name());
     auto near = conf::nearest(name, known);
-    return error(Errc::not_found, "no member is called `" + name + "`",
+    return error(Errc::not_found, Reason::unknown_member, "no member is called `" + name + "`",
                  near ? "did you mean " + std::string(*near) + "?" : "raftctl member list shows the members");
 }
 

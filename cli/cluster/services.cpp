@@ -162,8 +162,8 @@ void say_enabled(const Context& context, const LocalMember& member) {
     if (!service || !*service || (*service)->process != 0) return;
     const auto said = systemctl((*service)->of_user, {"is-enabled", (*service)->name});
     if (said && said->text.starts_with("enabled"))
-        note(context, std::string("hint: systemctl ") + ((*service)->of_user ? "--user " : "") + "disable " +
-                          shell_word((*service)->name));
+        note_hint(context, std::string("systemctl ") + ((*service)->of_user ? "--user " : "") + "disable " +
+                               shell_word((*service)->name));
 }
 
 void say_by_hand(const Context& context, const LocalMember& member, const std::vector<LocalMember>& others,
@@ -182,7 +182,7 @@ void say_by_hand(const Context& context, const LocalMember& member, const std::v
     }
     if (!own && first.empty()) return;
     note(context, member.spec.name + " runs without a unit for now");
-    note(context, "hint: " + first + "raftctl restart " + member.spec.name);
+    note_hint(context, first + "raftctl restart " + member.spec.name);
 }
 
 ServiceState state_of(const Service& service) {

@@ -31,10 +31,9 @@ Result<std::vector<Stopping>> running_targets(const std::vector<LocalMember>& me
         TRY(service, service_of(member));
         if (!service && process > 0 && ::kill(process, 0) != 0 &&
             errno == EPERM)  // before the first one is stopped
-            return error(Errc::denied,
-                         "can't signal " + member.spec.name + " (pid " + std::to_string(process) +
-                             "): " + std::strerror(EPERM),
-                         "stop it as the user that runs it");
+            return os_error(Errc::denied,
+                            "can't signal " + member.spec.name + " (pid " + std::to_string(process) + ")",
+                            EPERM, "stop it as the user that runs it");
         const bool comes_back = service && service->restarts;  // after a crash, in a moment
         if (process > 0 || comes_back) targets.push_back({member, process, service});
     }
@@ -57,8 +56,10 @@ Result<void> signal_all(const Context& context, std::vector<Stopping>& targets, 
             continue;
         }
         if (::kill(target.process, number) != 0 && errno != ESRCH)
-            return error(Errc::denied, "can't signal " + target.member.spec.name + " (pid " +
-                                           std::to_string(target.process) + "): " + std::strerror(errno));
+            return os_error(
+                Errc::denied,
+                "can't signal " + target.member.spec.name + " (pid " + std::to_string(target.process) + ")",
+                errno);
         ::kill(target.process, SIGCONT);  // a paused one (SIGSTOP) wouldn't react
     }
     return {};
@@ -85,7 +86,7 @@ Result<void> wait_ended(const Context& context, std::vector<Stopping>& targets) 
             std::string names;
             for (const Stopping& target : targets)
                 if (!target.ended) names += (names.empty() ? "" : ", ") + target.member.spec.name;
-            return error(Errc::unavailable,
+            return error(Errc::unavailable, Reason::stop_timeout,
                          names + " didn't stop within " + text_of_duration(context.timeout),
                          "raftctl stop --kill ends it at once; nothing acknowledged is lost");
         }

@@ -52,13 +52,12 @@ ClusterView observe(const LocatedCluster& found, const AskStatus& ask) {
     ClusterView view = view_of(answers, found.spec);
     // A leader that was elected just now knows in a moment how far the log is committed.
     Deadline deadline(kNewTermMax);
-    while (view.refused == "new_term" && !deadline.over() && pause_for(kNewTermPause)) {
+    while (view.refusal() == Reason::new_term && !deadline.over() && pause_for(kNewTermPause)) {
         std::vector<std::string> endpoints;
         for (const MemberAnswer& answer : answers) endpoints.push_back(answer.endpoint);
         answers = ask(endpoints);
         view = view_of(answers, found.spec);
     }
-    if (view.state == ClusterState::unavailable) record_no_leader(closing_sentence(view));
     return view;
 }
 
@@ -105,9 +104,10 @@ std::string impairment_of(const ClusterView& view, const MemberView& member) {
     if (!member.status) return {};
     for (const std::string& text : member.status->alarms()) {
         const Alarm* alarm = find_alarm(text);
-        if (alarm == nullptr || (alarm->word.starts_with("disk_full") && view.refused == "disk_full"))
+        if (alarm == nullptr || (alarm->kind == AlarmKind::disk_full && view.refusal() == Reason::disk_full))
             continue;
-        if (alarm->cant_write != nullptr || alarm->word == "damaged" || alarm->word == "chain_mismatch")
+        if (alarm->cant_write != nullptr || alarm->kind == AlarmKind::damaged ||
+            alarm->kind == AlarmKind::chain_mismatch)
             return member.name + " " + alarm->what;
     }
     return {};
@@ -146,35 +146,43 @@ Errc trouble_of(const ClusterView& view) {
     return Errc::failed;
 }
 
-std::string next_step(const ClusterView& view, const LocatedCluster& found) {
+Reason error_reason(const ClusterView& view) {
+    return view.state == ClusterState::unavailable ? Reason::no_leader : Reason::none;
+}
+
+NextStep choose_next_step(const ClusterView& view, const LocatedCluster& found) {
     if (trouble_of(view) == Errc::denied)
-        return way_in(std::ranges::find_if(view.members, &MemberView::denied)->failure);
-    if (trouble_of(view) == Errc::conflict) return kCorrectId;
-    if (!found.spec || (view.state == ClusterState::healthy && !has_alarms(view))) return "";
+        return {way_in(std::ranges::find_if(view.members, &MemberView::denied)->reason)};
+    if (trouble_of(view) == Errc::conflict) return {kCorrectId};
+    if (!found.spec || (view.state == ClusterState::healthy && !has_alarms(view))) return {};
     auto local = local_members(found, {});
-    if (!local) return "";
+    if (!local) return {};
     std::string names;
     size_t down = 0;
     for (const LocalMember& member : *local) {
         const bool belongs = view.leader == nullptr || view.find(member.spec.name) != nullptr;
         if (!belongs || running_process(member) != 0) continue;
         std::error_code fault;
-        if (!std::filesystem::exists(member.data_dir + "/identity.toml", fault)) return "raftctl why";
+        if (!std::filesystem::exists(member.data_dir + "/identity.toml", fault)) return {"raftctl why"};
         names += " " + member.spec.name, ++down;
     }
     for (const GatewayView* gateway : failed_gateways(view))
         if (std::ranges::any_of(*local,
                                 [&](const LocalMember& one) { return one.spec.name == gateway->member; }))
             names += " " + gateway->member, ++down;
-    if (down == 0) return "raftctl why";
-    return down == found.spec->members.size() ? "raftctl start" : "raftctl start" + names;
+    if (down == 0) return {"raftctl why"};
+    return {down == found.spec->members.size() ? "raftctl start" : "raftctl start" + names, true};
+}
+
+std::string next_step(const ClusterView& view, const LocatedCluster& found) {
+    return choose_next_step(view, found).hint;
 }
 
 Error unknown_member(const ClusterView& view, const std::string& node) {
     std::vector<std::string_view> names;
     for (const MemberView& member : view.members) names.push_back(member.name);
     auto near = conf::nearest(node, names);
-    return error(Errc::not_found, "no member is called `" + node + "`",
+    return error(Errc::not_found, Reason::unknown_member, "no member is called `" + node + "`",
                  near ? "did you mean " + std::string(*near) + "?" : "raftctl status lists the members");
 }
 

@@ -38,9 +38,16 @@ std::string restart_obstacle(const ClusterView& view, uint64_t id, bool can_paus
 
 /// What the state is as an error; ok: healthy.
 Errc trouble_of(const ClusterView& view);
+/// Returns Reason::no_leader if members respond but none is the leader, and otherwise Reason::none.
+Reason error_reason(const ClusterView& view);
 
-/// The command that helps: it starts what is down on this machine, or else names the cause. Empty: all is
-/// well.
+struct NextStep {
+    std::string hint{};             // empty if the cluster needs no attention
+    bool is_start_command = false;  // `hint` is a command that starts local members
+};
+/// Returns the command that starts the local members that are down, or else a hint that leads to the cause.
+NextStep choose_next_step(const ClusterView& view, const LocatedCluster& found);
+/// Returns the hint of choose_next_step().
 std::string next_step(const ClusterView& view, const LocatedCluster& found);
 
 /// The error for a name that no member has, with the nearest one.

@@ -226,8 +226,7 @@ private:
         if (stop() || input_error_ || given_up_) return;
         if (path == "-") return take_input(STDIN_FILENO, "the input");
         int file = ::open(path.c_str(), O_RDONLY | O_CLOEXEC);
-        if (file < 0)
-            return bad_input(error(Errc::bad_input, "can't read " + path + ": " + std::strerror(errno)));
+        if (file < 0) return bad_input(os_error(Errc::bad_input, "can't read " + path, errno));
         take_input(file, path);
         ::close(file);
     }
@@ -245,8 +244,7 @@ private:
             if (!ready) continue;
             ssize_t count = ::read(input, buffer.data(), buffer.size());
             if (count < 0 && (errno == EINTR || errno == EAGAIN)) continue;
-            if (count < 0)
-                return bad_input(error(Errc::bad_input, "can't read " + name + ": " + std::strerror(errno)));
+            if (count < 0) return bad_input(os_error(Errc::bad_input, "can't read " + name, errno));
             taken_bytes_ += static_cast<uint64_t>(count);
             records.clear();
             Result<void> cut =
@@ -361,10 +359,10 @@ private:
         bool lines =
             options_.records.empty() && options_.files.size() == 1 && options_.framing == Framing::lines;
         if (!options_.producer.empty())
-            note(context_, "hint: " + again(true));
+            note_hint(context_, again(true));
         else if (lines)
-            note(context_, "hint: tail -n +" + std::to_string(committed_ + 1) + " " +
-                               shell_word(options_.files[0]) + " | raftctl append");
+            note_hint(context_, "tail -n +" + std::to_string(committed_ + 1) + " " +
+                                    shell_word(options_.files[0]) + " | raftctl append");
     }
 
     /// The line as it was typed, with or without --resume: for the same input once more.

@@ -96,8 +96,8 @@ Exit resolve(const Context& context, const std::string& what) {
             list.add(json);
         if (context.output == Output::text && found->fate == Resolution::Fate::open &&
             sequence == wanted->last)
-            note(context, "hint: raftctl append --producer " + shell_word(found->producer.name) +
-                              " --resume, with the same input, settles it");
+            note_hint(context, "raftctl append --producer " + shell_word(found->producer.name) +
+                                   " --resume, with the same input, settles it");
     }
     if (!one && context.output == Output::json) print_json(Json::object().add("batches", list));
     return finish_output(context, exit);

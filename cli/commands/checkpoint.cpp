@@ -36,8 +36,7 @@ struct Closer {
 using File = std::unique_ptr<std::FILE, Closer>;
 
 Error file_error(const std::string& path, const char* what) {
-    return error(errno == ENOENT ? Errc::not_found : Errc::io,
-                 path + ": " + what + ": " + std::strerror(errno));
+    return os_error(errno == ENOENT ? Errc::not_found : Errc::io, path + ": " + what, errno);
 }
 
 Error interrupted_error() { return error(Errc::failed, "interrupted"); }
@@ -47,8 +46,9 @@ Result<File> copy_of_input() {
     const char* named = std::getenv("TMPDIR");
     const std::string folder = named == nullptr || *named == '\0' ? "/tmp" : named;
     auto no_copy = [&folder] {
-        return error(Errc::io, "standard input can't be copied to " + folder + ": " + std::strerror(errno),
-                     "TMPDIR names another folder for the copy; a file that is given by its name needs none");
+        return os_error(
+            Errc::io, "standard input can't be copied to " + folder, errno,
+            "TMPDIR names another folder for the copy; a file that is given by its name needs none");
     };
     std::string name = folder + "/raftctl-XXXXXX";
     const int descriptor = ::mkostemp(name.data(), O_CLOEXEC);

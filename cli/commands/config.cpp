@@ -119,7 +119,7 @@ void print_problems(const Context& context, const std::vector<conf::Problem>& pr
             Context loud = context;
             loud.quiet = false;
             note(loud, problem.where + ": " + problem.what);
-            if (!problem.hint.empty()) note(loud, "hint: " + problem.hint);
+            if (!problem.hint.empty()) note_hint(loud, problem.hint);
         }
         return;
     }

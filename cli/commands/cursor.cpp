@@ -113,12 +113,12 @@ Exit cursor_set(const Context& context, const CursorOptions& options) {
         if (const auto log = connected->client.retention())
             return fail_with_cluster(
                 context, *connected,
-                error(Errc::not_found, done.error().what,
-                      "raftctl cursor set " + shell_word(cursor.name) + " " +
-                          std::to_string(raw(std::clamp(cursor.lsn, log->first, log->last + 1))) +
-                          (!options.hold_max.empty() ? " --hold-max " + shell_word(options.hold_max)
-                           : options.hold            ? " --hold"
-                                                     : "")));
+                wrap_error(done.error(), Errc::not_found, done.error().what,
+                           "raftctl cursor set " + shell_word(cursor.name) + " " +
+                               std::to_string(raw(std::clamp(cursor.lsn, log->first, log->last + 1))) +
+                               (!options.hold_max.empty() ? " --hold-max " + shell_word(options.hold_max)
+                                : options.hold            ? " --hold"
+                                                          : "")));
     if (!done) return fail_with_cluster(context, *connected, done.error());
     if (context.output != Output::text)
         print_json(Json::object().add("name", cursor.name).add("lsn", options.lsn));

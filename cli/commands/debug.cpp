@@ -7,6 +7,7 @@
 #include "cli/cluster/view.h"
 #include "cli/files/files.h"
 #include "cli/text/flags.h"
+#include "proto/errors.h"
 #include "wal/dump.h"
 #include "wal/format.h"
 
@@ -80,10 +81,10 @@ Exit debug_dump(const Context& context, const DebugDumpOptions& options) {
             context,
             or_denial(error(Errc::unreachable, options.node + " (" + *address + "): " + answer.failure,
                             "raftctl status")),
-            {}, {{*address, answer.failure}});
+            {{*address, answer.failure}});
     if (!answer.answer->has_dump())
-        return fail(context,
-                    or_denial(error(Errc::failed, options.node + ": " + answer.answer->error().what())));
+        return fail(context, or_denial(wrap_error(raftd::error_of(answer.answer->error()), Errc::failed,
+                                                  options.node + ": " + answer.answer->error().what())));
     std::string text = answer.answer->dump().text();
     if (context.output == Output::text)
         write_text(text + (text.ends_with("\n") ? "" : "\n"));

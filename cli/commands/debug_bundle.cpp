@@ -45,14 +45,13 @@ public:
         if (failed_ == EEXIST)
             return error(Errc::conflict, path_ + " exists already",
                          "raftctl debug bundle " + shell_word(folder_in(path_) + "-2.tar"));
-        return error(Errc::io, "can't make " + path_ + ": " + std::strerror(failed_));
+        return os_error(Errc::io, "can't make " + path_, failed_);
     }
     Result<void> add(ByteView bytes) {
         const io::FileResult done = files_.write(file_, at_, bytes);
         at_ += done.bytes;
         if (done.error == 0 && done.bytes == bytes.size()) return {};
-        return error(Errc::io,
-                     "can't write " + path_ + ": " + std::strerror(done.error != 0 ? done.error : ENOSPC));
+        return os_error(Errc::io, "can't write " + path_, done.error != 0 ? done.error : ENOSPC);
     }
     uint64_t bytes() const { return at_; }
     void keep() { kept_ = true; }
@@ -167,8 +166,8 @@ void print(const Context& context, const std::string& path, uint64_t bytes, cons
     }
     write_summary(context, table_text(rows, "lr") + path + ": " + counted(bundle.parts().size(), "file") +
                                ", " + text_of_bytes(bytes) + "\n");
-    note(context, "hint: names and addresses are in it, records and keys aren't: tar xOf " +
-                      shell_word(path) + " | less");
+    note_hint(context, "names and addresses are in it, records and keys aren't: tar xOf " + shell_word(path) +
+                           " | less");
 }
 
 Exit debug_bundle(const Context& context, const DebugBundleOptions& options) {

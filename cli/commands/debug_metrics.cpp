@@ -29,7 +29,7 @@ Exit debug_metrics(const Context& context, const DebugMetricsOptions& options) {
         return fail(context,
                     error(Errc::unreachable, "no endpoint answered, and no cluster.toml names the members",
                           "raftctl --cluster PATH debug metrics"),
-                    {}, view.tried);
+                    view.tried);
     const auto named = [&](const MemberView& member) { return member.name == options.node; };
     if (!options.node.empty() && std::none_of(view.members.begin(), view.members.end(), named))
         return fail(context, unknown_member(view, options.node));

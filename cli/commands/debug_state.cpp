@@ -29,11 +29,11 @@ Result<StoredState> read_state(const std::string& data_dir) {
     if (!store) {
         if (store.error().code == Errc::not_found)
             return error(Errc::not_found, data_dir + " holds no replicated state", again);
-        return error(store.error().code, store.error().what, again);
+        return wrap_error(store.error(), store.error().code, store.error().what, again);
     }
     auto found = read_stored(**store);
     if (found) return found;
-    return error(found.error().code, data_dir + "/state: " + found.error().what, again);
+    return wrap_error(found.error(), found.error().code, data_dir + "/state: " + found.error().what, again);
 }
 
 Json json_of(const StoredState& state) {

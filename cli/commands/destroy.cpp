@@ -188,7 +188,7 @@ Exit destroy(const Context& context, const Consent& consent) {
         std::string remove = "rm -r";
         for (const LocalMember& one : former) remove += " " + shell_word(one.folder);
         note(context, "what former members had is still there");
-        note(context, "hint: " + remove);
+        note_hint(context, remove);
     }
     return finish_output(context, Exit::done);
 }

@@ -140,6 +140,7 @@ void check_descriptors(const LocalMember& member, const conf::NodeSettings& sett
     const pid_t process = running_process(member);
     std::istringstream lines(process > 0 ? read_text("/proc/" + std::to_string(process) + "/limits") : "");
     for (std::string line; std::getline(lines, line);)
+        // lint: allow message-text. The kernel defines this label.
         if (line.starts_with("Max open files")) may = std::strtoull(line.c_str() + 14, nullptr, 10);
     const uint64_t wanted = settings.limits.connections_max + 256u;
     const std::string text = "may open " + (may == RLIM_INFINITY ? "any number of" : std::to_string(may)) +

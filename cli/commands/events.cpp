@@ -62,7 +62,8 @@ public:
     Result<void> check_names() const {
         for (const std::string& name : options_.nodes)
             if (!known_.empty() && !known_.contains(name))
-                return error(Errc::not_found, "no member is called `" + name + "`", "raftctl member list");
+                return error(Errc::not_found, Reason::unknown_member, "no member is called `" + name + "`",
+                             "raftctl member list");
         return {};
     }
 

@@ -115,7 +115,7 @@ Exit worsen(const Context& context, const FaultOptions& options) {
             context,
             or_denial(error(Errc::unreachable, options.node + " (" + *address + "): " + answer.failure,
                             "raftctl status")),
-            {}, {{*address, answer.failure}});
+            {{*address, answer.failure}});
     if (!answer.answer->has_faults()) return fail(context, error_of(answer.answer->error()));
     const pb::Faults& faults = answer.answer->faults();
     if (context.output != Output::text)

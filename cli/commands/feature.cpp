@@ -62,7 +62,7 @@ Exit feature_show(const Context& context) {
                 (member.level_max() == 0 ? "not connected" : "up to " + std::to_string(member.level_max())) +
                 "\n";
     write_out(text);
-    if (highest_of_all(*features) > features->level()) note(context, "hint: raftctl feature raise");
+    if (highest_of_all(*features) > features->level()) note_hint(context, "raftctl feature raise");
     return finish_output(context, Exit::done);
 }
 

@@ -123,14 +123,15 @@ void advise(const Context& context, const std::vector<FsckReport>& reports, bool
             alone |= find.weight == Weight::damaged && report.alone;
         }
     if (damaged && alone)
-        note(context, "hint: " + view::hint_of(*view::find_alarm("damaged"), name, true) +
-                          "; if only the end of the log is lost, raftctl recover --force-new-cluster " +
-                          name + " keeps the rest");
+        note_hint(context, view::hint_of(view::describe_alarm(AlarmKind::damaged), name, true) +
+                               "; if only the end of the log is lost, raftctl recover --force-new-cluster " +
+                               name + " keeps the rest");
     else if (damaged)
-        note(context, "hint: only the other members have intact copies: raftctl start " + name +
-                          " fetches them where it can; if it exits with 21, raftctl member replace " + name);
+        note_hint(context, "only the other members have intact copies: raftctl start " + name +
+                               " fetches them where it can; if it exits with 21, raftctl member replace " +
+                               name);
     if (repairable && !repair)
-        note(context, "hint: raftctl fsck --repair rebuilds what this directory has the data for");
+        note_hint(context, "raftctl fsck --repair rebuilds what this directory has the data for");
 }
 
 Exit fsck(const Context& context, const FsckOptions& options) {

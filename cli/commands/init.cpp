@@ -230,9 +230,9 @@ void print_made(const conf::ClusterSpec& spec, const std::string& folder) {
 void say_exposure(const Context& context, const conf::ClusterSpec& spec) {
     for (const conf::MemberSpec& member : spec.members)
         if (!conf::is_loopback(member.peer) || !conf::is_loopback(member.client))
-            return note(
+            return note_hint(
                 context,
-                "hint: members listen beyond this machine only with exposure = \"unencrypted\" under "
+                "members listen beyond this machine only with exposure = \"unencrypted\" under "
                 "[listen] in each raftd.toml: anyone who reaches their ports can then read and append");
 }
 
@@ -260,7 +260,7 @@ Exit init(const Context& context, const InitOptions& options) {
     std::vector<conf::MemberSpec> elsewhere = spec->members;
     std::erase_if(elsewhere, [](const auto& member) { return listen_fault(member.peer) != EADDRNOTAVAIL; });
     if (elsewhere.empty()) {
-        note(context, "hint: cd " + shell_word(options.folder) + " && raftctl start");
+        note_hint(context, "cd " + shell_word(options.folder) + " && raftctl start");
         return Exit::done;
     }
     for (const conf::MemberSpec& member : elsewhere)
@@ -272,7 +272,7 @@ Exit init(const Context& context, const InitOptions& options) {
         note(context, "raftctl needs a copy of " + tls.string() + " there too, except " +
                           (tls / "authority").string() + ": it signs certificates, and must stay here");
     }
-    note(context, "hint: in that folder on each machine: raftctl start --wait ready");
+    note_hint(context, "in that folder on each machine: raftctl start --wait ready");
     return Exit::done;
 }
 

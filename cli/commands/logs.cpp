@@ -50,8 +50,7 @@ public:
     /// The first time at least the last `count` lines. Errors: denied.
     Result<void> read(std::vector<LogEntry>& into, size_t count) {
         if (journal_) return read_journal(into, count);
-        if (::access(file_.c_str(), R_OK) != 0)
-            return error(Errc::denied, "can't read " + file_ + ": " + std::strerror(errno));
+        if (::access(file_.c_str(), R_OK) != 0) return os_error(Errc::denied, "can't read " + file_, errno);
         struct stat now {};
         if (::stat(file_.c_str(), &now) != 0 || !S_ISREG(now.st_mode)) return {};
         if (now.st_ino != inode_ || now.st_size < at_) {

@@ -82,8 +82,9 @@ Result<Wish> load(const Context& context, LocatedCluster located, const std::str
     if (rebase) return wish;  // whatever the file says of the members is replaced
     auto edit = edit_to(wish.list, wish.spec);
     if (!edit && wish.spec.config_index < wish.list.config_index())
-        return error(edit.error().code, wish.path + " is behind the cluster: " + edit.error().what,
-                     "raftctl member apply --rebase takes the cluster's members into the file");
+        return wrap_error(edit.error(), edit.error().code,
+                          wish.path + " is behind the cluster: " + edit.error().what,
+                          "raftctl member apply --rebase takes the cluster's members into the file");
     TRY(wanted, std::move(edit));
     wish.edit = std::move(wanted);
     add_gateway_changes(wish);
@@ -145,8 +146,7 @@ Exit member_diff(const Context& context, const MemberFileOptions& options) {
     print_plan(context, *plan);
     if (!plan->steps.refused().empty())
         note(context, "warning: it can't be applied: " + plan->steps.refused());
-    if (auto in_step = check_in_step(context, *wish); !in_step)
-        note(context, "hint: " + in_step.error().hint);
+    if (auto in_step = check_in_step(context, *wish); !in_step) note_hint(context, in_step.error().hint);
     const Exit exit = finish_output(context, Exit::done);
     return exit == Exit::done && !(wish->edit.empty() && wish->edit.gateway_changes.empty()) ? Exit::damaged
                                                                                              : exit;

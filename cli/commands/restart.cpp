@@ -35,7 +35,7 @@ Exit stop_and_start(const Context& context, const std::vector<LocalMember>& memb
         std::string names;
         for (const LocalMember& member : members) names += (names.empty() ? "" : " ") + member.spec.name;
         if (why.hint.empty()) why.hint = "raftctl start";
-        if (why.hint.starts_with("raftctl stop --kill"))  // it didn't stop in time
+        if (why.reason == Reason::stop_timeout)
             why.hint = "raftctl stop --kill " + names + " && raftctl start " + names;
         const Exit exit = fail(context, why);
         return interrupted() ? Exit::interrupted : exit;
@@ -76,12 +76,12 @@ Result<void> wait_until_dispensable(const Context& context, const LocatedCluster
 Exit restart_one(const Context& context, const LocatedCluster& found, const LocalMember& member) {
     const ClusterView before = observe(found, kRestartAskTimeout);
     if (before.state != ClusterState::healthy) {
-        const std::string step = next_step(before, found);
+        const NextStep step = choose_next_step(before, found);
         return fail(context, error(Errc::degraded,
                                    "not restarting " + member.spec.name + ": " + closing_sentence(before),
-                                   before.up() == 0                    ? "raftctl restart"
-                                   : step.starts_with("raftctl start") ? step + " && raftctl wait healthy"
-                                                                       : step));
+                                   before.up() == 0        ? "raftctl restart"
+                                   : step.is_start_command ? step.hint + " && raftctl wait healthy"
+                                                           : step.hint));
     }
     if (auto ready = wait_until_dispensable(context, found, member); !ready)
         return interrupted() ? Exit::interrupted : fail(context, ready.error());

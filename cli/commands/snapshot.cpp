@@ -45,7 +45,8 @@ Result<std::vector<Asked>> members_of(const Context& context, const LocatedClust
             members.push_back({member.name(), member.client(), {}, {}, nullptr});
     for (const std::string& name : names)
         if (std::none_of(members.begin(), members.end(), [&](const Asked& m) { return m.name == name; }))
-            return error(Errc::not_found, "no member is called `" + name + "`", "raftctl member list");
+            return error(Errc::not_found, Reason::unknown_member, "no member is called `" + name + "`",
+                         "raftctl member list");
     return members;
 }
 
@@ -238,8 +239,7 @@ Exit snapshot_list(const Context& context, const SnapshotListOptions& options) {
         if (snapshots.archives().empty()) note(context, snapshots.name() + " has no snapshot yet");
         return finish_output(context, Exit::done);
     }
-    return fail(context, or_denial(error(Errc::unreachable, "no member answered", "raftctl status")), {},
-                tried);
+    return fail(context, or_denial(error(Errc::unreachable, "no member answered", "raftctl status")), tried);
 }
 
 }  // namespace

@@ -163,7 +163,7 @@ Result<std::optional<RestoreUpto>> upto_of(const RestoreOptions& options) {
     if (options.to.empty()) return std::optional<RestoreUpto>();
     constexpr const char* kForms = "raftctl snapshot restore FILE DIR --to 5000, or --to @2026-11-20T10:00";
     const auto parsed = parse_place(options.to, 0);
-    if (!parsed) return error(parsed.error().code, parsed.error().what, kForms);
+    if (!parsed) return wrap_error(parsed.error(), parsed.error().code, parsed.error().what, kForms);
     const LogPosition& place = *parsed;
     if (place.kind == LogPosition::Kind::lsn)
         return std::optional(RestoreUpto{RestoreUpto::By::lsn, place.value});
@@ -278,10 +278,10 @@ std::optional<Exit> shown_and_refused(const Context& context, const Source& memb
         if (context.output != Output::text) print_json(facts_of(member).null("folder"));
         return finish_output(context, Exit::done);
     }
-    note(context,
-         "hint: compare the other survivors by raftctl recover --force-new-cluster DATA_DIR --dry-run: the "
-         "one "
-         "with the highest term, then the highest last entry, has the most");
+    note_hint(context,
+              "compare the other survivors by raftctl recover --force-new-cluster DATA_DIR --dry-run: the "
+              "one "
+              "with the highest term, then the highest last entry, has the most");
     return refused(context, LocatedCluster{}, {options.yes},
                    "make a new cluster from it, in " + folder + ", without what only the other members have");
 }
@@ -336,14 +336,14 @@ void print(const Context& context, const Source& source, const RestoredCluster& 
     const bool secured =
         !cluster.settings.tls.folder.empty() || (here && here->spec->id == source.dir.manifest.cluster_id &&
                                                  signing_of(here->folder, *here->spec) != Signing::nowhere);
-    std::string next = "hint: cd " + shell_word(cluster.folder) +
+    std::string next = "cd " + shell_word(cluster.folder) +
                        (secured ? " && raftctl tls init && raftctl start" : " && raftctl start");
     if (options.alone()) next += "; then raftctl member add for each further member";
     const auto& members = cluster.spec.members;
     if (std::ranges::any_of(members, [](const auto& member) { return member.data.empty(); }))
         next +=
             " --wait ready; do the same on the other machines, which must print the same genesis " + genesis;
-    note(context, next);
+    note_hint(context, next);
 }
 
 Result<void> check(const Context& context, io::Files& files, const Source& source) {

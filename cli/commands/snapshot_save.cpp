@@ -150,10 +150,10 @@ Exit snapshot_save(const Context& context, const SaveOptions& options) {
     OwnersFiles files(table);
     auto path = out ? Result<std::filesystem::path>(options.file) : file_behind(options.file);
     if (!path)
-        return fail(context, error(path.error().code, path.error().what,
-                                   path.error().code == Errc::bad_input
-                                       ? "raftctl snapshot save - writes to standard output"
-                                       : path.error().hint));
+        return fail(context, wrap_error(path.error(), path.error().code, path.error().what,
+                                        path.error().code == Errc::bad_input
+                                            ? "raftctl snapshot save - writes to standard output"
+                                            : path.error().hint));
     std::error_code fault;
     if (!out && std::filesystem::exists(*path, fault)) {
         if (!options.force)

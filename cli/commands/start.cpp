@@ -92,7 +92,7 @@ Result<Plan> make_plan(const Context& context, const StartOptions& options) {
     for (const AddressProblem& problem : find_address_problems(plan.found, plan.idle)) {
         if (problem.is_harmless) continue;
         note(context, "warning: " + problem.what);
-        note(context, "hint: " + problem.hint);
+        note_hint(context, problem.hint);
     }
     plan.daemon = std::move(daemon);
     return plan;
@@ -216,7 +216,8 @@ std::optional<Error> refusal_of(const Plan& plan, const ClusterView& view, const
 std::optional<Error> lasting_cause(const Plan& plan, const ClusterView& view,
                                    const std::vector<Launched>& launched) {
     // Members that run without certificates yet are waited for: they may be restarted one after the other.
-    if (Error denied = or_denial({}); denied.code == Errc::denied && !lacks_tls(denied.what)) {
+    if (Error denied = or_denial({});
+        denied.code == Errc::denied && denied.reason != Reason::tls_unsupported) {
         denied.what = "the members run, but can't be asked whether they are well: " + denied.what;
         return denied;
     }
@@ -224,7 +225,8 @@ std::optional<Error> lasting_cause(const Plan& plan, const ClusterView& view,
         if (auto refusal = refusal_of(plan, view, one)) return refusal;
     // A leader that can't write down whom it meets lets nobody in.
     if (view.leader != nullptr)
-        if (const Alarm* alarm = cant_write(*view.leader); alarm != nullptr && alarm->word == "log_removed")
+        if (const Alarm* alarm = cant_write(*view.leader);
+            alarm != nullptr && alarm->kind == AlarmKind::log_removed)
             return error(Errc::unavailable, closing_sentence(view), "raftctl why");
     for (const auto& [member, process] : plan.running)
         for (const MemberView& seen : view.members)
@@ -275,7 +277,7 @@ Result<ClusterView> wait_for(const Context& context, const Plan& plan, std::vect
         }
         if (deadline.over())
             return error(
-                Errc::unavailable,
+                Errc::unavailable, error_reason(view),
                 (needs_leader ? "no leader within " : "not ready within ") +
                     text_of_duration(context.timeout) + ": " + closing_sentence(view),
                 told && all_elsewhere(plan, view) ? "on their machines: raftctl start" : "raftctl why");

@@ -106,24 +106,22 @@ Exit show(const Context& context, const LocatedCluster& found, const StatusOptio
                                     "no endpoint answered: " + view.tried.front().endpoint + ": " +
                                         view.tried.front().result,
                                     "raftctl --cluster PATH status asks all members of a cluster.toml")),
-                    {}, view.tried);
+                    view.tried);
     if (context.output != Output::text) {
         print_json(json_of(view));
         return exit_for(view, options.check);
     }
     if (options.check && context.quiet && !options.watch) {  // a job that runs this speaks of trouble alone
         const Errc trouble = trouble_of(view);
-        return trouble == Errc::ok
-                   ? Exit::done
-                   : fail(context, error(trouble, closing_sentence(view), next_step(view, found)));
+        return trouble == Errc::ok ? Exit::done
+                                   : fail(context, error(trouble, error_reason(view), closing_sentence(view),
+                                                         next_step(view, found)));
     }
     const size_t width = terminal_columns();
     if (options.watch && width != 0) write_out("\x1b[H\x1b[2J");
     write_out(text_of(view, shows_color(context, STDOUT_FILENO), width == 0 ? SIZE_MAX : width));
-    if (std::string hint = next_step(view, found); !hint.empty() && !options.watch)
-        note(context, "hint: " + hint);
-    if (std::string hint = file_hint(found, view); !hint.empty() && !options.watch)
-        note(context, "hint: " + hint);
+    if (std::string hint = next_step(view, found); !hint.empty() && !options.watch) note_hint(context, hint);
+    if (std::string hint = file_hint(found, view); !hint.empty() && !options.watch) note_hint(context, hint);
     return exit_for(view, options.check);
 }
 

@@ -25,13 +25,13 @@ void say_cost(const Context& context, const LocatedCluster& found) {
         if (view.voters([](const MemberView& one) { return one.status && !cant_write(one); }).decide())
             return;
         note(context, "warning: too few of the running voters can accept appends: " + cant_write_text(view));
-        return note(context, "hint: raftctl why");
+        return note_hint(context, "raftctl why");
     }
     const size_t needed = up.needed() - up.counted;
     note(context, std::to_string(up.counted) + " of " + std::to_string(up.all) +
                       (up.counted == 1 ? " voters runs" : " voters run") + ": appends wait until " +
                       (needed == 1 ? "another one is" : std::to_string(needed) + " more are") + " started");
-    if (const std::string step = next_step(view, found); !step.empty()) note(context, "hint: " + step);
+    if (const std::string step = next_step(view, found); !step.empty()) note_hint(context, step);
 }
 
 /// Those named may have left the cluster, and cluster.toml; or that has their folder wrong.

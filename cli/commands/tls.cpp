@@ -57,7 +57,7 @@ std::vector<std::string> to_be_told(const LocatedCluster& found, const Written& 
 void say_reload(const Context& context, const std::vector<std::string>& processes) {
     if (processes.empty()) return;
     note(context, "running members keep the old ones until SIGHUP makes them read the new ones");
-    note(context, "hint: kill -HUP " + joined(processes, " "));
+    note_hint(context, "kill -HUP " + joined(processes, " "));
 }
 
 std::vector<std::string> members_elsewhere(const LocatedCluster& found) {
@@ -100,7 +100,7 @@ void report_init(const Context& context, const LocatedCluster& found, const Secu
     if (!restart) return say_reload(context, to_be_told(found, done.written));
     note(context,
          "members with and without certificates can't talk to each other: restart all of them at once");
-    note(context, "hint: raftctl stop && raftctl start");
+    note_hint(context, "raftctl stop && raftctl start");
 }
 
 /// For a member of another machine.
@@ -187,7 +187,7 @@ void show_table(const Context& context, const LocatedCluster& found,
         if (std::string advice = advice_for(one); std::find(said.begin(), said.end(), advice) == said.end())
             said.push_back(std::move(advice));
     }
-    for (const std::string& advice : said) note(context, "hint: " + advice);
+    for (const std::string& advice : said) note_hint(context, advice);
 }
 
 Exit tls_init(const Context& context, const TlsOptions& options) {

@@ -43,8 +43,8 @@ Exit tls_client(const Context& context, const TlsUserOptions& options) {
     }
     note(context, "made " + into + ": anyone with these files can act as " + options.user +
                       ", with the rights: " + text_of(options.rights));
-    note(context, "hint: raftctl --credentials " + shell_word(into) +
-                      (options.rights.read ? " status" : " append RECORD"));
+    note_hint(context, "raftctl --credentials " + shell_word(into) +
+                           (options.rights.read ? " status" : " append RECORD"));
     return Exit::done;
 }
 
@@ -100,14 +100,14 @@ Exit tls_gate(const Context& context, const TlsUserOptions& options) {
                       ", with the rights: " + text_of(gate.who.rights));
     if (member && (!conf::has_gateway(member->spec) ||
                    (conf::is_loopback(member->spec.http) && !options.hosts.empty())))
-        note(context, "hint: raftctl member set " + options.user + " --http 0.0.0.0:7301");
+        note_hint(context, "raftctl member set " + options.user + " --http 0.0.0.0:7301");
     else if (member)
         note(context, "a running gateway loads the certificate within a few seconds");
     else if (listed != nullptr)
         note(context, "move its files into tls/ of " + options.user + "'s folder on its machine");
     else
-        note(context,
-             "hint: raftgate --credentials " + shell_word(into) + " --cluster PATH --listen 0.0.0.0:7301");
+        note_hint(context,
+                  "raftgate --credentials " + shell_word(into) + " --cluster PATH --listen 0.0.0.0:7301");
     return Exit::done;
 }
 

@@ -39,7 +39,8 @@ public:
             members_.push_back({member.name, member.client, member.status ? "" : member.failure, {}, {}, {}});
             if (member.status) comparison_.end = std::max(comparison_.end, member.status->last_index());
             // It still has its files open, and would read them back.
-            if (const Alarm* alarm = cant_write(member); alarm != nullptr && alarm->word == "log_removed")
+            if (const Alarm* alarm = cant_write(member);
+                alarm != nullptr && alarm->kind == AlarmKind::log_removed)
                 comparison_.differences.push_back(
                     {"damage", member.name, "", 0, 0, "", "its data directory is gone"});
         }
@@ -277,7 +278,7 @@ Error failure_for(const Difference& first, bool alone) {
     const bool damage = std::string(first.kind) == "damage";
     return error(Errc::damaged,
                  (damage ? "damage in " : "members differ, first at ") + place_of(first) + ": " + first.what,
-                 damage ? hint_of(*find_alarm("damaged"), first.member, alone)
+                 damage ? hint_of(describe_alarm(AlarmKind::damaged), first.member, alone)
                         : "nothing is trimmed while members differ; compare the data directories before "
                           "anything else");
 }
@@ -324,7 +325,7 @@ Exit verify(const Context& context, const VerifyOptions& options) {
             tried.push_back({member.client, member.failure});
         return fail(context,
                     or_denial(error(Errc::unreachable, "no member of the cluster answered", "raftctl start")),
-                    {}, tried);
+                    tried);
     }
     if (const uint64_t last = verification.last_lsn(); last != 0 && options.from > last)
         return fail(context, error(Errc::not_found,

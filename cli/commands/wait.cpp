@@ -76,11 +76,11 @@ Exit wait(const Context& context, const WaitOptions& options) {
             const Errc code =
                 view.leader != nullptr && options.what != WaitFor::healthy ? Errc::unavailable : trouble;
             return fail(context,
-                        error(code,
+                        error(code, error_reason(view),
                               "still waiting after " + text_of_duration(context.timeout) + ": " +
                                   closing_sentence(view),
                               next_step(view, *found)),
-                        {}, view.tried);
+                        view.tried);
         }
         if (!follow_for(kWaitInterval)) return interrupted() ? Exit::interrupted : Exit::failed;
     }

@@ -83,10 +83,11 @@ void add_address_findings(const LocatedCluster& found, const ClusterView& view,
             return one.member == problem.member && one.cause == "member_silent";
         });
         for (Finding& one : findings) {
-            const bool is_about_member =
-                (one.hint + " ").find(" " + problem.member + " ") != std::string::npos;
-            if (one.hint.starts_with("raftctl restart") && (is_loopback || is_about_member))
+            const bool is_about_member = std::ranges::count(one.restarts, problem.member) != 0;
+            if (!one.restarts.empty() && (is_loopback || is_about_member)) {
+                one.restarts.clear();
                 one.hint = problem.hint;
+            }
         }
         causes.push_back({is_loopback ? "listens_on_loopback" : "address_unavailable", problem.member,
                           problem.what, problem.hint});
@@ -124,7 +125,7 @@ Exit why(const Context& context, const WhyOptions& options) {
         write_out(closing_line(view, color) + "\n");
         std::set<std::string> hints;
         for (const Finding& one : findings)
-            if (!one.hint.empty() && hints.insert(one.hint).second) note(context, "hint: " + one.hint);
+            if (!one.hint.empty() && hints.insert(one.hint).second) note_hint(context, one.hint);
     }
     return finish_output(context, exit_of(view, findings));
 }

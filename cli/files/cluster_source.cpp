@@ -122,9 +122,9 @@ Result<void> for_each_part(io::Files& files, const Source& source,
     for (Lsn next = source.dir.base.lsn_next;;) {
         Result<Slice> entries = walk.next(kReadBytes);
         if (!entries && entries.error().code == Errc::damaged && next > source.first_lsn)
-            return error(Errc::damaged, entries.error().what,
-                         "use another survivor, or add --to " + std::to_string(raw(next) - 1) +
-                             " to keep only the records before the corruption");
+            return wrap_error(entries.error(), Errc::damaged, entries.error().what,
+                              "use another survivor, or add --to " + std::to_string(raw(next) - 1) +
+                                  " to keep only the records before the corruption");
         if (!entries) return entries.error();
         if (entries->empty()) return {};
         TRY_VOID(take(entries->view()));

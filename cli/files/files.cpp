@@ -26,7 +26,7 @@ fs::path above(const fs::path& path) {
 
 Error cant(const char* verb, const fs::path& path, int number) {
     const bool denied = number == EACCES || number == EPERM;
-    return error(denied ? Errc::denied : Errc::io,
+    return error(denied ? Errc::denied : Errc::io, reason_of_errno(number),
                  std::string("can't ") + verb + " " + path.string() + ": " +
                      (number == ELOOP ? "it is a link" : std::strerror(number)),
                  denied && lent_rights().empty() ? "run it as a user who may write there" : "");

@@ -25,8 +25,8 @@ std::vector<ino_t> locked_folders;  // of this process
 
 Error refused(const char* verb, const fs::path& path) {
     const int number = errno;
-    return error(number == EACCES || number == EPERM ? Errc::denied : Errc::io,
-                 std::string("can't ") + verb + " " + path.string() + ": " + std::strerror(number));
+    return os_error(number == EACCES || number == EPERM ? Errc::denied : Errc::io,
+                    std::string("can't ") + verb + " " + path.string(), number);
 }
 
 struct stat about(int descriptor) {

@@ -2,7 +2,6 @@
 
 #include <algorithm>
 #include <cerrno>
-#include <charconv>
 #include <cstring>
 
 #include "base/uuid.h"
@@ -45,7 +44,7 @@ void fsck_names(FsckRun& run) {
     for (const std::string& name : run.tools.files.list(run.report.dir, failed)) {
         if (std::find(std::begin(kNames), std::end(kNames), name) != std::end(kNames)) continue;
         if (name.ends_with(".tmp"))
-            run.add(Weight::leftover, "files", name, "was being written when the process ended");
+            run.add_removable("files", name, "was being written when the process ended");
         else
             run.add(Weight::leftover, "files", name, "isn't a file of a data directory; it is left alone");
     }
@@ -81,21 +80,14 @@ Find& FsckRun::add(Weight weight, const char* part, std::string file, std::strin
 }
 
 Find& FsckRun::add(Weight weight, const char* part, const Error& error) {
-    std::string_view text = error.what;
-    if (text.starts_with(report.dir + "/")) text.remove_prefix(report.dir.size() + 1);
-    const size_t colon = text.find(": ");
-    std::string_view file = colon == std::string_view::npos ? "" : text.substr(0, colon);
-    std::optional<uint64_t> offset;
-    if (const size_t at = file.find(" at byte "); at != std::string_view::npos) {
-        uint64_t value = 0;
-        const std::string_view digits = file.substr(at + 9);
-        const auto parsed = std::from_chars(digits.data(), digits.data() + digits.size(), value);
-        if (parsed.ec == std::errc{} && parsed.ptr == digits.data() + digits.size()) offset = value;
-        file = file.substr(0, at);
-    }
-    const bool named = !file.empty() && file.find(' ') == std::string_view::npos;
-    return add(weight, part, named ? std::string(file) : std::string(),
-               std::string(named ? text.substr(colon + 2) : text), offset);
+    if (!error.file) return add(weight, part, std::string(), error.what);
+    std::string file = error.file->path;
+    if (file.starts_with(report.dir + "/")) file.erase(0, report.dir.size() + 1);
+    return add(weight, part, std::move(file), error.file->description, error.file->offset);
+}
+
+void FsckRun::add_removable(const char* part, std::string file, std::string what) {
+    add(Weight::leftover, part, std::move(file), std::move(what)).is_removable = true;
 }
 
 void FsckRun::remove(size_t first_find, const std::string& folder) {
@@ -105,7 +97,7 @@ void FsckRun::remove(size_t first_find, const std::string& folder) {
     bool removed = false;
     for (size_t i = first_find; i < report.finds.size(); ++i) {
         Find& find = report.finds[i];
-        if (find.weight != Weight::leftover || find.what.ends_with("left alone")) continue;
+        if (!find.is_removable) continue;
         const int failed = tools.files.remove(path(find.file)).error;
         if (failed != 0) {
             find.what += std::string("; can't be removed: ") + std::strerror(failed);

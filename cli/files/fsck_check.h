@@ -28,7 +28,8 @@ struct Find {
     std::string file;                // in the data directory
     std::optional<uint64_t> offset;  // in bytes
     std::string what;
-    std::string done;  // what --repair did about it; empty: nothing
+    std::string done;           // what --repair did about it; empty: nothing
+    bool is_removable = false;  // raftd wrote the file and no longer needs it, so --repair may delete it
 };
 
 struct FsckReport {

@@ -35,7 +35,7 @@ std::vector<SegmentLooked> look_at_segments(FsckRun& run) {
         const std::string file = "wal/" + name;
         const auto id = wal::segment_id_of(name);
         if (!id && (name.ends_with(".tmp") || name.ends_with(".repair") || name.ends_with(io::kUnfinished)))
-            run.add(Weight::leftover, "log", file, "was being written when the process ended");
+            run.add_removable("log", file, "was being written when the process ended");
         else if (!id)
             run.add(Weight::leftover, "log", file, "isn't a segment; it is left alone");
         if (!id || !run.tools.go_on(run.path(file))) continue;

@@ -20,9 +20,11 @@ struct FsckRun {
     std::string path(const std::string& name) const { return report.dir + "/" + name; }
     Find& add(Weight weight, const char* part, std::string file, std::string what,
               std::optional<uint64_t> offset = std::nullopt);
-    /// An error of a reader: "PATH at byte N: what".
+    /// Adds a finding for `error`. Takes the path and the offset from Error::file if it is set.
     Find& add(Weight weight, const char* part, const Error& error);
-    /// Removes leftovers for good; `finds`: of this part, from this one on.
+    /// Adds a leftover file that remove() may delete.
+    void add_removable(const char* part, std::string file, std::string what);
+    /// With --repair, deletes the removable files among the findings from index `first_find` on.
     void remove(size_t first_find, const std::string& folder);
 };
 

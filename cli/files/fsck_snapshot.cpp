@@ -44,7 +44,7 @@ void check_leftovers(FsckRun& run, const std::string& folder) {
     const size_t first = run.report.finds.size();
     if (!names) return void(run.add(Weight::damaged, "snapshot", names.error()));
     for (const std::string& name : *names)
-        run.add(Weight::leftover, "snapshot", "snapshot/" + name, "CURRENT doesn't lead to it");
+        run.add_removable("snapshot", "snapshot/" + name, "CURRENT doesn't lead to it");
     run.remove(first, folder);
     if (!incoming.empty())
         run.report.facts.emplace_back(

@@ -19,8 +19,7 @@ std::string folder_above(const fs::path& path) {
 }
 
 Error failure(const char* doing, const fs::path& path, int number) {
-    return error(Errc::io,
-                 std::string("can't ") + doing + " " + path.string() + ": " + std::strerror(number));
+    return os_error(Errc::io, std::string("can't ") + doing + " " + path.string(), number);
 }
 
 }  // namespace

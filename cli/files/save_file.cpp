@@ -31,7 +31,7 @@ void SaveFile::discard() {
 }
 
 Error SaveFile::io_error(const char* verb, const std::string& path, int number) const {
-    return error(Errc::io, std::string("can't ") + verb + " " + path + ": " + std::strerror(number));
+    return os_error(Errc::io, std::string("can't ") + verb + " " + path, number);
 }
 
 Error SaveFile::exists_already() const {

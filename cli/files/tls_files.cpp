@@ -167,7 +167,8 @@ Result<conf::Tokens> load_tokens(const fs::path& cluster_folder) {
     if (!text) return text.error();
     auto tokens = conf::parse_tokens(*text);
     if (!tokens)
-        return error(Errc::bad_input, file + ": " + tokens.error().what, "correct or remove that line");
+        return wrap_error(tokens.error(), Errc::bad_input, file + ": " + tokens.error().what,
+                          "correct or remove that line");
     return tokens;
 }
 

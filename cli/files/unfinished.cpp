@@ -10,7 +10,7 @@ namespace raftd::cli {
 namespace {
 
 Error io_error(const char* verb, const std::string& path, int number) {
-    return error(Errc::io, std::string("can't ") + verb + " " + path + ": " + std::strerror(number));
+    return os_error(Errc::io, std::string("can't ") + verb + " " + path, number);
 }
 
 }  // namespace

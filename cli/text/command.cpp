@@ -23,7 +23,6 @@ int output_error = 0;  // errno of the first failed write to standard output
 bool output_begun = false;
 std::string* kept_output = nullptr;  // of the PrintedText that lives
 std::vector<Tried> endpoint_results;
-std::string no_leader_summary;
 
 void on_interrupt(int signal) {
     interrupt_seen = signal;
@@ -87,6 +86,7 @@ bool shows_color(const Context& context, int fd) {
 namespace {
 /// Commands in a hint name the same cluster as the command line, so that they work when they are copied.
 std::string hint_for(const Context& context, const std::string& hint) {
+    // lint: allow message-text. Only shell syntax is matched.
     constexpr std::string_view kProgram = "raftctl ";
     if (context.cluster.empty() || hint.find("--cluster") != std::string::npos ||
         hint.find("cd ") != std::string::npos)
@@ -118,7 +118,7 @@ std::vector<Tried> add_recorded_results(std::vector<Tried> tried) {
 std::string (*denied_hint)() = [] { return std::string(); };
 
 Errc code_of(const Error& error) {
-    return error.what.ends_with(std::strerror(EACCES)) ? Errc::denied : error.code;
+    return error.reason == Reason::permission_denied ? Errc::denied : error.code;
 }
 
 void record_endpoint_result(const std::string& endpoint, std::string result) {
@@ -129,14 +129,11 @@ void record_endpoint_result(const std::string& endpoint, std::string result) {
         known->result = std::move(result);
 }
 
-void record_no_leader(std::string summary) { no_leader_summary = std::move(summary); }
-
-Exit fail(const Context& context, const Error& given, std::string_view word,
-          const std::vector<Tried>& tried) {
+Exit fail(const Context& context, const Error& given, const std::vector<Tried>& tried) {
     Error error = given;
     error.code = code_of(given);
     error.hint = hint_for(context, error.hint);
-    if (error.hint.empty() && error.what.ends_with(std::strerror(EACCES))) error.hint = denied_hint();
+    if (error.hint.empty() && error.reason == Reason::permission_denied) error.hint = denied_hint();
     Exit exit = exit_of(error.code);
     if (exit == Exit::failed && interrupted()) exit = Exit::interrupted;
     if (context.output == Output::text) {
@@ -146,16 +143,13 @@ Exit fail(const Context& context, const Error& given, std::string_view word,
         if (!error.hint.empty()) to_stderr("hint: " + shown_message(error.hint));
         return exit;
     }
-    if (word.empty() && error.code == Errc::unavailable && !no_leader_summary.empty() &&
-        error.what.find(no_leader_summary) != std::string::npos)
-        word = "no_leader";
     Json endpoints = Json::array();
     for (const Tried& one : add_recorded_results(tried))
         endpoints.add(Json::object()
                           .add("endpoint", one.endpoint)
                           .add("result", one.result.empty() ? "not asked" : one.result));
     print_json(Json::object().add("error", Json::object()
-                                               .add("code", word.empty() ? name_of(error.code) : word)
+                                               .add("code", cli_error_code(error))
                                                .add("message", error.what)
                                                .add("hint", if_any(error.hint))
                                                .add("exit", static_cast<int>(exit))
@@ -164,9 +158,10 @@ Exit fail(const Context& context, const Error& given, std::string_view word,
 }
 
 void note(const Context& context, std::string_view line) {
-    if (context.quiet) return;
-    to_stderr(
-        shown_message(line.starts_with("hint: ") ? hint_for(context, std::string(line)) : std::string(line)));
+    if (!context.quiet) to_stderr(shown_message(line));
+}
+void note_hint(const Context& context, const std::string& hint) {
+    note(context, "hint: " + hint_for(context, hint));
 }
 void progress(const Context& context, std::string_view line) {
     if (shows_progress(context)) to_stderr(shown_message(line), true);

@@ -45,17 +45,16 @@ bool shows_color(const Context& context, int fd);
 /// The error's code; `denied` for a file that this user may not use, whatever part of the program met it.
 Errc code_of(const Error& error);
 /// Prints `raftctl: what` and `hint: ...` (text), or the one error document on standard output (json, jsonl).
-/// Returns the exit code. `word` is the error's stable name where it is finer than its code ("no_leader").
-Exit fail(const Context& context, const Error& error, std::string_view word = {},
-          const std::vector<Tried>& tried = {});
+/// Returns the exit code.
+Exit fail(const Context& context, const Error& error, const std::vector<Tried>& tried = {});
 /// Records the latest result of contacting `endpoint`: "ok", or the reason for the failure. fail() adds the
 /// recorded results to those that its caller passes.
 void record_endpoint_result(const std::string& endpoint, std::string result);
-/// Records the summary of a cluster that has no leader. fail() gives the JSON code "no_leader" to an
-/// `unavailable` error whose message quotes this summary.
-void record_no_leader(std::string summary);
-/// A line on standard error unless -q; `hint:` and `warning:` belong to the text.
+/// A line on standard error unless -q; `warning:` belongs to the text.
 void note(const Context& context, std::string_view line);
+/// Prints `hint` with the prefix "hint: " as note() does. If --cluster was given, adds that flag to each
+/// raftctl command in the hint.
+void note_hint(const Context& context, const std::string& hint);
 /// How far long work is, if shows_progress(): a line that the next one replaces on a terminal.
 void progress(const Context& context, std::string_view line);
 /// A line on standard error with -v.

@@ -21,6 +21,7 @@ class HelpFormatter final : public CLI::Formatter {
     /// In the list of its parent, without its examples.
     std::string make_subcommand(const CLI::App* part) const override {
         std::string summary = part->get_description();
+        // lint: allow message-text. Only line breaks are matched.
         while (summary.ends_with('\n')) summary.pop_back();
         summary.erase(0, summary.rfind('\n') + 1);
         std::stringstream text;
@@ -109,6 +110,7 @@ std::string nearest_of(const std::string& word, const std::vector<std::string>& 
 std::string said_plainly(const CLI::ParseError& e) {
     static constexpr std::string_view kNoValue = ": 1 required ", kMissing = " missing",
                                       kExcludes = " excludes ", kOfFlag = "Could not convert: ";
+    // lint: allow message-text. These are CLI11's messages, and its exceptions have no fields.
     std::string what = e.what();
     if (what.starts_with(kOfFlag))
         return what.substr(kOfFlag.size(), what.find(" = ") - kOfFlag.size()) + " takes no value";
@@ -367,13 +369,15 @@ Exit Command::run(const Context& context, const std::vector<std::string>& words)
         const bool required = dynamic_cast<const CLI::RequiredError*>(&e) != nullptr;
         if ((required || dynamic_cast<const CLI::ExtrasError*>(&e) != nullptr) && !extras.empty()) {
             const Context given = context;  // its flags are among the options
-            return fail(given, wrong_word(words, without_mark(extras.front())), "usage");
+            Error wrong = wrong_word(words, without_mark(extras.front()));
+            wrong.reason = Reason::usage;
+            return fail(given, wrong);
         }
         std::string what = said_plainly(e);
         if (required && &command != this && !command.parts_.empty())
             what = "`" + command.help_.name + "` needs one of: " + listed(names_of(command.parts_));
         const std::string help = &command == this ? "raftctl help all" : command.path() + " --help";
-        return fail(context, error(Errc::bad_input, what, help), "usage");
+        return fail(context, error(Errc::bad_input, Reason::usage, what, help));
     }
     return chosen().work_(context);
 }

@@ -19,8 +19,7 @@ Result<uint64_t> bytes_of(const std::vector<std::string>& files) {
         }
         const bool there = ::access(file.c_str(), R_OK) == 0 && ::stat(file.c_str(), &facts) == 0;
         if (!there || S_ISDIR(facts.st_mode))
-            return error(Errc::bad_input,
-                         "can't read " + file + ": " + std::strerror(there ? EISDIR : errno));
+            return os_error(Errc::bad_input, "can't read " + file, there ? EISDIR : errno);
         known &= S_ISREG(facts.st_mode);
         bytes += static_cast<uint64_t>(facts.st_size);
     }
@@ -32,7 +31,7 @@ void mention_file(const Context& context, const std::vector<std::string>& record
         struct stat facts {};
         if (::stat(record.c_str(), &facts) != 0 || !S_ISREG(facts.st_mode)) continue;
         note(context, "the name " + record + " was appended, not what is in that file");
-        return note(context, "hint: raftctl append --file " + shell_word(record));
+        return note_hint(context, "raftctl append --file " + shell_word(record));
     }
 }
 

@@ -153,7 +153,7 @@ void Clients::add_alarms(std::vector<std::string>& alarms) const {
         const bool gate = std::ranges::any_of(  // of a member, which has an alarm for it
             context_.members, [&of = name](const auto& member) { return member.second.name == of; });
         if (!gate && shown.ends_s - now_s < kWarnedFor && is_remembered(name, shown))
-            alarms.push_back("client_certificate_ends client=" + name);
+            alarms.push_back(format_alarm(AlarmKind::client_certificate_ends, "client=" + name));
     }
 }
 

@@ -116,7 +116,7 @@ Result<FaultRequests::Ways> FaultRequests::ways_of(const pb::FaultRequest& reque
             auto is_it = [&](const auto& one) { return one.second.name == name; };
             auto found = std::find_if(context_.members.begin(), context_.members.end(), is_it);
             if (found == context_.members.end())
-                return error(Errc::not_found, "no member is called `" + name + "`",
+                return error(Errc::not_found, Reason::unknown_member, "no member is called `" + name + "`",
                              "raftctl member list shows the names");
             if (found->first == context_.dir.identity.id)
                 return error(Errc::bad_input, name + " has no link to itself", "name another member");

@@ -23,11 +23,13 @@ Error error_of(raft::Refusal refusal) {
         case Refusal::no_own_commit:
             return error(Errc::unavailable, "the leader is new and has nothing committed yet", kRetryHint);
         case Refusal::in_progress:
-            return error(Errc::conflict, "another change of the members is under way",
+            return error(Errc::conflict, Reason::change_in_progress,
+                         "another change of the members is under way",
                          "raftctl wait members-stable, then try again");
         case Refusal::would_lose_quorum:
             return error(
-                Errc::conflict, "fewer than a majority of the voters could write, so the cluster would stop",
+                Errc::conflict, Reason::would_lose_quorum,
+                "fewer than a majority of the voters could write, so the cluster would stop",
                 "raftctl status shows which members are down or behind; try again when they have caught up");
         case Refusal::would_stop_appends:
             return error(Errc::conflict, "appends would depend on a member that cannot accept them",
@@ -36,7 +38,8 @@ Error error_of(raft::Refusal refusal) {
             return error(Errc::unavailable, "a member that is to vote isn't caught up yet",
                          "add it as a learner first; it becomes a voter by itself once it has caught up");
         case Refusal::id_used:
-            return error(Errc::conflict, "an id that a former member had can't be given again",
+            return error(Errc::conflict, Reason::member_id_reused,
+                         "an id that a former member had can't be given again",
                          "raftctl member add takes the next free id by itself");
         case Refusal::too_many:
             return error(Errc::bad_input, "more members than a cluster may have (9 voters, 16 in all)");

@@ -187,7 +187,7 @@ void Producers::gone(uint64_t id) {
 
 void Producers::add_alarms(std::vector<std::string>& alarms) const {
     if (refused_at_ != Instant{INT64_MIN} && context_.now < refused_at_ + kShortFor)
-        alarms.emplace_back("producers_full");
+        alarms.push_back(format_alarm(AlarmKind::producers_full));
 }
 
 void Producers::applied(const EntryHeader& header, const Effects& effects) {

@@ -4,6 +4,7 @@
 #include <google/protobuf/io/zero_copy_stream_impl_lite.h>
 
 #include "proto/control.pb.h"
+#include "proto/errors.h"
 #include "proto/frame.h"
 
 namespace raftd::daemon {
@@ -32,9 +33,7 @@ void answer(Clients& clients, const Requester& to, const pb::Answer& answer) {
 void refuse(Clients& clients, const Requester& to, const Error& why, NodeId leader) {
     pb::Answer said;
     pb::Error& refusal = *said.mutable_error();
-    refusal.set_code(static_cast<uint32_t>(why.code));
-    refusal.set_what(why.what);
-    refusal.set_hint(why.hint);
+    encode_error(why, refusal);
     refusal.set_leader(raw(leader));
     answer(clients, to, said);
 }

@@ -63,8 +63,10 @@ Error RetentionRequests::error_of(Refused refused, const std::string& cursor) co
             return error(Errc::unavailable,
                          "all " + std::to_string(state_.limits().retain.cursors_max) + " cursors are in use",
                          "raftctl cursor delete NAME");
-        case Refused::trimmed: return error(Errc::not_found, "the first record there is has LSN " + first);
-        case Refused::beyond: return error(Errc::not_found, "the last record is LSN " + last);
+        case Refused::trimmed:
+            return error(Errc::not_found, Reason::trimmed, "the first record there is has LSN " + first);
+        case Refused::beyond:
+            return error(Errc::not_found, Reason::beyond_end, "the last record is LSN " + last);
         case Refused::not_rising:
             return error(Errc::conflict, "there is a checkpoint already that stands for as much, or more",
                          "raftctl checkpoint list");

@@ -47,7 +47,7 @@ struct Saves::Job {
             files.close(file);
         }
         const Errc code = got.error == ENOENT ? Errc::damaged : Errc::io;  // a pinned file must be there
-        if (got.error != 0) error = raftd::error(code, path + ": " + std::strerror(got.error));
+        if (got.error != 0) error = raftd::os_error(code, path, got.error);
         if (got.error == 0 && got.bytes != into.size())
             error = raftd::error(Errc::damaged, path + " is shorter than the snapshot says");
         if (error || !check) return;

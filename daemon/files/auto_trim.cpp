@@ -164,7 +164,7 @@ void Retention::add_alarms(std::vector<std::string>& alarms) const {
         void write(LogLevel, std::string_view line) override { text = line; }
         std::string text;
     } kept;
-    LogLine(kept, LogLevel::warn, "retention_held")("cursor", held_by_);
+    LogLine(kept, LogLevel::warn, alarm_name(AlarmKind::retention_held))("cursor", held_by_);
     alarms.push_back(std::move(kept.text));
 }
 

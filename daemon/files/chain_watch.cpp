@@ -100,10 +100,10 @@ bool ChainWatch::agrees(NodeId from, const snapshot::SnapshotManifest& offered) 
 }
 
 void ChainWatch::add_alarms(std::vector<std::string>& alarms) const {
-    if (context_.counters.chain_mismatches != 0) alarms.emplace_back("chain_mismatch");
+    if (context_.counters.chain_mismatches != 0) alarms.push_back(format_alarm(AlarmKind::chain_mismatch));
     for (const auto& [id, entry] : other_states_)
-        alarms.push_back("state_mismatch member=" + context_.name_of(id) +
-                         " entry=" + std::to_string(raw(entry)));
+        alarms.push_back(format_alarm(AlarmKind::state_mismatch, "member=" + context_.name_of(id) +
+                                                                     " entry=" + std::to_string(raw(entry))));
 }
 
 /// As far as the entries are in memory; those in files are verified whenever they are read.
@@ -114,10 +114,10 @@ void ChainWatch::check_memory(Index first, Index last, const char* why) const {
     if (first > last) return;
     last = buffer.last_within(first, last, kCheckBytesMax);
     if (auto bad = buffer.first_bad(first, last))
-        fatal(ExitCode::diverged, "entry " + std::to_string(raw(bad->first)) +
-                                      " in this member's memory isn't what it was (" + text_of(bad->second) +
-                                      "), found since " + why +
-                                      " (hint: test this machine's memory before it is started again)");
+        fatal(ExitCode::diverged,
+              "entry " + std::to_string(raw(bad->first)) + " in this member's memory isn't what it was (" +
+                  text_of(bad->second) + "), found since " + why,
+              "test this machine's memory before it is started again");
 }
 
 }  // namespace raftd::daemon

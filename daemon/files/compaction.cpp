@@ -55,8 +55,8 @@ void Compaction::end_turn() {
 }
 
 void Compaction::add_alarms(std::vector<std::string>& alarms) const {
-    if (!trouble_.empty()) alarms.emplace_back("snapshot");
-    if (far_behind()) alarms.emplace_back("archiving_behind");
+    if (!trouble_.empty()) alarms.push_back(format_alarm(AlarmKind::snapshot));
+    if (far_behind()) alarms.push_back(format_alarm(AlarmKind::archiving_behind));
 }
 
 bool Compaction::keeps(const std::string& name) const {

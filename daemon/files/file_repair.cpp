@@ -34,7 +34,7 @@ struct FileRepair::Job {
         if (!finished) return {};
         int failed = files.rename(path, dir + "/" + name).error;
         if (failed == 0) failed = files.sync_dir(dir).error;
-        if (failed != 0) return raftd::error(Errc::io, path + ": " + std::strerror(failed));
+        if (failed != 0) return raftd::os_error(Errc::io, path, failed);
         return {};
     }
 };

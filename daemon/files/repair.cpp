@@ -200,11 +200,12 @@ void Repair::give_up() {
                                     ? "no records"
                                     : "records " + std::to_string(raw(furthest_.lsn_next)) + " to " +
                                           std::to_string(raw(hole_->to.lsn_next) - 1);
-    fatal(ExitCode::damaged,
-          "entries " + std::to_string(raw(furthest_.index) + 1) + " to " +
-              std::to_string(raw(hole_->to.index)) + " (" + records + ") are lost here and " +
-              "no other member has them: " + hole_->what + who + " (hint: " + hint +
-              "raftctl recover --force-new-cluster makes a new cluster of a member whose own log is whole)");
+    fatal(
+        ExitCode::damaged,
+        "entries " + std::to_string(raw(furthest_.index) + 1) + " to " +
+            std::to_string(raw(hole_->to.index)) + " (" + records + ") are lost here and " +
+            "no other member has them: " + hole_->what + who,
+        hint + "raftctl recover --force-new-cluster makes a new cluster of a member whose own log is whole");
 }
 
 void Repair::fetched(EntryFetch::Ended&& ended) {
@@ -281,9 +282,10 @@ void Repair::add_alarms(std::vector<std::string>& alarms) const {
     auto add = [&alarms](std::string line) {
         if (std::find(alarms.begin(), alarms.end(), line) == alarms.end()) alarms.push_back(std::move(line));
     };
-    for (const std::string& name : files_.names()) add("damaged snapshot/" + name);
-    for (const wal::Hole& hole : wal_.holes()) add("damaged " + file_of(hole));
-    if (no_room_ && !wal_.holes().empty()) add("repair_waits " + file_of(wal_.holes().front()));
+    for (const std::string& name : files_.names()) add(format_alarm(AlarmKind::damaged, "snapshot/" + name));
+    for (const wal::Hole& hole : wal_.holes()) add(format_alarm(AlarmKind::damaged, file_of(hole)));
+    if (no_room_ && !wal_.holes().empty())
+        add(format_alarm(AlarmKind::repair_waits, file_of(wal_.holes().front())));
 }
 
 }  // namespace raftd::daemon

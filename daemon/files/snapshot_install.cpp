@@ -79,7 +79,7 @@ struct Installer::Job {
         TRY_VOID(snapshot::note_incoming(files, dir, manifest));
         int failed = 0;
         const std::vector<std::string> names = files.list(dir, failed);
-        if (failed != 0) return raftd::error(Errc::io, dir + ": " + std::strerror(failed));
+        if (failed != 0) return raftd::os_error(Errc::io, dir, failed);
         const std::set<std::string> here(names.begin(), names.end());
         for (const std::string& found : names) {
             if (!found.ends_with(".part")) continue;
@@ -112,7 +112,7 @@ struct Installer::Job {
     /// Durable with the manifest: the directory is synced before CURRENT names that.
     Result<void> name_it(io::Files& files) {
         const int failed = files.rename(path, dir + "/" + name).error;
-        if (failed != 0) return raftd::error(Errc::io, path + ": " + std::strerror(failed));
+        if (failed != 0) return raftd::os_error(Errc::io, path, failed);
         return {};
     }
 
@@ -343,7 +343,7 @@ void Installer::ran(std::unique_ptr<Job> done) {
     if (job.what == Job::What::forget) return;
     if (job.what == Job::What::commit) applier_.pass_over_end({});
     if (job.error && job.error->code == Errc::too_new)
-        fatal(ExitCode::too_new, job.error->what + " (hint: " + job.error->hint + ")");
+        fatal(ExitCode::too_new, job.error->what, job.error->hint);
     if (job.error) return try_again(job.error->what);
     if (job.what == Job::What::read) return read_manifest(job);
     job.what == Job::What::list ? listed(job) : committed(job);

@@ -325,15 +325,15 @@ void Verifier::damaged(Damage damage) {
 void Verifier::begin_turn() {
     for (const std::string& name : std::exchange(damaged_files_, {})) repair_.file_damaged(name);
     while (std::optional<std::string> file = repair_.take_whole_file()) {
-        std::erase(alarms_, "damaged " + *file);
+        std::erase(alarms_, *file);
         if (running()) whole_again_.push_back(*file);
     }
     if (alarms_.empty()) return;
     const std::string first = wal_.file_of(wal_.base().index + 1);  // none while the log has no entries
-    const std::string oldest = "damaged " + in_dir(first);
+    const std::string oldest = in_dir(first);
     std::erase_if(alarms_,
-                  [&](const std::string& alarm) {  // of a segment that is no part of the log any more
-                      return alarm.starts_with("damaged wal/") && (first.empty() || alarm < oldest);
+                  [&](const std::string& file) {  // of a segment that is no part of the log any more
+                      return file.starts_with("wal/") && (first.empty() || file < oldest);
                   });
 }
 
@@ -357,7 +357,7 @@ void Verifier::finish() {
     alarms_.clear();
     for (const Damage& damage : report_.damages)
         if (std::find(whole_again_.begin(), whole_again_.end(), damage.file) == whole_again_.end())
-            alarms_.push_back("damaged " + damage.file);
+            alarms_.push_back(damage.file);
     std::sort(alarms_.begin(), alarms_.end());
     alarms_.erase(std::unique(alarms_.begin(), alarms_.end()), alarms_.end());
     if (scrub_) ++context_.counters.scrub_passes;
@@ -368,7 +368,7 @@ void Verifier::finish() {
 }
 
 void Verifier::add_alarms(std::vector<std::string>& alarms) const {
-    alarms.insert(alarms.end(), alarms_.begin(), alarms_.end());
+    for (const std::string& file : alarms_) alarms.push_back(format_alarm(AlarmKind::damaged, file));
 }
 
 std::string Verifier::in_dir(const std::string& path) const {

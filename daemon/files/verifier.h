@@ -103,7 +103,7 @@ private:
     uint64_t step_ = 0;                    // after damage: entries passed over at once; doubles each time
     uint64_t cuts_seen_ = 0;               // of the log
     uint32_t state_tries_ = 0;
-    std::vector<std::string> alarms_;  // of the last whole run
+    std::vector<std::string> alarms_;  // the corrupt files that the last complete run found
     std::vector<std::string> damaged_files_;
     std::vector<std::string> whole_again_;  // since this one began
 };

@@ -37,19 +37,19 @@ void check_known(const EntryHeader& header, ByteView body) {
                    std::to_string(feature_level_max());
     }
     if (what.empty()) return;
-    fatal(ExitCode::too_new, "entry " + std::to_string(header.index) + " " + what +
-                                 ": nothing of it was applied (hint: install the version that the other "
-                                 "members run, then start this one again)");
+    fatal(ExitCode::too_new,
+          "entry " + std::to_string(header.index) + " " + what + ": nothing of it was applied",
+          "install the version that the other members run, then start this one again");
 }
 
 /// Exits if the entry does not continue the history that the state has applied.
 void check_continues(const LogPoint& applied, const EntryHeader& header) {
     const EntryFault fault = check_follows(applied, header);
     if (fault == EntryFault::none) return;
-    fatal(ExitCode::diverged, "entry " + std::to_string(header.index) +
-                                  " does not follow the entries that this member has applied (" +
-                                  text_of(fault) +
-                                  ") (hint: compare the members with raftctl verify before you continue)");
+    fatal(ExitCode::diverged,
+          "entry " + std::to_string(header.index) +
+              " does not follow the entries that this member has applied (" + text_of(fault) + ")",
+          "compare the members with raftctl verify before you continue");
 }
 
 /// Presents the complete content of the state as a read-only store, so that a snapshot's state file can be

@@ -68,7 +68,7 @@ public:
     bool turn(Index upto);
     Instant deadline() const override;
     void add_alarms(std::vector<std::string>& alarms) const override {
-        if (failures_ != 0) alarms.emplace_back("state_store");
+        if (failures_ != 0) alarms.push_back(format_alarm(AlarmKind::state_store));
     }
 
     /// Takes an installed snapshot's state, which is ahead of this one.

@@ -83,10 +83,11 @@ uint32_t DiskWatch::unfit_flags() const {
 
 void DiskWatch::add_alarms(std::vector<std::string>& alarms) const {
     if (is_removed())
-        alarms.emplace_back("log_removed");
+        alarms.push_back(format_alarm(AlarmKind::log_removed));
     else if (full())
-        alarms.emplace_back(context_.world.disk.has_files() ? "disk_full" : "disk_full no_inodes");
-    if (stalled_) alarms.emplace_back("disk_stalled");
+        alarms.emplace_back(
+            format_alarm(AlarmKind::disk_full, context_.world.disk.has_files() ? "" : kNoInodes));
+    if (stalled_) alarms.push_back(format_alarm(AlarmKind::disk_stalled));
 }
 
 }  // namespace raftd::daemon

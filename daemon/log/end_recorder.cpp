@@ -69,7 +69,7 @@ void EndRecorder::write() {
 }
 
 void EndRecorder::add_alarms(std::vector<std::string>& alarms) const {
-    if (has_failed_ && is_outdated()) alarms.emplace_back("durable_end");
+    if (has_failed_ && is_outdated()) alarms.push_back(format_alarm(AlarmKind::durable_end));
 }
 
 }  // namespace raftd::daemon

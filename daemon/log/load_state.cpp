@@ -64,8 +64,9 @@ State base_state(const Start& start) {
     if (state) return std::move(*state);
     fatal(ExitCode::damaged,
           "the state of the snapshot at entry " + std::to_string(raw(start.dir.base.index)) +
-              " can't be read: " + state.error().what + " (hint: raftctl member replace " +
-              start.dir.identity.name + " --local gives this member a new data directory)");
+              " can't be read: " + state.error().what,
+          "raftctl member replace " + start.dir.identity.name +
+              " --local gives this member a new data directory");
 }
 
 /// An archive has ended that no snapshot has. It is made when the state stands at that entry, and this one
@@ -98,9 +99,8 @@ Result<LoadedState> load_state(const Start& start, wal::Wal& wal, const LogPoint
     if (taken && taken->feature_level() > feature_level_max())
         fatal(ExitCode::too_new,
               "the cluster's feature level is " + std::to_string(taken->feature_level()) +
-                  ", this version knows " + std::to_string(feature_level_max()) +
-                  ": nothing was changed (hint: install the version that the other members run, then start "
-                  "this one again)");
+                  ", this version knows " + std::to_string(feature_level_max()) + ": nothing was changed",
+              "install the version that the other members run, then start this one again");
     if (taken && passed_a_snapshot(start, *taken, log_end))
         if (Result<State> before = state_of_snapshot(start)) {
             start.log(LogLevel::info, "state_rebuilt")("why", "an archive has ended that no snapshot has")(

@@ -15,7 +15,8 @@ public:
         const int64_t end = context_.options.certificates_end_s;
         const int64_t left = end - context_.world.clock.wall_ms() / 1000;
         if (end != 0 && left < kWarnedFor)
-            alarms.emplace_back(left > 0 ? "certificate_ends_soon" : "certificate_ended");
+            alarms.emplace_back(
+                format_alarm(left > 0 ? AlarmKind::certificate_ends_soon : AlarmKind::certificate_ended));
     }
 
 private:

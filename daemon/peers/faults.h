@@ -11,6 +11,7 @@
 #include <string>
 #include <vector>
 
+#include "base/alarm.h"
 #include "base/random.h"
 #include "base/types.h"
 #include "io/world.h"
@@ -125,8 +126,9 @@ std::vector<std::string> lines_of(const std::vector<Faults::InForce>& faults, Na
         if (goes_on)
             lines.back() += ", " + name;
         else
-            lines.push_back(std::string("fault ") + text_of(one.kind) +
-                            (one.direction == Direction::to ? " to " : " from ") + name);
+            lines.push_back(format_alarm(AlarmKind::fault,
+                                         std::string(text_of(one.kind)) +
+                                             (one.direction == Direction::to ? " to " : " from ") + name));
         before = &one;
     }
     return lines;

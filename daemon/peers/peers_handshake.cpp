@@ -252,8 +252,8 @@ void Peers::hello_no(Conn& conn, const io::Frame& frame) {
     if (Peer* peer = find(conn.peer)) {
         peer->disowns = refusal->of_directory();
         if (peer->disowns && must_end(*peer, *refusal))
-            fatal(ExitCode::directory_in_use,
-                  "the cluster refuses this member: " + refusal->what + " (hint: " + refusal->hint + ")");
+            fatal(ExitCode::directory_in_use, "the cluster refuses this member: " + refusal->what,
+                  refusal->hint);
         peer->backoff = kBackoffMax;
         if (peer->last_refusal != refusal->what)
             context_.log(LogLevel::error, "refused_by_peer")("peer", raw(peer->id))("why", refusal->what)(

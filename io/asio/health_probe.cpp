@@ -110,8 +110,10 @@ std::optional<std::string> HealthProbe::poll() {
     const std::string response = std::move(request.response);
     request.disconnect();
     if (response.starts_with("HTTP/1.1 200 ") && response.ends_with("\r\n\r\nok\n")) return std::string();
-    if (response.find("speaks TLS") != std::string::npos && !std::exchange(request.uses_tls, true))
-        return std::nullopt;
+    // The request is valid, so a gateway rejects it as bad input only if the port requires TLS.
+    const bool needs_tls =
+        response.starts_with("HTTP/1.1 400 ") && response.find(R"("code":"bad_input")") != std::string::npos;
+    if (needs_tls && !std::exchange(request.uses_tls, true)) return std::nullopt;
     if (!response.empty()) return "unexpected response to GET /healthz";
     if (++request.attempt < last_resolution(request.address).addresses.size()) return std::nullopt;
     if (failure == 0) return "connection closed without a response";

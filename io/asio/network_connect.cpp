@@ -320,7 +320,11 @@ void RealNetwork::end(Connection& conn, CloseReason why, const std::string& deta
     conn.queue.clear();
     count(conn);
     release(conn);
-    notices_.push_back(Closed{conn.id, why, conn.tls == nullptr ? detail : conn.tls->why()});
+    if (conn.tls != nullptr)
+        notices_.push_back(Closed{conn.id, why, conn.tls->why(), conn.tls->expiry_reason()});
+    else
+        notices_.push_back(Closed{conn.id, why, detail,
+                                  detail.empty() ? Reason::none : reason_of_errno(conn.connect_error)});
 }
 
 void RealNetwork::close(ConnId id) {

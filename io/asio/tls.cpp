@@ -138,6 +138,7 @@ struct TlsSession::Parts {
     uint64_t owed = 0;   // bytes of data, for records that had none
     bool shaken = false;
     Fault fault = Fault::none;
+    Reason expiry = Reason::none;
     std::string why;
 
     void shake();
@@ -207,6 +208,8 @@ void TlsSession::Parts::failed(int result) {
     const int reason = ERR_GET_REASON(first), alert = reason - SSL_AD_REASON_OFFSET;
     const char* text = ERR_reason_error_string(first);
     const std::string said = text == nullptr ? "TLS failed" : text;
+    if (other.is_expired) expiry = Reason::peer_certificate_expired;
+    if (alert == SSL_AD_CERTIFICATE_EXPIRED) expiry = Reason::certificate_expired;
     if (!other.refused.empty()) return end(Fault::untrusted, other.refused);
     if (reason == SSL_R_PEER_DID_NOT_RETURN_A_CERTIFICATE)
         return end(Fault::untrusted, "shows no certificate");
@@ -275,5 +278,6 @@ int64_t TlsSession::ends_s() const { return parts_->other.ends_s; }
 const Certified& TlsSession::other() const { return parts_->other.certified; }
 TlsSession::Fault TlsSession::fault() const { return parts_->fault; }
 const std::string& TlsSession::why() const { return parts_->why; }
+Reason TlsSession::expiry_reason() const { return parts_->expiry; }
 
 }  // namespace raftd::io::asio

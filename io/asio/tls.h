@@ -122,6 +122,9 @@ public:
     Fault fault() const;
     /// In words, with the reason.
     const std::string& why() const;
+    /// Returns Reason::certificate_expired or Reason::peer_certificate_expired if an expired certificate
+    /// caused the failure, and otherwise Reason::none.
+    Reason expiry_reason() const;
 
 private:
     struct Parts;

@@ -27,11 +27,18 @@ Error bad_file(const std::string& path, const std::string& what) {
     return error(Errc::bad_input, path + ": " + what, kMake);
 }
 
+/// Returns the error for a file that OpenSSL has just failed to load.
+Error load_error(const std::string& path) {
+    const unsigned long last = ERR_peek_last_error();
+    Error result = bad_file(path, last_reason());
+    if (ERR_SYSTEM_ERROR(last)) result.reason = reason_of_errno(ERR_GET_REASON(last));
+    return result;
+}
+
 Result<Certificate> read_certificate(const std::string& path) {
     std::unique_ptr<FILE, int (*)(FILE*)> file(std::fopen(path.c_str(), "re"), std::fclose);
     if (file == nullptr)
-        return error(errno == ENOENT ? Errc::not_found : Errc::denied, path + ": " + std::strerror(errno),
-                     kMake);
+        return os_error(errno == ENOENT ? Errc::not_found : Errc::denied, path, errno, kMake);
     ERR_clear_error();
     Certificate certificate(PEM_read_X509(file.get(), nullptr, nullptr, nullptr));
     if (certificate == nullptr) return bad_file(path, "no certificate: " + last_reason());
@@ -91,6 +98,7 @@ int verify(int good, X509_STORE_CTX* chain) {
     if (good == 0) {
         other.refused = std::string("its certificate isn't trusted: ") +
                         X509_verify_cert_error_string(X509_STORE_CTX_get_error(chain));
+        other.is_expired = X509_STORE_CTX_get_error(chain) == X509_V_ERR_CERT_HAS_EXPIRED;
         return 0;
     }
     X509* shown = X509_STORE_CTX_get_current_cert(chain);
@@ -122,10 +130,10 @@ Result<SslContext> context_for(const TlsFiles& files, const std::string& authori
     SSL_CTX_set_verify(raw, SSL_VERIFY_PEER | SSL_VERIFY_FAIL_IF_NO_PEER_CERT, verify);
     ERR_clear_error();
     if (SSL_CTX_use_certificate_file(raw, files.certificate.c_str(), SSL_FILETYPE_PEM) != 1)
-        return bad_file(files.certificate, last_reason());
+        return load_error(files.certificate);
     if (SSL_CTX_use_PrivateKey_file(raw, files.key.c_str(), SSL_FILETYPE_PEM) != 1)
-        return bad_file(files.key, last_reason());
-    if (SSL_CTX_load_verify_file(raw, authority.c_str()) != 1) return bad_file(authority, last_reason());
+        return load_error(files.key);
+    if (SSL_CTX_load_verify_file(raw, authority.c_str()) != 1) return load_error(authority);
     return context;
 }
 

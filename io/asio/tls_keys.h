@@ -26,6 +26,7 @@ struct TlsOther {
     Certified certified;
     int64_t ends_s = INT64_MAX;  // since 1970: the first end in the chain that it has shown
     std::string refused;         // why it isn't trusted
+    bool is_expired = false;     // verification failed because a certificate has expired
 };
 
 struct ServerCertificate::Parts {

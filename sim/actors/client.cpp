@@ -296,7 +296,7 @@ void SimClient::run_read(Instant now) {
     if (!read.ended()) return;
     bool lost = read.failure() ? read.failure()->code == Errc::not_found : !read_seen_;
     // The member that was to be asked may have been removed.
-    if (lost && read.failure() && read.failure()->what.starts_with("no member is called")) lost = false;
+    if (lost && read.failure() && read.failure()->reason == Reason::unknown_member) lost = false;
     lost = lost && read_wants_ >= ledger_.trimmed();
     if (lost)
         throw Violation(Ending::correctness, "a linearizable read didn't see LSN " +

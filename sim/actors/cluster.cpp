@@ -351,7 +351,7 @@ bool Cluster::end_expected(const Member& member, const ProcessEnded& why,
     if (why.code == ExitCode::sync_failed) return member.sync_failure_expected || member.damage_expected;
     // Without room only one start may be refused: that of a log which has to begin again after a snapshot.
     if (refused && refused->code == Errc::io && member.storage.limited())
-        return refused->what.starts_with("can't make ") && refused->what.find("/wal/") != std::string::npos;
+        return refused->reason == Reason::segment_create_failed;
     if (member.stale && why.code == ExitCode::directory_in_use) return true;
     return member.damage_expected &&
            (why.code == ExitCode::damaged || why.code == ExitCode::directory_in_use ||

@@ -22,17 +22,18 @@ std::string Damage::strike(uint32_t& member) {
 }
 
 std::string Damage::rot_some(uint32_t member) {
-    std::optional<std::string> what = rot(cluster_.storage(member), Cluster::kDataDir, random_);
-    if (!what) return {};
+    const std::optional<std::string> corrupted = rot(cluster_.storage(member), Cluster::kDataDir, random_);
+    if (!corrupted) return {};
+    const std::string kind = corrupted->substr(0, corrupted->find(' '));
     hit_.insert(member);
     cluster_.expect_damage(member);
     reached_.hit(Reach::rotted);
-    if (what->starts_with("end ")) {
+    if (kind == "end") {
         reached_.hit(Reach::log_end_corrupted);
         cluster_.kill(member);  // before a later group can prove that the corrupt ones were synced
         cluster_.start_in(member, milliseconds(100));
     }
-    return "rot_" + what->substr(0, what->find(' '));
+    return "rot_" + kind;
 }
 
 /// As a power cut would leave it now.

@@ -9,6 +9,7 @@ namespace {
 /// that go down or stand still say so themselves.
 struct FaultWords {
     const char *name, *text, *line;
+    const char* disk_label = nullptr;  // for a disk fault: its label in the timeline
 };
 constexpr FaultWords kFaultWords[] = {
     {"heal_links", "All links work again", "heal"},
@@ -20,10 +21,10 @@ constexpr FaultWords kFaultWords[] = {
     {"deaf", "@ hears nobody, though the others hear it", ""},
     {"bridge", "The others reach each other only through @", ""},
     {"reset", "Connections of @ break", ""},
-    {"disk_slow", "The disk of @ gets slow", ""},
-    {"disk_tail", "The disk of @ gets slow from time to time", ""},
-    {"disk_hung", "The disk of @ hangs", ""},
-    {"disk_full", "The disk of @ is full", "health @ ack=0"},
+    {"disk_slow", "The disk of @ gets slow", "", "gets slow"},
+    {"disk_tail", "The disk of @ gets slow from time to time", "", "gets slow from time to time"},
+    {"disk_hung", "The disk of @ hangs", "", "hangs"},
+    {"disk_full", "The disk of @ is full", "health @ ack=0", "is full"},
     {"sync_fails", "The next sync of @ fails", ""},
     {"power_bomb", "The power of @ will go in the middle of a write", ""},
     {"kill_in_job", "@ will be killed in the middle of a background job", ""},
@@ -34,7 +35,7 @@ constexpr FaultWords kFaultWords[] = {
     {"left_isolated", "@ stays cut off", "isolate @"},
     {"left_mute", "Nobody hears @ any more", ""},
     {"left_deaf", "@ hears nobody any more", ""},
-    {"left_hung", "The disk of @ hangs for good", ""},
+    {"left_hung", "The disk of @ hangs for good", "", "hangs for good"},
 };
 
 std::string with_member(std::string text, uint32_t member) {
@@ -97,12 +98,11 @@ void Faults::tell(std::string_view what, uint32_t member) {
     const auto* words = std::find_if(std::begin(kFaultWords), std::end(kFaultWords),
                                      [&](const FaultWords& one) { return what == one.name; });
     if (words == std::end(kFaultWords)) return;
-    constexpr std::string_view kDisk = "The disk of @ ";
-    const std::string_view text = words->text;
-    const bool of_disk = text.starts_with(kDisk);
+    const bool of_disk = words->disk_label != nullptr;
     if (of_disk)
-        history_->disk(kernel_.now(), member, std::string(text.substr(kDisk.size())),
-                       what.ends_with("hung") ? cluster_.disk(member).hung_until : kNever);
+        history_->disk(
+            kernel_.now(), member, words->disk_label,
+            what == "disk_hung" || what == "left_hung" ? cluster_.disk(member).hung_until : kNever);
     history_->add({kernel_.now(), of_disk ? History::Kind::trouble : History::Kind::link, member, 0,
                    with_member(words->text, member), "", "", with_member(words->line, member)});
 }

@@ -2,14 +2,14 @@
 
 #include <algorithm>
 
+#include "proto/errors.h"
+
 namespace raftd::sim {
 namespace {
 
 constexpr Duration kLook = milliseconds(50);
 constexpr uint32_t kMachinesMost = 60;
 constexpr int64_t kTransferWithin = 3;  // election timeouts
-
-bool says(const Error& why, std::string_view text) { return why.what.find(text) != std::string::npos; }
 
 }  // namespace
 
@@ -99,8 +99,7 @@ void Operator::step() {
         case Phase::status: return took_status(answer->status());
         case Phase::transfer: return took_transfer(*answer);
         case Phase::change:
-            if (answer->has_error())
-                return took_refusal({static_cast<Errc>(answer->error().code()), answer->error().what(), ""});
+            if (answer->has_error()) return took_refusal(raftd::error_of(answer->error()));
             if (must_be_refused(plan_->kind))
                 throw Violation(Ending::correctness, "a change was begun that can't be: " + text());
             return ask(Phase::list);
@@ -220,11 +219,12 @@ void Operator::took_status(const pb::Status& status) {
 
 void Operator::took_refusal(const Error& why) {
     trace(text() + ": " + why.what);
-    const bool quorum = says(why, "fewer than a majority"), busy_cluster = says(why, "another change");
+    const bool quorum = why.reason == Reason::would_lose_quorum;
+    const bool busy_cluster = why.reason == Reason::change_in_progress;
     if (quorum) reached_.hit(Reach::change_would_lose_quorum);
     if (busy_cluster) reached_.hit(Reach::change_while_joint);
     const ChangeKind kind = plan_->kind;
-    if (kind == ChangeKind::used_id && says(why, "former member")) {
+    if (kind == ChangeKind::used_id && why.reason == Reason::member_id_reused) {
         reached_.hit(Reach::used_id_refused);
         return end(ChangeTotals::End::refused);
     }

@@ -152,9 +152,9 @@ class Looking(unittest.TestCase):
         status = self.cluster.status()
         self.assertEqual(status["state"], "healthy")
         self.assertEqual((status["first_lsn"], status["commit_lsn"]), (1, 2))
-        self.assertEqual(set(status), {"schema", "cluster", "cluster_id", "state", "summary", "leader", "term",
-                                       "first_lsn", "commit_lsn", "last_lsn", "commit_index", "config", "members",
-                                       "gateways"})
+        self.assertEqual(set(status), {"schema", "cluster", "cluster_id", "state", "summary", "details", "leader",
+                                       "term", "first_lsn", "commit_lsn", "last_lsn", "commit_index", "config",
+                                       "members", "gateways"})
         self.assertEqual(status["config"]["voters"], ["n1", "n2", "n3"])
         self.assertEqual(set(status["members"][0]), {
             "id", "name", "peer", "client", "role", "state", "reachable", "term", "commit_index", "commit_lsn",

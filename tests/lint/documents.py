@@ -75,18 +75,18 @@ def events(tree):
 
 
 @rule("alarms", "`raftctl why` and docs/reference.md explain each alarm: view/alarms.cpp has them all",
-      {"view/alarms.cpp": '// A.\n{"known", "is bad", "repair it"},\n', "docs/reference.md": "| `known` | it is |\n",
-       "daemon/a.cpp": '// A.\nvoid A::add_alarms(T& alarms) const {\n    alarms.push_back("unknown " + x);\n}\n'})
+      {"view/alarms.cpp": '// A.\n{AlarmKind::known, "is bad"},\n', "docs/reference.md": "| `known` | it is |\n",
+       "base/alarm.h": '// A.\ncase AlarmKind::unknown: return "unknown";\n'})
 def alarms(tree):
-    table = set(re.findall(r'^ *\{"(\w+)[ "]', tree.text.get("view/alarms.cpp", ""), re.M))
+    table = set(re.findall(r"^ *\{AlarmKind::(\w+),", tree.text.get("view/alarms.cpp", ""), re.M))
     page = set(re.findall(r"`(\w+)[` ]", tree.text.get("docs/reference.md", "")))
+    for number, line in enumerate(tree.text.get("base/alarm.h", "").splitlines(), 1):
+        found = re.search(r'case AlarmKind::(\w+): return "(\w+)"', line)
+        if found and (found.group(1) not in table or found.group(2) not in page):
+            yield "base/alarm.h", number, f"{found.group(2)} isn't in both"
     for path, text in tree.matching("daemon/*"):
-        for body in re.finditer(r"^( *)void (?:\w+::)?add_alarms\([^;{]*\{\n(.*?)^\1\}", text, re.M | re.S):
-            # Words with a comma behind them are fields.
-            for found in re.finditer(r'"(\w+)[^"\n]*"(?!,)', body.group(2)):
-                if found.group(1) not in table & page:
-                    number = text.count("\n", 0, body.start(2) + found.start()) + 1
-                    yield path, number, f"{found.group(1)} isn't in both"
+        for found in re.finditer(r'\balarms\.\w+_back\(\s*"', text):
+            yield path, text.count("\n", 0, found.start()) + 1, "use format_alarm()"
 
 
 @rule("marks", "a mark like (H3) that nothing explains stops the reader, and one that nothing cites is dead",

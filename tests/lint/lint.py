@@ -162,6 +162,23 @@ word_rule("coroutines", "GCC 12 destroys temporaries of co_await expressions twi
           r"\bco_(await|return|yield)\b")
 
 
+@rule("message-text", "messages may be reworded, so compare Error::reason or another field (docs/decisions/0027)",
+      {"gate/a.cpp": '// A.\nbool f(const Error& e) { return e.what.ends_with("limit"); }\n'})
+def message_text(tree):
+    """Finds searches in messages. The comment `lint: allow message-text` exempts the rest of its paragraph."""
+    message = r"\b(?:what|hint|why|failure|summary|message|sentence|refusal)(?:\(\))?"
+    search = r"(?:r?find|starts_?[wW]ith|ends_?[wW]ith|contains|compare|includes|indexOf)"
+    phrase = r'"(?!model name")[^"\n]*[a-z] [a-z][^"\n]*"'  # "model name" is a key in /proc/cpuinfo
+    pattern = re.compile(rf"{message}(?:\.|->)(?:{search}|substr|replace|slice|match)\("
+                         rf'|(?:\.|->){search}\({phrase}|[!=]= {phrase}|" in str\(')
+    for path, text in tree.matching("*.h", "*.cpp", "*.py", "*.html", "scripts/*"):
+        is_allowed = False
+        for number, line in enumerate([] if path.startswith("tests/") else text.splitlines(), 1):
+            is_allowed = "lint: allow message-text" in line or (is_allowed and line.strip() != "")
+            if not is_allowed and (found := pattern.search(line)):
+                yield path, number, found.group(0)
+
+
 @rule("file-length", f"a file is one idea; beyond {FILE_LINES_MAX} lines it is several",
       {"conf/a.cpp": "// A.\n" * (FILE_LINES_MAX + 1)})
 def file_length(tree):

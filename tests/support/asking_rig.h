@@ -63,6 +63,12 @@ struct AskingRig {
         stage.post_as_client(io::Closed{conn, io::CloseReason::reset});
         turn();
     }
+    static testing::AssertionResult refuses(const pb::Answer& answer, Errc code, Reason reason) {
+        if (static_cast<Errc>(answer.error().code()) == code &&
+            static_cast<Reason>(answer.error().reason()) == reason)
+            return testing::AssertionSuccess();
+        return testing::AssertionFailure() << "the answer is: " << answer.ShortDebugString().substr(0, 300);
+    }
     static testing::AssertionResult refuses(const pb::Answer& answer, Errc code, std::string_view words) {
         if (static_cast<Errc>(answer.error().code()) == code &&
             answer.error().what().find(words) != std::string::npos)

@@ -255,6 +255,18 @@ TEST(Fsck, RepairsWhatCanBeMadeAgainAndNothingElse) {
     EXPECT_FALSE(opened->report.finished_roll);
 }
 
+TEST(Fsck, DeletesOnlyFilesThatAreMarkedRemovable) {
+    Member member;
+    for (const char* file : {"notes.txt", "boots.tmp", "wal/notes.txt", "wal/x.tmp"}) member.put(file, "x");
+    const FsckReport report = member.fsck(true);
+    ASSERT_EQ(report.finds.size(), 4u);
+    const auto paths = member.storage.paths();
+    for (const Find& find : report.finds) {
+        EXPECT_EQ(find.is_removable, find.file.ends_with(".tmp")) << find.file;
+        EXPECT_EQ(std::ranges::count(paths, member.path(find.file)) == 0, find.is_removable) << find.file;
+    }
+}
+
 // What only others have stays as it was found, and so does all of a directory that isn't understood.
 TEST(Fsck, TouchesNothingOfADirectoryThatIsNotUnderstood) {
     Member member;

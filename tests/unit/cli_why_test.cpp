@@ -17,11 +17,16 @@ conf::ClusterSpec three_members() {
     return spec;
 }
 
-MemberAnswer silent_member(uint64_t id, const char* why = "connection refused") {
+MemberAnswer silent_member(uint64_t id, const char* why, Reason reason = Reason::none) {
     MemberAnswer answer;
     answer.endpoint = "127.0.0.1:720" + std::to_string(id);
     answer.failure = why;
+    answer.reason = reason;
     return answer;
+}
+
+MemberAnswer silent_member(uint64_t id) {
+    return silent_member(id, "connection refused", Reason::connection_refused);
 }
 
 MemberAnswer why_says(uint64_t id, const char* role, const std::vector<std::string>& alarms = {}) {
@@ -117,16 +122,16 @@ TEST(Why, AMemberOfAnotherMachineDoesNotAnswer) {
     auto findings = found({why_says(1, "leader"), why_says(2, "follower"), silent_member(3)});
     EXPECT_EQ(causes(findings), "member_down n3");
     EXPECT_EQ(findings.front().hint, "raftctl start n3 on its machine");
-    findings =
-        found({why_says(1, "leader"), why_says(2, "follower"), silent_member(3, "no answer within 2 s")});
+    findings = found({why_says(1, "leader"), why_says(2, "follower"),
+                      silent_member(3, "no answer within 2 s", Reason::response_timeout)});
     EXPECT_EQ(findings.front().hint, "raftctl restart n3 on its machine");
 }
 
 TEST(Why, AMemberIsPaused) {
     Words words = {{"n3", {true, true, {}}}};
-    EXPECT_EQ(causes(found(
-                  {why_says(1, "leader"), why_says(2, "follower"), silent_member(3, "no answer within 2 s")},
-                  words)),
+    EXPECT_EQ(causes(found({why_says(1, "leader"), why_says(2, "follower"),
+                            silent_member(3, "no answer within 2 s", Reason::response_timeout)},
+                           words)),
               "member_silent n3");
 }
 
@@ -219,8 +224,9 @@ TEST(Why, AllMembersAreUpAndTheLeaderHasNoMajority) {
 TEST(Why, ALeaderThatOnlyTheOthersReach) {
     MemberAnswer second = why_says(2, "follower"), third = why_says(3, "follower");
     for (MemberAnswer* one : {&second, &third}) one->answer->mutable_status()->set_leader(1);
-    EXPECT_EQ(causes(found({silent_member(1, "no answer within 2 s"), second, third})),
-              "leader_unreachable n1!");
+    EXPECT_EQ(
+        causes(found({silent_member(1, "no answer within 2 s", Reason::response_timeout), second, third})),
+        "leader_unreachable n1!");
 }
 
 // The others, which are down, may have it: it isn't lost for that.
@@ -308,6 +314,29 @@ TEST(Why, NoMoreFilesIsNotTooLittleSpace) {
     auto findings = found({why_says(1, "leader", {"disk_full no_inodes"}), why_says(2, "follower")});
     EXPECT_NE(findings[0].what.find("has no inodes left"), std::string::npos) << findings[0].what;
     EXPECT_TRUE(findings[0].hint.starts_with("remove files")) << findings[0].hint;
+}
+
+TEST(Why, AdviceDependsOnTheReasonAndNotOnTheMessage) {
+    const auto finding_for = [](Reason reason, bool is_denied = false) {
+        MemberAnswer absent = silent_member(3, "expired within 2 s", reason);
+        absent.denied = is_denied;
+        return found({why_says(1, "leader"), why_says(2, "follower"), absent}).at(0);
+    };
+    EXPECT_EQ(finding_for(Reason::name_unresolved).cause, "name_unresolved");
+    EXPECT_EQ(finding_for(Reason::response_timeout).restarts, std::vector<std::string>{"n3"});
+    EXPECT_TRUE(finding_for(Reason::none).restarts.empty());
+    const std::string general = finding_for(Reason::none, true).hint;
+    EXPECT_EQ(finding_for(Reason::certificate_rejected, true).hint, general);
+    EXPECT_NE(finding_for(Reason::certificate_expired, true).hint, general);
+    EXPECT_NE(finding_for(Reason::tls_unsupported, true).hint, general);
+}
+
+TEST(ErrorCodes, OnlyPublishedReasonsReplaceTheCode) {
+    const Error trimmed = error(Errc::not_found, Reason::trimmed, "x");
+    EXPECT_STREQ(http_error_code(wrap_error(trimmed, Errc::not_found, "y")), "trimmed");
+    EXPECT_STREQ(cli_error_code(trimmed), "not_found");
+    EXPECT_STREQ(cli_error_code(error(Errc::unavailable, Reason::no_leader, "x")), "no_leader");
+    EXPECT_STREQ(http_error_code(os_error(Errc::io, "x", EACCES)), "io");
 }
 
 TEST(Why, TheClientHasNoCertificate) {

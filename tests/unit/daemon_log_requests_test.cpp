@@ -98,9 +98,9 @@ TEST_F(LogRequestsTest, WhatChangesNothingSaysWhy) {
     lead();
     append(5);
     ASSERT_TRUE(asked("trim { before: 3 }").has_retained());
-    EXPECT_TRUE(refuses(asked("trim { before: 7 }"), Errc::not_found, "the last record is LSN 5"));
-    EXPECT_TRUE(refuses(asked(cursor("c", 7)), Errc::not_found, "the last record is LSN 5"));
-    EXPECT_TRUE(refuses(asked(cursor("c", 2)), Errc::not_found, "the first record there is has LSN 3"));
+    EXPECT_TRUE(refuses(asked("trim { before: 7 }"), Errc::not_found, Reason::beyond_end));
+    EXPECT_TRUE(refuses(asked(cursor("c", 7)), Errc::not_found, Reason::beyond_end));
+    EXPECT_TRUE(refuses(asked(cursor("c", 2)), Errc::not_found, Reason::trimmed));
     EXPECT_TRUE(refuses(asked(cursor(std::string(129, 'c'), 3)), Errc::bad_input, "1 to 128 bytes"));
     EXPECT_TRUE(refuses(asked("put_checkpoint { upto: 4 sha256: 'short' }"), Errc::bad_input, "SHA-256"));
     EXPECT_TRUE(refuses(stage.asked(part(4, 30, 10, 10)), Errc::not_found, "the upload was dropped"));

@@ -189,7 +189,8 @@ TEST(MemberIds, OneThatOnlyTheStateRemembersIsNotGivenAgain) {
     EXPECT_EQ(stage.asked(list).member_list().next_id(), 10u);
     pb::Answer refused = stage.asked(stage.members_wanted({1, 2, 3}, {9}));
     ASSERT_TRUE(refused.has_error());
-    EXPECT_NE(refused.error().what().find("former member"), std::string::npos) << refused.error().what();
+    EXPECT_EQ(static_cast<Reason>(refused.error().reason()), Reason::member_id_reused)
+        << refused.error().what();
     // Nor may one request use them up.
     refused = stage.asked(stage.members_wanted({1, 2, 3}, {5000}));
     EXPECT_NE(refused.error().what().find("10, the next free one"), std::string::npos)

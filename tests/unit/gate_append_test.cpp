@@ -92,7 +92,7 @@ TEST_F(GateTest, ARecordOverTheLimitIsNamed) {
     EXPECT_EQ(one.status, 413);
     const auto& second = post("/v1/records?format=lines", "a\n" + large + "\nb\n");
     EXPECT_EQ(second.status, 413);
-    EXPECT_TRUE(has(second, "line 2 is over the limit") && has(second, "\"record\":2,\"committed\":0"))
+    EXPECT_TRUE(has(second, "\"code\":\"too_large\"") && has(second, "\"record\":2,\"committed\":0"))
         << second.body;
     const auto& cut_off = post("/v1/records?format=length", std::string("\0\0\0\5ab", 6));
     EXPECT_EQ(cut_off.status, 400);

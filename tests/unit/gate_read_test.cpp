@@ -1,4 +1,5 @@
 // Records, cursors and the look at the cluster, over HTTP.
+#include "gate/exchange.h"
 #include "tests/unit/gate_support.h"
 
 namespace raftd::gate {
@@ -19,6 +20,15 @@ struct GateReads : GateTest {
         return text.substr(start, text.find('\n', start) - start);
     }
 };
+
+TEST(CursorRange, NumbersDecideIfTheLeaderSendsNoReason) {
+    const Error without_reason = error(Errc::not_found, "x");
+    EXPECT_EQ(cursor_range_problem(without_reason, 2, 3).status, 410);
+    EXPECT_EQ(cursor_range_problem(without_reason, 9, 3).status, 416);
+    EXPECT_EQ(cursor_range_problem(without_reason, 9, {}).status, 503);
+    EXPECT_EQ(cursor_range_problem(error(Errc::not_found, Reason::trimmed, "x"), 2, {}).status, 410);
+    EXPECT_EQ(cursor_range_problem(error(Errc::not_found, Reason::beyond_end, "x"), 9, {}).status, 416);
+}
 
 TEST_F(GateReads, ARangeInEachFormat) {
     EXPECT_EQ(get("/v1/records?from=2&to=3&format=lines").body, "b\nc\n");

@@ -270,7 +270,8 @@ void Chronicle::leads(const Happening& one, uint32_t who) {
 
 void Chronicle::alarm(const Happening& one) {
     const std::string alarm = one.get("alarm"), me = name(one.who);
-    std::string word = alarm.substr(0, alarm.find(' '));
+    const AlarmParts parts = split_alarm(alarm);
+    std::string word(parts.name);
     std::replace(word.begin(), word.end(), '_', ' ');
     auto& raised = states_[one.who].alarms;
     const auto found = raised.find(alarm);
@@ -281,7 +282,7 @@ void Chronicle::alarm(const Happening& one) {
     }
     const Alarm* known = find_alarm(alarm);
     add(one, Kind::trouble, me + (known != nullptr ? " " + std::string(known->what) : ": " + alarm),
-        alarm.substr(std::min(word.size() + 1, alarm.size())));
+        std::string(parts.detail));
     if (found == raised.end()) raised[alarm] = timeline_.troubles.size();
     timeline_.troubles.push_back({at(one), kNever, one.who, 0, word});
 }
