@@ -4,11 +4,10 @@
 
 #include "io/asio/process.h"
 #include "io/asio/resolver.h"
+#include "io/lookups.h"
 
 namespace raftd::io::asio {
 namespace {
-
-constexpr Duration kListenRetryInterval = milliseconds(500);
 
 struct EventBuffer final : Handler {
     void handle(Event& event) override {
@@ -27,23 +26,26 @@ bool wait_for_listen_address(Loop& loop, EventBuffer& buffer, const std::string&
     World& world = loop.world();
     for (std::string logged; !buffer.is_stopping;) {
         const Resolution found = resolve_blocking(address, kListenRetryInterval);
-        if (const auto own = std::ranges::find_if(found.addresses, is_own_address);
-            own != found.addresses.end()) {
-            if (is_loopback_alias(address, *own))
+        const auto own = std::ranges::find_if(found.addresses, is_own_address);
+        const bool has_own = own != found.addresses.end();
+        const std::optional<std::string> why = reason_to_delay_listen(
+            {.name = address.host,
+             .address = found.addresses.empty() ? "" : host_of(has_own ? *own : found.addresses.front()),
+             .lookup_error = found.error,
+             .is_own_address = has_own});
+        if (!why) {
+            if (has_own && is_loopback_alias(address, *own))
                 LogLine(world.log, LogLevel::warn, "listen_loopback")("address", text)(
                     "why", address.host + " resolves to the loopback address " + host_of(*own) +
                                ", so other machines cannot connect")("hint", "raftctl doctor");
             return true;
         }
-        const std::string why = found.addresses.empty()
-                                    ? "cannot resolve " + address.host + ": " + found.error
-                                    : host_of(found.addresses.front()) + " is not an address of this machine";
-        if (std::exchange(logged, why) != why) {
-            LogLine(world.log, LogLevel::warn, "listen_waiting")("address", text)("why", why)(
+        if (std::exchange(logged, *why) != *why) {
+            LogLine(world.log, LogLevel::warn, "listen_waiting")("address", text)("why", *why)(
                 "hint",
                 "startup continues as soon as the address is available; if it is wrong, correct it "
                 "and restart");
-            notify_service_manager("STATUS=waiting to listen on " + text + ": " + why);
+            notify_service_manager("STATUS=waiting to listen on " + text + ": " + *why);
         }
         const Instant retry_at = world.clock.now() + kListenRetryInterval;
         while (!buffer.is_stopping && world.clock.now() < retry_at) loop.turn(buffer, retry_at);

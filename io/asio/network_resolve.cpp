@@ -7,6 +7,7 @@
 
 #include "io/asio/network.h"
 #include "io/asio/resolver.h"
+#include "io/lookups.h"
 
 namespace raftd::io::asio {
 
@@ -22,7 +23,7 @@ void RealNetwork::resolve(Connection& conn, const Address& address) {
     if (!awaited) awaited = known.completed_lookups;
     conn.resolving = address;
     // Give up before the caller's own timeout does, so that the caller learns the cause.
-    set_timer(conn, known.addresses.empty() ? options_.connect_timeout * 2 / 3 : kFreshLookupWait);
+    set_timer(conn, lookup_wait(!known.addresses.empty(), options_.connect_timeout * 2 / 3));
 }
 
 /// Creates the eventfd that signals completed lookups, on first use. Returns an errno value or 0. A handler

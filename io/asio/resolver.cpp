@@ -4,33 +4,24 @@
 #include <pthread.h>
 #include <sys/eventfd.h>
 
-#include <algorithm>
 #include <cerrno>
 #include <chrono>
 #include <condition_variable>
 #include <cstring>
-#include <map>
 #include <mutex>
 #include <set>
 #include <system_error>
 
 #include "io/asio/threads.h"
+#include "io/lookups.h"
 
 namespace raftd::io::asio {
 namespace {
 
-constexpr std::chrono::seconds kLookupStallsAfter(1);
-
-struct HostEntry {
-    Resolution last;
-    bool is_in_flight = false;
-    std::chrono::steady_clock::time_point started_at;
-};
-
 struct HostTable {
     std::mutex mutex;
     std::condition_variable completed;
-    std::map<std::string, HostEntry> hosts;
+    Lookups lookups;
     std::set<int> subscribers;
 };
 
@@ -44,9 +35,14 @@ HostTable& host_table() {
     return *table;
 }
 
-/// Calls getaddrinfo(), which blocks unless `flags` contains AI_NUMERICHOST.
-Resolution query_system(const std::string& host, int flags) {
-    Resolution result;
+Instant steady_now() {
+    return {std::chrono::nanoseconds(std::chrono::steady_clock::now().time_since_epoch()).count()};
+}
+
+/// Calls getaddrinfo(), which blocks unless `flags` contains AI_NUMERICHOST. Each address in the result holds
+/// the bytes of a sockaddr.
+HostRecord query_system(const std::string& host, int flags) {
+    HostRecord result;
     addrinfo hints{};
     hints.ai_socktype = SOCK_STREAM;
     hints.ai_flags = AI_NUMERICSERV | flags;
@@ -55,86 +51,78 @@ Resolution query_system(const std::string& host, int flags) {
         result.error = code == EAI_SYSTEM ? std::generic_category().message(errno) : ::gai_strerror(code);
         return result;
     }
-    for (const addrinfo* each = list; each != nullptr; each = each->ai_next) {
-        SocketAddress& address = result.addresses.emplace_back();
-        std::memcpy(&address.storage, each->ai_addr, each->ai_addrlen);
-        address.bytes = each->ai_addrlen;
-    }
+    for (const addrinfo* each = list; each != nullptr; each = each->ai_next)
+        result.addresses.emplace_back(reinterpret_cast<const char*>(each->ai_addr), each->ai_addrlen);
     ::freeaddrinfo(list);
     return result;
 }
 
-/// Records the result of a lookup and wakes all blocked callers and subscribers. The caller must hold the
-/// table's mutex.
-void complete_lookup(HostTable& table, HostEntry& entry, Resolution result) {
-    if (result.error.empty()) entry.last.addresses = std::move(result.addresses);
-    entry.last.error = std::move(result.error);
-    ++entry.last.completed_lookups;
-    entry.is_in_flight = false;
+/// Wakes all blocked callers and subscribers. The caller must hold the table's mutex.
+void notify_completion(HostTable& table) {
     table.completed.notify_all();
     for (const int descriptor : table.subscribers) (void)::eventfd_write(descriptor, 1);
 }
 
 /// Starts a lookup unless one is in flight. The caller must hold the table's mutex.
-void launch_lookup(HostTable& table, HostEntry& entry, const std::string& host) {
-    if (std::exchange(entry.is_in_flight, true)) return;
-    entry.started_at = std::chrono::steady_clock::now();
+void launch_lookup(HostTable& table, const std::string& host) {
+    if (!table.lookups.start(host, steady_now())) return;
     try {
-        start_thread("raftd-lookup", [&table, &entry, host] {
-            Resolution result = query_system(host, 0);
+        start_thread("raftd-lookup", [&table, host] {
+            HostRecord result = query_system(host, 0);
             std::lock_guard lock(table.mutex);
-            complete_lookup(table, entry, std::move(result));
+            table.lookups.complete(host, std::move(result.addresses), std::move(result.error));
+            notify_completion(table);
         }).detach();
     } catch (const std::system_error& failure) {
-        complete_lookup(table, entry, {{}, "cannot start a thread: " + failure.code().message()});
+        table.lookups.complete(host, {}, "cannot start a thread: " + failure.code().message());
+        notify_completion(table);
     }
 }
 
-Resolution resolution_of(const HostEntry& entry) {
-    Resolution result = entry.last;
-    const bool is_stalled =
-        entry.is_in_flight && (result.addresses.empty() ||
-                               std::chrono::steady_clock::now() - entry.started_at > kLookupStallsAfter);
-    if (is_stalled && result.error.empty()) result.error = "no response from the name server";
-    return result;
-}
-
-/// Returns a numeric host's own address. For a name, returns the result of `action(table, entry, lock)`.
+/// Returns a numeric host's own address. For a name, converts the record that `action(table, lock)` returns.
 template <class Action>
-Resolution with_host_entry(const Address& address, const Action& action) {
-    Resolution result = query_system(address.host, AI_NUMERICHOST);
-    if (result.addresses.empty()) {
+Resolution with_host_table(const Address& address, const Action& action) {
+    HostRecord record = query_system(address.host, AI_NUMERICHOST);
+    if (record.addresses.empty()) {
         HostTable& table = host_table();
         std::unique_lock lock(table.mutex);
-        result = action(table, table.hosts[address.host], lock);
+        record = action(table, lock);
     }
+    Resolution result{{}, std::move(record.error), record.completed_lookups};
     const auto port = static_cast<uint16_t>(std::strtoul(address.service.c_str(), nullptr, 10));
-    for (SocketAddress& each : result.addresses) set_port(each, port);
+    for (const std::string& bytes : record.addresses) {
+        SocketAddress& each = result.addresses.emplace_back();
+        std::memcpy(&each.storage, bytes.data(), bytes.size());
+        each.bytes = static_cast<socklen_t>(bytes.size());
+        set_port(each, port);
+    }
     return result;
 }
 
 }  // namespace
 
 Resolution last_resolution(const Address& address) {
-    return with_host_entry(address, [](HostTable&, HostEntry& entry, auto&) { return resolution_of(entry); });
+    return with_host_table(
+        address, [&](HostTable& table, auto&) { return table.lookups.find(address.host, steady_now()); });
 }
 
 Resolution start_lookup(const Address& address) {
-    return with_host_entry(address, [&](HostTable& table, HostEntry& entry, auto&) {
-        Resolution before = resolution_of(entry);
-        launch_lookup(table, entry, address.host);
+    return with_host_table(address, [&](HostTable& table, auto&) {
+        HostRecord before = table.lookups.find(address.host, steady_now());
+        launch_lookup(table, address.host);
         return before;
     });
 }
 
 Resolution resolve_blocking(const Address& address, Duration timeout) {
-    return with_host_entry(address, [&](HostTable& table, HostEntry& entry, auto& lock) {
-        const uint64_t before = entry.last.completed_lookups;
-        launch_lookup(table, entry, address.host);
-        const Duration wait = entry.last.addresses.empty() ? timeout : std::min(timeout, kFreshLookupWait);
-        table.completed.wait_until(lock, entry.started_at + std::chrono::nanoseconds(wait.ns),
-                                   [&] { return entry.last.completed_lookups != before; });
-        return resolution_of(entry);
+    return with_host_table(address, [&](HostTable& table, auto& lock) {
+        const auto current = [&] { return table.lookups.find(address.host, steady_now()); };
+        const HostRecord before = current();
+        launch_lookup(table, address.host);
+        const Instant until = current().started_at + lookup_wait(!before.addresses.empty(), timeout);
+        table.completed.wait_for(lock, std::chrono::nanoseconds((until - steady_now()).ns),
+                                 [&] { return current().completed_lookups != before.completed_lookups; });
+        return current();
     });
 }
 

@@ -1,6 +1,6 @@
-// Host name lookups, shared by all loops of a process. Each name has at most one lookup in flight, on a
-// detached thread of its own, so a slow name delays neither other names nor the exit of the process. The
-// addresses of the last successful lookup are kept when later lookups fail. All functions are thread-safe.
+// Host name lookups, shared by all loops of a process and governed by io/lookups.h. Each lookup runs on a
+// detached thread of its own, so a slow name delays neither other names nor the exit of the process. All
+// functions are thread-safe.
 #pragma once
 
 #include <string>
@@ -10,8 +10,6 @@
 
 namespace raftd::io::asio {
 
-/// How long a caller waits for a fresh result before it uses the last known addresses of a name.
-inline constexpr Duration kFreshLookupWait = milliseconds(100);
 /// How long a blocking caller waits for a name without known addresses. The C library needs 5 s to give up on
 /// one name server and try the next.
 inline constexpr Duration kBlockingLookupWait = seconds(6);
@@ -29,7 +27,7 @@ Resolution last_resolution(const Address& address);
 /// Returns the knowledge from before that lookup, without blocking.
 Resolution start_lookup(const Address& address);
 /// Starts or joins a lookup and blocks until it completes or has been in flight for `timeout`. If the host
-/// has known addresses, the timeout is at most kFreshLookupWait.
+/// has known addresses, the timeout is shortened by lookup_wait().
 Resolution resolve_blocking(const Address& address, Duration timeout);
 
 /// Increments the eventfd `descriptor` whenever a lookup completes, until unsubscribe_from_lookups().
