@@ -44,6 +44,8 @@ private:
     void read_whole(const std::set<uint32_t>& core);
     SimClient& fresh_client(const std::set<uint32_t>& core);
     void stay_calm();
+    void expect_append(const std::set<uint32_t>& members, const std::string& what);
+    void survive_name_outage(const std::set<uint32_t>& all);
     std::string untidy(uint32_t member) const;
     template <class Done>
     void wait_for(Duration within, const std::string& what, Done&& done);
@@ -197,17 +199,22 @@ SimClient& Trial::fresh_client(const std::set<uint32_t>& core) {
     return *clients_.back();
 }
 
-/// L1 to L5: a leader, a fresh append acknowledged, no change nor transfer under way, and all members of the
-/// core equal.
-void Trial::converge(const std::set<uint32_t>& core, const char* what) {
-    const Duration bound = knobs_.cluster.election_timeout * kHealWithin;
-    SimClient& client = fresh_client(core);
+/// Fails the run unless a new client that knows `members` gets an append acknowledged in time.
+void Trial::expect_append(const std::set<uint32_t>& members, const std::string& what) {
+    SimClient& client = fresh_client(members);
     client.probe();
-    wait_for(bound, std::string(what) + ": no fresh append was acknowledged", [&] {
+    wait_for(knobs_.cluster.election_timeout * kHealWithin, what + ": no fresh append was acknowledged", [&] {
         if (client.probes_acked() > 0) return true;
         client.probe();  // one that was refused or lost is made again
         return false;
     });
+}
+
+/// L1 to L5: a leader, a fresh append acknowledged, no change nor transfer under way, and all members of the
+/// core equal.
+void Trial::converge(const std::set<uint32_t>& core, const char* what) {
+    const Duration bound = knobs_.cluster.election_timeout * kHealWithin;
+    expect_append(core, what);
     wait_for(bound, std::string(what) + ": a change of the members or a transfer doesn't end",
              [&] { return settled(); });
     change_afresh(core);
@@ -303,6 +310,36 @@ std::string Trial::untidy(uint32_t member) const {
     return left->empty() ? "" : "leaves " + left->front();
 }
 
+/// L9: a lasting outage of name lookups does not stop a majority, and all members recover from it without a
+/// restart. Among the other faults, an outage rarely lasts long enough for Progress to detect a stall.
+void Trial::survive_name_outage(const std::set<uint32_t>& all) {
+    const Duration bound = knobs_.cluster.election_timeout * kHealWithin;
+    Random random(kernel_.random.next());
+    const Duration fails_after = random.chance(0.5) ? milliseconds(1) : bound * 2;
+    if (random.chance(0.3)) {  // the members must reconnect to the last known addresses
+        for (uint32_t i : all) run_.network.fail_name_server(i, fails_after);
+        for (uint32_t i : all) run_.network.reset_between(i, i);
+        expect_append(all, "while the members' name server fails");
+    } else {  // restarted members know no addresses, and one of them cannot resolve its own name
+        const uint32_t unresolved = *std::next(all.begin(), static_cast<ptrdiff_t>(random.below(all.size())));
+        run_.network.delay_lookups(unresolved, fails_after, true);
+        for (uint32_t i : all) {
+            if (i != unresolved && random.chance(0.3)) continue;
+            cluster_->kill(i);
+            cluster_->start(i);
+        }
+        const ConfigTruth& configs = cluster_->truth().configs;
+        const auto is_available = [&](NodeId id) {
+            return id != NodeId{unresolved} && all.contains(static_cast<uint32_t>(raw(id)));
+        };
+        if (ConfigTruth::majority(configs.at(configs.settled()).what.membership, is_available))
+            expect_append(all, "while the name of " + Cluster::name_of(unresolved) + " does not resolve");
+    }
+    run_.network.heal_all();
+    expect_append(all, "after lookups recovered");
+    wait_for(bound, "after lookups recovered: the members do not agree", [&] { return agree(all); });
+}
+
 void Trial::run() {
     set_up();
     live_through_faults();
@@ -345,6 +382,7 @@ void Trial::run() {
             if (kernel_.now() >= until) stuck("n" + std::to_string(i) + " " + why);
         cluster_->audit(i);
     }
+    if (knobs_.topology) survive_name_outage(all);
 }
 
 void Trial::collect() {

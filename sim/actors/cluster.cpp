@@ -2,7 +2,9 @@
 
 #include <cstdio>
 #include <set>
+#include <utility>
 
+#include "io/lookups.h"
 #include "snapshot/restore.h"
 #include "wal/wal.h"
 
@@ -14,16 +16,22 @@ void Trace::line(Instant at, std::string_view who, std::string_view text) {
                 who.data(), static_cast<int>(text.size()), text.data());
 }
 
-struct Cluster::Process {
+/// Until its node has started, a process is its machine's handler and keeps the events for the node.
+struct Cluster::Process : io::Handler {
     Machine machine;
     SimStoreMaker store;
     daemon::NodeOptions options;
     std::unique_ptr<daemon::Node> node;
     std::optional<Error> refused;  // why it didn't start
+    std::vector<io::Event> early_events;
 
     Process(Kernel& kernel, Member& member, SimNetwork& network, uint32_t number, uint64_t seed)
         : machine(kernel, member.storage, member.disk, member.clock, network, number, seed),
-          store(member.store) {}
+          store(member.store) {
+        machine.set_handler(this);
+    }
+    void handle(io::Event& event) override { early_events.push_back(std::move(event)); }
+    void end_turn(Instant) override {}
 };
 
 Cluster::Cluster(Run& run, const ClusterOptions& options, const snapshot::Manifest& genesis, uint32_t former)
@@ -246,6 +254,27 @@ void Cluster::open_node(uint32_t number, Process& process) {
     truth_.started(number, *process.node);
     note_address(number, *process.node);
     if (members_[number]->damage_expected) reached_.hit(Reach::rot_survived);
+    start_node(number, process);
+}
+
+/// Looks up the member's own name and returns true if startup can continue.
+bool Cluster::can_listen(uint32_t number, Process& process) {
+    const io::HostRecord found = network_.look_up(process.machine, name_of(number), number);
+    const std::optional<std::string> why =
+        io::reason_to_delay_listen({.name = name_of(number),
+                                    .address = found.addresses.empty() ? "" : found.addresses.front(),
+                                    .lookup_error = found.error,
+                                    .is_own_address = true});
+    if (why) trace(number, "waits to listen: " + *why);
+    return !why;
+}
+
+/// Starts the opened node, or retries later if its name does not resolve, as raftd's main() does.
+void Cluster::start_node(uint32_t number, Process& process) {
+    if (members_[number]->stopping) throw ProcessEnded(ProcessEnded::fatal, ExitCode::ok, "stopped");
+    if (process.machine.paused() || !can_listen(number, process))
+        return kernel_.schedule_in(io::kListenRetryInterval, actor_, retry_listen,
+                                   uint64_t{number} | members_[number]->life << 16);
     if (auto started = process.node->start(); !started) {
         process.refused = started.error();
         process.node.reset();
@@ -269,6 +298,10 @@ void Cluster::open_node(uint32_t number, Process& process) {
     if (history_ != nullptr) history_->started(kernel_.now(), number, process.node->core());
     trace(number, "started, term " + std::to_string(raw(process.node->core().term())) + ", log to " +
                       std::to_string(raw(process.node->core().last())));
+    if (process.early_events.empty()) return;
+    for (io::Event& event : std::exchange(process.early_events, {}))
+        process.machine.post(std::move(event), Inbox::kCompletions);
+    process.machine.settle();
 }
 
 /// Without a setting of its own it listens where the configuration in its log says.
@@ -417,9 +450,10 @@ void Cluster::fire(uint32_t kind, uint64_t data) {
         if (comes_back) start(number);
     } else if (kind == audit_member) {
         audit(number);
-    } else if (members_[number]->life == data >> 16 && up(number) &&
-               members_[number]->process->machine.ended()) {
-        ended(number);
+    } else if (members_[number]->life == data >> 16 && up(number)) {
+        Process& process = *members_[number]->process;
+        if (kind == retry_listen) process.machine.run([&] { start_node(number, process); });
+        if (process.refused || process.machine.ended()) ended(number);
     }
 }
 

@@ -136,7 +136,7 @@ public:
     void fire(uint32_t kind, uint64_t data) override;
 
 private:
-    enum Kind : uint32_t { start_member, clean_up, audit_member };
+    enum Kind : uint32_t { start_member, clean_up, audit_member, retry_listen };
     struct Process;
     struct Member {
         SimStorage storage;
@@ -164,6 +164,8 @@ private:
     void certify_clients();
     wal::Options wal_options(uint32_t member) const;
     void open_node(uint32_t number, Process& process);
+    void start_node(uint32_t number, Process& process);
+    bool can_listen(uint32_t number, Process& process);
     void note_address(uint32_t number, const daemon::Node& node);
     void take_down(uint32_t number, const std::string& how);
     void ended(uint32_t number);

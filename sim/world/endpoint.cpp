@@ -27,6 +27,9 @@ ConnId SimNetwork::Endpoint::connect(ConnClass kind, std::string_view address) {
 }
 
 int SimNetwork::Endpoint::listen(ConnClass kind, std::string_view address) {
+    if (network_.has_slow_name(machine_.host()) &&
+        lookups.find(name_in(address), network_.kernel_.now()).addresses.empty())
+        return EADDRNOTAVAIL;
     auto [place, made] = network_.listeners_.try_emplace(std::string(address), this);
     if (!made) return EADDRINUSE;
     listening_[std::string(address)] = kind;

@@ -24,7 +24,7 @@ public:
     io::ConnClass kind_of(std::string_view address) const { return listening_.find(address)->second; }
     void post(io::Event&& event, io::ConnClass kind);
 
-    std::map<uint32_t, Instant> resolved_at;  // when this process learned, or will learn, each host's address
+    io::Lookups lookups;
 
 private:
     /// The connection and which end of it is mine; null when it has ended for me.

@@ -1,6 +1,7 @@
 #include "sim/world/network.h"
 
 #include <algorithm>
+#include <utility>
 
 #include "sim/world/endpoint.h"
 
@@ -38,23 +39,56 @@ uint64_t SimNetwork::dial(Endpoint& dialer, io::ConnClass kind, std::string_view
     auto host = address_hosts_.find(address);
     conn.ends[1].host = host == address_hosts_.end() ? conn.ends[0].host : host->second;
     uint64_t id = id_of(conn, 0);
-    if (Duration lookup{}; resolve(dialer, conn.ends[1].host, lookup))
-        kernel_.schedule_in(lookup + delay(conn.ends[0].host, conn.ends[1].host), actor_, syn, id);
+    const std::string name = name_in(address);
+    const io::HostRecord before = dialer.lookups.find(name, kernel_.now());
+    conn.is_resolving = true;
+    if (look_up(dialer.machine(), name, conn.ends[1].host).completed_lookups != before.completed_lookups)
+        connect_resolved(conn);
     else
-        kernel_.schedule_in(lookup, actor_, unresolved, id);
+        kernel_.schedule_in(io::lookup_wait(!before.addresses.empty(), model.user_timeout * 2 / 3), actor_,
+                            lookup_wait_over, id);
     kernel_.schedule_in(model.user_timeout, actor_, dial_over, id);
     return id;
 }
 
-/// Returns whether the dialer gets an address for the host, and sets `wait` to the time until it knows that.
-bool SimNetwork::resolve(Endpoint& dialer, uint32_t host, Duration& wait) {
-    const auto found = slow_names_.find(host);
-    const SlowName name = found != slow_names_.end() ? found->second : SlowName{};
-    Instant& resolved_at = dialer.resolved_at.try_emplace(host, kNever).first->second;
-    const bool is_known = resolved_at <= kernel_.now();
-    wait = std::min(name.duration, is_known ? milliseconds(100) : model.user_timeout * 2 / 3);
-    if (!name.is_failing) resolved_at = std::min(resolved_at, kernel_.now() + name.duration);
-    return resolved_at <= kernel_.now() + wait;
+io::HostRecord SimNetwork::look_up(Machine& machine, const std::string& name, uint32_t host) {
+    auto& endpoint = static_cast<Endpoint&>(machine.wire());
+    if (endpoint.lookups.start(name, kernel_.now())) {
+        const bool has_failed_server = failed_name_servers_.contains(machine.host());
+        if (has_failed_server || has_slow_name(host)) {
+            const SlowName fault =
+                has_failed_server ? failed_name_servers_.at(machine.host()) : slow_names_.at(host);
+            queries_[++query_serial_] = {&endpoint, name, fault.is_failing};
+            kernel_.schedule_in(fault.duration, actor_, query_over, query_serial_);
+        } else {
+            endpoint.lookups.complete(name, {name}, "");
+        }
+    }
+    return endpoint.lookups.find(name, kernel_.now());
+}
+
+/// Completes the query, if it is still in flight, and resumes the connections that wait for it.
+void SimNetwork::finish_query(uint64_t id) {
+    const auto entry = queries_.extract(id);
+    if (entry.empty()) return;
+    const Query& query = entry.mapped();
+    if (query.is_failing)
+        query.endpoint->lookups.complete(query.name, {}, "the name server failed");
+    else
+        query.endpoint->lookups.complete(query.name, {query.name}, "");
+    for (Conn& conn : conns_)
+        if (conn.used && conn.ends[0].endpoint == query.endpoint && name_in(conn.address) == query.name)
+            connect_resolved(conn);
+}
+
+/// Ends a connection's wait for a lookup. Connects if the dialer has an address, and fails otherwise.
+void SimNetwork::connect_resolved(Conn& conn) {
+    if (!std::exchange(conn.is_resolving, false)) return;
+    if (conn.ends[0].endpoint->lookups.find(name_in(conn.address), kernel_.now()).addresses.empty()) {
+        ++totals.unresolved;
+        return close_end(conn, 0, CloseReason::unresolved);
+    }
+    kernel_.schedule_in(delay(conn.ends[0].host, conn.ends[1].host), actor_, syn, id_of(conn, 0));
 }
 
 std::optional<Certified> SimNetwork::shown_by(uint32_t host) const {
@@ -125,6 +159,7 @@ void SimNetwork::gone(Conn& conn, size_t end) {
 void SimNetwork::leave(Endpoint& endpoint) {
     std::erase_if(listeners_, [&](const auto& item) { return item.second == &endpoint; });
     std::erase(touched_, &endpoint);
+    std::erase_if(queries_, [&](const auto& item) { return item.second.endpoint == &endpoint; });
     for (Conn& conn : conns_) {
         for (size_t end = 0; end < 2 && conn.used; ++end) {
             End& mine = conn.ends[end];
@@ -197,15 +232,14 @@ void SimNetwork::fire(uint32_t kind, uint64_t data) {
         if (conn != nullptr && conn->ends[end].endpoint != nullptr && conn->ends[end].up &&
             !is_cut(conn->ends[1 - end].host, conn->ends[end].host))
             deliver(*conn, end, late.frame);
+    } else if (kind == query_over) {
+        finish_query(data);
     } else if (Conn* conn = find(data)) {
         switch (kind) {
             case arrive: take_arrived(*conn, data & 1); break;
             case syn: answer_syn(*conn); break;
             case syn_answer: finish_dial(*conn); break;
-            case unresolved:
-                ++totals.unresolved;
-                close_end(*conn, 0, CloseReason::unresolved);
-                break;
+            case lookup_wait_over: connect_resolved(*conn); break;
             case dial_over:
                 if (conn->ends[0].up || conn->ends[0].endpoint == nullptr) break;
                 enqueue_end(*conn, 0, CloseReason::reset);
@@ -244,6 +278,11 @@ void SimNetwork::cut(uint32_t from, uint32_t to, bool on) {
 
 void SimNetwork::heal_all() {
     slow_names_.clear();
+    failed_name_servers_.clear();
+    for (auto& [id, query] : queries_) {
+        query.is_failing = false;
+        kernel_.schedule_in(milliseconds(1), actor_, query_over, id);
+    }
     auto cuts = cuts_;
     for (auto [from, to] : cuts) cut(from, to, false);
     slow_.clear();

@@ -13,6 +13,7 @@
 #include <string>
 #include <vector>
 
+#include "io/lookups.h"
 #include "proto/frame.h"
 #include "sim/world/machine.h"
 
@@ -73,11 +74,15 @@ public:
     void cut(uint32_t from, uint32_t to, bool on);
     bool is_cut(uint32_t from, uint32_t to) const { return cuts_.contains({from, to}); }
     size_t cut_count() const { return cuts_.size(); }
-    /// Makes lookups of this host's name take `duration`, or fail after that time, until heal_all(). As with
-    /// io/asio/resolver.h, a process that has resolved the name before falls back to the last known address.
+    /// Makes lookups of this host's name take `duration`, or fail after that time, until heal_all().
     void delay_lookups(uint32_t host, Duration duration, bool is_failing) {
         slow_names_[host] = {duration, is_failing};
     }
+    /// Makes all lookups by processes on this host fail after `duration`, until heal_all().
+    void fail_name_server(uint32_t host, Duration duration) { failed_name_servers_[host] = {duration, true}; }
+    /// Starts a lookup of `name`, the name of `host`, for the process `machine`, and returns the process's
+    /// record of the name. Unless a fault applies, the lookup completes immediately.
+    io::HostRecord look_up(Machine& machine, const std::string& name, uint32_t host);
     bool has_slow_name(uint32_t host) const { return slow_names_.contains(host); }
     bool has_slow_names() const { return !slow_names_.empty(); }
     void heal_all();
@@ -113,13 +118,19 @@ private:
     struct Conn {
         uint64_t serial = 0;
         uint32_t slot = 0;
-        bool used = false, dialing = false;
+        bool used = false, dialing = false, is_resolving = false;
         std::string address;
         End ends[2];  // 0 dialed, 1 accepted
     };
-    enum Kind : uint32_t { arrive, syn, syn_answer, dial_over, stray, patrol, unresolved };
+    enum Kind : uint32_t { arrive, syn, syn_answer, dial_over, stray, patrol, query_over, lookup_wait_over };
     struct SlowName {
         Duration duration;
+        bool is_failing;
+    };
+    /// A request to the name server that is in flight.
+    struct Query {
+        Endpoint* endpoint;
+        std::string name;
         bool is_failing;
     };
     struct Stray {
@@ -128,10 +139,14 @@ private:
     };
 
     static uint64_t id_of(const Conn& conn, size_t end) { return conn.serial << 17 | conn.slot << 1 | end; }
+    static std::string name_in(std::string_view address) {
+        return std::string(address.substr(0, address.rfind(':')));
+    }
     Conn* find(uint64_t id);
     // network.cpp: connections begin and end
     uint64_t dial(Endpoint& dialer, io::ConnClass kind, std::string_view address);
-    bool resolve(Endpoint& dialer, uint32_t host, Duration& wait);
+    void finish_query(uint64_t id);
+    void connect_resolved(Conn& conn);
     void answer_syn(Conn& conn);
     void finish_dial(Conn& conn);
     void close_end(Conn& conn, size_t end, io::CloseReason why);
@@ -165,7 +180,9 @@ private:
     std::map<std::string, uint32_t, std::less<>> address_hosts_;  // the last host that listened there
     std::set<std::pair<uint32_t, uint32_t>> cuts_;
     std::map<std::pair<uint32_t, uint32_t>, Duration> slow_;
-    std::map<uint32_t, SlowName> slow_names_;
+    std::map<uint32_t, SlowName> slow_names_, failed_name_servers_;
+    std::map<uint64_t, Query> queries_;
+    uint64_t query_serial_ = 0;
     std::set<uint32_t> down_;
     std::vector<Stray> strays_;
     Instant strays_until_ = kNever;
