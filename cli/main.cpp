@@ -2,44 +2,44 @@
 #include <algorithm>
 
 #include "cli/files/owner.h"
-#include "cli/text/flags.h"
+#include "cli/framework/flags.h"
 #include "io/asio/posix.h"
 #include "io/asio/process.h"
 
 namespace raftd::cli {
 namespace {
 
-constexpr const char* kOutputs[] = {"text", "json", "jsonl"};  // by their numbers
+constexpr const char* kOutputNames[] = {"text", "json", "jsonl"};  // by their numbers
 
 void add_global_flags(Command& raftctl, Context& context) {
-    const std::vector<std::pair<std::string, When>> when{
-        {"always", When::always}, {"auto", When::automatic}, {"never", When::never}};
-    raftctl.list("--endpoint HOST:PORT", context.endpoints, "members to ask");
-    raftctl.text("--cluster PATH", context.cluster, "a cluster.toml, or its folder");
-    raftctl.text("--credentials DIR", context.credentials,
-                 "a folder with client.pem, client.key and members-ca.pem");
-    raftctl.choice("-o,--output", context.output,
-                   {{"json", Output::json}, {"jsonl", Output::jsonl}, {"text", Output::text}},
-                   "text, json or jsonl");
-    raftctl.duration("--timeout DUR", context.timeout,
-                     "give up after this long without progress; default 10s", milliseconds(1));
-    raftctl.choice("--progress", context.progress, when, "auto, always or never");
-    raftctl.choice("--color", context.color, when, "auto, always or never");
-    raftctl.flag("-q,--quiet", context.quiet,
-                 "print only errors and data, such as LSNs, records, reports and JSON");
-    raftctl.flag("-v,--verbose", context.verbose, "also say how the cluster was found");
-    raftctl.version_flag();
+    const std::vector<std::pair<std::string, AutoMode>> modes{
+        {"always", AutoMode::always}, {"auto", AutoMode::automatic}, {"never", AutoMode::never}};
+    raftctl.add_list("--endpoint HOST:PORT", context.endpoints, "members to ask");
+    raftctl.add_string("--cluster PATH", context.cluster, "a cluster.toml, or its folder");
+    raftctl.add_string("--credentials DIR", context.credentials,
+                       "a folder with client.pem, client.key and members-ca.pem");
+    raftctl.add_choice("-o,--output", context.output,
+                       {{"json", Output::json}, {"jsonl", Output::jsonl}, {"text", Output::text}},
+                       "text, json or jsonl");
+    raftctl.add_duration("--timeout DUR", context.timeout,
+                         "give up after this long without progress; default 10s", milliseconds(1));
+    raftctl.add_choice("--progress", context.progress, modes, "auto, always or never");
+    raftctl.add_choice("--color", context.color, modes, "auto, always or never");
+    raftctl.add_flag("-q,--quiet", context.quiet,
+                     "print only errors and data, such as LSNs, records, reports and JSON");
+    raftctl.add_flag("-v,--verbose", context.verbose, "also say how the cluster was found");
+    raftctl.add_version_flag();
 }
 
 /// Read first, so that even an error in the command line comes in the format that it asks for.
-Output output_of(const std::vector<std::string>& words) {
-    for (size_t i = 0; i < words.size() && words[i] != "--"; ++i) {
+Output detect_output_format(const std::vector<std::string>& args) {
+    for (size_t i = 0; i < args.size() && args[i] != "--"; ++i) {
         std::string value;
-        if ((words[i] == "-o" || words[i] == "--output") && i + 1 < words.size()) value = words[i + 1];
-        if (words[i].starts_with("--output=")) value = words[i].substr(9);
-        if (words[i].starts_with("-o") && words[i].size() > 2) value = words[i].substr(2);
-        const auto found = std::find(std::begin(kOutputs), std::end(kOutputs), value);
-        if (found != std::end(kOutputs)) return static_cast<Output>(found - std::begin(kOutputs));
+        if ((args[i] == "-o" || args[i] == "--output") && i + 1 < args.size()) value = args[i + 1];
+        if (args[i].starts_with("--output=")) value = args[i].substr(9);
+        if (args[i].starts_with("-o") && args[i].size() > 2) value = args[i].substr(2);
+        const auto match = std::find(std::begin(kOutputNames), std::end(kOutputNames), value);
+        if (match != std::end(kOutputNames)) return static_cast<Output>(match - std::begin(kOutputNames));
     }
     return Output::text;
 }
@@ -88,35 +88,35 @@ static void add_commands(Command& raftctl) {
     ADD(help);
 }
 
-static Exit run(std::vector<std::string> words) {
+static ExitCode run_raftctl(std::vector<std::string> args) {
     Command raftctl("raftctl");
     Context context;
     context.raftctl = &raftctl;
-    context.output = output_of(words);
-    if (auto files = io::asio::raise_descriptor_limit(); !files) return fail(context, files.error());
-    context.typed = "raftctl";
-    for (const std::string& word : words) context.typed += " " + shell_word(word);
+    context.output = detect_output_format(args);
+    if (auto raised = io::asio::raise_descriptor_limit(); !raised) return fail(context, raised.error());
+    context.command_line = "raftctl";
+    for (const std::string& arg : args) context.command_line += " " + shell_quote(arg);
     add_global_flags(raftctl, context);
     add_commands(raftctl);
-    const Exit exit = raftctl.run(context, words);
-    if (exit == Exit::interrupted) finish_interrupted(context);
+    const ExitCode exit = raftctl.run(context, args);
+    if (exit == ExitCode::interrupted) finish_interrupted(context);
     return exit;
 }
 
 }  // namespace raftd::cli
 
-int main(int count, char** arguments) {
+int main(int argc, char** argv) {
     using namespace raftd;
-    cli::prepare_process();
+    cli::init_process();
     io::asio::posix::return_sync_errors();
-    cli::denied_hint = cli::lent_rights;
+    cli::denied_hint_callback = cli::impersonation_hint;
     try {
-        const cli::Exit exit = cli::run({arguments + 1, arguments + count});
-        if (exit == cli::Exit::interrupted) cli::end_by_interrupt();
+        const cli::ExitCode exit = cli::run_raftctl({argv + 1, argv + argc});
+        if (exit == cli::ExitCode::interrupted) cli::reraise_interrupt();
         return static_cast<int>(exit);
     } catch (const std::exception& e) {  // such as a working folder that was removed
         cli::Context context;
-        context.output = cli::output_of({arguments + 1, arguments + count});
+        context.output = cli::detect_output_format({argv + 1, argv + argc});
         return static_cast<int>(cli::fail(context, error(Errc::failed, e.what())));
     }
 }

@@ -7,8 +7,8 @@
 namespace raftd::client {
 namespace {
 
-struct Silent : LogSink {
-    bool wants(LogLevel) const override { return false; }
+struct NullLogSink : LogSink {
+    bool is_enabled(LogLevel) const override { return false; }
     void write(LogLevel, std::string_view) override {}
 };
 
@@ -17,11 +17,11 @@ public:
     explicit AsioRunner(const io::asio::LoopOptions& options) : loop_(options, log_) {}
     io::Network& network() override { return loop_.world().network; }
     io::Clock& clock() override { return loop_.world().clock; }
-    bool turn(io::Handler& handler, Instant until) override { return loop_.turn(handler, until); }
+    bool turn(io::Handler& handler, Instant deadline) override { return loop_.turn(handler, deadline); }
     int wait_fd() override { return loop_.wait_descriptor(); }
 
 private:
-    Silent log_;
+    NullLogSink log_;
     io::asio::Loop loop_;
 };
 
@@ -35,7 +35,7 @@ std::unique_ptr<Runner> make_asio_runner(std::shared_ptr<const io::asio::TlsKeys
     return std::make_unique<AsioRunner>(options);
 }
 
-Result<Client> Client::open(SessionOptions options) {
+Result<Client> Client::open(ClientOptions options) {
     if (options.endpoints.empty()) return error(Errc::bad_input, "no endpoint given");
     for (const std::string& endpoint : options.endpoints)
         if (io::asio::Address to; !io::asio::parse_address(endpoint, to) || to.service == "0")
@@ -43,8 +43,8 @@ Result<Client> Client::open(SessionOptions options) {
     if (options.window_batches == 0 || options.window_bytes == 0)
         return error(Errc::bad_input, "with an empty window nothing could be appended");
     std::shared_ptr<const io::asio::TlsKeys> tls;
-    if (!options.tls.empty()) {
-        TRY(loaded, io::asio::TlsKeys::load(io::asio::tls_files_of_client(options.tls)));
+    if (!options.tls_dir.empty()) {
+        TRY(loaded, io::asio::TlsKeys::load(io::asio::client_tls_files(options.tls_dir)));
         tls = std::move(loaded);
     }
     auto runner = make_asio_runner(std::move(tls));

@@ -1,5 +1,5 @@
 // Runs a session over the real network on the caller's thread. The one place of the client that knows
-// io/asio.
+// lib/io/asio.
 #pragma once
 
 #include <memory>

@@ -9,9 +9,9 @@
 namespace raftd::client {
 namespace {
 
-BatchFacts facts_of(const pb::SequenceAnswer& said) {
-    return {Lsn{said.lsn_first()}, said.record_count(), Term{said.term()}, said.timestamp_ms(),
-            said.body_checksum()};
+BatchInfo decode_batch_info(const pb::SequenceInfo& batch) {
+    return {Lsn{batch.lsn_first()}, batch.record_count(), Term{batch.term()}, batch.timestamp_ms(),
+            batch.body_checksum()};
 }
 
 /// Larger requests upload checkpoints or change the membership, and are safe to repeat.
@@ -23,8 +23,8 @@ bool is_overwrite(const pb::Request& request) {
 }
 
 bool needs_precondition(const pb::Request& request) {
-    const bool takes_name = request.open_producer().id() == 0 && !request.open_producer().name().empty();
-    return !request.has_precondition() && (takes_name || request.has_change_cursor() ||
+    const bool acquires_name = request.open_producer().id() == 0 && !request.open_producer().name().empty();
+    return !request.has_precondition() && (acquires_name || request.has_change_cursor() ||
                                            request.has_change_retention() || request.has_trim());
 }
 
@@ -61,43 +61,44 @@ std::string query_producer_request(std::string_view name, uint64_t id, uint64_t 
     return request.SerializeAsString();
 }
 
-Slice request_frame(uint32_t stream, std::string_view request) {
+Slice make_request_frame(uint32_t stream, std::string_view request) {
     return proto::make_message_frame(proto::FrameType::request, stream, as_bytes(request));
 }
 
 // The name of a forgotten one may be known: then nothing of it lands any more.
-Resolution judge(const LeaderAnswer& answer, uint64_t sequence) {
-    const bool there = answer.producer.id != 0, remembered = answer.producer.records != 0;
-    Resolution found;
-    found.producer = answer.producer;
-    if (!there && !remembered) {
-        found.fate = Resolution::Fate::gone;
-    } else if (!there && sequence > answer.producer.last) {
-        found.fate = Resolution::Fate::never;
-    } else if (sequence <= answer.producer.last) {
-        found.fate = Resolution::Fate::committed;
-        if (answer.sequence) found.first = answer.sequence->first, found.count = answer.sequence->count;
+Resolution resolve_sequence(const LeaderResponse& response, uint64_t sequence) {
+    const bool exists = response.producer.id != 0, remembered = response.producer.records != 0;
+    Resolution resolution;
+    resolution.producer = response.producer;
+    if (!exists && !remembered) {
+        resolution.status = Resolution::Status::forgotten;
+    } else if (!exists && sequence > response.producer.last_sequence) {
+        resolution.status = Resolution::Status::aborted;
+    } else if (sequence <= response.producer.last_sequence) {
+        resolution.status = Resolution::Status::committed;
+        if (response.batch)
+            resolution.first_lsn = response.batch->first_lsn, resolution.count = response.batch->count;
     }
-    return found;
+    return resolution;
 }
 
-void LeaderCall::ask(std::string request, bool any) {
-    drop();
+void LeaderCall::start(std::string request, bool accept_any) {
+    cancel();
     request_ = std::move(request);
     pb::Request parsed;
     if (request_.size() <= kInspectedBytesMax) parsed.ParseFromString(request_);
     precondition_ = needs_precondition(parsed) ? encode_precondition(pb::Precondition()) : std::string();
     is_overwrite_ = is_overwrite(parsed);
     has_precondition_ = is_in_doubt_ = false;
-    any_ = any;
-    why_ = nullptr;
+    accept_any_ = accept_any;
+    last_error_ = nullptr;
     retry_at_ = Instant{INT64_MIN};
     backoff_ = {};
     redirects_ = 0;
 }
 
-void LeaderCall::lose_attempt() {
-    ++lost_;
+void LeaderCall::record_lost_attempt() {
+    ++lost_attempts_;
     is_in_doubt_ |= has_precondition_;
 }
 
@@ -107,26 +108,26 @@ void LeaderCall::renew_precondition(const pb::Error& refusal) {
     precondition_ = encode_precondition(refusal.precondition());
     has_precondition_ = true;
     if (!is_in_doubt_ || !is_overwrite_ || !refusal.superseded()) return;
-    const Error why =
+    const Error cause =
         error(Errc::unknown, "the response was lost, and another client has made a newer change since",
               "check the current value before repeating the change");
-    auto whole = std::make_shared<pb::Answer>();
-    encode_error(why, *whole->mutable_error());
-    answer_.emplace().error = why;
-    answer_->whole = std::move(whole);
+    auto parsed_response = std::make_shared<pb::Response>();
+    encode_error(cause, *parsed_response->mutable_error());
+    response_.emplace().error = cause;
+    response_->message = std::move(parsed_response);
 }
 
-void LeaderCall::drop() {
-    if (conn_ != io::kNoConn) lose_attempt();
+void LeaderCall::cancel() {
+    if (conn_ != io::kNoConn) record_lost_attempt();
     conn_ = io::kNoConn;
     request_.clear();
-    answer_.reset();
+    response_.reset();
 }
 
-std::optional<LeaderAnswer> LeaderCall::take() {
-    if (!answer_) return std::nullopt;
+std::optional<LeaderResponse> LeaderCall::take_response() {
+    if (!response_) return std::nullopt;
     request_.clear();
-    return std::exchange(answer_, std::nullopt);
+    return std::exchange(response_, std::nullopt);
 }
 
 void LeaderCall::back_off(Instant now) {
@@ -134,94 +135,96 @@ void LeaderCall::back_off(Instant now) {
     retry_at_ = now + backoff_;
 }
 
-bool LeaderCall::receive(const io::Frame& frame, Instant now) {
+bool LeaderCall::on_frame(const io::Frame& frame, Instant now) {
     if (frame.conn != conn_ || frame.stream != stream_) return false;
-    Links::Link* link = links_.ready(conn_);
+    ConnectionPool::Link* link = pool_.find_ready(conn_);
     conn_ = io::kNoConn;
-    if (link != nullptr) read(*link, frame.bytes.view(), now);
+    if (link != nullptr) on_response(*link, frame.bytes.view(), now);
     return true;
 }
 
-void LeaderCall::read(Links::Link& link, ByteView payload, Instant now) {
-    auto whole = std::make_shared<pb::Answer>();
-    const pb::Answer& answer = *whole;
-    ByteView message = proto::message_in(payload);
-    bool good = whole->ParseFromArray(message.data(), static_cast<int>(message.size())) &&
-                (any_ || answer.has_error() || answer.has_producer() || answer.has_retained());
-    if (!good) {
-        lose_attempt();
-        why_ = std::make_shared<const Error>(error(Errc::failed, "a member sent a malformed answer"));
-        links_.fail(link, now, Errc::failed, "sent a malformed answer");
+void LeaderCall::on_response(ConnectionPool::Link& link, ByteView payload, Instant now) {
+    auto parsed_response = std::make_shared<pb::Response>();
+    const pb::Response& response = *parsed_response;
+    ByteView message = proto::extract_message(payload);
+    bool is_valid =
+        parsed_response->ParseFromArray(message.data(), static_cast<int>(message.size())) &&
+        (accept_any_ || response.has_error() || response.has_producer() || response.has_retained());
+    if (!is_valid) {
+        record_lost_attempt();
+        last_error_ = std::make_shared<const Error>(error(Errc::failed, "a member sent a malformed answer"));
+        pool_.fail(link, now, Errc::failed, "sent a malformed answer");
         return back_off(now);
     }
-    if (answer.error().has_precondition() && !precondition_.empty())
-        return renew_precondition(answer.error());
-    std::optional<Error> refused;
-    if (answer.has_error()) {
-        const pb::Error& said = answer.error();
-        refused = raftd::error_of(said);
+    if (response.error().has_precondition() && !precondition_.empty())
+        return renew_precondition(response.error());
+    std::optional<Error> failure;
+    if (response.has_error()) {
+        const pb::Error& wire_error = response.error();
+        failure = raftd::decode_error(wire_error);
         // It may still be carried out: the leader that had it in its log stepped down.
-        if (refused->code == Errc::unknown) lose_attempt();
-        if (refused->code == Errc::unavailable || refused->code == Errc::unknown)
-            return ask_elsewhere(link, NodeId{said.leader()}, std::move(*refused), now);
+        if (failure->code == Errc::unknown) record_lost_attempt();
+        if (failure->code == Errc::unavailable || failure->code == Errc::unknown)
+            return redirect(link, NodeId{wire_error.leader()}, std::move(*failure), now);
     }
     // Any member lists the members it knows of; only the leader's word counts.
-    if (answer.has_member_list() && NodeId{answer.member_list().leader()} != link.id)
-        return ask_elsewhere(link, NodeId{answer.member_list().leader()},
-                             error(Errc::unavailable, "no leader answered"), now);
-    answer_.emplace().error = std::move(refused);
-    answer_->whole = whole;
-    answer_->by = link.id;
-    if (answer.has_retained()) answer_->retained = {whole, &answer.retained()};
-    if (!answer.has_producer()) return;
-    const pb::ProducerAnswer& said = answer.producer();
-    answer_->producer = {said.id(),      said.epoch(), said.last_sequence(),
-                         said.records(), said.name(),  said.unsure()};
-    answer_->fenced = said.fenced();
-    if (said.has_sequence()) answer_->sequence = facts_of(said.sequence());
-    for (const pb::SequenceAnswer& before : said.before()) answer_->before.push_back(facts_of(before));
+    if (response.has_member_list() && NodeId{response.member_list().leader()} != link.id)
+        return redirect(link, NodeId{response.member_list().leader()},
+                        error(Errc::unavailable, "no leader answered"), now);
+    response_.emplace().error = std::move(failure);
+    response_->message = parsed_response;
+    response_->responder = link.id;
+    if (response.has_retained()) response_->retention = {parsed_response, &response.retained()};
+    if (!response.has_producer()) return;
+    const pb::ProducerResponse& producer = response.producer();
+    response_->producer = {producer.id(),      producer.epoch(), producer.last_sequence(),
+                           producer.records(), producer.name(),  producer.unsure()};
+    response_->fenced = producer.fenced();
+    if (producer.has_sequence()) response_->batch = decode_batch_info(producer.sequence());
+    for (const pb::SequenceInfo& before : producer.before())
+        response_->earlier_batches.push_back(decode_batch_info(before));
 }
 
 /// `leader`: as `link` has it; 0: it knows of none.
-void LeaderCall::ask_elsewhere(const Links::Link& link, NodeId leader, Error why, Instant now) {
-    why_ = std::make_shared<const Error>(std::move(why));
-    links_.suggest_leader(leader);
+void LeaderCall::redirect(const ConnectionPool::Link& link, NodeId leader, Error cause, Instant now) {
+    last_error_ = std::make_shared<const Error>(std::move(cause));
+    pool_.suggest_leader(leader);
     // The first redirect is followed at once; hints that lead in circles are not.
     if (leader == NodeId{} || leader == link.id || redirects_++ > 0) back_off(now);
 }
 
 void LeaderCall::run(Instant now) {
-    if (!asking() || answer_) return;
-    if (conn_ != io::kNoConn && links_.ready(conn_) == nullptr) {
+    if (!is_active() || response_) return;
+    if (conn_ != io::kNoConn && pool_.find_ready(conn_) == nullptr) {
         conn_ = io::kNoConn;
-        lose_attempt();
-        why_ =
+        record_lost_attempt();
+        last_error_ =
             std::make_shared<const Error>(error(Errc::unavailable, "the connection ended before the answer"));
     }
-    if (conn_ != io::kNoConn && now >= asked_at_ + options_.timeout / 2) {
-        why_ = std::make_shared<const Error>(error(Errc::unavailable, "the member gave no answer"));
-        links_.fail(*links_.ready(conn_), now, Errc::unavailable, "gave no answer");
+    if (conn_ != io::kNoConn && now >= sent_at_ + options_.timeout / 2) {
+        last_error_ = std::make_shared<const Error>(error(Errc::unavailable, "the member gave no answer"));
+        pool_.fail(*pool_.find_ready(conn_), now, Errc::unavailable, "gave no answer");
         conn_ = io::kNoConn;
-        lose_attempt();
+        record_lost_attempt();
     }
-    if (conn_ != io::kNoConn) return links_.watch(*links_.ready(conn_), links_.patience());
+    if (conn_ != io::kNoConn) return pool_.watch(*pool_.find_ready(conn_), pool_.silence_timeout());
     if (now < retry_at_) return;
     retry_at_ = Instant{INT64_MIN};
-    Links::Link* link = links_.ready_leader();
-    if (link == nullptr && links_.leader_may_come()) return;
-    if (link == nullptr) link = links_.next_ready();
+    ConnectionPool::Link* link = pool_.ready_leader();
+    if (link == nullptr && pool_.is_leader_pending()) return;
+    if (link == nullptr) link = pool_.next_ready();
     if (link == nullptr) return;
     conn_ = link->conn;
-    stream_ = ++streams_;
-    asked_at_ = now;
-    Slice frame = request_frame(stream_, request_ + precondition_);
+    stream_ = ++last_stream_;
+    sent_at_ = now;
+    Slice frame = make_request_frame(stream_, request_ + precondition_);
     network_.send(conn_, {&frame, 1});
-    links_.watch(*link, links_.patience());
+    pool_.watch(*link, pool_.silence_timeout());
 }
 
 Instant LeaderCall::deadline() const {
-    if (!asking() || answer_) return kNever;
-    if (conn_ != io::kNoConn) return asked_at_ + options_.timeout / 2;
+    if (!is_active() || response_) return kNever;
+    if (conn_ != io::kNoConn) return sent_at_ + options_.timeout / 2;
     return retry_at_ == Instant{INT64_MIN} ? kNever : retry_at_;
 }
 

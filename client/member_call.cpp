@@ -5,7 +5,7 @@
 namespace raftd::client {
 namespace {
 
-SessionOptions options_for(SessionOptions options, const std::string& endpoint) {
+ClientOptions single_endpoint_options(ClientOptions options, const std::string& endpoint) {
     options.endpoints = {endpoint};
     options.dial_timeout = options.timeout * 2;  // the caller's time-out ends it before
     return options;
@@ -13,59 +13,60 @@ SessionOptions options_for(SessionOptions options, const std::string& endpoint) 
 
 }  // namespace
 
-MemberCall::MemberCall(io::Network& network, const SessionOptions& options, const std::string& endpoint)
-    : network_(network), options_(options_for(options, endpoint)), links_(network_, options_) {}
+MemberCall::MemberCall(io::Network& network, const ClientOptions& options, const std::string& endpoint)
+    : network_(network), options_(single_endpoint_options(options, endpoint)), pool_(network_, options_) {}
 
 void MemberCall::send(const pb::Request& request) {
     const std::string message = request.SerializeAsString();
-    requests_.push_back(proto::make_message_frame(proto::FrameType::request, ++streams_, as_bytes(message)));
+    requests_.push_back(
+        proto::make_message_frame(proto::FrameType::request, ++last_stream_, as_bytes(message)));
 }
 
-bool MemberCall::ended() const {
-    using State = Links::State;
-    return link().state == State::barred || (link().state == State::idle && !link().result.empty());
+bool MemberCall::has_ended() const {
+    using State = ConnectionPool::State;
+    return link().state == State::rejected || (link().state == State::idle && !link().last_attempt.empty());
 }
 
-Reply MemberCall::take() {
+Reply MemberCall::take_reply() {
     Reply reply;
     reply.member = link().id;
-    reply.cluster_name = links_.cluster_name();
-    if (!answers_.empty()) {
-        reply.answer = std::move(answers_.front());
-        answers_.pop_front();
+    reply.cluster_name = pool_.cluster_name();
+    if (!responses_.empty()) {
+        reply.response = std::move(responses_.front());
+        responses_.pop_front();
         reply.rtt = rtt_;
         return reply;
     }
-    const bool given_up = link().error == Errc::conflict || link().error == Errc::denied;
-    reply.code = ended() && given_up ? link().error : Errc::unavailable;
-    reply.late = !ended();
-    reply.reason = reply.late ? Reason::response_timeout : link().reason;
-    reply.failure = link().state == Links::State::dialing ? "no connection" : "no answer";
-    if (ended()) reply.failure = link().result;
+    const bool is_permanent = link().error == Errc::conflict || link().error == Errc::denied;
+    reply.code = has_ended() && is_permanent ? link().error : Errc::unavailable;
+    reply.timed_out = !has_ended();
+    reply.reason = reply.timed_out ? Reason::response_timeout : link().reason;
+    reply.failure = link().state == ConnectionPool::State::dialing ? "no connection" : "no answer";
+    if (has_ended()) reply.failure = link().last_attempt;
     return reply;
 }
 
 void MemberCall::handle(io::Event& event) {
-    if (!links_.handle(event)) return;
-    const auto& frame = std::get<io::Frame>(event.what);
-    if (static_cast<proto::FrameType>(frame.type) != proto::FrameType::answer) return;
-    const ByteView message = proto::message_in(frame.bytes.view());
-    rtt_ = event.now - asked_at_;
-    if (answers_.emplace_back().ParseFromArray(message.data(), static_cast<int>(message.size()))) return;
-    answers_.pop_back();
-    links_.fail(*links_.ready(frame.conn), event.now, Errc::failed, "sent a malformed answer");
+    if (!pool_.handle(event)) return;
+    const auto& frame = std::get<io::Frame>(event.payload);
+    if (static_cast<proto::FrameType>(frame.type) != proto::FrameType::response) return;
+    const ByteView message = proto::extract_message(frame.bytes.view());
+    rtt_ = event.now - sent_at_;
+    if (responses_.emplace_back().ParseFromArray(message.data(), static_cast<int>(message.size()))) return;
+    responses_.pop_back();
+    pool_.fail(*pool_.find_ready(frame.conn), event.now, Errc::failed, "sent a malformed answer");
 }
 
 Instant MemberCall::run(Instant now) {
-    links_.expire(now);
-    if (ended()) return kNever;
-    if (shaken() && !requests_.empty()) asked_at_ = now;
-    for (; shaken() && !requests_.empty(); requests_.pop_front())
+    pool_.expire(now);
+    if (has_ended()) return kNever;
+    if (is_connected() && !requests_.empty()) sent_at_ = now;
+    for (; is_connected() && !requests_.empty(); requests_.pop_front())
         network_.send(link().conn, {&requests_.front(), 1});
-    Wants wants;
-    wants.any = true;
-    links_.dial(now, wants);
-    return links_.deadline();
+    ConnectionDemand demand;
+    demand.any = true;
+    pool_.dial(now, demand);
+    return pool_.deadline();
 }
 
 }  // namespace raftd::client

@@ -5,27 +5,29 @@
 namespace raftd::client {
 namespace {
 
-bool same(const pb::MemberInfo& a, const pb::MemberInfo& b) {
+bool is_same_member(const pb::MemberInfo& a, const pb::MemberInfo& b) {
     return a.id() == b.id() && a.name() == b.name() && a.peer() == b.peer() && a.client() == b.client() &&
            a.voter() == b.voter() && a.priority() == b.priority() && a.promote() == b.promote();
 }
 
 }  // namespace
 
-Wanted members_of(const pb::MemberList& list) { return {list.members().begin(), list.members().end()}; }
+TargetMembers copy_members(const pb::MemberList& list) {
+    return {list.members().begin(), list.members().end()};
+}
 
-bool equal(const pb::MemberList& list, const Wanted& wanted) {
-    return static_cast<size_t>(list.members_size()) == wanted.size() &&
-           std::all_of(wanted.begin(), wanted.end(), [&](const pb::MemberInfo& member) {
+bool has_same_members(const pb::MemberList& list, const TargetMembers& target) {
+    return static_cast<size_t>(list.members_size()) == target.size() &&
+           std::all_of(target.begin(), target.end(), [&](const pb::MemberInfo& member) {
                return std::any_of(list.members().begin(), list.members().end(),
-                                  [&](const pb::MemberInfo& other) { return same(member, other); });
+                                  [&](const pb::MemberInfo& other) { return is_same_member(member, other); });
            });
 }
 
-bool reached(const pb::MemberList& list, Wanted wanted) {
-    for (pb::MemberInfo& member : wanted)
+bool has_reached_target(const pb::MemberList& list, TargetMembers target) {
+    for (pb::MemberInfo& member : target)
         if (member.promote()) member.set_voter(true), member.set_promote(false);
-    return list.settled() && equal(list, wanted);
+    return list.settled() && has_same_members(list, target);
 }
 
 }  // namespace raftd::client

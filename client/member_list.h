@@ -7,12 +7,12 @@
 
 namespace raftd::client {
 
-using Wanted = std::vector<pb::MemberInfo>;
+using TargetMembers = std::vector<pb::MemberInfo>;
 
-Wanted members_of(const pb::MemberList& list);
+TargetMembers copy_members(const pb::MemberList& list);
 /// The same members with the same addresses, votes and priorities, in any order.
-bool equal(const pb::MemberList& list, const Wanted& wanted);
+bool has_same_members(const pb::MemberList& list, const TargetMembers& target);
 /// The change is complete, and the members are as wanted; learners to be promoted are voters.
-bool reached(const pb::MemberList& list, Wanted wanted);
+bool has_reached_target(const pb::MemberList& list, TargetMembers target);
 
 }  // namespace raftd::client

@@ -4,92 +4,94 @@
 
 namespace raftd::client {
 
-std::shared_ptr<const Error> shared_error(Errc code, std::string what, std::string hint) {
-    return std::make_shared<const Error>(error(code, std::move(what), std::move(hint)));
+std::shared_ptr<const Error> make_shared_error(Errc code, std::string message, std::string hint) {
+    return std::make_shared<const Error>(error(code, std::move(message), std::move(hint)));
 }
-void Producer::want(Instant now) {
-    if (state_ != State::none || now < not_before_) return;
+void Producer::request_open(Instant now) {
+    if (state_ != State::unopened || now < retry_at_) return;
     state_ = State::opening;
-    not_before_ = Instant{INT64_MIN};
-    why_ = nullptr;
-    call_.ask(open_producer_request(options_.producer, facts_.id, facts_.epoch));
+    retry_at_ = Instant{INT64_MIN};
+    terminal_error_ = nullptr;
+    call_.start(open_producer_request(options_.producer, info_.id, info_.epoch));
 }
 
-void Producer::doubt() {
-    if (state_ == State::open) state_ = State::none;
+void Producer::require_reopen() {
+    if (state_ == State::open) state_ = State::unopened;
 }
 
-void Producer::fence(uint64_t epoch_now, Instant now) {
-    if (epoch_now <= facts_.epoch) return doubt();
-    if (now >= zombies_until_) zombies_ = 0;
-    uint64_t raised = epoch_now - facts_.epoch;
-    if (raised <= zombies_) {
-        zombies_ -= raised;
-        disputed_ |= named();
-        facts_.epoch = static_cast<uint32_t>(epoch_now);
-        state_ = State::none;
+void Producer::on_fenced(uint64_t current_epoch, Instant now) {
+    if (current_epoch <= info_.epoch) return require_reopen();
+    if (now >= unacknowledged_until_) unacknowledged_opens_ = 0;
+    uint64_t epoch_delta = current_epoch - info_.epoch;
+    if (epoch_delta <= unacknowledged_opens_) {
+        unacknowledged_opens_ -= epoch_delta;
+        is_contested_ |= is_named();
+        info_.epoch = static_cast<uint32_t>(current_epoch);
+        state_ = State::unopened;
         return;
     }
     state_ = State::fenced;
-    std::string who = named() ? "producer " + options_.producer : "producer " + std::to_string(facts_.id);
-    why_ = shared_error(Errc::conflict, who + " was opened by somebody else meanwhile (epoch " +
-                                            std::to_string(epoch_now) + ", here " +
-                                            std::to_string(facts_.epoch) + "), so this one is fenced");
+    std::string label = is_named() ? "producer " + options_.producer : "producer " + std::to_string(info_.id);
+    terminal_error_ =
+        make_shared_error(Errc::conflict, label + " was opened by somebody else meanwhile (epoch " +
+                                              std::to_string(current_epoch) + ", here " +
+                                              std::to_string(info_.epoch) + "), so this one is fenced");
 }
 
 void Producer::expire() {
-    if (named()) {
+    if (is_named()) {
         state_ = State::expired;
-        why_ = shared_error(Errc::conflict,
-                            "producer " + options_.producer +
-                                " was forgotten by the cluster meanwhile: closed, or idle "
-                                "while others needed room",
-                            "raftctl append --producer " + options_.producer +
-                                " --resume, with the same input, goes on after what landed");
+        terminal_error_ = make_shared_error(Errc::conflict,
+                                            "producer " + options_.producer +
+                                                " was forgotten by the cluster meanwhile: closed, or idle "
+                                                "while others needed room",
+                                            "raftctl append --producer " + options_.producer +
+                                                " --resume, with the same input, goes on after what landed");
         return;
     }
-    state_ = State::none;
-    facts_ = {};
-    next_ = 1;
-    loose_max_ = told_max_ = zombies_ = 0;
+    state_ = State::unopened;
+    info_ = {};
+    next_sequence_ = 1;
+    in_doubt_max_ = reported_unknown_max_ = unacknowledged_opens_ = 0;
 }
 
-bool Producer::receive(const io::Frame& frame, Instant now) {
-    if (!call_.receive(frame, now)) return false;
-    if (auto answer = call_.take()) take_answer(*answer, now);
+bool Producer::on_frame(const io::Frame& frame, Instant now) {
+    if (!call_.on_frame(frame, now)) return false;
+    if (auto response = call_.take_response()) on_open_response(*response, now);
     return true;
 }
 
-void Producer::take_answer(const LeaderAnswer& answer, Instant now) {
+void Producer::on_open_response(const LeaderResponse& response, Instant now) {
     if (state_ != State::opening) return;
     // A lost opening of an unnamed one that had no id yet made another producer, which no session uses.
-    uint32_t lost = call_.take_lost();
-    bool again = facts_.id != 0;
-    if (lost != 0 && (again || named())) {
-        if (now >= zombies_until_) zombies_ = 0;
-        zombies_ += lost;
-        zombies_until_ = now + options_.timeout;
+    uint32_t lost = call_.take_lost_attempts();
+    bool is_reopen = info_.id != 0;
+    if (lost != 0 && (is_reopen || is_named())) {
+        if (now >= unacknowledged_until_) unacknowledged_opens_ = 0;
+        unacknowledged_opens_ += lost;
+        unacknowledged_until_ = now + options_.timeout;
     }
-    if (answer.error) {
-        state_ = again && answer.error->code == Errc::not_found ? State::gone : State::refused;
-        why_ = std::make_shared<const Error>(*answer.error);
+    if (response.error) {
+        state_ = is_reopen && response.error->code == Errc::not_found ? State::not_found : State::refused;
+        terminal_error_ = std::make_shared<const Error>(*response.error);
         return;
     }
-    const ProducerFacts& said = answer.producer;
-    bool sense = said.id != 0 && said.epoch != 0 && said.last != UINT64_MAX &&
-                 (!again || said.id == facts_.id) &&
-                 (!again || (answer.fenced ? said.epoch > facts_.epoch : said.epoch == facts_.epoch + 1));
-    if (!sense) {
-        state_ = State::none;
-        not_before_ = now + options_.backoff_max;
+    const ProducerInfo& received = response.producer;
+    bool is_valid =
+        received.id != 0 && received.epoch != 0 && received.last_sequence != UINT64_MAX &&
+        (!is_reopen || received.id == info_.id) &&
+        (!is_reopen || (response.fenced ? received.epoch > info_.epoch : received.epoch == info_.epoch + 1));
+    if (!is_valid) {
+        state_ = State::unopened;
+        retry_at_ = now + options_.backoff_max;
         return;
     }
-    if (answer.fenced) return fence(said.epoch, now);
-    facts_ = said;
-    next_ = said.last + 1;
-    loose_max_ = 0;
+    if (response.fenced) return on_fenced(received.epoch, now);
+    info_ = received;
+    next_sequence_ = received.last_sequence + 1;
+    in_doubt_max_ = 0;
     state_ = State::open;
-    opened_ = true;
+    just_opened_ = true;
 }
 
 }  // namespace raftd::client

@@ -1,26 +1,26 @@
 // Client: trim, policy, cursors.
-#include "client/client_parts.h"
+#include "client/client_impl.h"
 #include "proto/control.pb.h"
 
 namespace raftd::client {
 namespace {
 
-Cursor cursor_of(const pb::CursorInfo& from) {
-    return {from.name(),           Lsn{from.lsn()}, from.hold(),
-            from.hold_bytes_max(), from.set_ms(),   from.hold_over()};
+Cursor decode_cursor(const pb::CursorInfo& source) {
+    return {source.name(),           Lsn{source.lsn()}, source.hold(),
+            source.hold_bytes_max(), source.set_ms(),   source.hold_over()};
 }
 
-RetentionFacts facts_of(const pb::Retained& from) {
-    return {{from.bytes(), from.age_ms(), from.records()},
-            Lsn{from.first_lsn()},
-            Lsn{from.last_lsn()},
-            from.kept_bytes(),
-            from.below_bytes(),
-            Lsn{from.keep_lsn()},
-            from.time_ms()};
+RetentionInfo decode_retention(const pb::RetentionInfo& source) {
+    return {{source.bytes(), source.age_ms(), source.records()},
+            Lsn{source.first_lsn()},
+            Lsn{source.last_lsn()},
+            source.kept_bytes(),
+            source.below_bytes(),
+            Lsn{source.keep_lsn()},
+            source.time_ms()};
 }
 
-std::string change_of(pb::CursorChange::Op op, std::string_view name, Lsn lsn) {
+std::string cursor_change_request(pb::CursorChange::Op op, std::string_view name, Lsn lsn) {
     pb::Request request;
     pb::CursorChange& change = *request.mutable_change_cursor();
     change.set_op(op);
@@ -31,60 +31,60 @@ std::string change_of(pb::CursorChange::Op op, std::string_view name, Lsn lsn) {
 
 }  // namespace
 
-Result<std::shared_ptr<const pb::Retained>> Client::Parts::ask_retained(std::string request) {
-    TRY(answer, ask(std::move(request), {}));
-    if (answer.retained) return answer.retained;
+Result<std::shared_ptr<const pb::RetentionInfo>> Client::Impl::call_retention(std::string request) {
+    TRY(response, call_leader(std::move(request), {}));
+    if (response.retention) return response.retention;
     return error(Errc::failed, "a member gave another answer than asked for",
                  "compare the versions: raftctl version");
 }
 
-Result<Trimmed> Client::trim(Lsn before) {
+Result<TrimResult> Client::trim(Lsn before) {
     pb::Request request;
     request.mutable_trim()->set_before(raw(before));
-    TRY(now, parts_->ask_retained(request.SerializeAsString()));
-    Trimmed trimmed{Lsn{now->first_lsn()}, {}, now->held_by()};
-    if (now->held_at() != 0) trimmed.held_at = Lsn{now->held_at()};
+    TRY(state, impl_->call_retention(request.SerializeAsString()));
+    TrimResult trimmed{Lsn{state->first_lsn()}, {}, state->held_by()};
+    if (state->held_at() != 0) trimmed.held_at = Lsn{state->held_at()};
     return trimmed;
 }
 
-Result<RetentionFacts> Client::retention(Lsn before, uint64_t keep_bytes) {
+Result<RetentionInfo> Client::retention(Lsn before, uint64_t keep_bytes) {
     pb::Request request;
     request.mutable_retention()->set_before(raw(before));
     request.mutable_retention()->set_keep_bytes(keep_bytes);
-    TRY(now, parts_->ask_retained(request.SerializeAsString()));
-    return facts_of(*now);
+    TRY(state, impl_->call_retention(request.SerializeAsString()));
+    return decode_retention(*state);
 }
 
-Result<RetentionFacts> Client::set_retention(const RetentionChange& change) {
+Result<RetentionInfo> Client::set_retention(const RetentionChange& change) {
     pb::Request request;
-    pb::RetentionChange& to = *request.mutable_change_retention();
-    if (change.bytes) to.set_bytes(*change.bytes);
-    if (change.age_ms) to.set_age_ms(*change.age_ms);
-    if (change.records) to.set_records(*change.records);
-    TRY(now, parts_->ask_retained(request.SerializeAsString()));
-    return facts_of(*now);
+    pb::RetentionChange& update = *request.mutable_change_retention();
+    if (change.bytes) update.set_bytes(*change.bytes);
+    if (change.age_ms) update.set_age_ms(*change.age_ms);
+    if (change.records) update.set_records(*change.records);
+    TRY(state, impl_->call_retention(request.SerializeAsString()));
+    return decode_retention(*state);
 }
 
 Result<Cursor> Client::cursor(std::string_view name) {
     pb::Request request;
     request.mutable_cursors()->set_name(std::string(name));
-    TRY(now, parts_->ask_retained(request.SerializeAsString()));
-    if (now->cursors().empty())
+    TRY(state, impl_->call_retention(request.SerializeAsString()));
+    if (state->cursors().empty())
         return error(Errc::not_found, "there is no cursor " + std::string(name), "raftctl cursor list");
-    return cursor_of(now->cursors(0));
+    return decode_cursor(state->cursors(0));
 }
 
 Result<std::vector<Cursor>> Client::cursors() {
     pb::Request request;
     request.mutable_cursors();
-    TRY(now, parts_->ask_retained(request.SerializeAsString()));
+    TRY(state, impl_->call_retention(request.SerializeAsString()));
     std::vector<Cursor> cursors;
-    for (const pb::CursorInfo& one : now->cursors()) cursors.push_back(cursor_of(one));
+    for (const pb::CursorInfo& info : state->cursors()) cursors.push_back(decode_cursor(info));
     return cursors;
 }
 
 Result<void> Client::change_cursor(std::string request) {
-    TRY_VOID(parts_->ask_retained(std::move(request)));
+    TRY_VOID(impl_->call_retention(std::move(request)));
     return {};
 }
 
@@ -100,16 +100,16 @@ Result<void> Client::set_cursor(const Cursor& cursor) {
 }
 
 Result<void> Client::advance_cursor(std::string_view name, Lsn lsn) {
-    return change_cursor(change_of(pb::CursorChange::ADVANCE, name, lsn));
+    return change_cursor(cursor_change_request(pb::CursorChange::ADVANCE, name, lsn));
 }
 
 Result<void> Client::delete_cursor(std::string_view name) {
-    auto done = change_cursor(change_of(pb::CursorChange::REMOVE, name, Lsn{}));
-    const auto scope = parts_->use.enter();
+    auto result = change_cursor(cursor_change_request(pb::CursorChange::REMOVE, name, Lsn{}));
+    const auto scope = impl_->use_check.enter();
     // An attempt whose answer was lost may have removed it.
-    const bool lost = parts_->session.question().take_lost() != 0;
-    if (!done && done.error().code == Errc::not_found && lost) return {};
-    return done;
+    const bool lost = impl_->session.leader_call().take_lost_attempts() != 0;
+    if (!result && result.error().code == Errc::not_found && lost) return {};
+    return result;
 }
 
 }  // namespace raftd::client

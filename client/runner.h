@@ -15,7 +15,7 @@ public:
     virtual io::Clock& clock() = 0;
     /// One turn: sends what is queued, waits for events, but not beyond `until`, and handles them. True when
     /// any came.
-    virtual bool turn(io::Handler& handler, Instant until) = 0;
+    virtual bool turn(io::Handler& handler, Instant deadline) = 0;
     /// A descriptor for poll(): readable when turn() has something to handle.
     virtual int wait_fd() = 0;
 };

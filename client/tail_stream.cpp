@@ -10,28 +10,29 @@ namespace {
 
 using proto::TailCode;
 
-constexpr uint32_t kLeaderlessMax = 2;  // signs of life without a leader, before another member is tried
-constexpr uint32_t kFaultsMax = 3;      // in a row, from any members
+constexpr uint32_t kLeaderlessPongsMax = 2;  // signs of life without a leader, before another member is tried
+constexpr uint32_t kInvalidFramesMax = 3;    // in a row, from any members
 
-proto::TailFrom wire(From from) {
+proto::TailFrom encode_start(StartPosition from) {
     switch (from) {
-        case From::lsn: return proto::TailFrom::lsn;
-        case From::first: return proto::TailFrom::first;
-        case From::end: return proto::TailFrom::end;
-        case From::last_n: return proto::TailFrom::last_n;
-        case From::time_ms: return proto::TailFrom::time_ms;
-        case From::chunks: return proto::TailFrom::index;
+        case StartPosition::lsn: return proto::TailFrom::lsn;
+        case StartPosition::first: return proto::TailFrom::first;
+        case StartPosition::end: return proto::TailFrom::end;
+        case StartPosition::last_n: return proto::TailFrom::last_n;
+        case StartPosition::time_ms: return proto::TailFrom::time_ms;
+        case StartPosition::command_index: return proto::TailFrom::index;
     }
     UNREACHABLE();
 }
 
-std::string name_of(const Links::Link* link) {
+std::string display_name(const ConnectionPool::Link* link) {
     if (link == nullptr) return "a member";
     return link->name.empty() ? link->address : link->name;
 }
 
 template <class Fixed>
-void send(io::Network& network, io::ConnId conn, proto::FrameType type, uint32_t stream, Fixed fixed) {
+void send_fixed_frame(io::Network& network, io::ConnId conn, proto::FrameType type, uint32_t stream,
+                      Fixed fixed) {
     fixed.size = sizeof fixed;
     Slice frame = proto::make_frame(type, stream, proto::fixed_bytes(fixed));
     network.send(conn, {&frame, 1});
@@ -39,70 +40,78 @@ void send(io::Network& network, io::ConnId conn, proto::FrameType type, uint32_t
 
 }  // namespace
 
-TailStream::TailStream(io::Network& network, Links& links, const SessionOptions& options, TailOptions tail,
-                       uint32_t& streams)
-    : network_(network), links_(links), options_(options), tail_(std::move(tail)), streams_(streams) {
-    if (tail_.from == From::lsn) next_lsn_ = Lsn{std::max<uint64_t>(tail_.value, 1)};
+TailStream::TailStream(io::Network& network, ConnectionPool& pool, const ClientOptions& options,
+                       TailOptions tail, uint32_t& last_stream)
+    : network_(network),
+      pool_(pool),
+      options_(options),
+      tail_options_(std::move(tail)),
+      last_stream_(last_stream) {
+    if (tail_options_.from == StartPosition::lsn) next_lsn_ = Lsn{std::max<uint64_t>(tail_options_.value, 1)};
 }
 
-void TailStream::add_wants(Wants& wants) const {
-    if (finished_ || open_) return;
-    wants.any = true;
-    wants.beside = avoid_;
-    wants.leader |= wants_leader_;
-    wants.each |= backoff_ > options_.backoff_min;  // two in a row didn't do: a third one may
-    if (!tail_.node.empty()) wants.node = tail_.node;
+void TailStream::add_demand(ConnectionDemand& demand) const {
+    if (finished_ || is_open_) return;
+    demand.any = true;
+    demand.exclude = avoid_conn_;
+    demand.leader |= needs_leader_;
+    demand.all |= backoff_ > options_.backoff_min;  // two in a row didn't do: a third one may
+    if (!tail_options_.member.empty()) demand.member = tail_options_.member;
 }
 
-Links::Link* TailStream::choose() {
-    if (tail_.node.empty()) {
-        if (Links::Link* leader = links_.ready_leader();
-            wants_leader_ && leader != nullptr && leader->conn != avoid_)
+ConnectionPool::Link* TailStream::select_link() {
+    if (tail_options_.member.empty()) {
+        if (ConnectionPool::Link* leader = pool_.ready_leader();
+            needs_leader_ && leader != nullptr && leader->conn != avoid_conn_)
             return leader;
-        Links::Link* link = links_.next_ready();
-        if (link != nullptr && link->conn == avoid_) link = links_.next_ready();
-        bool other = link != nullptr && link->conn != avoid_;
-        return other || alone_at_ == Instant{INT64_MIN} ? link : nullptr;
+        ConnectionPool::Link* link = pool_.next_ready();
+        if (link != nullptr && link->conn == avoid_conn_) link = pool_.next_ready();
+        bool is_other_member = link != nullptr && link->conn != avoid_conn_;
+        return is_other_member || avoid_until_ == Instant{INT64_MIN} ? link : nullptr;
     }
-    if (Links::Link* link = links_.ready_named(tail_.node)) return link;
-    if (links_.met() && !links_.has_name(tail_.node))
-        end(error(Errc::not_found, Reason::unknown_member, "no member is called " + tail_.node,
-                  "raftctl member list"));
+    if (ConnectionPool::Link* link = pool_.find_ready_by_name(tail_options_.member)) return link;
+    if (pool_.has_connected() && !pool_.has_member(tail_options_.member))
+        finish(error(Errc::not_found, Reason::unknown_member, "no member is called " + tail_options_.member,
+                     "raftctl member list"));
     return nullptr;
 }
 
-void TailStream::open(Links::Link& link) {
-    streams_ = (streams_ + 1) | 0x80000000u;
-    stream_ = streams_;
+void TailStream::open(ConnectionPool::Link& link) {
+    last_stream_ = (last_stream_ + 1) | 0x80000000u;
+    stream_ = last_stream_;
     conn_ = link.conn;
-    open_ = was_open_ = true;
+    is_open_ = was_open_ = true;
     caught_up_ = false;
-    avoid_ = io::kNoConn;
-    consumed_ = 0;
-    proto::TailOpen ask{};
-    ask.flags = tail_.follow ? proto::kTailFollow : tail_.linearizable ? proto::kTailLinearizable : 0;
-    ask.from = resume_ != Lsn{} ? proto::TailFrom::lsn : point_ ? proto::TailFrom::index : wire(tail_.from);
-    ask.value = resume_ != Lsn{}          ? raw(resume_)
-                : point_                  ? raw(point_->index) + 1
-                : tail_.from == From::lsn ? raw(next_lsn_)
-                                          : tail_.value;
-    ask.to_lsn = tail_.to ? raw(*tail_.to) : 0;
-    ask.max_lag_ms = tail_.follow || !tail_.linearizable ? tail_.max_lag_ms : 0;
-    ask.credit = tail_.window_bytes - std::min(queued_bytes_, tail_.window_bytes);
-    ask.size = sizeof(proto::TailOpenWithOptions);
-    const proto::TailOpenWithOptions request{ask, proto::kTailCanWait};
+    avoid_conn_ = io::kNoConn;
+    consumed_bytes_ = 0;
+    proto::TailOpen params{};
+    params.flags = tail_options_.follow         ? proto::kTailFollow
+                   : tail_options_.linearizable ? proto::kTailLinearizable
+                                                : 0;
+    params.from = resume_lsn_ != Lsn{} ? proto::TailFrom::lsn
+                  : position_          ? proto::TailFrom::index
+                                       : encode_start(tail_options_.from);
+    params.value = resume_lsn_ != Lsn{}                       ? raw(resume_lsn_)
+                   : position_                                ? raw(position_->index) + 1
+                   : tail_options_.from == StartPosition::lsn ? raw(next_lsn_)
+                                                              : tail_options_.value;
+    params.to_lsn = tail_options_.to ? raw(*tail_options_.to) : 0;
+    params.max_lag_ms = tail_options_.follow || !tail_options_.linearizable ? tail_options_.max_lag_ms : 0;
+    params.credit = tail_options_.window_bytes - std::min(queued_bytes_, tail_options_.window_bytes);
+    params.size = sizeof(proto::TailOpenWithOptions);
+    const proto::TailOpenWithOptions request{params, proto::kTailCanWait};
     Slice frame = proto::make_frame(proto::FrameType::tail_open, stream_, proto::fixed_bytes(request));
     network_.send(conn_, {&frame, 1});
 }
 
 void TailStream::close() {
-    if (open_ && links_.ready(conn_) != nullptr)
-        send(network_, conn_, proto::FrameType::tail_close, stream_, proto::TailClose{});
-    open_ = false;
+    if (is_open_ && pool_.find_ready(conn_) != nullptr)
+        send_fixed_frame(network_, conn_, proto::FrameType::tail_close, stream_, proto::TailClose{});
+    is_open_ = false;
     conn_ = io::kNoConn;
 }
 
-void TailStream::end(std::optional<Error> failure) {
+void TailStream::finish(std::optional<Error> failure) {
     close();
     finished_ = true;
     failure_ = std::move(failure);
@@ -110,274 +119,279 @@ void TailStream::end(std::optional<Error> failure) {
 
 /// Records that are gone are missed only where they were asked for. Of what a tail gets by index the entries
 /// count, too.
-void TailStream::take_trimmed(Lsn first, Instant now) {
-    const bool by_index = tail_.from == From::chunks;
-    if (!by_index && point_ && first <= point_->lsn_next && resume_ == Lsn{}) {
-        resume_ = point_->lsn_next;
+void TailStream::on_trimmed(Lsn first, Instant now) {
+    const bool by_index = tail_options_.from == StartPosition::command_index;
+    if (!by_index && position_ && first <= position_->lsn_next && resume_lsn_ == Lsn{}) {
+        resume_lsn_ = position_->lsn_next;
         return;
     }
     // What was the first record when it was looked for isn't there any more.
-    if (!by_index && !point_ && tail_.from != From::lsn)
+    if (!by_index && !position_ && tail_options_.from != StartPosition::lsn)
         return retry(now, Errc::unavailable, "records were trimmed while they were looked for");
-    end_trimmed(first);
+    fail_trimmed(first);
 }
 
-void TailStream::end_trimmed(Lsn first) {
-    nearest_ = first;
-    end(error(Errc::not_found, Reason::trimmed,
-              "the first record there is has LSN " + std::to_string(raw(first))));
+void TailStream::fail_trimmed(Lsn first) {
+    nearest_lsn_ = first;
+    finish(error(Errc::not_found, Reason::trimmed,
+                 "the first record there is has LSN " + std::to_string(raw(first))));
 }
 
 /// Goes on at another member, after a while.
-void TailStream::retry(Instant now, Errc code, std::string why) {
-    avoid_ = conn_;
+void TailStream::retry(Instant now, Errc code, std::string message) {
+    avoid_conn_ = conn_;
     close();
-    last_trouble_ = error(code, std::move(why));
+    last_error_ = error(code, std::move(message));
     backoff_ = std::clamp(backoff_ * 2, options_.backoff_min, options_.backoff_max);
     retry_at_ = now + backoff_;
-    alone_at_ = retry_at_ + options_.dial_stagger * 4;
+    avoid_until_ = retry_at_ + options_.dial_stagger * 4;
 }
 
-void TailStream::distrust(const char* fault, Instant now) {
-    std::string what = name_of(links_.ready(conn_)) + " sent entries that can't be right: " + fault;
-    if (++faults_ >= kFaultsMax) return end(error(Errc::damaged, what));
-    retry(now, Errc::damaged, what);
+void TailStream::on_invalid_data(const char* violation, Instant now) {
+    std::string message =
+        display_name(pool_.find_ready(conn_)) + " sent entries that can't be right: " + violation;
+    if (++invalid_frames_ >= kInvalidFramesMax) return finish(error(Errc::damaged, message));
+    retry(now, Errc::damaged, message);
 }
 
-void TailStream::receive(io::ConnId conn, io::Frame& frame, Instant now) {
+void TailStream::on_frame(io::ConnId conn, io::Frame& frame, Instant now) {
     if (conn != conn_ || finished_) return;
     if (static_cast<proto::FrameType>(frame.type) == proto::FrameType::tail_data)
-        take_data(std::move(frame.bytes), now);
+        on_data(std::move(frame.bytes), now);
     else
-        take_end(frame.bytes.view(), now);
+        on_end(frame.bytes.view(), now);
 }
 
-const char* TailStream::check_place(const proto::TailData& data) {
-    if (resume_ != Lsn{})
-        return data.before_lsn_next > raw(resume_) ? "they begin behind the LSN asked for" : nullptr;
-    if (point_) {
-        if (data.before_index != raw(point_->index) || data.before_lsn_next != raw(point_->lsn_next))
+const char* TailStream::check_position(const proto::TailData& data) {
+    if (resume_lsn_ != Lsn{})
+        return data.prev_lsn_next > raw(resume_lsn_) ? "they begin behind the LSN asked for" : nullptr;
+    if (position_) {
+        if (data.prev_index != raw(position_->index) || data.prev_lsn_next != raw(position_->lsn_next))
             return "they don't follow on what came before";
-        if (data.before_term != raw(point_->term) || data.before_chain != point_->chain)
+        if (data.prev_term != raw(position_->term) || data.prev_chain != position_->chain)
             return "the log before them is another one";
         return nullptr;
     }
-    if (tail_.from == From::lsn && data.before_lsn_next > raw(next_lsn_))
+    if (tail_options_.from == StartPosition::lsn && data.prev_lsn_next > raw(next_lsn_))
         return "they begin behind the LSN asked for";
     return nullptr;
 }
 
 const char* TailStream::check_entries(ByteView entries) {
     EntryCursor cursor(entries);
-    LogPoint point = *point_;
+    LogPoint point = *position_;
     while (const EntryHeader* header = cursor.next()) {
-        EntryFault fault = check_form(*header);
-        if (fault == EntryFault::none) fault = check_follows(point, *header);
-        if (fault == EntryFault::none) fault = check_body(*header, cursor.body());
-        if (fault != EntryFault::none) return text_of(fault);
+        EntryError violation = check_header_format(*header);
+        if (violation == EntryError::none) violation = check_continuity(point, *header);
+        if (violation == EntryError::none) violation = check_body(*header, cursor.body());
+        if (violation != EntryError::none) return text_of(violation);
         point = point_after(*header);
     }
-    if (cursor.remaining() != 0) return text_of(EntryFault::truncated);
-    point_ = point;
+    if (cursor.remaining() != 0) return text_of(EntryError::truncated);
+    position_ = point;
     return nullptr;
 }
 
 /// The first frame tells what `first`, `end` and `last_n` mean in numbers.
-void TailStream::settle_start(const proto::TailData& data) {
+void TailStream::resolve_start(const proto::TailData& data) {
     first_lsn_ = Lsn{data.first_lsn};
     if (next_lsn_ != Lsn{}) return;
     uint64_t start = 0;
-    switch (tail_.from) {
-        case From::lsn:
-        case From::chunks:
-        case From::time_ms: return;
-        case From::first: start = data.before_lsn_next; break;
-        case From::end: start = data.commit_lsn + 1; break;
-        case From::last_n:
-            start = data.commit_lsn >= tail_.value ? data.commit_lsn - tail_.value + 1 : 1;
-            start = std::max(start, data.before_lsn_next);
+    switch (tail_options_.from) {
+        case StartPosition::lsn:
+        case StartPosition::command_index:
+        case StartPosition::time_ms: return;
+        case StartPosition::first: start = data.prev_lsn_next; break;
+        case StartPosition::end: start = data.commit_lsn + 1; break;
+        case StartPosition::last_n:
+            start = data.commit_lsn >= tail_options_.value ? data.commit_lsn - tail_options_.value + 1 : 1;
+            start = std::max(start, data.prev_lsn_next);
             break;
     }
     next_lsn_ = std::max(Lsn{start}, first_lsn_);
 }
 
-void TailStream::take_data(Slice payload, Instant now) {
+void TailStream::on_data(Slice payload, Instant now) {
     proto::TailData data;
-    if (!proto::read_fixed(payload.view(), data)) return distrust("malformed frame", now);
+    if (!proto::read_fixed(payload.view(), data)) return on_invalid_data("malformed frame", now);
     if ((data.flags & proto::kTailWaiting) != 0) {
         commit_lsn_ = data.commit_lsn;
         caught_up_ = true;
-        damaged_since_ = Instant{INT64_MIN};
+        corrupt_since_ = Instant{INT64_MIN};
         return;
     }
-    if (const char* fault = check_place(data)) return distrust(fault, now);
-    uint32_t head = proto::fixed_size(payload.view());
-    ByteView entries = payload.view().subspan(head);
-    const std::optional<LogPoint> known = point_;
-    const bool first = !point_;
-    if (first || resume_ != Lsn{})
-        point_ = LogPoint{Index{data.before_index}, Term{data.before_term}, data.before_chain,
-                          Lsn{data.before_lsn_next}, 0};
+    if (const char* violation = check_position(data)) return on_invalid_data(violation, now);
+    uint32_t header_bytes = proto::fixed_size(payload.view());
+    ByteView entries = payload.view().subspan(header_bytes);
+    const std::optional<LogPoint> previous = position_;
+    const bool first = !position_;
+    if (first || resume_lsn_ != Lsn{})
+        position_ = LogPoint{Index{data.prev_index}, Term{data.prev_term}, data.prev_chain,
+                             Lsn{data.prev_lsn_next}, 0};
     if (first) {
-        settle_start(data);
-        if (tail_.from == From::lsn && first_lsn_ > next_lsn_) return end_trimmed(first_lsn_);
+        resolve_start(data);
+        if (tail_options_.from == StartPosition::lsn && first_lsn_ > next_lsn_)
+            return fail_trimmed(first_lsn_);
     }
-    if (const char* fault = check_entries(entries)) {
-        point_ = known;
-        return distrust(fault, now);
+    if (const char* violation = check_entries(entries)) {
+        position_ = previous;
+        return on_invalid_data(violation, now);
     }
-    resume_ = {};
-    damaged_since_ = Instant{INT64_MIN};
+    resume_lsn_ = {};
+    corrupt_since_ = Instant{INT64_MIN};
     commit_lsn_ = data.commit_lsn;
     caught_up_ = (data.flags & proto::kTailCaughtUp) != 0;
     if (entries.empty()) return;
-    faults_ = 0;
+    invalid_frames_ = 0;
     backoff_ = {};
-    wants_leader_ = false;
-    progress_ = now;  // entries alone are progress: refusals that come again and again must end too
+    needs_leader_ = false;
+    progress_at_ = now;  // entries alone are progress: refusals that come again and again must end too
     queued_bytes_ += entries.size();
     queue_.push_back({std::move(payload), entries, entries.size()});
 }
 
-void TailStream::take_end(ByteView payload, Instant now) {
+void TailStream::on_end(ByteView payload, Instant now) {
     proto::TailEnd tail_end;
-    if (!proto::read_fixed(payload, tail_end)) return distrust("malformed frame", now);
-    std::string name = name_of(links_.ready(conn_));
+    if (!proto::read_fixed(payload, tail_end)) return on_invalid_data("malformed frame", now);
+    std::string name = display_name(pool_.find_ready(conn_));
     std::string lsn = std::to_string(tail_end.lsn);
-    open_ = false;
+    is_open_ = false;
     switch (tail_end.code) {
         case TailCode::end:
             // All there is to learn when nothing was sent before: how far the log is committed.
             commit_lsn_ = std::max(commit_lsn_, tail_end.lsn);
-            if (tail_.follow && !tail_.to) return retry(now, Errc::unavailable, name + " ended the tail");
-            return end({});
-        case TailCode::trimmed: return take_trimmed(Lsn{tail_end.lsn}, now);
-        case TailCode::beyond:
-            nearest_ = Lsn{tail_end.lsn};
-            if (point_) return end({});  // resumed after the last record: all was sent before
-            if (tail_end.lsn == 0) return end(error(Errc::not_found, "there is no record yet"));
-            return end(error(Errc::not_found, "the last record is LSN " + lsn));
+            if (tail_options_.follow && !tail_options_.to)
+                return retry(now, Errc::unavailable, name + " ended the tail");
+            return finish({});
+        case TailCode::trimmed: return on_trimmed(Lsn{tail_end.lsn}, now);
+        case TailCode::beyond_end:
+            nearest_lsn_ = Lsn{tail_end.lsn};
+            if (position_) return finish({});  // resumed after the last record: all was sent before
+            if (tail_end.lsn == 0) return finish(error(Errc::not_found, "there is no record yet"));
+            return finish(error(Errc::not_found, "the last record is LSN " + lsn));
         case TailCode::unavailable:
-            wants_leader_ = true;
+            needs_leader_ = true;
             return retry(now, Errc::unavailable, name + ": no leader confirms the read");
         case TailCode::lagging:
-            if (tail_.follow || tail_.max_lag_ms == 0) {
-                wants_leader_ = true;  // which has all that is committed
+            if (tail_options_.follow || tail_options_.max_lag_ms == 0) {
+                needs_leader_ = true;  // which has all that is committed
                 return retry(now, Errc::unavailable,
                              name + " is behind the others for long: it may lack room");
             }
             return retry(now, Errc::unavailable,
-                         name + " can't show that it is at most " + std::to_string(tail_.max_lag_ms) +
+                         name + " can't show that it is at most " + std::to_string(tail_options_.max_lag_ms) +
                              " ms behind: no leader confirms it in time, or it lags");
         case TailCode::busy: return retry(now, Errc::unavailable, name + " is busy: too many tails");
-        case TailCode::bad_request: return end(error(Errc::bad_input, name + " refused the request"));
+        case TailCode::bad_request: return finish(error(Errc::bad_input, name + " refused the request"));
         case TailCode::denied:
-            return end(error(Errc::denied, "this client may not read: its certificate lacks that right",
-                             "show a certificate with the right read"));
+            return finish(error(Errc::denied, "this client may not read: its certificate lacks that right",
+                                "show a certificate with the right read"));
         case TailCode::damaged:
             // It repairs that from the others. One of them may have it now.
-            if (damaged_since_ == Instant{INT64_MIN}) damaged_since_ = now;
+            if (corrupt_since_ == Instant{INT64_MIN}) corrupt_since_ = now;
             return retry(now, Errc::damaged, name + " found its own log damaged there");
     }
-    distrust("it ended the tail for no known reason", now);
+    on_invalid_data("it ended the tail for no known reason", now);
 }
 
-void TailStream::grant(Links::Link& link) {
-    if (consumed_ < tail_.window_bytes / 4) return;
+void TailStream::grant_credit(ConnectionPool::Link& link) {
+    if (consumed_bytes_ < tail_options_.window_bytes / 4) return;
     proto::TailCredit credit{};
-    credit.bytes = std::exchange(consumed_, 0);
-    send(network_, link.conn, proto::FrameType::tail_credit, stream_, credit);
+    credit.bytes = std::exchange(consumed_bytes_, 0);
+    send_fixed_frame(network_, link.conn, proto::FrameType::tail_credit, stream_, credit);
 }
 
 /// A follower waits for what may come, but not for what no member has.
-Instant TailStream::patient_until() const {
-    if (damaged_since_ != Instant{INT64_MIN}) return damaged_since_ + options_.timeout;
-    return tail_.follow && was_open_ ? kNever : progress_ + options_.timeout;
+Instant TailStream::timeout_at() const {
+    if (corrupt_since_ != Instant{INT64_MIN}) return corrupt_since_ + options_.timeout;
+    return tail_options_.follow && was_open_ ? kNever : progress_at_ + options_.timeout;
 }
 
 /// Ends what waited too long, or waits for members that will never answer.
-bool TailStream::give_up(Instant now) {
-    if (auto why = links_.hopeless(); why && !open_) {
-        end(*why);
+bool TailStream::check_timeout(Instant now) {
+    if (auto cause = pool_.fatal_error(); cause && !is_open_) {
+        finish(*cause);
         return true;
     }
-    if (now < patient_until()) return false;
-    if (!links_.any_ready())
-        end(links_.failure(Errc::unreachable));
+    if (now < timeout_at()) return false;
+    if (!pool_.has_ready())
+        finish(pool_.make_connect_error(Errc::unreachable));
     else
-        end(last_trouble_ ? *last_trouble_ : error(Errc::unavailable, "no answer in time"));
+        finish(last_error_ ? *last_error_ : error(Errc::unavailable, "no answer in time"));
     return true;
 }
 
 void TailStream::run(Instant now) {
     if (finished_) return;
-    if (progress_ == Instant{INT64_MIN} || !queue_.empty() || std::exchange(touched_, false)) progress_ = now;
-    if (open_ && links_.ready(conn_) == nullptr) {
-        open_ = false;
+    if (progress_at_ == Instant{INT64_MIN} || !queue_.empty() || std::exchange(has_delivered_, false))
+        progress_at_ = now;
+    if (is_open_ && pool_.find_ready(conn_) == nullptr) {
+        is_open_ = false;
         conn_ = io::kNoConn;
     }
-    if (give_up(now)) return;
+    if (check_timeout(now)) return;
     if (now >= retry_at_) retry_at_ = Instant{INT64_MIN};
-    if (now >= alone_at_) alone_at_ = Instant{INT64_MIN};
-    if (!open_ && retry_at_ <= now) {
-        if (Links::Link* link = choose()) open(*link);
+    if (now >= avoid_until_) avoid_until_ = Instant{INT64_MIN};
+    if (!is_open_ && retry_at_ <= now) {
+        if (ConnectionPool::Link* link = select_link()) open(*link);
     }
-    if (!open_) return;
-    Links::Link& link = *links_.ready(conn_);
+    if (!is_open_) return;
+    ConnectionPool::Link& link = *pool_.find_ready(conn_);
     // Alive, but cut off from the others: it would never have anything new.
-    if (tail_.follow && tail_.node.empty() && link.leaderless >= kLeaderlessMax) {
-        link.leaderless = 0;
-        wants_leader_ = true;
-        return retry(now, Errc::unavailable, name_of(&link) + " has lost its leader");
+    if (tail_options_.follow && tail_options_.member.empty() &&
+        link.leaderless_pongs >= kLeaderlessPongsMax) {
+        link.leaderless_pongs = 0;
+        needs_leader_ = true;
+        return retry(now, Errc::unavailable, display_name(&link) + " has lost its leader");
     }
-    grant(link);
-    links_.watch(link);
+    grant_credit(link);
+    pool_.watch(link);
 }
 
 Instant TailStream::deadline() const {
     if (finished_) return kNever;
-    Instant at = patient_until();
-    if (open_) return at;
-    for (Instant other : {retry_at_, alone_at_})
-        if (other != Instant{INT64_MIN}) at = std::min(at, other);
-    return at;
+    Instant earliest = timeout_at();
+    if (is_open_) return earliest;
+    for (Instant timer : {retry_at_, avoid_until_})
+        if (timer != Instant{INT64_MIN}) earliest = std::min(earliest, timer);
+    return earliest;
 }
 
-bool TailStream::is_asked_for(const EntryHeader& header) const {
-    if (tail_.from == From::chunks) return header.kind == EntryKind::command;
+bool TailStream::is_requested(const EntryHeader& header) const {
+    if (tail_options_.from == StartPosition::command_index) return header.kind == EntryKind::command;
     if (header.kind != EntryKind::batch) return false;
-    if (next_lsn_ == Lsn{}) return header.timestamp_ms >= tail_.value;  // time_ms, not begun
+    if (next_lsn_ == Lsn{}) return header.timestamp_ms >= tail_options_.value;  // time_ms, not begun
     return header.lsn_first + header.record_count > raw(next_lsn_);
 }
 
 /// Steps to the next entry that holds a wanted record; false when none has arrived.
 bool TailStream::next_entry() {
     while (!queue_.empty()) {
-        Run& run = queue_.front();
-        EntryCursor cursor(run.entries);
+        QueuedFrame& queued = queue_.front();
+        EntryCursor cursor(queued.entries);
         while (const EntryHeader* header = cursor.next()) {
-            if (!is_asked_for(*header)) continue;
+            if (!is_requested(*header)) continue;
             header_ = *header;
             body_ = cursor.body();
             reader_.emplace(header_, body_);
             record_lsn_ = Lsn{header_.lsn_first};
-            run.entries = run.entries.subspan(cursor.offset());
+            queued.entries = queued.entries.subspan(cursor.offset());
             return true;
         }
-        held_.push_back(std::move(run.frame));
-        queued_bytes_ -= run.bytes;
-        consumed_ += run.bytes;
+        pinned_frames_.push_back(std::move(queued.frame));
+        queued_bytes_ -= queued.bytes;
+        consumed_bytes_ += queued.bytes;
         queue_.pop_front();
     }
     return false;
 }
 
 size_t TailStream::next(std::span<Record> out) {
-    held_.clear();
+    pinned_frames_.clear();
     size_t count = 0;
     while (count < out.size()) {
         if (!reader_ && !next_entry()) break;
-        if (tail_.from == From::chunks) {
+        if (tail_options_.from == StartPosition::command_index) {
             reader_.reset();
             out[count++] = {Lsn{}, body_, Term{header_.term}, header_.timestamp_ms};
             continue;
@@ -390,9 +404,10 @@ size_t TailStream::next(std::span<Record> out) {
         Lsn lsn = record_lsn_;
         ++record_lsn_;
         if (lsn < next_lsn_ || lsn < first_lsn_) continue;
-        if (tail_.to && lsn > *tail_.to) {
-            end({});
-            for (Run& run : queue_) held_.push_back(std::move(run.frame));  // records before it are in `out`
+        if (tail_options_.to && lsn > *tail_options_.to) {
+            finish({});
+            for (QueuedFrame& queued : queue_)
+                pinned_frames_.push_back(std::move(queued.frame));  // records before it are in `out`
             queue_.clear();
             queued_bytes_ = 0;
             reader_.reset();
@@ -401,7 +416,7 @@ size_t TailStream::next(std::span<Record> out) {
         next_lsn_ = lsn + 1;
         out[count++] = {lsn, *record, Term{header_.term}, header_.timestamp_ms};
     }
-    if (count > 0) touched_ = true;
+    if (count > 0) has_delivered_ = true;
     return count;
 }
 

@@ -17,11 +17,11 @@
 
 namespace raftd::client {
 
-struct SessionOptions {
+struct ClientOptions {
     std::vector<std::string> endpoints = {};  // `host:port` or `unix:PATH`; any member answers
     /// Folder with client.pem, client.key and members-ca.pem, as `raftctl tls client` makes it; empty: in the
     /// clear.
-    std::string tls = {};
+    std::string tls_dir = {};
     std::optional<ClusterId> cluster = {};  // another cluster is refused; empty: the first found is kept to
     Duration timeout = seconds(10);         // without progress; then an append ends, see Outcome
     uint64_t window_bytes = 16u << 20;      // appends not yet answered, waiting ones included
@@ -35,7 +35,7 @@ struct SessionOptions {
     bool fail_fast = false;
     /// After an append that wasn't committed, refuse the later ones that were never sent: for a stream that
     /// must not have a hole in it.
-    bool stop_at_failure = false;
+    bool stop_on_failure = false;
     /// Registers as a producer before the first append, so that what a lost connection leaves in doubt is
     /// sent again and lands once. Without it, Client::resolve() can't tell what became of an append.
     bool exactly_once = true;
@@ -44,7 +44,7 @@ struct SessionOptions {
     std::string producer = {};
     uint64_t seed = 1;  // of the jitter
     /// Ends each question to the leader early when it says so; asked every 50 ms.
-    std::function<bool()> give_up = {};
+    std::function<bool()> should_cancel = {};
 };
 
 /// What a member allows; learned in the handshake.
@@ -62,52 +62,52 @@ enum class Outcome : uint8_t {
 /// Why nothing happened, where a program may act on it.
 enum class Refusal : uint8_t {
     other,
-    busy,          // too much waits to be committed or archived
-    disk_full,     // at the leader, or on most members
-    too_large,     // than the cluster allows
-    condition,     // expect_lsn isn't the next LSN
-    fenced,        // the producer was opened again
-    expired,       // the cluster doesn't know the producer
-    out_of_order,  // the sequence isn't the next one
-    reused,        // the sequence stands for other bytes
+    busy,             // too much waits to be committed or archived
+    disk_full,        // at the leader, or on most members
+    too_large,        // than the cluster allows
+    condition,        // expect_lsn isn't the next LSN
+    fenced,           // the producer was opened again
+    expired,          // the cluster doesn't know the producer
+    out_of_order,     // the sequence isn't the next one
+    sequence_reused,  // the sequence stands for other bytes
 };
 
-struct Appended {
+struct AppendResult {
     uint64_t ticket = 0;
     Outcome outcome = Outcome::refused;
     uint32_t count = 0;  // records of the batch
     /// committed: LSN of the first record, the others follow; 0 in the rare case that a retry came when the
     /// cluster remembered only that it is committed.
-    Lsn first{};
+    Lsn first_lsn{};
     Term term{};
     uint64_t timestamp_ms = 0;
     /// committed: how long the leader had it. That is told only for the first of the batches that are
     /// answered together; 0 for the others.
-    Duration at_leader{};
-    bool repeated = false;  // committed: an attempt before had landed already
-    uint64_t producer = 0;  // by which it was sent; 0: without
+    Duration leader_latency{};
+    bool is_duplicate = false;  // committed: an attempt before had landed already
+    uint64_t producer = 0;      // by which it was sent; 0: without
     uint64_t sequence = 0;
-    Refusal refusal = Refusal::other;  // not committed: what kept it from that
-    Lsn observed{};                    // refused since its condition failed: the LSN that it would have got
-    std::shared_ptr<const Error> why;  // not committed: the reason; shared by batches that met the same end
-    Lsn last() const { return first + (count == 0 ? 0 : count - 1); }
+    Refusal refusal = Refusal::other;    // not committed: what kept it from that
+    Lsn observed{};                      // refused since its condition failed: the LSN that it would have got
+    std::shared_ptr<const Error> error;  // not committed: the reason; shared by batches that met the same end
+    Lsn last_lsn() const { return first_lsn + (count == 0 ? 0 : count - 1); }
 };
 
 /// A producer as the cluster has it.
-struct ProducerFacts {
+struct ProducerInfo {
     uint64_t id = 0;
     uint32_t epoch = 0;
-    uint64_t last = 0;     // committed up to this sequence
-    uint64_t records = 0;  // appended by it in all: where a resumed input continues
+    uint64_t last_sequence = 0;  // committed up to this sequence
+    uint64_t records = 0;        // appended by it in all: where a resumed input continues
     std::string name;
     /// Nothing is known of the name, and the cluster no longer remembers all names that it had: `records` may
     /// be 0 of one that has appended before.
-    bool unsure = false;
+    bool is_uncertain = false;
 };
 
 /// What the cluster remembers of one batch.
-struct BatchFacts {
-    Lsn first{};
+struct BatchInfo {
+    Lsn first_lsn{};
     uint32_t count = 0;
     Term term{};
     uint64_t timestamp_ms = 0, body_checksum = 0;
@@ -115,48 +115,48 @@ struct BatchFacts {
 
 /// What became of one batch.
 struct Resolution {
-    enum class Fate : uint8_t {
+    enum class Status : uint8_t {
         committed,  // `first` and `count`, unless forgotten (both 0)
-        never,      // isn't in the log and never will be
-        open,       // isn't in the log; may come as long as its sender is there
-        gone,       // it can't land any more, and the cluster has forgotten whether it did
+        aborted,    // isn't in the log and never will be
+        pending,    // isn't in the log; may come as long as its sender is there
+        forgotten,  // it can't land any more, and the cluster has forgotten whether it did
     };
-    Fate fate = Fate::open;
-    Lsn first{};
+    Status status = Status::pending;
+    Lsn first_lsn{};
     uint32_t count = 0;
-    ProducerFacts producer;
+    ProducerInfo producer;
 };
 
 /// As programs are told it.
-constexpr const char* word_of(Resolution::Fate fate) {
-    switch (fate) {
-        case Resolution::Fate::committed: return "committed";
-        case Resolution::Fate::never: return "never";
-        case Resolution::Fate::open: return "open";
-        case Resolution::Fate::gone: return "forgotten";
+constexpr const char* status_name(Resolution::Status status) {
+    switch (status) {
+        case Resolution::Status::committed: return "committed";
+        case Resolution::Status::aborted: return "never";
+        case Resolution::Status::pending: return "open";
+        case Resolution::Status::forgotten: return "forgotten";
     }
     return "?";
 }
 
 /// Appends that were sent and have no outcome: which sequences of a producer are in doubt.
-struct Unresolved {
+struct UnresolvedAppends {
     uint64_t records = 0;
     uint64_t producer = 0;  // 0: sent without
     uint64_t first_sequence = 0, last_sequence = 0;
 };
 
 /// Where a tail begins.
-enum class From : uint8_t {
-    lsn,      // `value`; one beyond the end is waited for when following
-    first,    // the first record there is
-    end,      // the record after the last
-    last_n,   // `value` records before the end
-    time_ms,  // the first record stamped at `value` (milliseconds since 1970) or later
-    chunks,   // no records, but commands as they stand in the log, from entry `value` on; LSNs are 0
+enum class StartPosition : uint8_t {
+    lsn,            // `value`; one beyond the end is waited for when following
+    first,          // the first record there is
+    end,            // the record after the last
+    last_n,         // `value` records before the end
+    time_ms,        // the first record stamped at `value` (milliseconds since 1970) or later
+    command_index,  // no records, but commands as they stand in the log, from entry `value` on; LSNs are 0
 };
 
 struct TailOptions {
-    From from = From::first;
+    StartPosition from = StartPosition::first;
     uint64_t value = 0;
     std::optional<Lsn> to = {};  // the last LSN wanted
     bool follow = false;         // wait for more at the end
@@ -166,7 +166,7 @@ struct TailOptions {
     /// Following: how long records may wait at the member, so that they come together. 0: they don't.
     uint32_t max_lag_ms = 0;
     uint64_t window_bytes = 8u << 20;  // sent and not yet consumed
-    std::string node = {};             // ask only the member of this name
+    std::string member = {};           // ask only the member of this name
 };
 
 /// What the cluster keeps of the log by itself; 0: no bound of that kind.
@@ -177,17 +177,17 @@ struct RetentionPolicy {
 struct RetentionChange {
     std::optional<uint64_t> bytes{}, age_ms{}, records{};
 };
-struct RetentionFacts {
+struct RetentionInfo {
     RetentionPolicy policy;
-    Lsn first{}, last{};       // records there are: first > last when there is none
-    uint64_t kept_bytes = 0;   // about the size of them all, encoded
-    uint64_t below_bytes = 0;  // about the size of those below the LSN that was asked for
-    Lsn keep_from{};           // about where the newest ones of the size that was asked for begin
-    uint64_t time_ms = 0;      // the log's time, by which records have an age
+    Lsn first_lsn{}, last_lsn{};   // records there are: first > last when there is none
+    uint64_t kept_bytes = 0;       // about the size of them all, encoded
+    uint64_t trimmable_bytes = 0;  // about the size of those below the LSN that was asked for
+    Lsn keep_from{};               // about where the newest ones of the size that was asked for begin
+    uint64_t time_ms = 0;          // the log's time, by which records have an age
 };
 /// What a trim came to.
-struct Trimmed {
-    Lsn first{};                   // the first record from now on
+struct TrimResult {
+    Lsn first_lsn{};               // the first record from now on
     std::optional<Lsn> held_at{};  // it was to come further, and this kept it
     std::string held_by;           // a cursor's name
 };
@@ -198,8 +198,8 @@ struct Cursor {
     Lsn lsn{};                    // next one to be read
     bool hold = false;            // nothing at or above it is trimmed
     uint64_t hold_bytes_max = 0;  // the hold ends where it keeps more; 0: never
-    uint64_t set_ms = 0;          // when, by the log's time; given by the cluster
-    bool hold_over = false;       // its hold has ended so; given by the cluster
+    uint64_t updated_ms = 0;      // when, by the log's time; given by the cluster
+    bool hold_expired = false;    // its hold has ended so; given by the cluster
 };
 
 /// The application's own state, kept by the cluster, for all records up to `upto`.
@@ -208,8 +208,8 @@ struct Checkpoint {
     uint64_t size = 0;                   // bytes
     std::array<std::byte, 32> sha256{};  // of them, as given by the uploader: check what you read
     uint64_t id = 0;                     // given by the cluster
-    uint64_t received = 0;               // less than `size`: an upload goes on
-    bool whole = false;
+    uint64_t received_bytes = 0;         // less than `size`: an upload goes on
+    bool is_complete = false;
     uint64_t time_ms = 0;
 };
 

@@ -103,6 +103,6 @@ if(RAFTD_SANITIZE)
         raftd_compile(-Wno-maybe-uninitialized)  # GCC 12 raises it inside <regex> once that is instrumented
     endif()
     # Instrumenting the large headers of Asio and CLI11 with optimization takes half a minute a file.
-    file(GLOB heavy CONFIGURE_DEPENDS io/asio/*.cpp client/asio_runner.cpp cli/text/flags.cpp)
+    file(GLOB heavy CONFIGURE_DEPENDS lib/io/asio/*.cpp client/asio_runner.cpp cli/framework/flags.cpp)
     set_source_files_properties(${heavy} PROPERTIES COMPILE_OPTIONS -O0 SKIP_PRECOMPILE_HEADERS ON)
 endif()

@@ -26,7 +26,7 @@ if(RAFTD_FUZZ)
     target_precompile_headers(raftd_decoders REUSE_FROM raftd_std_pch)
     target_compile_options(raftd_pb PRIVATE -O0)  # linked, but no target runs it
     set(http raftd_http_text)
-    add_library(raftd_http_text STATIC EXCLUDE_FROM_ALL io/asio/http_text.cpp)
+    add_library(raftd_http_text STATIC EXCLUDE_FROM_ALL lib/io/asio/http_parser.cpp)
     target_link_libraries(raftd_http_text PUBLIC raftd_io Boost::headers)
 endif()
 

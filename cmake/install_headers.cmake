@@ -1,10 +1,10 @@
 # Installs the public headers below include/raftd: an application writes <raftd/client/client.h>, and may have a
-# base/types.h of its own. So their includes of each other get that prefix here, and a line that says "left out when
+# lib/base/types.h of its own. So their includes of each other get that prefix here, and a line that says "left out when
 # this is installed" goes. Run by `cmake --install`, with SOURCE and GENERATED.
 set(target $ENV{DESTDIR}${CMAKE_INSTALL_PREFIX}/include/raftd)
 file(GLOB headers RELATIVE ${SOURCE} ${SOURCE}/base/*.h ${SOURCE}/client/*.h ${SOURCE}/io/*.h ${SOURCE}/proto/*.h
      ${SOURCE}/raft/*.h)
-list(REMOVE_ITEM headers client/asio_runner.h client/client_parts.h)  # of the library's own sources
+list(REMOVE_ITEM headers client/asio_runner.h client/client_impl.h)  # of the library's own sources
 set(installed)
 foreach(header ${headers} proto/control.pb.h)
     set(from ${SOURCE}/${header})

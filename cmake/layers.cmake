@@ -30,7 +30,7 @@ raftd_layer(raft raft LINK raftd_base)
 raftd_layer(raftd_io io LINK raftd_base)
 raftd_layer(raftd_wal wal LINK raftd_io)
 # All that includes the JSON parser is compiled as one, and with other options.
-set(json addresses.cpp manifest.cpp snapshot_manifest.cpp)
+set(json address_hints.cpp genesis.cpp snapshot_manifest.cpp)
 raftd_layer(raftd_snapshot snapshot EXCLUDE ${json} LINK raftd_io nlohmann_json::nlohmann_json OpenSSL::Crypto)
 target_link_libraries(raftd_snapshot PRIVATE leveldb::leveldb PkgConfig::ZSTD)
 list(TRANSFORM json PREPEND snapshot/)
@@ -41,7 +41,7 @@ target_compile_options(raftd_json PRIVATE ${seldom})
 target_sources(raftd_snapshot PRIVATE $<TARGET_OBJECTS:raftd_json>)
 raftd_layer(raftd_conf conf LINK raftd_base PkgConfig::TOML OpenSSL::Crypto)
 
-add_library(raftd_pb STATIC ${CMAKE_SOURCE_DIR}/proto/control.proto)
+add_library(raftd_pb STATIC ${CMAKE_SOURCE_DIR}/lib/proto/control.proto)
 target_link_libraries(raftd_pb PUBLIC protobuf::libprotobuf)
 protobuf_generate(TARGET raftd_pb LANGUAGE cpp IMPORT_DIRS ${CMAKE_SOURCE_DIR}
                   PROTOC_OUT_DIR ${CMAKE_BINARY_DIR}/generated)
@@ -54,11 +54,11 @@ raftd_layer(raftd_daemon daemon EXCLUDE main.cpp HEADERS raftd_daemon_pch
             LINK raft raftd_wal raftd_snapshot raftd_proto raftd_conf raftd_io)
 raftd_layer(raftd_client client EXCLUDE asio_runner.cpp HEADERS raftd_daemon_pch LINK raftd_proto raftd_io)
 # All that includes Asio's declarations is compiled as one, and Asio itself separately.
-raftd_layer(raftd_asio io/asio LINK raftd_io raftd_proto Boost::headers Threads::Threads)
+raftd_layer(raftd_asio lib/io/asio LINK raftd_io raftd_proto Boost::headers Threads::Threads)
 target_link_libraries(raftd_asio PRIVATE OpenSSL::SSL)
 target_compile_definitions(raftd_asio PRIVATE BOOST_ASIO_SEPARATE_COMPILATION BOOST_ASIO_NO_DEPRECATED)
 # The client library over the real network.
-if(EXISTS ${CMAKE_SOURCE_DIR}/io/asio/loop.h)
+if(EXISTS ${CMAKE_SOURCE_DIR}/lib/io/asio/loop.h)
     add_library(raftd_client_asio STATIC ${CMAKE_SOURCE_DIR}/client/asio_runner.cpp)
     target_link_libraries(raftd_client_asio PUBLIC raftd_client raftd_asio)
 else()
@@ -85,7 +85,7 @@ function(raftd_program name)
     target_link_libraries(${name} PRIVATE ${ARG_LINK})
 endfunction()
 # The one file that includes the option parser is compiled separately.
-set_source_files_properties(cli/text/flags.cpp PROPERTIES COMPILE_OPTIONS "${once}" SKIP_PRECOMPILE_HEADERS ON
+set_source_files_properties(cli/framework/flags.cpp PROPERTIES COMPILE_OPTIONS "${once}" SKIP_PRECOMPILE_HEADERS ON
                             SKIP_UNITY_BUILD_INCLUSION ON)
 raftd_layer(raftd_cli cli EXCLUDE main.cpp HEADERS raftd_daemon_pch
             LINK raftd_client_asio raftd_view raftd_conf raftd_snapshot raftd_wal raft raftd_asio raftd_proto
@@ -95,7 +95,7 @@ target_compile_definitions(raftd_cli PRIVATE RAFTD_VERSION="${PROJECT_VERSION}")
 raftd_program(raftctl SOURCES cli/main.cpp LINK raftd_cli)
 target_compile_options(raftctl PRIVATE ${once})
 raftd_program(raftd SOURCES daemon/main.cpp LINK raftd_daemon raftd_asio)
-raftd_program(raftgate SOURCES gate/main.cpp LINK raftd_gate raftd_asio)
+raftd_program(raftgate SOURCES gateway/main.cpp LINK raftd_gate raftd_asio)
 raftd_program(raftsim SOURCES sim/main.cpp LINK raftd_sim)
 
 if(TARGET raftd)
@@ -107,7 +107,7 @@ endif()
 # The programs of a later version, with feature level 3, from the same objects except one: for tests of upgrades, never
 # installed.
 if(RAFTD_TESTS AND TARGET raftd AND TARGET raftctl)
-    add_library(raftd_newer_features OBJECT base/features.cpp)
+    add_library(raftd_newer_features OBJECT lib/base/features.cpp)
     target_compile_definitions(raftd_newer_features PRIVATE RAFTD_FEATURE_LEVEL=3)
     target_link_libraries(raftd_newer_features PRIVATE raftd_base)
     foreach(program raftd raftctl)

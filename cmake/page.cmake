@@ -1,4 +1,4 @@
-# gate/page.html as a string of raftgate, and the policy by which a browser runs that script and that style, and nothing
+# gateway/page.html as a string of raftgate, and the policy by which a browser runs that script and that style, and nothing
 # else. The policy names them by their SHA-256 in base64, which CMake doesn't have.
 function(raftd_hash_source text variable)
     string(SHA256 rest "${text}")
@@ -18,7 +18,7 @@ function(raftd_hash_source text variable)
     set(${variable} "'sha256-${out}'" PARENT_SCOPE)
 endfunction()
 
-set(file ${CMAKE_SOURCE_DIR}/gate/page.html)
+set(file ${CMAKE_SOURCE_DIR}/gateway/page.html)
 set_property(DIRECTORY APPEND PROPERTY CMAKE_CONFIGURE_DEPENDS ${file})
 file(READ ${file} page)
 foreach(tag script style)
@@ -27,7 +27,7 @@ foreach(tag script style)
     raftd_hash_source("${text}" ${tag})
 endforeach()
 file(CONFIGURE OUTPUT ${CMAKE_BINARY_DIR}/generated/gate/page_html.h @ONLY CONTENT [[
-// Made from gate/page.html by cmake/page.cmake.
+// Made from gateway/page.html by cmake/page.cmake.
 #pragma once
 namespace raftd::gate {
 inline constexpr char kPageScript[] = "@script@", kPageStyle[] = "@style@";
@@ -36,11 +36,11 @@ inline constexpr char kPageHtml[] = R"page(@page@)page";
 ]])
 
 # The page of a run or an incident. It has no policy, since it is opened as a file.
-set(file ${CMAKE_SOURCE_DIR}/view/picture/page.html)
+set(file ${CMAKE_SOURCE_DIR}/lib/view/timeline/page.html)
 set_property(DIRECTORY APPEND PROPERTY CMAKE_CONFIGURE_DEPENDS ${file})
 file(READ ${file} page)
 file(CONFIGURE OUTPUT ${CMAKE_BINARY_DIR}/generated/view/picture/page_html.h @ONLY CONTENT [[
-// Made from view/picture/page.html by cmake/page.cmake.
+// Made from lib/view/timeline/page.html by cmake/page.cmake.
 #pragma once
 namespace raftd::view {
 inline constexpr char kRunPage[] = R"page(@page@)page";

@@ -1,5 +1,5 @@
 # What makes the build quick: precompiled headers, shared by all targets of a kind. GCC refuses one that was made with
-# other flags, so libraries (-fPIC), test programs (-fPIE) and io/asio (its own definitions) have one each. The preset
+# other flags, so libraries (-fPIC), test programs (-fPIE) and lib/io/asio (its own definitions) have one each. The preset
 # clang builds without them, and so sees a file that doesn't include what it uses.
 set(raftd_std_headers
     <algorithm> <array> <cerrno> <cstdint> <cstdio> <cstdlib> <cstring> <deque> <functional> <map> <memory> <optional>
@@ -60,7 +60,7 @@ endfunction()
 # a name at file scope means one thing in a folder (lint `names`). A file that has a second version for some program is
 # compiled separately: an object is linked as a whole.
 option(RAFTD_UNITY "Compile several files of a folder as one" ON)
-set_source_files_properties(base/features.cpp io/asio/asio_impl.cpp io/asio/http_text.cpp
+set_source_files_properties(lib/base/features.cpp lib/io/asio/asio_impl.cpp lib/io/asio/http_parser.cpp
                             PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON)
 
 # The more files at a time, the less a full build costs, and the more a rebuild after one change. So the files that are

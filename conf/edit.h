@@ -14,11 +14,11 @@ namespace raftd::conf {
 /// Errors: bad_input (the text can't be parsed).
 Result<std::string> edit_cluster_toml(const std::string& text, const ClusterSpec& spec);
 
-struct TextSetting {
+struct StringSetting {
     std::string section, key, value;
 };
 /// The text of a raftd.toml with this setting: rewritten in place, else put first into its section, which
 /// comes at the end when there is none. Errors: bad_input (the text can't be parsed).
-Result<std::string> edit_node_toml(const std::string& text, const TextSetting& setting);
+Result<std::string> edit_node_toml(const std::string& text, const StringSetting& setting);
 
 }  // namespace raftd::conf

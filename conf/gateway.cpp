@@ -1,7 +1,7 @@
 #include "conf/gateway.h"
 
-#include "conf/reader.h"
 #include "conf/tokens.h"
+#include "conf/toml_reader.h"
 
 namespace raftd::conf {
 namespace {
@@ -26,64 +26,66 @@ std::vector<std::string> read_list(const toml::table& root, TableReader& reader,
     if (array != nullptr)
         for (const toml::node& node : *array) values.push_back(node.value_or(std::string()));
     if (root.contains(key) && (array == nullptr || !std::ranges::all_of(values, is_valid)))
-        reader.complain(key, "needs a list like [" + toml_text(example) + "], without paths or wildcards");
+        reader.report_error(key,
+                            "needs a list like [" + toml_quote(example) + "], without paths or wildcards");
     return values;
 }
 
 void read_limits(const toml::table& root, TableReader& reader, GatewaySettings& settings) {
-    const auto read_bytes = [&](std::string_view key, uint64_t minimum, uint64_t& into) {
+    const auto read_bytes = [&](std::string_view key, uint64_t minimum, uint64_t& out) {
         if (!root.contains(key)) return;
         const auto bytes = parse_bytes(root[key].value_or(std::string()));
         if (bytes && *bytes >= minimum && *bytes <= uint64_t{1} << 40)
-            into = *bytes;
+            out = *bytes;
         else
-            reader.complain(
-                key, "needs a size in quotes, from " + toml_text(text_of_bytes(minimum)) + " to \"1TiB\"");
+            reader.report_error(
+                key, "needs a size in quotes, from " + toml_quote(format_bytes(minimum)) + " to \"1TiB\"");
     };
     read_bytes("memory_bytes_max", kMemoryBytesMin, settings.memory_bytes_max);
     read_bytes("caller_buffer_bytes_max", 1u << 20, settings.caller_buffer_bytes_max);
 
     // By default, connections get 3/8 of the memory. They never get more than half.
     const uint64_t affordable = settings.memory_bytes_max / kGatewayConnectionBytes;
-    settings.connections_max = reader.number("connections_max", 16, kGatewayCountMax, affordable * 3 / 8);
+    settings.connections_max =
+        reader.read_number("connections_max", 16, kGatewayCountMax, affordable * 3 / 8);
     if (settings.connections_max > affordable / 2)
-        reader.complain("connections_max",
-                        "needs a memory_bytes_max of at least " +
-                            text_of_bytes(2 * settings.connections_max * kGatewayConnectionBytes));
+        reader.report_error("connections_max",
+                            "needs a memory_bytes_max of at least " +
+                                format_bytes(2 * settings.connections_max * kGatewayConnectionBytes));
     settings.caller_connections_max =
-        reader.number("caller_connections_max", 1, kGatewayCountMax, settings.connections_max * 3 / 4);
+        reader.read_number("caller_connections_max", 1, kGatewayCountMax, settings.connections_max * 3 / 4);
     settings.caller_streams_max =
-        reader.number("caller_streams_max", 1, kGatewayCountMax,
-                      std::max<uint64_t>(settings.caller_connections_max * 8 / 9, 1));
+        reader.read_number("caller_streams_max", 1, kGatewayCountMax,
+                           std::max<uint64_t>(settings.caller_connections_max * 8 / 9, 1));
 
     if (!root.contains("body_timeout")) return;
     const auto timeout = parse_duration(root["body_timeout"].value_or(std::string()));
     if (timeout && *timeout >= seconds(1) && *timeout <= seconds(86'400))
         settings.body_timeout = *timeout;
     else
-        reader.complain("body_timeout", "needs a duration in quotes, from \"1s\" to \"1d\"");
+        reader.report_error("body_timeout", "needs a duration in quotes, from \"1s\" to \"1d\"");
 }
 
 }  // namespace
 
 GatewaySettings parse_gateway_settings(const std::string& text, const std::string& path,
                                        std::vector<Problem>& problems) {
-    Report report(text, path, problems);
+    ProblemReport report(text, path, problems);
     const std::optional<toml::table> root = parse_toml(text, path, report);
     GatewaySettings settings;
     if (root) {
         check_format(*root, report);
-        report.unknown_keys(
+        report.add_unknown_keys(
             *root, "",
             {"format", "hosts", "origins", "certificate", "key", "memory_bytes_max", "connections_max",
              "caller_connections_max", "caller_streams_max", "caller_buffer_bytes_max", "body_timeout"});
         TableReader reader(*root, "", report);
         settings.hosts = read_list(*root, reader, "hosts", is_host_name, "log.example.org");
         settings.origins = read_list(*root, reader, "origins", is_origin, "https://app.example.org");
-        settings.certificate = reader.text("certificate", root->contains("key"));
-        settings.key = reader.text("key", root->contains("certificate"));
+        settings.certificate = reader.read_string("certificate", root->contains("key"));
+        settings.key = reader.read_string("key", root->contains("certificate"));
         for (std::string* file : {&settings.certificate, &settings.key})
-            if (!file->empty()) *file = resolve_beside(path, *file);
+            if (!file->empty()) *file = resolve_relative_to_file(path, *file);
         read_limits(*root, reader, settings);
     }
     report.sort();
@@ -96,7 +98,7 @@ Result<GatewaySettings> load_gateway_settings(const std::string& path) {
 
 std::string make_signing_secret_line(const std::string& ca_key) {
     const std::string label(kSigningSecretLabel);
-    return label + hash_of_token(label + ca_key) + "\n";
+    return label + hash_token(label + ca_key) + "\n";
 }
 
 std::string find_signing_secret(std::string_view key_file) {

@@ -7,8 +7,8 @@
 #include <fstream>
 
 #include "base/uuid.h"
-#include "conf/reader.h"
-#include "conf/table.h"
+#include "conf/settings_table.h"
+#include "conf/toml_reader.h"
 #include "conf/units.h"
 
 namespace raftd::conf {
@@ -16,41 +16,42 @@ namespace raftd::conf {
 // Daemons read some of these files again while they serve others: a huge one must not stall them.
 constexpr size_t kTextBytesMax = 16u << 20;
 
-Result<std::string> read_text(const std::string& path) {
+Result<std::string> read_text_file(const std::string& path) {
     errno = 0;
-    std::error_code none;
+    std::error_code ignored;
     // In another user's folder a pipe may be in its place, and every reader would wait on it for ever.
-    if (std::filesystem::is_fifo(path, none) && !path.starts_with("/dev/"))
+    if (std::filesystem::is_fifo(path, ignored) && !path.starts_with("/dev/"))
         return error(Errc::io, "can't read " + path + ": it is a pipe");
     std::ifstream file(path, std::ios::binary);
     std::string content;
-    std::array<char, 64 << 10> part;
+    std::array<char, 64 << 10> buffer;
     while (file && content.size() <= kTextBytesMax) {
-        file.read(part.data(), part.size());
-        content.append(part.data(), static_cast<size_t>(file.gcount()));
+        file.read(buffer.data(), buffer.size());
+        content.append(buffer.data(), static_cast<size_t>(file.gcount()));
     }
-    if (std::error_code fault; !file.is_open() || file.bad() || std::filesystem::is_directory(path, fault)) {
-        int number = errno == 0 ? EISDIR : errno;
-        const std::string what = "can't read " + path + ": " + std::strerror(number);
-        if (number == EACCES)
-            return error(Errc::denied, Reason::permission_denied, what,
+    if (std::error_code ec; !file.is_open() || file.bad() || std::filesystem::is_directory(path, ec)) {
+        int err = errno == 0 ? EISDIR : errno;
+        const std::string message = "can't read " + path + ": " + std::strerror(err);
+        if (err == EACCES)
+            return error(Errc::denied, Reason::permission_denied, message,
                          "run it as the file's owner, or as root");
-        return error(number == ENOENT ? Errc::not_found : Errc::io, what);
+        return error(err == ENOENT ? Errc::not_found : Errc::io, message);
     }
     if (content.size() > kTextBytesMax)
         return error(Errc::bad_input, "can't read " + path + ": it has more than 16 MiB");
     return content;
 }
 
-Error error_of(const std::vector<Problem>& problems) {
+Error problems_to_error(const std::vector<Problem>& problems) {
     const Problem& first = problems.front();
-    std::string what = first.where + ": " + first.what, hint = first.hint;
+    std::string message = first.location + ": " + first.message, hint = first.hint;
     if (size_t more = problems.size() - 1; more != 0) {
-        what += " (and " + std::to_string(more) + " more)";
+        message += " (and " + std::to_string(more) + " more)";
         if (hint.empty())
-            hint = "raftctl config check " + first.where.substr(0, first.where.find(':')) + " shows all";
+            hint =
+                "raftctl config check " + first.location.substr(0, first.location.find(':')) + " shows all";
     }
-    return error(Errc::bad_input, std::move(what), std::move(hint));
+    return error(Errc::bad_input, std::move(message), std::move(hint));
 }
 
 Result<NodeSettings> load_node_settings(const std::string& path) {
@@ -62,10 +63,10 @@ Result<ClusterSpec> load_cluster_spec(const std::string& path) {
     return load_file<ClusterSpec>(path, parse_cluster_spec);
 }
 
-std::string resolve_beside(const std::string& file, const std::string& path) {
-    std::error_code fault;
-    std::filesystem::path folder = std::filesystem::absolute(file, fault).parent_path();
-    std::string resolved = (folder / path).lexically_normal().string();
+std::string resolve_relative_to_file(const std::string& file, const std::string& path) {
+    std::error_code ec;
+    std::filesystem::path dir = std::filesystem::absolute(file, ec).parent_path();
+    std::string resolved = (dir / path).lexically_normal().string();
     while (resolved.size() > 1 && resolved.back() == '/') resolved.pop_back();
     return resolved;
 }
@@ -81,12 +82,13 @@ std::string render_node_toml(const NodeSettings& settings) {
             section = setting.section;
             text += "\n[" + std::string(section) + "]\n";
         }
-        std::string value = value_text(setting, settings);
-        bool is_default = !setting.needed && value == default_text(setting);
+        std::string value = format_setting_value(setting, settings);
+        bool is_default = !setting.is_required && value == format_setting_default(setting);
         std::string line = (is_default ? "# " : "") + std::string(setting.key) + " = " + value;
         line.resize(std::max<size_t>(line.size() + 2, 38), ' ');
-        std::string range = range_text(setting);
-        text += line + "# " + std::string(setting.comment) + (range.empty() ? "" : " (" + range + ")") + "\n";
+        std::string range = describe_range(setting);
+        text +=
+            line + "# " + std::string(setting.description) + (range.empty() ? "" : " (" + range + ")") + "\n";
     }
     return text;
 }
@@ -96,19 +98,19 @@ std::string render_cluster_toml(const ClusterSpec& spec) {
         "# The wanted members of a raftd cluster; the same file on every machine. Changing it changes "
         "nothing by itself.\n"
         "format = 1\n\n[cluster]\n";
-    text += "name = " + toml_text(spec.name) + "\n";
-    text += "id = " + toml_text(to_hex(spec.id)) + "\n";
+    text += "name = " + toml_quote(spec.name) + "\n";
+    text += "id = " + toml_quote(to_hex(spec.id)) + "\n";
     text += "config_index = " + std::to_string(spec.config_index) + "\n";
     for (const MemberSpec& member : spec.members) {
         text += "\n[[member]]\n";
         text += "id = " + std::to_string(raw(member.id)) + "\n";
-        text += "name = " + toml_text(member.name) + "\n";
-        text += "peer = " + toml_text(member.peer) + "\n";
-        text += "client = " + toml_text(member.client) + "\n";
-        if (!member.http.empty()) text += "http = " + toml_text(member.http) + "\n";
+        text += "name = " + toml_quote(member.name) + "\n";
+        text += "peer = " + toml_quote(member.peer) + "\n";
+        text += "client = " + toml_quote(member.client) + "\n";
+        if (!member.http.empty()) text += "http = " + toml_quote(member.http) + "\n";
         text += std::string("role = ") + (member.learner ? "\"learner\"" : "\"voter\"") + "\n";
         text += "priority = " + std::to_string(member.priority) + "\n";
-        if (!member.data.empty()) text += "data = " + toml_text(member.data) + "\n";
+        if (!member.data.empty()) text += "data = " + toml_quote(member.data) + "\n";
     }
     return text;
 }

@@ -13,15 +13,16 @@ namespace raftd::conf {
 
 /// One thing that is wrong, in the order of the file.
 struct Problem {
-    std::string where;  // "raftd.toml:12:3", or the file alone
-    std::string what;   // "raft.heartbeat_interval: ..."
-    std::string hint;   // may be empty
+    std::string location;  // "raftd.toml:12:3", or the file alone
+    std::string message;   // "raft.heartbeat_interval: ..."
+    std::string hint;      // may be empty
 };
 
 /// The settings in the file, with defaults for the rest; `path` gives the folder for relative paths. `given`,
 /// when not null, gets the paths of the settings that the file names.
 NodeSettings parse_node_settings(std::string_view text, const std::string& path,
-                                 std::vector<Problem>& problems, std::vector<std::string>* given = nullptr);
+                                 std::vector<Problem>& problems,
+                                 std::vector<std::string>* explicit_keys = nullptr);
 ClusterSpec parse_cluster_spec(std::string_view text, const std::string& path,
                                std::vector<Problem>& problems);
 
@@ -30,12 +31,12 @@ Result<NodeSettings> load_node_settings(const std::string& path);
 Result<ClusterSpec> load_cluster_spec(const std::string& path);
 /// The text of a file of 16 MiB at most: settings, certificates, tokens. Errors: not_found, denied, io,
 /// bad_input (a longer one).
-Result<std::string> read_text(const std::string& path);
+Result<std::string> read_text_file(const std::string& path);
 /// The first problem as an error of code bad_input. Requires: there is one.
-Error error_of(const std::vector<Problem>& problems);
+Error problems_to_error(const std::vector<Problem>& problems);
 
 /// A file named in another one: relative to that one's folder.
-std::string resolve_beside(const std::string& file, const std::string& path);
+std::string resolve_relative_to_file(const std::string& file, const std::string& path);
 
 /// Settings that aren't defaults, and all others as comments.
 std::string render_node_toml(const NodeSettings& settings);

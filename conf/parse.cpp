@@ -7,8 +7,8 @@
 #include "base/uuid.h"
 #include "conf/http_address.h"
 #include "conf/load.h"
-#include "conf/reader.h"
-#include "conf/table.h"
+#include "conf/settings_table.h"
+#include "conf/toml_reader.h"
 #include "conf/units.h"
 
 namespace raftd::conf {
@@ -18,17 +18,17 @@ constexpr size_t kVotersMax = 9, kMembersMax = 16;
 constexpr uint64_t kMemberIdMax = uint64_t{1} << 32;  // an id is never used again: there must be many above
 
 /// The two slips that stop the parser most often, in words of the file. Empty: it is another one.
-std::string slip_of(std::string_view text, const toml::parse_error& e) {
-    const toml::source_position& at = e.source().begin;
+std::string explain_syntax_error(std::string_view text, const toml::parse_error& e) {
+    const toml::source_position& position = e.source().begin;
     // lint: allow message-text. This is a message of toml++, which has no error codes.
-    const bool twice = e.description().find("redefine") != std::string_view::npos;
-    for (uint32_t line = 1; line < at.line; ++line)
+    const bool is_redefinition = e.description().find("redefine") != std::string_view::npos;
+    for (uint32_t line = 1; line < position.line; ++line)
         text.remove_prefix(std::min(text.find('\n') + 1, text.size()));
     const std::string_view line = text.substr(0, text.find('\n'));
-    if (twice && line.starts_with("[["))
+    if (is_redefinition && line.starts_with("[["))
         return "an earlier table of this name has single brackets; write [[ ]] there, too";
     const size_t equals = line.find('=');
-    if (twice || equals == line.npos) return {};
+    if (is_redefinition || equals == line.npos) return {};
     std::string_view value = line.substr(equals + 1, line.find('#', equals) - equals - 1);
     const size_t begin = value.find_first_not_of(" \t"), end = value.find_last_not_of(" \t\r");
     if (begin == value.npos || value.find_first_of("\"'[{") != value.npos) return {};
@@ -38,59 +38,66 @@ std::string slip_of(std::string_view text, const toml::parse_error& e) {
 /// Puts one value of the file into its field, or says what is wrong with it.
 class SettingReader {
 public:
-    SettingReader(const Setting& setting, const toml::node& node, NodeSettings& settings, Report& report)
+    SettingReader(const Setting& setting, const toml::node& node, NodeSettings& settings,
+                  ProblemReport& report)
         : setting_(setting), node_(node), settings_(settings), report_(report) {}
 
     void operator()(DurationField field) const {
-        std::optional<std::string> text = text_or_complain();
+        std::optional<std::string> text = require_string();
         if (!text) return;
         std::optional<Duration> value = parse_duration(*text);
         if (!value)
-            return complain(toml_text(*text) + " is not " + form_text(setting_) + " (units: us ms s m h d)");
-        if (in_range(static_cast<uint64_t>(value->ns))) field(settings_) = *value;
+            return report_error(toml_quote(*text) + " is not " + describe_syntax(setting_) +
+                                " (units: us ms s m h d)");
+        if (check_range(static_cast<uint64_t>(value->ns))) field(settings_) = *value;
     }
     void operator()(BytesField field) const {
-        std::optional<std::string> text = text_or_complain();
+        std::optional<std::string> text = require_string();
         if (!text) return;
         std::optional<uint64_t> value = parse_bytes(*text);
         if (!value)
-            return complain(toml_text(*text) + " is not " + form_text(setting_) +
-                            " (units: KiB MiB GiB TiB)");
-        if (in_range(*value)) field(settings_) = *value;
+            return report_error(toml_quote(*text) + " is not " + describe_syntax(setting_) +
+                                " (units: KiB MiB GiB TiB)");
+        if (check_range(*value)) field(settings_) = *value;
     }
     void operator()(CountField field) const {
         std::optional<int64_t> value = node_.is_integer() ? node_.value<int64_t>() : std::nullopt;
-        if (!value) return complain("needs " + form_text(setting_) + ", not " + kind_of(node_));
-        if (in_range(*value < 0 ? UINT64_MAX : static_cast<uint64_t>(*value)))
+        if (!value)
+            return report_error("needs " + describe_syntax(setting_) + ", not " + describe_type(node_));
+        if (check_range(*value < 0 ? UINT64_MAX : static_cast<uint64_t>(*value)))
             field(settings_) = static_cast<uint32_t>(*value);
     }
-    void operator()(FlagField field) const {
+    void operator()(BoolField field) const {
         std::optional<bool> value = node_.is_boolean() ? node_.value<bool>() : std::nullopt;
-        if (!value) return complain("needs " + form_text(setting_) + ", not " + kind_of(node_));
+        if (!value)
+            return report_error("needs " + describe_syntax(setting_) + ", not " + describe_type(node_));
         field(settings_) = *value;
     }
-    void operator()(TextField field) const {
-        std::optional<std::string> text = text_or_complain();
+    void operator()(StringField field) const {
+        std::optional<std::string> text = require_string();
         if (!text) return;
-        if (!allowed(*text)) return complain(toml_text(*text) + " must be " + range_text(setting_));
-        if (setting_.needed && text->empty()) return complain("must not be empty");
+        if (!is_allowed_choice(*text))
+            return report_error(toml_quote(*text) + " must be " + describe_range(setting_));
+        if (setting_.is_required && text->empty()) return report_error("must not be empty");
         if (setting_.section == "listen" && setting_.choices.empty() && !parse_host_port(*text))
-            return complain(toml_text(*text) + " is not an address like \"0.0.0.0:7101\"");
+            return report_error(toml_quote(*text) + " is not an address like \"0.0.0.0:7101\"");
         field(settings_) = *text;
     }
 
 private:
-    void complain(const std::string& what) const { report_.at(node_.source(), path_of(setting_), what); }
-    std::optional<std::string> text_or_complain() const {
+    void report_error(const std::string& message) const {
+        report_.add_at(node_.source(), setting_path(setting_), message);
+    }
+    std::optional<std::string> require_string() const {
         if (node_.is_string()) return node_.value<std::string>();
-        std::string what = "needs " + form_text(setting_) + ", not " + kind_of(node_);
+        std::string message = "needs " + describe_syntax(setting_) + ", not " + describe_type(node_);
         if (std::optional<int64_t> number = node_.is_integer() ? node_.value<int64_t>() : std::nullopt)
-            what += suggestion(*number);
-        complain(what);
+            message += suggest_unit(*number);
+        report_error(message);
         return std::nullopt;
     }
     /// A bare number was meant in some unit; the first that fits the range is shown.
-    std::string suggestion(int64_t number) const {
+    std::string suggest_unit(int64_t number) const {
         std::vector<std::string_view> units = {"", "KiB", "MiB", "GiB"};
         if (std::holds_alternative<DurationField>(setting_.field)) units = {"ms", "s", "m"};
         for (std::string_view unit : units) {
@@ -98,17 +105,17 @@ private:
             auto duration = parse_duration(text);
             auto bytes = parse_bytes(text);
             uint64_t value = duration ? static_cast<uint64_t>(duration->ns) : bytes.value_or(0);
-            if (value >= setting_.low && value <= setting_.high && (duration || bytes))
+            if (value >= setting_.min && value <= setting_.max && (duration || bytes))
                 return "; write " + std::string(setting_.key) + " = \"" + text + "\"";
         }
         return "";
     }
-    bool in_range(uint64_t value) const {
-        if (value >= setting_.low && value <= setting_.high) return true;
-        complain("must be " + range_text(setting_));
+    bool check_range(uint64_t value) const {
+        if (value >= setting_.min && value <= setting_.max) return true;
+        report_error("must be " + describe_range(setting_));
         return false;
     }
-    bool allowed(std::string_view text) const {
+    bool is_allowed_choice(std::string_view text) const {
         if (setting_.choices.empty()) return true;
         std::string_view rest = setting_.choices;
         while (!rest.empty()) {
@@ -122,7 +129,7 @@ private:
     const Setting& setting_;
     const toml::node& node_;
     NodeSettings& settings_;
-    Report& report_;
+    ProblemReport& report_;
 };
 
 const toml::node* find_node(const toml::table& root, const Setting& setting) {
@@ -131,7 +138,7 @@ const toml::node* find_node(const toml::table& root, const Setting& setting) {
     return section == nullptr ? nullptr : section->get(setting.key);
 }
 
-void check_known(const toml::table& root, Report& report) {
+void check_unknown_keys(const toml::table& root, ProblemReport& report) {
     std::vector<std::string_view> top = {"format"}, sections;
     for (const Setting& setting : settings_table()) {
         if (setting.section.empty()) top.push_back(setting.key);
@@ -139,81 +146,85 @@ void check_known(const toml::table& root, Report& report) {
             sections.push_back(setting.section);
     }
     top.insert(top.end(), sections.begin(), sections.end());
-    report.unknown_keys(root, "", top);
+    report.add_unknown_keys(root, "", top);
     for (std::string_view section : sections) {
         const toml::node* node = root.get(section);
         if (node == nullptr) continue;
         if (!node->is_table()) {
-            report.at(node->source(), std::string(section),
-                      "must be a table, [" + std::string(section) + "]");
+            report.add_at(node->source(), std::string(section),
+                          "must be a table, [" + std::string(section) + "]");
             continue;
         }
         std::vector<std::string_view> known;
         for (const Setting& setting : settings_table())
             if (setting.section == section) known.push_back(setting.key);
-        report.unknown_keys(*node->as_table(), std::string(section) + ".", known);
+        report.add_unknown_keys(*node->as_table(), std::string(section) + ".", known);
     }
 }
 
 /// Rules between settings. The position is that of the one that the file names.
-void check_together(const toml::table& root, const NodeSettings& settings, Report& report) {
-    auto at = [&](std::string_view section, std::string_view key, std::string_view other,
-                  const std::string& what) {
+void check_consistency(const toml::table& root, const NodeSettings& settings, ProblemReport& report) {
+    auto report_conflict = [&](std::string_view section, std::string_view key, std::string_view other,
+                               const std::string& message) {
         const toml::node* node = root[section][key].node();
         if (node == nullptr) node = root[section][other].node();
-        if (node != nullptr) report.at(node->source(), std::string(section) + "." + std::string(key), what);
+        if (node != nullptr)
+            report.add_at(node->source(), std::string(section) + "." + std::string(key), message);
     };
     const RaftSettings& raft = settings.raft;
     if (raft.election_timeout < raft.heartbeat_interval * 3)
-        at("raft", "election_timeout", "heartbeat_interval",
-           "is " + text_of(raft.election_timeout) + ", less than 3 x raft.heartbeat_interval (" +
-               text_of(raft.heartbeat_interval) +
-               "): one late heartbeat would depose a good leader; write at least \"" +
-               text_of(raft.heartbeat_interval * 3) + "\", better \"" +
-               text_of(raft.heartbeat_interval * 10) + "\"");
+        report_conflict("raft", "election_timeout", "heartbeat_interval",
+                        "is " + format_duration(raft.election_timeout) +
+                            ", less than 3 x raft.heartbeat_interval (" +
+                            format_duration(raft.heartbeat_interval) +
+                            "): one late heartbeat would depose a good leader; write at least \"" +
+                            format_duration(raft.heartbeat_interval * 3) + "\", better \"" +
+                            format_duration(raft.heartbeat_interval * 10) + "\"");
     if (raft.in_flight_bytes_max < raft.batch_bytes_max)
-        at("raft", "in_flight_bytes_max", "batch_bytes_max", "is less than raft.batch_bytes_max");
+        report_conflict("raft", "in_flight_bytes_max", "batch_bytes_max",
+                        "is less than raft.batch_bytes_max");
     if (settings.log.disk_free_min < settings.log.disk_free_reserve)
-        at("log", "disk_free_min", "disk_free_reserve", "is less than log.disk_free_reserve");
+        report_conflict("log", "disk_free_min", "disk_free_reserve", "is less than log.disk_free_reserve");
     if (settings.log.buffer_bytes < settings.log.record_bytes_max * 2)
-        at("log", "buffer_bytes", "record_bytes_max", "must hold 2 records of log.record_bytes_max");
-    if (!settings.name.empty() && !valid_name(settings.name))
-        report.at(root["name"].node()->source(), "name",
-                  toml_text(settings.name) + " is not a name of letters, digits, . _ -");
+        report_conflict("log", "buffer_bytes", "record_bytes_max",
+                        "must hold 2 records of log.record_bytes_max");
+    if (!settings.name.empty() && !is_valid_name(settings.name))
+        report.add_at(root["name"].node()->source(), "name",
+                      toml_quote(settings.name) + " is not a name of letters, digits, . _ -");
 }
 
 MemberSpec read_member(TableReader& reader) {
     MemberSpec member;
-    member.id = NodeId{reader.number("id", 1, kMemberIdMax, 0)};
-    member.name = reader.text("name", true);
-    if (!member.name.empty() && !valid_name(member.name))
-        reader.complain("name", toml_text(member.name) + " is not a name of letters, digits, . _ -");
-    member.peer = reader.address("peer", true);
-    member.client = reader.address("client", false);
+    member.id = NodeId{reader.read_number("id", 1, kMemberIdMax, 0)};
+    member.name = reader.read_string("name", true);
+    if (!member.name.empty() && !is_valid_name(member.name))
+        reader.report_error("name", toml_quote(member.name) + " is not a name of letters, digits, . _ -");
+    member.peer = reader.read_address("peer", true);
+    member.client = reader.read_address("client", false);
     if (auto peer = parse_host_port(member.peer); member.client.empty() && peer) {
-        member.client = clients_beside(*peer);
+        member.client = default_client_address(*peer);
         if (member.client.empty())
-            reader.complain("client", "missing; the default is " + std::to_string(kClientsAbovePeers) +
-                                          " above peer, and there is no such port");
+            reader.report_error("client", "missing; the default is " + std::to_string(kClientPortOffset) +
+                                              " above peer, and there is no such port");
     }
-    std::string role = reader.text("role", false);
+    std::string role = reader.read_string("role", false);
     if (!role.empty() && role != "voter" && role != "learner")
-        reader.complain("role", toml_text(role) + " must be \"voter\" or \"learner\"");
+        reader.report_error("role", toml_quote(role) + " must be \"voter\" or \"learner\"");
     member.learner = role == "learner";
-    member.priority = static_cast<uint8_t>(reader.number("priority", 0, 255, 0));
-    member.data = reader.text("data", false);
-    member.http = reader.address("http", false, kHttpOff);
+    member.priority = static_cast<uint8_t>(reader.read_number("priority", 0, 255, 0));
+    member.data = reader.read_string("data", false);
+    member.http = reader.read_address("http", false, kHttpOff);
     return member;
 }
 
 /// Ids, names, folders and addresses each belong to one member.
-class Unique {
+class UniquenessChecker {
 public:
     void check(TableReader& reader, const char* key, const std::string& group, const std::string& value,
                const std::string& owner) {
         if (value.empty()) return;
-        auto [found, fresh] = seen_.emplace(group + "=" + value, owner);
-        if (!fresh) reader.complain(key, toml_text(value) + " is already " + found->second);
+        auto [it, inserted] = seen_.emplace(group + "=" + value, owner);
+        if (!inserted) reader.report_error(key, toml_quote(value) + " is already " + it->second);
     }
 
 private:
@@ -228,60 +239,61 @@ std::string http_scope(const MemberSpec& member) {
     return is_per_machine && peer && !is_loopback(member.peer) ? "address on " + peer->host : "address";
 }
 
-void read_members(const toml::table& root, ClusterSpec& spec, Report& report) {
+void read_members(const toml::table& root, ClusterSpec& spec, ProblemReport& report) {
     const toml::array* array = root["member"].as_array();
     if (array == nullptr || array->empty())
-        return report.tables("has no [[member]]", "raftctl init DIR makes a cluster with its file");
-    Unique unique;
+        return report.add_at_end("has no [[member]]", "raftctl init DIR makes a cluster with its file");
+    UniquenessChecker uniqueness;
     size_t voters = 0;
     for (const toml::node& node : *array) {
         const toml::table* table = node.as_table();
         if (table == nullptr) {
-            report.at(node.source(), "member", "must be a table, [[member]]");
+            report.add_at(node.source(), "member", "must be a table, [[member]]");
             continue;
         }
-        report.unknown_keys(*table, "member.",
-                            {"id", "name", "peer", "client", "http", "role", "priority", "data"});
+        report.add_unknown_keys(*table, "member.",
+                                {"id", "name", "peer", "client", "http", "role", "priority", "data"});
         TableReader reader(*table, "member.", report);
         MemberSpec member = read_member(reader);
-        std::string of = " of " + member.name;
+        std::string owner_suffix = " of " + member.name;
         if (table->contains("id"))
-            unique.check(reader, "id", "id", std::to_string(raw(member.id)), "the id" + of);
-        unique.check(reader, "name", "name", member.name, "another member's name");
-        unique.check(reader, "data", "data", member.data, "the folder" + of);
-        unique.check(reader, "peer", "address", member.peer, "the peer address" + of);
-        unique.check(reader, "client", "address", member.client, "the client address" + of);
+            uniqueness.check(reader, "id", "id", std::to_string(raw(member.id)), "the id" + owner_suffix);
+        uniqueness.check(reader, "name", "name", member.name, "another member's name");
+        uniqueness.check(reader, "data", "data", member.data, "the folder" + owner_suffix);
+        uniqueness.check(reader, "peer", "address", member.peer, "the peer address" + owner_suffix);
+        uniqueness.check(reader, "client", "address", member.client, "the client address" + owner_suffix);
         if (has_gateway(member))
-            unique.check(reader, "http", http_scope(member), member.http, "the http address" + of);
+            uniqueness.check(reader, "http", http_scope(member), member.http,
+                             "the http address" + owner_suffix);
         voters += !member.learner;
         spec.members.push_back(std::move(member));
     }
-    if (voters == 0) report.tables("has no voter", "give at least one member role = \"voter\"");
+    if (voters == 0) report.add_at_end("has no voter", "give at least one member role = \"voter\"");
     if (voters > kVotersMax || spec.members.size() > kMembersMax)
-        report.tables("has " + std::to_string(voters) + " voters and " + std::to_string(spec.members.size()) +
-                      " members; at most 9 and 16 are allowed");
+        report.add_at_end("has " + std::to_string(voters) + " voters and " +
+                          std::to_string(spec.members.size()) + " members; at most 9 and 16 are allowed");
 }
 
-void read_cluster(const toml::table& root, ClusterSpec& spec, Report& report) {
+void read_cluster(const toml::table& root, ClusterSpec& spec, ProblemReport& report) {
     const toml::table* cluster = root["cluster"].as_table();
     if (cluster == nullptr)
-        return report.tables("has no [cluster]", "raftctl init DIR makes a cluster with its file");
-    report.unknown_keys(*cluster, "cluster.", {"name", "id", "config_index"});
+        return report.add_at_end("has no [cluster]", "raftctl init DIR makes a cluster with its file");
+    report.add_unknown_keys(*cluster, "cluster.", {"name", "id", "config_index"});
     TableReader reader(*cluster, "cluster.", report);
-    spec.name = reader.text("name", true);
-    if (!spec.name.empty() && !valid_name(spec.name))
-        reader.complain("name", toml_text(spec.name) + " is not a name of letters, digits, . _ -");
-    std::string id = reader.text("id", true);
+    spec.name = reader.read_string("name", true);
+    if (!spec.name.empty() && !is_valid_name(spec.name))
+        reader.report_error("name", toml_quote(spec.name) + " is not a name of letters, digits, . _ -");
+    std::string id = reader.read_string("id", true);
     std::optional<Uuid> parsed = parse_uuid(id);
     if (!parsed && !id.empty())
-        reader.complain("id", "is not 32 lower-case hex digits, as raftctl init writes them");
+        reader.report_error("id", "is not 32 lower-case hex digits, as raftctl init writes them");
     spec.id = parsed.value_or(Uuid{});
-    spec.config_index = reader.number("config_index", 0, uint64_t{1} << 53, 1);
+    spec.config_index = reader.read_number("config_index", 0, uint64_t{1} << 53, 1);
 }
 
 }  // namespace
 
-std::string kind_of(const toml::node& node) {
+std::string describe_type(const toml::node& node) {
     if (node.is_string()) return "a text";
     if (node.is_integer()) return "a bare number";
     if (node.is_floating_point()) return "a number with a fraction";
@@ -291,47 +303,48 @@ std::string kind_of(const toml::node& node) {
     return "a date or time";
 }
 
-std::optional<toml::table> parse_toml(std::string_view text, const std::string& path, Report& report) {
+std::optional<toml::table> parse_toml(std::string_view text, const std::string& path, ProblemReport& report) {
     try {
         return toml::parse(text, path);
     } catch (const toml::parse_error& e) {
-        const std::string slip = slip_of(text, e);
-        report.at(e.source(), "", slip.empty() ? std::string(e.description()) : slip);
+        const std::string explanation = explain_syntax_error(text, e);
+        report.add_at(e.source(), "", explanation.empty() ? std::string(e.description()) : explanation);
     } catch (const std::exception& e) {
-        report.missing_key(std::string("can't be read as TOML: ") + e.what());
+        report.add_at_top(std::string("can't be read as TOML: ") + e.what());
     }
     return std::nullopt;
 }
 
-void check_format(const toml::table& root, Report& report) {
+void check_format(const toml::table& root, ProblemReport& report) {
     const toml::node* node = root.get("format");
-    if (node == nullptr) return report.missing_key("format: missing; write `format = 1` on the first line");
+    if (node == nullptr) return report.add_at_top("format: missing; write `format = 1` on the first line");
     std::optional<int64_t> format = node->is_integer() ? node->value<int64_t>() : std::nullopt;
     if (!format || *format != 1)
-        report.at(node->source(), "format", "must be 1, the only format that this version knows");
+        report.add_at(node->source(), "format", "must be 1, the only format that this version knows");
 }
 
 NodeSettings parse_node_settings(std::string_view text, const std::string& path,
-                                 std::vector<Problem>& problems, std::vector<std::string>* given) {
+                                 std::vector<Problem>& problems, std::vector<std::string>* explicit_keys) {
     NodeSettings settings;
-    Report report(text, path, problems);
+    ProblemReport report(text, path, problems);
     std::optional<toml::table> root = parse_toml(text, path, report);
     if (!root) return settings;
     check_format(*root, report);
-    check_known(*root, report);
+    check_unknown_keys(*root, report);
     for (const Setting& setting : settings_table()) {
         const toml::node* node = find_node(*root, setting);
         if (node == nullptr) {
-            if (setting.needed)
-                report.missing_key(path_of(setting) + ": missing; it is " + std::string(setting.comment));
+            if (setting.is_required)
+                report.add_at_top(setting_path(setting) + ": missing; it is " +
+                                  std::string(setting.description));
             continue;
         }
-        if (given != nullptr) given->push_back(path_of(setting));
+        if (explicit_keys != nullptr) explicit_keys->push_back(setting_path(setting));
         std::visit(SettingReader(setting, *node, settings, report), setting.field);
     }
-    if (problems.empty()) check_together(*root, settings, report);
-    for (std::string* folder : {&settings.data_dir, &settings.tls.folder})
-        if (!folder->empty()) *folder = resolve_beside(path, *folder);
+    if (problems.empty()) check_consistency(*root, settings, report);
+    for (std::string* dir : {&settings.data_dir, &settings.tls.folder})
+        if (!dir->empty()) *dir = resolve_relative_to_file(path, *dir);
     report.sort();
     return settings;
 }
@@ -339,11 +352,11 @@ NodeSettings parse_node_settings(std::string_view text, const std::string& path,
 ClusterSpec parse_cluster_spec(std::string_view text, const std::string& path,
                                std::vector<Problem>& problems) {
     ClusterSpec spec;
-    Report report(text, path, problems);
+    ProblemReport report(text, path, problems);
     std::optional<toml::table> root = parse_toml(text, path, report);
     if (!root) return spec;
     check_format(*root, report);
-    report.unknown_keys(*root, "", {"format", "cluster", "member"});
+    report.add_unknown_keys(*root, "", {"format", "cluster", "member"});
     read_cluster(*root, spec, report);
     read_members(*root, spec, report);
     report.sort();

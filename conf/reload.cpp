@@ -1,16 +1,16 @@
 #include "conf/reload.h"
 
-#include "conf/table.h"
+#include "conf/settings_table.h"
 
 namespace raftd::conf {
 
-Reloaded take_reloadable(NodeSettings& running, const NodeSettings& fresh) {
-    Reloaded result;
-    NodeSettings source = fresh;  // the accessors serve the parser too, so they aren't const
+ReloadResult apply_reloadable(NodeSettings& running, const NodeSettings& updated) {
+    ReloadResult result;
+    NodeSettings source = updated;  // the accessors serve the parser too, so they aren't const
     for (const Setting& setting : settings_table()) {
-        if (value_text(setting, running) == value_text(setting, fresh)) continue;
-        (setting.reloadable ? result.taken : result.kept).push_back(path_of(setting));
-        if (!setting.reloadable) continue;
+        if (format_setting_value(setting, running) == format_setting_value(setting, updated)) continue;
+        (setting.is_reloadable ? result.applied : result.needs_restart).push_back(setting_path(setting));
+        if (!setting.is_reloadable) continue;
         std::visit([&](auto field) { field(running) = field(source); }, setting.field);
     }
     return result;

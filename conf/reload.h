@@ -9,12 +9,12 @@
 namespace raftd::conf {
 
 /// Names of settings that differ, as in `logging.level`.
-struct Reloaded {
-    std::vector<std::string> taken;
-    std::vector<std::string> kept;  // differ, but only count at the next start
+struct ReloadResult {
+    std::vector<std::string> applied;
+    std::vector<std::string> needs_restart;  // differ, but only count at the next start
 };
 
 /// Copies into `running` what differs in `fresh` and is reloadable by the table.
-Reloaded take_reloadable(NodeSettings& running, const NodeSettings& fresh);
+ReloadResult apply_reloadable(NodeSettings& running, const NodeSettings& updated);
 
 }  // namespace raftd::conf

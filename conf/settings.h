@@ -1,6 +1,6 @@
 // Settings of one member (NODE/raftd.toml) and the wanted members of a cluster (cluster.toml), as plain
-// values. The table of all settings, with units, ranges and comments, is conf/table.cpp. How to add one:
-// docs/howto.md.
+// values. The table of all settings, with units, ranges and comments, is conf/settings_table.cpp. How to add
+// one: docs/howto.md.
 #pragma once
 
 #include <cstdint>

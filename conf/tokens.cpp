@@ -12,7 +12,7 @@ namespace raftd::conf {
 namespace {
 
 constexpr size_t kHashDigits = 64;
-constexpr std::string_view kHead =
+constexpr std::string_view kTokensFileHeader =
     "# Who may use the gates by a token; raftctl tls token writes this file.\n";
 
 bool is_hash(std::string_view text) {
@@ -20,15 +20,15 @@ bool is_hash(std::string_view text) {
 }
 
 /// `alice append+read 9f86d0…`
-std::optional<Token> token_in(std::string_view line) {
+std::optional<Token> parse_token_line(std::string_view line) {
     const size_t first = std::min(line.find(' '), line.size()), second = line.find(' ', first + 1);
     if (second == std::string_view::npos) return std::nullopt;
-    const auto rights = parse_rights(line.substr(first + 1, second - first - 1));
-    Token token{std::string(line.substr(0, first)), rights.value_or(Rights{}),
+    const auto permissions = parse_permissions(line.substr(first + 1, second - first - 1));
+    Token token{std::string(line.substr(0, first)), permissions.value_or(Permissions{}),
                 std::string(line.substr(second + 1))};
-    const bool named =
-        parse_certified(uri_of({ClusterId{}, NodeId{}, Rights::all(), token.name})).has_value();
-    if (!rights || !named || !is_hash(token.hash)) return std::nullopt;
+    const bool has_valid_name =
+        parse_principal(uri_of({ClusterId{}, NodeId{}, Permissions::all(), token.name})).has_value();
+    if (!permissions || !has_valid_name || !is_hash(token.hash)) return std::nullopt;
     return token;
 }
 
@@ -38,28 +38,30 @@ Result<Tokens> parse_tokens(std::string_view text) {
     // While a file is copied it is empty for a moment, and then nobody's token is revoked.
     if (text.empty()) return error(Errc::bad_input, "it is empty; without tokens, remove it");
     Tokens tokens;
-    for (size_t number = 1; !text.empty(); ++number) {
+    for (size_t line_number = 1; !text.empty(); ++line_number) {
         const size_t end = text.find('\n');
         if (end == std::string_view::npos)
-            return error(Errc::bad_input, "line " + std::to_string(number) + " isn't whole");
+            return error(Errc::bad_input, "line " + std::to_string(line_number) + " isn't whole");
         const std::string_view line = text.substr(0, end);
         text.remove_prefix(end + 1);
         if (line.empty() || line.front() == '#') continue;
-        auto token = token_in(line);
+        auto token = parse_token_line(line);
         if (!token)
-            return error(Errc::bad_input, "line " + std::to_string(number) + " isn't: name, rights, SHA-256");
+            return error(Errc::bad_input,
+                         "line " + std::to_string(line_number) + " isn't: name, rights, SHA-256");
         tokens.push_back(std::move(*token));
     }
     return tokens;
 }
 
 std::string render_tokens(const Tokens& tokens) {
-    std::string text(kHead);
-    for (const Token& one : tokens) text += one.name + " " + text_of(one.rights) + " " + one.hash + "\n";
+    std::string text(kTokensFileHeader);
+    for (const Token& entry : tokens)
+        text += entry.name + " " + text_of(entry.permissions) + " " + entry.hash + "\n";
     return text;
 }
 
-std::string hash_of_token(std::string_view token) {
+std::string hash_token(std::string_view token) {
     std::array<unsigned char, kHashDigits / 2> hash;
     CHECK_EQ(EVP_Digest(token.data(), token.size(), hash.data(), nullptr, EVP_sha256(), nullptr), 1);
     std::string text;
@@ -68,10 +70,10 @@ std::string hash_of_token(std::string_view token) {
 }
 
 const Token* find_token(const Tokens& tokens, std::string_view token) {
-    const std::string hash = hash_of_token(token);
+    const std::string hash = hash_token(token);
     const Token* found = nullptr;
-    for (const Token& one : tokens)
-        if (CRYPTO_memcmp(one.hash.data(), hash.data(), kHashDigits) == 0) found = &one;
+    for (const Token& entry : tokens)
+        if (CRYPTO_memcmp(entry.hash.data(), hash.data(), kHashDigits) == 0) found = &entry;
     return found;
 }
 

@@ -6,13 +6,13 @@
 #include <string_view>
 #include <vector>
 
-#include "base/certified.h"
+#include "base/principal.h"
 
 namespace raftd::conf {
 
 struct Token {
     std::string name;  // as of a client's certificate
-    Rights rights;
+    Permissions permissions;
     std::string hash;  // in hex
     bool operator==(const Token&) const = default;
 };
@@ -22,7 +22,7 @@ using Tokens = std::vector<Token>;
 Result<Tokens> parse_tokens(std::string_view text);
 std::string render_tokens(const Tokens& tokens);
 
-std::string hash_of_token(std::string_view token);
+std::string hash_token(std::string_view token);
 /// nullptr: it is none of these. Takes as long for a token that is nearly right as for any other.
 const Token* find_token(const Tokens& tokens, std::string_view token);
 

@@ -28,8 +28,8 @@ constexpr Unit kSizeInputUnits[] = {{"B", 1},          {"kB", 1'000},         {"
 
 std::optional<uint64_t> parse_with_unit(std::string_view text, std::span<const Unit> units) {
     uint64_t count = 0;
-    auto [end, fault] = std::from_chars(text.data(), text.data() + text.size(), count);
-    if (fault != std::errc{}) return std::nullopt;
+    auto [end, ec] = std::from_chars(text.data(), text.data() + text.size(), count);
+    if (ec != std::errc{}) return std::nullopt;
     std::string_view unit = text.substr(static_cast<size_t>(end - text.data()));
     for (const Unit& known : units)
         if (unit == known.name) {
@@ -39,7 +39,7 @@ std::optional<uint64_t> parse_with_unit(std::string_view text, std::span<const U
     return std::nullopt;
 }
 
-std::string text_with_unit(uint64_t value, std::span<const Unit> units) {
+std::string format_with_unit(uint64_t value, std::span<const Unit> units) {
     const Unit* best = &units.front();
     for (const Unit& unit : units)
         if (value != 0 && value % unit.factor == 0) best = &unit;
@@ -47,7 +47,7 @@ std::string text_with_unit(uint64_t value, std::span<const Unit> units) {
 }
 
 /// Edits (insert, delete, replace, swap of neighbours) that make one word the other.
-size_t edits_between(std::string_view a, std::string_view b) {
+size_t edit_distance(std::string_view a, std::string_view b) {
     std::vector<std::vector<size_t>> cost(a.size() + 1, std::vector<size_t>(b.size() + 1));
     for (size_t i = 0; i <= a.size(); ++i) cost[i][0] = i;
     std::iota(cost[0].begin(), cost[0].end(), size_t{0});
@@ -79,16 +79,16 @@ std::optional<uint64_t> parse_bytes(std::string_view text) {
     return bytes ? bytes : parse_with_unit(text, kSizeInputUnits);
 }
 
-std::string text_of(Duration duration) {
-    return duration.ns <= 0 ? "0" : text_with_unit(static_cast<uint64_t>(duration.ns), kDurationUnits);
+std::string format_duration(Duration duration) {
+    return duration.ns <= 0 ? "0" : format_with_unit(static_cast<uint64_t>(duration.ns), kDurationUnits);
 }
-std::string text_of_bytes(uint64_t bytes) { return text_with_unit(bytes, kSizeUnits); }
+std::string format_bytes(uint64_t bytes) { return format_with_unit(bytes, kSizeUnits); }
 
 constexpr size_t kHostBytesMax =
     253;  // of a name in the DNS; longer ones don't fit into a configuration's entry
 
 /// Also with a zone, as in fe80::1%eth0.
-static bool is_v6(std::string_view host) {
+static bool is_ipv6(std::string_view host) {
     in6_addr address{};
     return ::inet_pton(AF_INET6, std::string(host.substr(0, host.find('%'))).c_str(), &address) == 1;
 }
@@ -99,41 +99,42 @@ std::optional<HostPort> parse_host_port(std::string_view text) {
     std::string_view host = text.substr(0, colon), port_text = text.substr(colon + 1);
     bool bracketed = host.size() > 2 && host.front() == '[' && host.back() == ']';
     if (bracketed) host = host.substr(1, host.size() - 2);
-    if (host.empty() || bracketed != is_v6(host)) return std::nullopt;
+    if (host.empty() || bracketed != is_ipv6(host)) return std::nullopt;
     if (host.size() > kHostBytesMax || host.find_first_of("\"'/\\[]@,") != std::string_view::npos ||
         std::any_of(host.begin(), host.end(),
                     [](char c) { return static_cast<unsigned char>(c) <= ' ' || c == 0x7f; }))
         return std::nullopt;
     uint16_t port = 0;
-    auto [end, fault] = std::from_chars(port_text.data(), port_text.data() + port_text.size(), port);
-    if (fault != std::errc{} || end != port_text.data() + port_text.size() || port == 0) return std::nullopt;
+    auto [end, ec] = std::from_chars(port_text.data(), port_text.data() + port_text.size(), port);
+    if (ec != std::errc{} || end != port_text.data() + port_text.size() || port == 0) return std::nullopt;
     return HostPort{std::string(host), port};
 }
 
-std::string text_of(const HostPort& address) {
-    bool v6 = address.host.find(':') != std::string::npos;
-    return (v6 ? "[" + address.host + "]" : address.host) + ":" + std::to_string(address.port);
+std::string format_host_port(const HostPort& address) {
+    bool has_colon = address.host.find(':') != std::string::npos;
+    return (has_colon ? "[" + address.host + "]" : address.host) + ":" + std::to_string(address.port);
 }
 
-std::string clients_beside(HostPort peer) {
-    if (peer.port > UINT16_MAX - kClientsAbovePeers) return "";
-    peer.port = static_cast<uint16_t>(peer.port + kClientsAbovePeers);
-    return text_of(peer);
+std::string default_client_address(HostPort peer) {
+    if (peer.port > UINT16_MAX - kClientPortOffset) return "";
+    peer.port = static_cast<uint16_t>(peer.port + kClientPortOffset);
+    return format_host_port(peer);
 }
 
-std::optional<std::string_view> nearest(std::string_view word, std::span<const std::string_view> candidates) {
+std::optional<std::string_view> closest_match(std::string_view word,
+                                              std::span<const std::string_view> candidates) {
     std::optional<std::string_view> best;
-    size_t best_edits = word.size() / 3 + 2;  // more edits than this make it another word
+    size_t best_distance = word.size() / 3 + 2;  // more edits than this make it another word
     for (std::string_view candidate : candidates) {
-        size_t edits = edits_between(word, candidate);
+        size_t distance = edit_distance(word, candidate);
         // A typist who began a word meant that word ("stat" is "status", though "start" is as near).
-        if (word.size() >= 3 && candidate.starts_with(word)) edits = 0;
-        if (edits < best_edits) best = candidate, best_edits = edits;
+        if (word.size() >= 3 && candidate.starts_with(word)) distance = 0;
+        if (distance < best_distance) best = candidate, best_distance = distance;
     }
     return best;
 }
 
-std::string toml_text(std::string_view text) {
+std::string toml_quote(std::string_view text) {
     static constexpr char kDigits[] = "0123456789abcdef";
     std::string out = "\"";
     for (char c : text) {
@@ -149,7 +150,7 @@ std::string toml_text(std::string_view text) {
     return out + "\"";
 }
 
-bool valid_name(std::string_view name) {
+bool is_valid_name(std::string_view name) {
     if (name.empty() || name.size() > 63 || !is_alphanumeric(name.front())) return false;
     return std::all_of(name.begin(), name.end(),
                        [](char c) { return is_alphanumeric(c) || c == '.' || c == '_' || c == '-'; });
@@ -162,7 +163,7 @@ bool is_loopback(std::string_view address) {
     return host.find_first_not_of("0123456789.") == std::string_view::npos;
 }
 
-std::string filled(std::string text) {
+std::string wrap_list_item(std::string text) {
     size_t begin = 0;
     while (text.size() - begin > 120) {
         const size_t end = text.rfind(' ', begin + 120);

@@ -6,30 +6,30 @@
 namespace raftd::daemon {
 namespace {
 
-int64_t milliseconds_of(Duration duration) { return duration.ns / 1'000'000; }
+int64_t to_milliseconds(Duration duration) { return duration.ns / 1'000'000; }
 
 /// Clocks of other machines are input: a difference of absurd ones must not overflow.
-int64_t clamp_wall(uint64_t wall_ms) {
-    constexpr uint64_t kFarthest = uint64_t{1} << 52;
-    return static_cast<int64_t>(std::min(wall_ms, kFarthest));
+int64_t clamp_wall_ms(uint64_t wall_ms) {
+    constexpr uint64_t kWallMsMax = uint64_t{1} << 52;
+    return static_cast<int64_t>(std::min(wall_ms, kWallMsMax));
 }
 
 }  // namespace
 
-LogClock::LogClock(NodeId self, Duration skew_max, Duration heard_within)
-    : self_(self), skew_max_(skew_max), heard_within_(heard_within) {}
+LogClock::LogClock(NodeId self, Duration skew_max, Duration reading_age_max)
+    : self_(self), skew_max_(skew_max), reading_age_max_(reading_age_max) {}
 
-void LogClock::set_members(const Membership& members) {
+void LogClock::set_members(const Configuration& members) {
     members_ = members;
-    judged_.reset();
+    evaluated_at_.reset();
 }
 
-void LogClock::heard(NodeId from, uint64_t wall_ms, Instant now) {
-    Reading reading{from, clamp_wall(wall_ms), now};
-    judged_.reset();
-    for (Reading& known : readings_)
-        if (known.from == from) {
-            known = reading;
+void LogClock::record_reading(NodeId from, uint64_t wall_ms, Instant now) {
+    Reading reading{from, clamp_wall_ms(wall_ms), now};
+    evaluated_at_.reset();
+    for (Reading& existing : readings_)
+        if (existing.from == from) {
+            existing = reading;
             return;
         }
     readings_.push_back(reading);
@@ -38,74 +38,74 @@ void LogClock::heard(NodeId from, uint64_t wall_ms, Instant now) {
 /// The voter's clock minus mine, by its last answer. The monotonic clock carries that answer on, so that a
 /// jump of my own clock shows before the next one. How long the answer travelled isn't known: it makes a
 /// clock look a little behind, and counts as part of the difference.
-std::optional<int64_t> LogClock::difference(NodeId voter, Instant now, int64_t wall_ms) const {
+std::optional<int64_t> LogClock::offset_of(NodeId voter, Instant now, int64_t wall_ms) const {
     if (voter == self_) return 0;
     for (const Reading& reading : readings_)
-        if (reading.from == voter && now - reading.at <= heard_within_)
-            return reading.wall_ms + milliseconds_of(now - reading.at) - wall_ms;
+        if (reading.from == voter && now - reading.at <= reading_age_max_)
+            return reading.wall_ms + to_milliseconds(now - reading.at) - wall_ms;
     return std::nullopt;
 }
 
-bool LogClock::majority_heard(const std::vector<Member>& half, Instant now, int64_t wall_ms) const {
-    size_t voters = 0, heard = 0;
-    for (const Member& member : half) {
+bool LogClock::has_recent_majority(const std::vector<Member>& voter_set, Instant now, int64_t wall_ms) const {
+    size_t voters = 0, recent = 0;
+    for (const Member& member : voter_set) {
         if (member.learner) continue;
         ++voters;
-        heard += difference(member.id, now, wall_ms).has_value();
+        recent += offset_of(member.id, now, wall_ms).has_value();
     }
-    return heard * 2 > voters;
+    return recent * 2 > voters;
 }
 
-void LogClock::judge(Instant now, int64_t wall_ms) {
-    if (judged_ == std::pair{now, wall_ms}) return;
-    judged_ = {now, wall_ms};
-    differences_.assign(1, {self_, 0});  // even if it no longer votes: its clock is the one to stamp
-    for (const auto* half : {&members_.now, &members_.next})
-        for (const Member& member : *half) {
+void LogClock::evaluate(Instant now, int64_t wall_ms) {
+    if (evaluated_at_ == std::pair{now, wall_ms}) return;
+    evaluated_at_ = {now, wall_ms};
+    offsets_.assign(1, {self_, 0});  // even if it no longer votes: its clock is the one to stamp
+    for (const auto* voter_set : {&members_.current, &members_.incoming})
+        for (const Member& member : *voter_set) {
             if (member.learner || member.id == self_) continue;
-            bool met = std::any_of(differences_.begin(), differences_.end(),
-                                   [&](const Difference& one) { return one.member == member.id; });
-            auto ms = difference(member.id, now, wall_ms);
-            if (ms && !met) differences_.push_back({member.id, *ms});
+            bool seen = std::any_of(offsets_.begin(), offsets_.end(),
+                                    [&](const ClockOffset& offset) { return offset.member == member.id; });
+            auto ms = offset_of(member.id, now, wall_ms);
+            if (ms && !seen) offsets_.push_back({member.id, *ms});
         }
-    auto [low, high] = std::minmax_element(differences_.begin(), differences_.end(),
+    auto [low, high] = std::minmax_element(offsets_.begin(), offsets_.end(),
                                            [](const auto& a, const auto& b) { return a.ms < b.ms; });
-    if (high->ms - low->ms > milliseconds_of(skew_max_)) {
-        basis_ = Basis::disputed;
+    if (high->ms - low->ms > to_milliseconds(skew_max_)) {
+        agreement_ = Agreement::skewed;
         return;
     }
-    bool majority = majority_heard(members_.now, now, wall_ms) &&
-                    (!members_.joint() || majority_heard(members_.next, now, wall_ms));
-    basis_ = majority ? Basis::agreed : Basis::unheard;
+    bool majority = has_recent_majority(members_.current, now, wall_ms) &&
+                    (!members_.is_joint() || has_recent_majority(members_.incoming, now, wall_ms));
+    agreement_ = majority ? Agreement::agreed : Agreement::no_quorum;
 }
 
-LogTime LogClock::stamp(Instant now, int64_t wall_ms, uint64_t newest_ms) {
-    wall_ms = clamp_wall(static_cast<uint64_t>(std::max<int64_t>(wall_ms, 0)));
-    judge(now, wall_ms);
+LogTime LogClock::next_timestamp(Instant now, int64_t wall_ms, uint64_t newest_ms) {
+    wall_ms = clamp_wall_ms(static_cast<uint64_t>(std::max<int64_t>(wall_ms, 0)));
+    evaluate(now, wall_ms);
     if (newest_ms != newest_ms_) {  // another leader's entry, or entries of mine were cut
         anchor_ms_ = newest_ms;
         anchor_at_ = now;
     }
-    if (basis_ == Basis::agreed) {
+    if (agreement_ == Agreement::agreed) {
         newest_ms_ = std::max(newest_ms, static_cast<uint64_t>(wall_ms));
         anchor_ms_ = newest_ms_;
         anchor_at_ = now;
     } else {
-        uint64_t passed = static_cast<uint64_t>(milliseconds_of(now - anchor_at_));
-        newest_ms_ = std::max(newest_ms, anchor_ms_ + passed);
+        uint64_t elapsed_ms = static_cast<uint64_t>(to_milliseconds(now - anchor_at_));
+        newest_ms_ = std::max(newest_ms, anchor_ms_ + elapsed_ms);
     }
     return LogTime{newest_ms_};
 }
 
-void LogClock::watch(Instant now, int64_t wall_ms) {
-    judge(now, clamp_wall(static_cast<uint64_t>(std::max<int64_t>(wall_ms, 0))));
-    if (basis_ != Basis::disputed) return unwatch();
-    if (!disputed_since_) disputed_since_ = now;
-    if (now - *disputed_since_ >= heard_within_) alarm_ = outlier();
+void LogClock::update_alarm(Instant now, int64_t wall_ms) {
+    evaluate(now, clamp_wall_ms(static_cast<uint64_t>(std::max<int64_t>(wall_ms, 0))));
+    if (agreement_ != Agreement::skewed) return clear_alarm();
+    if (!skewed_since_) skewed_since_ = now;
+    if (now - *skewed_since_ >= reading_age_max_) alarm_ = outlier();
 }
 
-void LogClock::unwatch() {
-    disputed_since_.reset();
+void LogClock::clear_alarm() {
+    skewed_since_.reset();
     alarm_.reset();
 }
 
@@ -114,15 +114,15 @@ void LogClock::unwatch() {
 ClockSkew LogClock::outlier() const {
     ClockSkew worst;
     std::vector<int64_t> others;
-    for (const Difference& one : differences_) {
+    for (const ClockOffset& offset : offsets_) {
         others.clear();
-        for (const Difference& other : differences_)
-            if (other.member != one.member) others.push_back(other.ms);
+        for (const ClockOffset& other : offsets_)
+            if (other.member != offset.member) others.push_back(other.ms);
         std::sort(others.begin(), others.end());
         int64_t low = others[(others.size() - 1) / 2], high = others[others.size() / 2];
-        int64_t apart = one.ms - std::clamp(one.ms, low, high);
-        bool tie = std::abs(apart) == std::abs(worst.difference_ms) && worst.member == self_;
-        if (std::abs(apart) > std::abs(worst.difference_ms) || tie) worst = {one.member, apart};
+        int64_t distance = offset.ms - std::clamp(offset.ms, low, high);
+        bool tie = std::abs(distance) == std::abs(worst.difference_ms) && worst.member == self_;
+        if (std::abs(distance) > std::abs(worst.difference_ms) || tie) worst = {offset.member, distance};
     }
     return worst;
 }

@@ -11,8 +11,8 @@
 #include <utility>
 #include <vector>
 
+#include "base/configuration.h"
 #include "base/instant.h"
-#include "base/membership.h"
 
 namespace raftd::daemon {
 
@@ -31,65 +31,65 @@ class LogClock {
 public:
     /// `heard_within`: how old a voter's answer may be to count as heard; also how long a disagreement must
     /// last to become an alarm, since a late answer looks like a clock that is behind.
-    LogClock(NodeId self, Duration skew_max, Duration heard_within);
+    LogClock(NodeId self, Duration skew_max, Duration reading_age_max);
 
     /// The configuration in force: learners' clocks don't count.
-    void set_members(const Membership& members);
+    void set_members(const Configuration& members);
     /// An answer of `from` came at `now`, with the time on its clock. Counts in any role, so that a new
     /// leader knows its voters' clocks from their votes.
-    void heard(NodeId from, uint64_t wall_ms, Instant now);
+    void record_reading(NodeId from, uint64_t wall_ms, Instant now);
 
     /// Time for the next entry of this leader. `now` never goes back; `wall_ms`: its own clock at `now`;
     /// `newest_ms`: the stamp of the log's last entry. Ensures: at least `newest_ms`.
-    LogTime stamp(Instant now, int64_t wall_ms, uint64_t newest_ms);
+    LogTime next_timestamp(Instant now, int64_t wall_ms, uint64_t newest_ms);
 
     /// What stamp() would return, when no entry takes it. Changes nothing.
-    LogTime look(Instant now, int64_t wall_ms, uint64_t newest_ms) const {
-        LogClock unchanged = *this;
-        return unchanged.stamp(now, wall_ms, newest_ms);
+    LogTime peek(Instant now, int64_t wall_ms, uint64_t newest_ms) const {
+        LogClock copy = *this;
+        return copy.next_timestamp(now, wall_ms, newest_ms);
     }
 
     /// Looks at the clocks again: call once a turn while leading, so that an alarm begins and ends without
     /// appends.
-    void watch(Instant now, int64_t wall_ms);
+    void update_alarm(Instant now, int64_t wall_ms);
     /// Ends an alarm: this member no longer leads, so it no longer judges clocks.
-    void unwatch();
+    void clear_alarm();
     /// The disagreement that has lasted for `heard_within` or more.
     const std::optional<ClockSkew>& alarm() const { return alarm_; }
     /// Whether stamps follow the clocks, by the last stamp() or watch(). While false, nothing may be dropped
     /// for its age.
-    bool agreed() const { return basis_ == Basis::agreed; }
+    bool clocks_agree() const { return agreement_ == Agreement::agreed; }
 
 private:
-    enum class Basis : uint8_t {
+    enum class Agreement : uint8_t {
         agreed,
-        unheard,   // no majority was heard recently
-        disputed,  // two clocks that were heard differ by more than the bound
+        no_quorum,  // no majority was heard recently
+        skewed,     // two clocks that were heard differ by more than the bound
     };
     struct Reading {
         NodeId from;
         int64_t wall_ms;
         Instant at;
     };
-    struct Difference {
+    struct ClockOffset {
         NodeId member;
         int64_t ms;  // its clock minus this leader's
     };
 
-    void judge(Instant now, int64_t wall_ms);
-    std::optional<int64_t> difference(NodeId voter, Instant now, int64_t wall_ms) const;
-    bool majority_heard(const std::vector<Member>& half, Instant now, int64_t wall_ms) const;
+    void evaluate(Instant now, int64_t wall_ms);
+    std::optional<int64_t> offset_of(NodeId voter, Instant now, int64_t wall_ms) const;
+    bool has_recent_majority(const std::vector<Member>& voter_set, Instant now, int64_t wall_ms) const;
     ClockSkew outlier() const;
 
     NodeId self_;
-    Duration skew_max_, heard_within_;
-    Membership members_;
-    std::vector<Reading> readings_;        // newest of each voter
-    std::vector<Difference> differences_;  // scratch of judge()
-    Basis basis_ = Basis::unheard;
-    // What basis_ was judged from: the entries of one turn are judged together.
-    std::optional<std::pair<Instant, int64_t>> judged_;
-    std::optional<Instant> disputed_since_;
+    Duration skew_max_, reading_age_max_;
+    Configuration members_;
+    std::vector<Reading> readings_;     // newest of each voter
+    std::vector<ClockOffset> offsets_;  // scratch of judge()
+    Agreement agreement_ = Agreement::no_quorum;
+    // What agreement_ was judged from: the entries of one turn are judged together.
+    std::optional<std::pair<Instant, int64_t>> evaluated_at_;
+    std::optional<Instant> skewed_since_;
     std::optional<ClockSkew> alarm_;
     // The log's time when it last followed the clocks, or when another leader's entry came. Time is counted
     // from there, so that stamps don't each lose a part of a millisecond.

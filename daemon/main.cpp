@@ -1,6 +1,6 @@
 // raftd: one member in the foreground. Builds the real world and a Node, and runs turns until the node has
-// stopped. Never makes a data directory: `raftctl init` and its kin do. Exit codes: base/check.h, `raftctl
-// help exit-codes`.
+// stopped. Never makes a data directory: `raftctl init` and its kin do. Exit codes: lib/base/check.h,
+// `raftctl help exit-codes`.
 #include <fcntl.h>
 #include <unistd.h>
 
@@ -13,17 +13,17 @@
 #include "base/check.h"
 #include "base/printable.h"
 #include "conf/load.h"
-#include "conf/table.h"
+#include "conf/settings_table.h"
 #include "conf/units.h"
 #include "daemon/node.h"
 #include "daemon/peers/handshake.h"
-#include "daemon/state/members.h"
+#include "daemon/state/config_history.h"
 #include "io/asio/listen_wait.h"
 #include "io/asio/log_file.h"
 #include "io/asio/loop.h"
 #include "io/asio/process.h"
 #include "io/asio/tls.h"
-#include "snapshot/leveldb_store.h"
+#include "snapshot/state/leveldb_store.h"
 
 namespace raftd {
 namespace {
@@ -45,21 +45,21 @@ constexpr const char* kUsage =
     "SIGTERM stops gracefully, a second one at once; SIGHUP reloads settings and reopens the log file.\n";
 
 /// Connections above the limit that still reach the node, so that it can tell them why it refuses them.
-constexpr uint32_t kRefusedWithWords = 64;
+constexpr uint32_t kOverflowConnections = 64;
 
 struct Arguments {
     std::string config, log_file, log_format, peer, client;
 };
 
 /// What the hooks need while the process dies; they get no argument of their own.
-struct Dying {
+struct CrashContext {
     io::asio::LogFile* log = nullptr;
     daemon::Node* node = nullptr;
-    std::string folder, name;  // of the member
-} dying;
+    std::string member_dir, name;  // of the member
+} crash_context;
 
-int refuse(const std::string& what, const std::string& hint, ExitCode code) {
-    std::fprintf(stderr, "raftd: %s\n", what.c_str());
+int print_error(const std::string& message, const std::string& hint, ExitCode code) {
+    std::fprintf(stderr, "raftd: %s\n", message.c_str());
     if (!hint.empty()) std::fprintf(stderr, "hint: %s\n", hint.c_str());
     return static_cast<int>(code);
 }
@@ -80,31 +80,31 @@ Arguments parse_arguments(int argc, char** argv, std::optional<int>& exit) {
             std::puts("raftd " RAFTD_VERSION);
             exit = 0;
         } else {
-            std::string* into = name == "--config"       ? &arguments.config
-                                : name == "--log-file"   ? &arguments.log_file
-                                : name == "--log-format" ? &arguments.log_format
-                                : name == "--peer"       ? &arguments.peer
-                                : name == "--client"     ? &arguments.client
-                                                         : nullptr;
+            std::string* target = name == "--config"       ? &arguments.config
+                                  : name == "--log-file"   ? &arguments.log_file
+                                  : name == "--log-format" ? &arguments.log_format
+                                  : name == "--peer"       ? &arguments.peer
+                                  : name == "--client"     ? &arguments.client
+                                                           : nullptr;
             bool separate = std::string_view(argv[i]).find('=') == std::string_view::npos;
-            if (into == nullptr)
-                exit = refuse("unknown argument " + name, "raftd --help", ExitCode::usage);
+            if (target == nullptr)
+                exit = print_error("unknown argument " + name, "raftd --help", ExitCode::usage);
             else if (separate && i + 1 == argc)
-                exit = refuse(name + " needs a value", "raftd --help", ExitCode::usage);
+                exit = print_error(name + " needs a value", "raftd --help", ExitCode::usage);
             else
-                *into = separate ? argv[++i] : value;
+                *target = separate ? argv[++i] : value;
         }
     }
     if (!exit && arguments.config.empty())
-        exit = refuse("--config FILE is missing", "raftd --config NODE/raftd.toml", ExitCode::usage);
+        exit = print_error("--config FILE is missing", "raftd --config NODE/raftd.toml", ExitCode::usage);
     if (!exit && !arguments.log_format.empty() && arguments.log_format != "text" &&
         arguments.log_format != "json")
-        exit = refuse("--log-format is text or json, not " + arguments.log_format, {}, ExitCode::usage);
+        exit = print_error("--log-format is text or json, not " + arguments.log_format, {}, ExitCode::usage);
     for (const std::string* address : {&arguments.peer, &arguments.client})
         if (!exit && !address->empty() && !conf::parse_host_port(*address))
-            exit = refuse(*address + " is not HOST:PORT", "raftd --help", ExitCode::usage);
+            exit = print_error(*address + " is not HOST:PORT", "raftd --help", ExitCode::usage);
     if (!exit && arguments.peer.empty() != arguments.client.empty())
-        exit = refuse("--peer and --client go together", "raftd --help", ExitCode::usage);
+        exit = print_error("--peer and --client go together", "raftd --help", ExitCode::usage);
     return arguments;
 }
 
@@ -121,7 +121,7 @@ ExitCode exit_code_of(Errc code) {
 }
 
 /// For an end that names no way of its own, and that another start wouldn't get past.
-std::string way_out(ExitCode code) {
+std::string default_hint(ExitCode code) {
     if (code == ExitCode::damaged)
         return "raftctl member replace NAME --local; if there are no other members: raftctl snapshot restore "
                "FILE DIR makes a new cluster from a backup";
@@ -133,54 +133,58 @@ std::string way_out(ExitCode code) {
 }
 
 /// One line: what another member said may be in it, and each further line would be an order to the manager.
-void tell_status(std::string_view what) {
-    std::string line = "STATUS=" + std::string(what);
+void notify_status(std::string_view status) {
+    std::string line = "STATUS=" + std::string(status);
     std::ranges::replace(line, '\n', ' ');
     io::asio::notify_service_manager(line);
 }
 
-int give_up(LogSink& log, std::string_view event, const Error& why) {
-    ExitCode code = exit_code_of(why.code);
-    const std::string hint = with_name(why.hint.empty() ? way_out(code) : why.hint, dying.name);
-    LogLine(log, LogLevel::error, event)("why", why.what)("hint", hint)("exit", static_cast<int>(code));
-    tell_status(why.what);
+int report_failure(LogSink& log, std::string_view event, const Error& err) {
+    ExitCode code = exit_code_of(err.code);
+    const std::string hint =
+        substitute_member_name(err.hint.empty() ? default_hint(code) : err.hint, crash_context.name);
+    LogLine(log, LogLevel::error, event)("why", err.message)("hint", hint)("exit", static_cast<int>(code));
+    notify_status(err.message);
     return static_cast<int>(code);
 }
 
 /// A failed check: the events that led here go beside the log; `raftsim --replay` runs them again.
 void write_black_box(std::string_view message) {
-    if (dying.log != nullptr) LogLine(*dying.log, LogLevel::error, "check_failed")("what", message);
+    if (crash_context.log != nullptr)
+        LogLine(*crash_context.log, LogLevel::error, "check_failed")("what", message);
     // What is said there next would wait for a reader that stands still.
-    if (!io::asio::has_room(STDERR_FILENO))
-        if (const int nowhere = ::open("/dev/null", O_WRONLY | O_CLOEXEC); nowhere >= 0)
-            ::dup2(nowhere, STDERR_FILENO);
-    if (dying.node == nullptr) return;
-    std::vector<std::byte> box = dying.node->black_box();
-    std::string path = dying.folder + "/blackbox-" + std::to_string(::time(nullptr)) + ".bin";
-    io::asio::write_last_words(path, as_text(box));
-    if (dying.log != nullptr) LogLine(*dying.log, LogLevel::error, "black_box_written")("path", path);
+    if (!io::asio::is_writable(STDERR_FILENO))
+        if (const int null_fd = ::open("/dev/null", O_WRONLY | O_CLOEXEC); null_fd >= 0)
+            ::dup2(null_fd, STDERR_FILENO);
+    if (crash_context.node == nullptr) return;
+    std::vector<std::byte> recording = crash_context.node->black_box();
+    std::string path = crash_context.member_dir + "/blackbox-" + std::to_string(::time(nullptr)) + ".bin";
+    io::asio::write_file_best_effort(path, as_text(recording));
+    if (crash_context.log != nullptr)
+        LogLine(*crash_context.log, LogLevel::error, "black_box_written")("path", path);
 }
 
 /// May run on the disk thread: says why, and ends the process without running destructors.
-[[noreturn]] void end_process(ExitCode code, std::string_view why, std::string_view given_hint) {
-    const std::string hint =
-        given_hint.empty() ? with_name(way_out(code), dying.name) : std::string(given_hint);
-    if (dying.log != nullptr)
-        LogLine(*dying.log, LogLevel::error, "fatal")("why", why)("hint", hint)("exit",
-                                                                                static_cast<int>(code));
+[[noreturn]] void exit_on_fatal(ExitCode code, std::string_view reason, std::string_view given_hint) {
+    const std::string hint = given_hint.empty()
+                                 ? substitute_member_name(default_hint(code), crash_context.name)
+                                 : std::string(given_hint);
+    if (crash_context.log != nullptr)
+        LogLine(*crash_context.log, LogLevel::error, "fatal")("why", reason)("hint", hint)(
+            "exit", static_cast<int>(code));
     else
-        refuse(format_fatal(why, given_hint), {}, code);
-    tell_status(format_fatal(why, given_hint));
+        print_error(format_fatal(reason, given_hint), {}, code);
+    notify_status(format_fatal(reason, given_hint));
     ::_exit(static_cast<int>(code));
 }
 
 io::asio::LogFileOptions log_options(const Arguments& arguments, const conf::LoggingSettings& settings,
-                                     const std::string& folder) {
+                                     const std::string& dir) {
     io::asio::LogFileOptions options;
-    std::string usual = folder + "/raftd.log";
+    std::string default_path = dir + "/raftd.log";
     // Started by raftctl: standard error is the member's log already, and only its size matters.
-    options.take_stderr = arguments.log_file.empty() && io::asio::stderr_is(usual);
-    options.path = options.take_stderr ? usual : arguments.log_file;
+    options.redirect_stderr = arguments.log_file.empty() && io::asio::is_stderr_file(default_path);
+    options.path = options.redirect_stderr ? default_path : arguments.log_file;
     options.json = (arguments.log_format.empty() ? settings.format : arguments.log_format) == "json";
     options.bytes_max = settings.file_bytes_max;
     io::asio::parse_log_level(settings.level, options.level);
@@ -188,12 +192,12 @@ io::asio::LogFileOptions log_options(const Arguments& arguments, const conf::Log
 }
 
 /// Settings that will fail in an emergency only.
-void warn_of(const conf::NodeSettings& settings, LogSink& log) {
-    for (const std::string& doubt : conf::doubts(settings))
-        LogLine(log, LogLevel::warn, "settings_doubtful")("why", doubt);
+void log_setting_warnings(const conf::NodeSettings& settings, LogSink& log) {
+    for (const std::string& warning : conf::find_warnings(settings))
+        LogLine(log, LogLevel::warn, "settings_doubtful")("why", warning);
 }
 
-std::string joined(const std::vector<std::string>& words) {
+std::string join_or_none(const std::vector<std::string>& words) {
     std::string text;
     for (const std::string& word : words) text += (text.empty() ? "" : ",") + word;
     return text.empty() ? "none" : text;
@@ -201,33 +205,34 @@ std::string joined(const std::vector<std::string>& words) {
 
 /// Nothing when the settings name no folder. Dates are checked only in a running member: a wrong clock after
 /// a power cut must not keep a member from starting.
-Result<std::shared_ptr<const io::asio::TlsKeys>> load_tls(const conf::NodeSettings& settings, bool runs) {
+Result<std::shared_ptr<const io::asio::TlsKeys>> load_tls(const conf::NodeSettings& settings,
+                                                          bool check_dates) {
     if (settings.tls.folder.empty()) return std::shared_ptr<const io::asio::TlsKeys>();
-    TRY(keys, io::asio::TlsKeys::load(io::asio::tls_files_of_member(settings.tls.folder)));
-    TRY_VOID(keys->check_trusted(runs));
+    TRY(keys, io::asio::TlsKeys::load(io::asio::member_tls_files(settings.tls.folder)));
+    TRY_VOID(keys->check_trusted(check_dates));
     return keys;
 }
 
 /// The first end among the certificates of the member and of the gate beside it, if that has one: nobody else
 /// here would raise an alarm.
-int64_t certificates_end_s(const io::asio::TlsKeys& keys, const conf::NodeSettings& settings) {
-    const auto gate = io::asio::TlsKeys::load(io::asio::tls_files_of_gate(settings.tls.folder));
-    return gate ? std::min(keys.expires_s(), (*gate)->expires_s()) : keys.expires_s();
+int64_t earliest_expiry_s(const io::asio::TlsKeys& keys, const conf::NodeSettings& settings) {
+    const auto gateway = io::asio::TlsKeys::load(io::asio::gateway_tls_files(settings.tls.folder));
+    return gateway ? std::min(keys.expiry_s(), (*gateway)->expiry_s()) : keys.expiry_s();
 }
 
 /// Of its certificate: the gate finds it by itself, and has no alarms either. Empty: there is none.
-Error gate_fault(const conf::NodeSettings& settings) {
+Error check_gateway_certificate(const conf::NodeSettings& settings) {
     if (settings.tls.folder.empty()) return {};
-    const auto gate = io::asio::TlsKeys::load(io::asio::tls_files_of_gate(settings.tls.folder));
-    return gate || gate.error().code == Errc::not_found ? Error() : gate.error();
+    const auto gateway = io::asio::TlsKeys::load(io::asio::gateway_tls_files(settings.tls.folder));
+    return gateway || gateway.error().code == Errc::not_found ? Error() : gateway.error();
 }
 
 /// As the files are now: whether a reload took others.
-std::string certificates_in(const conf::NodeSettings& settings) {
-    const io::asio::TlsFiles files = io::asio::tls_files_of_member(settings.tls.folder);
+std::string read_certificates(const conf::NodeSettings& settings) {
+    const io::asio::TlsFiles files = io::asio::member_tls_files(settings.tls.folder);
     std::string all;
     for (const std::string& path : {files.certificate, files.members_ca, files.clients_ca})
-        if (auto text = conf::read_text(path)) all += *text;
+        if (auto text = conf::read_text_file(path)) all += *text;
     return all;
 }
 
@@ -237,15 +242,15 @@ public:
     Process(const Arguments& arguments, io::asio::Loop& loop, daemon::Node& node, io::asio::LogFile& log)
         : arguments_(arguments), loop_(loop), node_(node), log_(log) {}
     void handle(io::Event& event) override {
-        if (std::holds_alternative<io::Reload>(event.what)) reload();
-        if (std::holds_alternative<io::Stop>(event.what)) io::asio::notify_service_manager("STOPPING=1");
+        if (std::holds_alternative<io::Reload>(event.payload)) reload();
+        if (std::holds_alternative<io::Stop>(event.payload)) io::asio::notify_service_manager("STOPPING=1");
         node_.handle(event);
     }
     void end_turn(Instant now) override {
         node_.end_turn(now);
-        if (now < log_at_) return;
-        log_at_ = now + seconds(1);
-        log_.catch_up();
+        if (now < log_check_at_) return;
+        log_check_at_ = now + seconds(1);
+        log_.flush_dropped_count();
     }
 
 private:
@@ -253,34 +258,35 @@ private:
     /// two holds up the other.
     void reload() {
         log_.reopen();
-        const auto fresh = conf::load_node_settings(arguments_.config);
-        const auto renewed = renew_certificates();
-        std::vector<std::string> failed;
-        for (const Error& why : {fresh ? Error() : fresh.error(), renewed ? Error() : renewed.error(),
-                                 gate_fault(node_.settings())}) {
-            if (why.what.empty()) continue;
-            LogLine(log_, LogLevel::error, "reload_failed")("why", why.what)("hint", why.hint);
-            failed.push_back(why.what);
+        const auto new_settings = conf::load_node_settings(arguments_.config);
+        const auto renewed = reload_certificates();
+        std::vector<std::string> errors;
+        for (const Error& err :
+             {new_settings ? Error() : new_settings.error(), renewed ? Error() : renewed.error(),
+              check_gateway_certificate(node_.settings())}) {
+            if (err.message.empty()) continue;
+            LogLine(log_, LogLevel::error, "reload_failed")("why", err.message)("hint", err.hint);
+            errors.push_back(err.message);
         }
-        node_.reload_failed(std::move(failed));
-        conf::Reloaded done = fresh ? node_.reload(*fresh) : conf::Reloaded();
-        if (renewed && *renewed) done.taken.emplace_back("certificate");
-        if (!fresh && done.taken.empty()) return;
-        auto options = log_options(arguments_, node_.settings().logging, dying.folder);
-        log_.set(options.level, options.json, options.bytes_max);
-        LogLine(log_, LogLevel::info, "reloaded")("taken", joined(done.taken))("at_next_start",
-                                                                               joined(done.kept));
-        warn_of(node_.settings(), log_);
+        node_.set_reload_errors(std::move(errors));
+        conf::ReloadResult reloaded = new_settings ? node_.reload(*new_settings) : conf::ReloadResult();
+        if (renewed && *renewed) reloaded.applied.emplace_back("certificate");
+        if (!new_settings && reloaded.applied.empty()) return;
+        auto options = log_options(arguments_, node_.settings().logging, crash_context.member_dir);
+        log_.configure(options.level, options.json, options.bytes_max);
+        LogLine(log_, LogLevel::info, "reloaded")("taken", join_or_none(reloaded.applied))(
+            "at_next_start", join_or_none(reloaded.needs_restart));
+        log_setting_warnings(node_.settings(), log_);
     }
 
     /// The folder stays the one that this process began with. A certificate that the others would refuse
     /// isn't taken: the one in use still works. True: one of the files was another one.
-    Result<bool> renew_certificates() {
+    Result<bool> reload_certificates() {
         TRY(tls, load_tls(node_.settings(), true));
         if (tls == nullptr) return false;
-        TRY_VOID(node_.take_certificate(tls->self(), certificates_end_s(*tls, node_.settings())));
-        loop_.renew(std::move(tls));
-        const std::string before = std::exchange(certificates_, certificates_in(node_.settings()));
+        TRY_VOID(node_.set_certificate(tls->principal(), earliest_expiry_s(*tls, node_.settings())));
+        loop_.set_tls_keys(std::move(tls));
+        const std::string before = std::exchange(certificates_, read_certificates(node_.settings()));
         return certificates_ != before;
     }
 
@@ -288,31 +294,31 @@ private:
     io::asio::Loop& loop_;
     daemon::Node& node_;
     io::asio::LogFile& log_;
-    std::string certificates_ = certificates_in(node_.settings());
-    Instant log_at_{};
+    std::string certificates_ = read_certificates(node_.settings());
+    Instant log_check_at_{};
 };
 
 /// What `systemctl status` shows.
-std::string in_words(const daemon::Node& node) {
+std::string status_line(const daemon::Node& node) {
     const raft::Core& core = node.core();
     const std::string term = "term " + std::to_string(raw(core.term()));
     if (core.role() == raft::Role::leader) return "leads " + term;
-    const auto& members = node.members().in_force().infos;
+    const auto& members = node.config_history().active().infos;
     const auto leader = members.find(core.leader());
     return leader == members.end() ? "knows no leader in " + term
                                    : "follows " + leader->second.name + " in " + term;
 }
 
-int turn_until_stopped(const Arguments& arguments, io::asio::Loop& loop, daemon::Node& node,
-                       io::asio::LogFile& log, io::asio::DirectoryLock& lock) {
+int run_until_stopped(const Arguments& arguments, io::asio::Loop& loop, daemon::Node& node,
+                      io::asio::LogFile& log, io::asio::DirectoryLock& lock) {
     const auto addresses = node.listen_addresses();
-    if (!addresses) return give_up(log, "start_failed", addresses.error());
+    if (!addresses) return report_failure(log, "start_failed", addresses.error());
     auto early_events = io::asio::wait_for_listen_addresses(loop, *addresses);
     if (!early_events) {
         LogLine(log, LogLevel::info, "stopped")("turns", 0);
         return 0;
     }
-    if (auto started = node.start(); !started) return give_up(log, "start_failed", started.error());
+    if (auto started = node.start(); !started) return report_failure(log, "start_failed", started.error());
     lock.keep();
     const bool supervised =
         io::asio::notify_service_manager("READY=1\nMAINPID=" + std::to_string(::getpid()));
@@ -325,18 +331,18 @@ int turn_until_stopped(const Arguments& arguments, io::asio::Loop& loop, daemon:
     // The watchdog hears from the one thread that does all of a member's work, between its turns. A disk that
     // hangs isn't its business: a new process would wait for it, too, and the others go on without this one.
     Instant report_at = supervised ? Instant{} : kNever;
-    while (!node.stopped()) {
+    while (!node.is_stopped()) {
         loop.turn(process, report_at);
         const Instant now = loop.world().clock.now();
         if (now < report_at) continue;
-        io::asio::notify_service_manager("WATCHDOG=1\nSTATUS=" + in_words(node));
+        io::asio::notify_service_manager("WATCHDOG=1\nSTATUS=" + status_line(node));
         report_at = now + seconds(1);
     }
-    io::asio::LoopCounters did = loop.counters();
-    LogLine(log, LogLevel::info, "stopped")("turns", did.turns)("events", did.events)(
-        "recv_calls", did.recv_calls)("send_calls", did.send_calls)("write_calls", did.write_calls)(
-        "syncs", did.syncs)("sync_us_mean", did.syncs == 0 ? 0 : did.sync_ns / did.syncs / 1000)(
-        "queue_wakeups", did.queue_wakeups);
+    io::asio::LoopCounters stats = loop.counters();
+    LogLine(log, LogLevel::info, "stopped")("turns", stats.turns)("events", stats.events)(
+        "recv_calls", stats.recv_calls)("send_calls", stats.send_calls)("write_calls", stats.write_calls)(
+        "syncs", stats.syncs)("sync_us_mean", stats.syncs == 0 ? 0 : stats.sync_ns / stats.syncs / 1000)(
+        "queue_wakeups", stats.queue_wakeups);
     return 0;
 }
 
@@ -350,61 +356,62 @@ Result<void> read_cluster_file(const Arguments& arguments, daemon::NodeOptions& 
     options.client = arguments.client;
     if (!std::filesystem::exists(file, ignored)) return {};
     TRY(spec, conf::load_cluster_spec(file));
-    options.file = std::move(spec);
+    options.cluster_spec = std::move(spec);
     return {};
 }
 
 int run(const Arguments& arguments) {
-    io::asio::bound_heap();
+    io::asio::configure_malloc();
     auto settings = conf::load_node_settings(arguments.config);
-    if (!settings) return refuse(settings.error().what, settings.error().hint, ExitCode::usage);
+    if (!settings) return print_error(settings.error().message, settings.error().hint, ExitCode::usage);
     std::error_code ignored;
-    dying.name = settings->name.empty() ? "NAME" : settings->name;
-    dying.folder = std::filesystem::absolute(arguments.config, ignored).parent_path().string();
+    crash_context.name = settings->name.empty() ? "NAME" : settings->name;
+    crash_context.member_dir = std::filesystem::absolute(arguments.config, ignored).parent_path().string();
 
-    io::asio::LogFile log(log_options(arguments, settings->logging, dying.folder));
-    if (int why = log.open_or_use_stderr(); why != 0)
-        return refuse(
-            "can't open the log file " + arguments.log_file + ": " + std::generic_category().message(why), {},
+    io::asio::LogFile log(log_options(arguments, settings->logging, crash_context.member_dir));
+    if (int err = log.open_or_use_stderr(); err != 0)
+        return print_error(
+            "can't open the log file " + arguments.log_file + ": " + std::generic_category().message(err), {},
             ExitCode::usage);
-    dying.log = &log;
+    crash_context.log = &log;
     set_check_hook(write_black_box);
-    set_fatal_hook(end_process);
+    set_fatal_hook(exit_on_fatal);
     if (auto files = io::asio::raise_descriptor_limit(); !files)
-        return give_up(log, "start_failed", files.error());
+        return report_failure(log, "start_failed", files.error());
 
-    auto lock = io::asio::DirectoryLock::take(settings->data_dir);
-    if (!lock) return give_up(log, "start_failed", lock.error());
+    auto lock = io::asio::DirectoryLock::acquire(settings->data_dir);
+    if (!lock) return report_failure(log, "start_failed", lock.error());
     // `raftctl init` or a restore may have been killed before it synced the names of these directories.
-    for (const std::string& directory : {settings->data_dir, dying.folder}) io::asio::sync_path_to(directory);
-    io::asio::PidFile pid_file(dying.folder + "/raftd.pid");
+    for (const std::string& directory : {settings->data_dir, crash_context.member_dir})
+        io::asio::sync_path_to(directory);
+    io::asio::PidFile pid_file(crash_context.member_dir + "/raftd.pid");
 
     io::asio::LoopOptions options;
     options.data_dir = settings->data_dir;
-    options.connections_max = settings->limits.connections_max + kRefusedWithWords;
+    options.connections_max = settings->limits.connections_max + kOverflowConnections;
     options.signals = options.trims_heap = true;
     auto tls = load_tls(*settings, false);
-    if (!tls) return give_up(log, "start_failed", tls.error());
+    if (!tls) return report_failure(log, "start_failed", tls.error());
     options.tls = std::move(*tls);
-    options.farewell = daemon::encode_farewell(options.tls != nullptr);
-    snapshot::LevelDbMaker store(settings->data_dir + "/state");  // jobs of the loop's threads use it
+    options.tls_mismatch_frame = daemon::encode_tls_mismatch(options.tls != nullptr);
+    snapshot::LevelDbFactory store(settings->data_dir + "/state");  // jobs of the loop's threads use it
     io::asio::Loop loop(options, log);
 
     daemon::NodeOptions node_options;
     node_options.settings = *settings;
     if (auto read = read_cluster_file(arguments, node_options); !read)
-        return give_up(log, "start_failed", read.error());
+        return report_failure(log, "start_failed", read.error());
     node_options.version = RAFTD_VERSION;
-    node_options.store = &store;
+    node_options.store_factory = &store;
     node_options.pid = static_cast<uint64_t>(::getpid());
-    if (options.tls) node_options.certified = options.tls->self();
-    if (options.tls) node_options.certificates_end_s = certificates_end_s(*options.tls, *settings);
+    if (options.tls) node_options.principal = options.tls->principal();
+    if (options.tls) node_options.certificates_expiry_s = earliest_expiry_s(*options.tls, *settings);
     auto node = daemon::Node::open(loop.world(), node_options);
-    if (!node) return give_up(log, "start_failed", node.error());
-    dying.node = node->get();
-    warn_of(*settings, log);
-    int code = turn_until_stopped(arguments, loop, **node, log, *lock);
-    dying.node = nullptr;
+    if (!node) return report_failure(log, "start_failed", node.error());
+    crash_context.node = node->get();
+    log_setting_warnings(*settings, log);
+    int code = run_until_stopped(arguments, loop, **node, log, *lock);
+    crash_context.node = nullptr;
     return code;
 }
 
@@ -415,6 +422,6 @@ int main(int argc, char** argv) {
     std::optional<int> exit;
     raftd::Arguments arguments = raftd::parse_arguments(argc, argv, exit);
     int code = exit ? *exit : raftd::run(arguments);
-    raftd::dying.log = nullptr;
+    raftd::crash_context.log = nullptr;
     return code;
 }

@@ -8,7 +8,7 @@
 //   7. stepped down: my uncommitted entries have an unknown outcome; only then is the new leader's
 //      commit looked at
 //   8. commit: appenders are answered, readers get what is committed; reads end
-//   9. once a turn: what is committed and durable here is applied to the state (daemon/log/apply.h)
+//   9. once a turn: what is committed and durable here is applied to the state (daemon/log/applier.h)
 // When a sync completes, the core is stepped first. Only then are the answers sent that waited for it, except
 // those of a past term.
 #include "daemon/pump.h"
@@ -24,7 +24,7 @@ namespace {
 
 namespace msg = raft::msg;
 constexpr int kRoundsMax = 8;
-constexpr Duration kCommittedReadPause = milliseconds(100);
+constexpr Duration kCommitReadRetryDelay = milliseconds(100);
 
 LogPoint point_of(const wal::ReadResult& result) {
     EntryCursor cursor(result.entries.view());
@@ -36,72 +36,73 @@ LogPoint point_of(const wal::ReadResult& result) {
 }  // namespace
 
 Pump::Pump(Context& context, Replica& replica, wal::Wal& wal, LogReader& reader, Applier& applier,
-           Peers& peers, ChainWatch& chains, Appends& appends, Tails& tails, Health& health,
-           FollowerTimes& times)
+           Peers& peers, DivergenceDetector& divergence, AppendService& appends, TailService& tails,
+           HealthMonitor& health, FollowerLatencies& latencies)
     : context_(context),
       replica_(replica),
       wal_(wal),
       reader_(reader),
       applier_(applier),
       peers_(peers),
-      chains_(chains),
+      divergence_(divergence),
       appends_(appends),
       tails_(tails),
       health_(health),
-      times_(times) {
+      latencies_(latencies) {
     context.committed = wal.base();
 }
 
 void Pump::turn() {
-    more_ = false;
+    has_more_work_ = false;
     bool again = true;
     for (int round = 0; again && round < kRoundsMax; ++round) {
         replica_.flush_proposals();
         replica_.collect(output_);
-        again = perform();
+        again = process_output();
         ++context_.counters.rounds;
     }
-    more_ |= again;
-    more_ |= applier_.turn(std::min(output_.commit, output_.durable));
-    more_ |= tails_.serve(context_.committed);
-    if (tails_.waiting() != readers_told_) {
-        readers_told_ = tails_.waiting();
-        replica_.step(context_.now, raft::ev::Readers{readers_told_});
+    has_more_work_ |= again;
+    has_more_work_ |= applier_.turn(std::min(output_.commit, output_.durable));
+    has_more_work_ |= tails_.serve(context_.committed);
+    if (tails_.has_waiters() != reported_readers_) {
+        reported_readers_ = tails_.has_waiters();
+        replica_.step(context_.now, raft::ev::ReadersWaiting{reported_readers_});
     }
     replica_.release(output_.durable, context_.options.settings.log.buffer_bytes);
 }
 
 /// Steps 2 to 8 for one output; true when the core was stepped again and owes more.
-bool Pump::perform() {
+bool Pump::process_output() {
     if (output_.diverged)
         fatal(ExitCode::diverged,
               "the cluster contradicts entry " + std::to_string(raw(*output_.diverged)) +
                   " of this member's log: nothing was changed",
               "compare the members with raftctl verify before going on");
     bool stepped = false;
-    if (output_.reset) begin_log_again(*output_.reset);
+    if (output_.reset) reset_log(*output_.reset);
     if (output_.write) write(*output_.write);
-    for (const raft::Send& out : output_.send) send(out);
-    for (const auto& wanted : output_.fetch) stepped |= fetch(wanted);
+    for (const raft::OutgoingMessage& out : output_.send) send(out);
+    for (const auto& request : output_.fetch) stepped |= fetch(request);
     if (output_.membership) context_.log_clock.set_members(output_.membership->members);
-    if (output_.install) install_ = output_.install;
-    if (output_.role) role_changed(*output_.role);
-    if (output_.transfer) transfer_end_ = output_.transfer;
-    if (output_.want) stepped |= want(*output_.want);
+    if (output_.install) install_request_ = output_.install;
+    if (output_.role) on_role_change(*output_.role);
+    if (output_.transfer) transfer_result_ = output_.transfer;
+    if (output_.proposal) stepped |= propose_for_core(*output_.proposal);
     // Before the commit: a new leader's message may replace entries of mine and commit its own there.
-    if (output_.lost_after)
-        for (LogListener* listener : context_.listeners) listener->lost_leadership(*output_.lost_after);
+    if (output_.in_doubt_after)
+        for (LogListener* listener : context_.listeners)
+            listener->on_leadership_lost(*output_.in_doubt_after);
     advance_commit(output_.commit);
-    end_reads();
-    appends_.take_refusals();
+    complete_reads();
+    appends_.queue_ready_refusals();
     return stepped;
 }
 
-void Pump::end_reads() {
+void Pump::complete_reads() {
     for (const auto& [read, index] : output_.reads)
-        for (LogListener* listener : context_.listeners) listener->read_confirmed(read, index);
+        for (LogListener* listener : context_.listeners) listener->on_read_confirmed(read, index);
     for (ReadId read : output_.reads_failed)
-        for (LogListener* listener : context_.listeners) listener->read_failed(read);
+        for (LogListener* listener : context_.listeners) listener->on_read_failed(read);
 }
 
 void Pump::write(const raft::Output::Write& write) {
@@ -110,61 +111,61 @@ void Pump::write(const raft::Output::Write& write) {
     slices_.clear();
     if (write.last > write.keep_upto) replica_.buffer().slices(write.keep_upto + 1, write.last, slices_);
     wal_.write({write.id, write.hard, *before, write.last, slices_});
-    health_.disk().asked(write.id);
+    health_.disk().on_write_submitted(write.id);
     slices_.clear();
 }
 
-void Pump::send(const raft::Send& send) {
-    if (send.after > durable_)
-        park(send);
+void Pump::send(const raft::OutgoingMessage& send) {
+    if (send.after_write > durable_)
+        defer_until_durable(send);
     else
         send_now(send.to, send.message);
 }
 
-void Pump::park(const raft::Send& send) {
-    auto later = [](WriteId after, const Parked& parked) { return after < parked.after; };
-    auto at = std::upper_bound(parked_.begin(), parked_.end(), send.after, later);
-    parked_.insert(at, {send.after, send.to, replica_.core().term(), send.message, context_.now});
+void Pump::defer_until_durable(const raft::OutgoingMessage& send) {
+    auto later = [](WriteId after, const DeferredMessage& deferred) { return after < deferred.after; };
+    auto at = std::upper_bound(deferred_.begin(), deferred_.end(), send.after_write, later);
+    deferred_.insert(at, {send.after_write, send.to, replica_.core().term(), send.message, context_.now});
 }
 
-void Pump::durable(WriteId id) {
+void Pump::on_durable(WriteId id) {
     durable_ = id;
-    health_.disk().durable(id);
+    health_.disk().on_durable(id);
     replica_.step(context_.now, raft::ev::Durable{id});
     Term term = replica_.core().term();
-    while (!parked_.empty() && parked_.front().after <= id) {
-        Parked parked = std::move(parked_.front());
-        parked_.pop_front();
-        if (parked.term != term) continue;
+    while (!deferred_.empty() && deferred_.front().after <= id) {
+        DeferredMessage deferred = std::move(deferred_.front());
+        deferred_.pop_front();
+        if (deferred.term != term) continue;
         // One answer per follower and sync: a later one of the same kind says all that this one says.
         bool superseded = false;
-        if (std::holds_alternative<msg::AppendOk>(parked.message)) {
-            for (Parked& other : parked_) {
+        if (std::holds_alternative<msg::AppendAck>(deferred.message)) {
+            for (DeferredMessage& other : deferred_) {
                 if (other.after > id) break;
-                auto* newer = std::get_if<msg::AppendOk>(&other.message);
-                if (newer == nullptr || other.to != parked.to || other.term != term) continue;
-                const auto& older = std::get<msg::AppendOk>(parked.message);
-                if (older.match >= newer->match) other.since = parked.since;
+                auto* newer = std::get_if<msg::AppendAck>(&other.message);
+                if (newer == nullptr || other.to != deferred.to || other.term != term) continue;
+                const auto& older = std::get<msg::AppendAck>(deferred.message);
+                if (older.match >= newer->match) other.since = deferred.since;
                 newer->match = std::max(newer->match, older.match);
                 newer->round = std::max(newer->round, older.round);
                 superseded = true;
                 break;
             }
         }
-        if (!superseded) send_now(parked.to, parked.message, context_.now - parked.since);
+        if (!superseded) send_now(deferred.to, deferred.message, context_.now - deferred.since);
     }
 }
 
 void Pump::send_now(NodeId to, const msg::Any& message, Duration held) {
-    if (const auto* append = std::get_if<msg::Append>(&message)) return send_append(to, *append);
+    if (const auto* append = std::get_if<msg::AppendEntries>(&message)) return send_append(to, *append);
     proto::Trailer trailer = health_.trailer();
-    trailer.held_us = static_cast<uint32_t>(std::min<int64_t>(held.ns / 1000, UINT32_MAX));
-    peers_.send(to, encode_peer(message, 0, 0, trailer));
+    trailer.sync_wait_us = static_cast<uint32_t>(std::min<int64_t>(held.ns / 1000, UINT32_MAX));
+    peers_.send(to, encode_peer_message(message, 0, 0, trailer));
 }
 
-void Pump::send_append(NodeId to, const msg::Append& append) {
-    if (append.last <= append.prev.index) return peers_.send(to, encode_peer(append, 0, 0, {}));
-    times_.sent(to, append.last, context_.now);
+void Pump::send_append(NodeId to, const msg::AppendEntries& append) {
+    if (append.last <= append.prev.index) return peers_.send(to, encode_peer_message(append, 0, 0, {}));
+    latencies_.on_sent(to, append.last, context_.now);
     Index first = append.prev.index + 1;
     auto count = static_cast<uint32_t>(append.last - append.prev.index);
     slices_.clear();
@@ -172,7 +173,7 @@ void Pump::send_append(NodeId to, const msg::Append& append) {
     auto fetched = std::find_if(fetched_.begin(), fetched_.end(), [&](const FetchedRun& run) {
         return run.to == to && run.term == append.term && run.first == first;
     });
-    if (buffer.holds(first) && buffer.holds(append.last)) {
+    if (buffer.contains(first) && buffer.contains(append.last)) {
         buffer.slices(first, append.last, slices_);
     } else if (fetched != fetched_.end() && fetched->last == append.last) {
         slices_.push_back(fetched->entries);
@@ -180,105 +181,107 @@ void Pump::send_append(NodeId to, const msg::Append& append) {
         // The core counted on entries that have left memory since: the same message goes a little later.
         // Only one such read runs per follower. Otherwise the core's retransmissions could queue reads faster
         // than a slow disk completes them. The core repeats the messages that are dropped here.
-        if (!late_readers_.insert(to).second) return;
+        if (!awaiting_disk_read_.insert(to).second) return;
         ++context_.counters.late_sends;
-        return reader_.from_files(
+        return reader_.read_from_files(
             {wal::ReadRequest::By::index, raw(first), kChunkBytes, append.last}, ReadFrom::segments,
-            [this, to, append](const wal::ReadResult& result) { send_late(to, append, result); });
+            [this, to, append](const wal::ReadResult& result) { send_from_disk(to, append, result); });
     }
     if (fetched != fetched_.end()) fetched_.erase(fetched);
     uint64_t bytes = 0;
     for (const Slice& slice : slices_) bytes += slice.size();
-    peers_.send(to, encode_peer(append, count, bytes, {}), slices_);
+    peers_.send(to, encode_peer_message(append, count, bytes, {}), slices_);
     slices_.clear();
 }
 
-bool Pump::fetch(const raft::Output::Fetch& fetch) {
+bool Pump::fetch(const raft::Output::FetchRequest& fetch) {
     const LogBuffer& buffer = replica_.buffer();
-    if (buffer.holds(fetch.first)) {
+    if (buffer.contains(fetch.first)) {
         Index last = buffer.last_within(fetch.first, replica_.core().last(), fetch.bytes_max);
-        replica_.step(context_.now, raft::ev::Fetched{fetch.id, fetch.to, fetch.first, last,
-                                                      buffer.bytes_of(fetch.first, last), raft::ev::Got::ok});
+        replica_.step(context_.now,
+                      raft::ev::Fetched{fetch.id, fetch.to, fetch.first, last,
+                                        buffer.bytes_of(fetch.first, last), raft::ev::FetchStatus::ok});
         return true;
     }
-    reader_.from_files({wal::ReadRequest::By::index, raw(fetch.first), fetch.bytes_max, buffer.first() - 1},
-                       ReadFrom::segments, [this, fetch, term = replica_.core().term()](const auto& result) {
-                           fetched(fetch.id, fetch.to, term, result);
-                       });
+    reader_.read_from_files(
+        {wal::ReadRequest::By::index, raw(fetch.first), fetch.bytes_max, buffer.first() - 1},
+        ReadFrom::segments, [this, fetch, term = replica_.core().term()](const auto& result) {
+            on_fetch_done(fetch.id, fetch.to, term, result);
+        });
     return false;
 }
 
-void Pump::fetched(uint64_t id, NodeId to, Term term, const wal::ReadResult& result) {
+void Pump::on_fetch_done(uint64_t id, NodeId to, Term term, const wal::ReadResult& result) {
     const bool ok = result.code == wal::ReadCode::ok;
-    const auto got = ok                                   ? raft::ev::Got::ok
-                     : result.code == wal::ReadCode::gone ? raft::ev::Got::gone
-                                                          : raft::ev::Got::damaged;
+    const auto status = ok                                        ? raft::ev::FetchStatus::ok
+                        : result.code == wal::ReadCode::discarded ? raft::ev::FetchStatus::compacted
+                                                                  : raft::ev::FetchStatus::corrupt;
     std::erase_if(fetched_, [&](const FetchedRun& run) { return run.to == to; });
     if (ok) fetched_.push_back({to, term, result.first, result.last, result.entries});
     replica_.step(context_.now,
-                  raft::ev::Fetched{id, to, result.first, result.last, result.entries.size(), got});
+                  raft::ev::Fetched{id, to, result.first, result.last, result.entries.size(), status});
 }
 
-void Pump::send_late(NodeId to, msg::Append append, const wal::ReadResult& result) {
-    late_readers_.erase(to);
+void Pump::send_from_disk(NodeId to, msg::AppendEntries append, const wal::ReadResult& result) {
+    awaiting_disk_read_.erase(to);
     const raft::Core& core = replica_.core();
     if (result.code != wal::ReadCode::ok || core.role() != raft::Role::leader || core.term() != append.term ||
         result.first != append.prev.index + 1 || result.before.term != append.prev.term)
         return;
     append.last = result.last;
     const auto count = static_cast<uint32_t>(append.last - append.prev.index);
-    peers_.send(to, encode_peer(append, count, result.entries.size(), {}), {&result.entries, 1});
+    peers_.send(to, encode_peer_message(append, count, result.entries.size(), {}), {&result.entries, 1});
 }
 
 /// The point that an append waits for.
-void Pump::point_read(const wal::ReadResult& result) {
+void Pump::on_point_read(const wal::ReadResult& result) {
     if (!waiting_append_) return;
-    Waiting waiting = std::move(*waiting_append_);
+    WaitingAppend waiting = std::move(*waiting_append_);
     waiting_append_.reset();
     if (result.code != wal::ReadCode::ok) return;
     replica_.provide_point(point_of(result));
-    append_from(waiting.from, std::move(waiting.message));
+    on_append_entries(waiting.from, std::move(waiting.message));
 }
 
-void Pump::append_from(NodeId from, PeerMessage message) {
-    using Accepted = Replica::Accepted;
-    Accepted accepted = replica_.accept_append(context_.now, from, message);
-    if (accepted == Accepted::needs_point && replica_.wanted_point() == wal_.base().index) {
+void Pump::on_append_entries(NodeId from, PeerMessage message) {
+    using AcceptResult = Replica::AcceptResult;
+    AcceptResult outcome = replica_.accept_append(context_.now, from, message);
+    if (outcome == AcceptResult::needs_point && replica_.needed_point() == wal_.base().index) {
         replica_.provide_point(wal_.base());
-        accepted = replica_.accept_append(context_.now, from, message);
+        outcome = replica_.accept_append(context_.now, from, message);
     }
-    if (accepted == Accepted::stepped) {
-        if (!message.entries.empty()) chains_.append_taken();
+    if (outcome == AcceptResult::accepted) {
+        if (!message.entries.empty()) divergence_.on_append_accepted();
         return;
     }
-    if (accepted == Accepted::needs_point) {
-        Index wanted = replica_.wanted_point();
+    if (outcome == AcceptResult::needs_point) {
+        Index index = replica_.needed_point();
         // One at a time; the leader sends again what is dropped here.
         if (waiting_append_) return;
         waiting_append_ = {from, std::move(message)};
-        reader_.from_files({wal::ReadRequest::By::index, raw(wanted), 1, wanted}, ReadFrom::segments,
-                           [this](const wal::ReadResult& result) { point_read(result); });
+        reader_.read_from_files({wal::ReadRequest::By::index, raw(index), 1, index}, ReadFrom::segments,
+                                [this](const wal::ReadResult& result) { on_point_read(result); });
         return;
     }
-    chains_.append_refused(from, message, accepted);
+    divergence_.on_append_rejected(from, message, outcome);
 }
 
-bool Pump::want(const raft::Output::Want& want) {
+bool Pump::propose_for_core(const raft::Output::ProposalRequest& request) {
     const raft::Core& core = replica_.core();
-    if (core.role() != raft::Role::leader || core.term() != want.term) return false;
-    LogTime time = context_.stamp(replica_.buffer().end().timestamp_ms);
-    if (want.kind == EntryKind::membership) {
-        replica_.propose_membership(context_.now, want.membership, time);
+    if (core.role() != raft::Role::leader || core.term() != request.term) return false;
+    LogTime time = context_.next_timestamp(replica_.buffer().end().timestamp_ms);
+    if (request.kind == EntryKind::membership) {
+        replica_.propose_membership(context_.now, request.membership, time);
         return true;
     }
-    EntryHeader draft = draft_batch(0, {});
-    draft.kind = want.kind;
+    EntryHeader draft = make_batch_header(0, {});
+    draft.kind = request.kind;
     replica_.propose(context_.now, draft, {}, time);
     return true;
 }
 
 /// Before the write that follows: it vouches for the new beginning.
-void Pump::begin_log_again(const EntryId& at) {
+void Pump::reset_log(const EntryId& at) {
     const std::optional<LogPoint> installed = replica_.take_installed();
     CHECK(installed && installed->id() == at);
     wal_.reset(*installed);
@@ -288,7 +291,7 @@ void Pump::begin_log_again(const EntryId& at) {
 }
 
 void Pump::advance_commit(Index commit) {
-    appends_.committed(commit);
+    appends_.on_committed(commit);
     if (commit <= context_.committed.index) return;
     if (auto point = replica_.point_at(commit)) {
         context_.committed = *point;
@@ -300,17 +303,17 @@ void Pump::advance_commit(Index commit) {
     auto done = [this](const wal::ReadResult& result) {
         const bool ok = result.code == wal::ReadCode::ok;
         // A disk that refuses isn't asked again at once. Heartbeats bring the turn for the next try.
-        committed_read_at_ = context_.now + (ok ? Duration{} : kCommittedReadPause);
+        committed_read_at_ = context_.now + (ok ? Duration{} : kCommitReadRetryDelay);
         if (ok && result.first > context_.committed.index) context_.committed = point_of(result);
     };
-    reader_.from_files({wal::ReadRequest::By::index, raw(commit), 1, commit}, ReadFrom::segments, done);
+    reader_.read_from_files({wal::ReadRequest::By::index, raw(commit), 1, commit}, ReadFrom::segments, done);
 }
 
-void Pump::role_changed(const raft::Output::RoleChange& role) {
-    times_.forget_sent();
-    if (role.leading) ++context_.counters.elections;
+void Pump::on_role_change(const raft::Output::RoleChange& role) {
+    latencies_.clear_in_flight();
+    if (role.is_leader) ++context_.counters.elections;
     auto found = context_.members.find(role.leader);
-    context_.log(LogLevel::info, role.leading ? "became_leader" : "following")("term", raw(role.term))(
+    context_.log(LogLevel::info, role.is_leader ? "became_leader" : "following")("term", raw(role.term))(
         "leader", found != context_.members.end() ? found->second.name : "none")(
         "commit", raw(output_.commit))("last", raw(replica_.core().last()));
 }

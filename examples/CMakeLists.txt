@@ -23,7 +23,7 @@ add_executable(kvd kv/kvd_main.cpp kv/server.cpp kv/connection.cpp kv/replica.cp
                    kv/command.cpp kv/cluster_file.cpp)
 target_link_libraries(kvd PRIVATE raftd::client CLI11::CLI11 nlohmann_json::nlohmann_json OpenSSL::Crypto
                                   PkgConfig::TOML)
-add_executable(kv kv/kv_main.cpp kv/ask.cpp)
+add_executable(kv kv/kv_main.cpp kv/client.cpp)
 target_link_libraries(kv PRIVATE CLI11::CLI11 nlohmann_json::nlohmann_json)
 foreach(program kvd kv)
     target_compile_features(${program} PRIVATE cxx_std_20)

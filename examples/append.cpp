@@ -13,25 +13,27 @@ int main(int argc, char** argv) {
         std::fputs("usage: append HOST:PORT RECORD...\n", stderr);
         return 2;
     }
-    client::SessionOptions options;
+    client::ClientOptions options;
     options.endpoints = {argv[1]};  // any member; it tells the others' addresses
     auto opened = client::Client::open(options);
     if (!opened) {
-        std::fprintf(stderr, "append: %s\n", opened.error().what.c_str());
+        std::fprintf(stderr, "append: %s\n", opened.error().message.c_str());
         return 2;
     }
     client::Client client = std::move(*opened);
     for (int i = 2; i < argc; ++i) {
-        const client::Appended done = client.append(argv[i]);
-        switch (done.outcome) {
+        const client::AppendResult result = client.append(argv[i]);
+        switch (result.outcome) {
             case client::Outcome::committed:
-                std::printf("%llu\n", static_cast<unsigned long long>(raw(done.first)));
+                std::printf("%llu\n", static_cast<unsigned long long>(raw(result.first_lsn)));
                 break;
             case client::Outcome::refused:
-                std::fprintf(stderr, "append: refused: %s\n", done.why ? done.why->what.c_str() : "");
+                std::fprintf(stderr, "append: refused: %s\n",
+                             result.error ? result.error->message.c_str() : "");
                 return 4;
             case client::Outcome::unknown:
-                std::fprintf(stderr, "append: unknown: %s\n", done.why ? done.why->what.c_str() : "");
+                std::fprintf(stderr, "append: unknown: %s\n",
+                             result.error ? result.error->message.c_str() : "");
                 return 5;
         }
     }

@@ -11,7 +11,7 @@ using namespace raftd;
 
 struct Packet {
     NodeId from;
-    raft::Send send;
+    raft::OutgoingMessage send;
     std::vector<raft::EntryMeta> entries;
 };
 
@@ -24,40 +24,40 @@ struct Node {
 std::deque<Packet> network;
 Instant now{0};
 
-std::vector<raft::EntryMeta> entries_behind(const Node& node, const raft::msg::Append& append) {
+std::vector<raft::EntryMeta> entries_to_send(const Node& node, const raft::msg::AppendEntries& append) {
     return {node.log.begin() + static_cast<std::ptrdiff_t>(raw(append.prev.index)),
             node.log.begin() + static_cast<std::ptrdiff_t>(raw(append.last))};
 }
 
 // Gives a core an event, keeps its log in step, then does what the core asks for.
 void step(Node& node, raft::Event event, const std::vector<raft::EntryMeta>& entries) {
-    const auto taken = node.core.step(event);
-    node.log.resize(raw(taken.keep_upto));
+    const auto result = node.core.step(event);
+    node.log.resize(raw(result.keep_upto));
     for (const auto& entry : entries)
-        if (entry.id.index > taken.keep_upto && entry.id.index <= taken.last) node.log.push_back(entry);
+        if (entry.id.index > result.keep_upto && entry.id.index <= result.last) node.log.push_back(entry);
 
     raft::Output output;
-    node.core.collect(output);
+    node.core.collect_output(output);
     // This "disk" is done at once, so messages that wait for a write may leave with the rest.
     for (const auto& send : output.send) {
         Packet packet{node.id, send, {}};
-        if (const auto* append = std::get_if<raft::msg::Append>(&send.message))
-            packet.entries = entries_behind(node, *append);
+        if (const auto* append = std::get_if<raft::msg::AppendEntries>(&send.message))
+            packet.entries = entries_to_send(node, *append);
         network.push_back(std::move(packet));
     }
     if (output.write) step(node, {now, raft::ev::Durable{output.write->id}}, {});
-    if (output.want) {  // a new leader's first entry
+    if (output.proposal) {  // a new leader's first entry
         const std::vector<raft::EntryMeta> noop{{node.core.next_id(), 96, nullptr}};
         step(node, {now, raft::ev::Propose{noop}}, noop);
     }
 }
 
 int main() {
-    const Membership members{{{NodeId{1}}, {NodeId{2}}, {NodeId{3}}}, {}, false};
-    const std::vector<ConfigAt> genesis{{Index{0}, members}};
+    const Configuration members{{{NodeId{1}}, {NodeId{2}}, {NodeId{3}}}, {}, false};
+    const std::vector<ConfigEntry> genesis{{Index{0}, members}};
     std::vector<Node> nodes;
-    for (const Member& member : members.now) {
-        raft::Restart empty{};
+    for (const Member& member : members.current) {
+        raft::RecoveredState empty{};
         empty.configs = genesis;
         empty.boot = 1;
         nodes.push_back({member.id, raft::Core({}, member.id, empty, 7 * raw(member.id), now), {}});

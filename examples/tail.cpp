@@ -14,27 +14,27 @@ int main(int argc, char** argv) {
         std::fputs("usage: tail HOST:PORT COUNT\n", stderr);
         return 2;
     }
-    client::SessionOptions options;
+    client::ClientOptions options;
     options.endpoints = {argv[1]};
     auto client = client::Client::open(options);
     if (!client) {
-        std::fprintf(stderr, "tail: %s\n", client.error().what.c_str());
+        std::fprintf(stderr, "tail: %s\n", client.error().message.c_str());
         return 2;
     }
-    client::TailOptions from_first;
-    from_first.follow = true;
-    client::Tail tail = client->tail(from_first);
+    client::TailOptions tail_options;
+    tail_options.follow = true;
+    client::Tail tail = client->tail(tail_options);
     std::array<client::Record, 64> records;  // their bytes are valid until the next call of next()
-    for (long left = std::strtol(argv[2], nullptr, 10); left > 0 && !tail.ended();) {
-        const size_t came = tail.next(records, seconds(1));
-        for (size_t i = 0; i < came && left > 0; ++i, --left) {
+    for (long remaining = std::strtol(argv[2], nullptr, 10); remaining > 0 && !tail.has_ended();) {
+        const size_t count = tail.next(records, seconds(1));
+        for (size_t i = 0; i < count && remaining > 0; ++i, --remaining) {
             std::printf("%llu ", static_cast<unsigned long long>(raw(records[i].lsn)));
             std::fwrite(records[i].data.data(), 1, records[i].data.size(), stdout);
             std::putchar('\n');
         }
     }
     if (const auto failure = tail.failure()) {
-        std::fprintf(stderr, "tail: %s\n", failure->what.c_str());
+        std::fprintf(stderr, "tail: %s\n", failure->message.c_str());
         return 1;
     }
     return 0;

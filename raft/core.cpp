@@ -11,39 +11,42 @@ namespace {
 constexpr Index kIndexMax{uint64_t{1} << 62};
 // Each election raises the term by one, so no member can have missed this many. Without the limit, a single
 // wrong message could bring all members to the last term there is, and no leader could be elected any more.
-constexpr uint64_t kTermLeap = uint64_t{1} << 40;
-bool plausible(Term said, Term own) { return said != Term{} && said < kTermMax && said <= own + kTermLeap; }
+constexpr uint64_t kTermJumpMax = uint64_t{1} << 40;
+bool is_plausible_term(Term received, Term current) {
+    return received != Term{} && received < kTermMax && received <= current + kTermJumpMax;
+}
 
 /// The term that a message speaks for; a pre-vote and its grant name a term that no member is in yet.
-struct Spoken {
+struct MessageTerm {
     Term term;
-    bool binding;
+    bool is_actual;
 };
-Spoken spoken_term(const msg::Any& message) {
-    if (const auto* vote = std::get_if<msg::Vote>(&message)) return {vote->term, !vote->pre};
-    if (const auto* answer = std::get_if<msg::VoteOk>(&message))
-        return {answer->term, !(answer->pre && answer->granted)};
+MessageTerm term_of_message(const msg::Any& message) {
+    if (const auto* vote = std::get_if<msg::RequestVote>(&message)) return {vote->term, !vote->pre_vote};
+    if (const auto* response = std::get_if<msg::VoteResponse>(&message))
+        return {response->term, !(response->pre_vote && response->granted)};
     return {std::visit([](const auto& any) { return any.term; }, message), true};
 }
-bool from_leader(const msg::Any& message) {
-    return std::holds_alternative<msg::Append>(message) || std::holds_alternative<msg::Snapshot>(message);
+bool is_leader_message(const msg::Any& message) {
+    return std::holds_alternative<msg::AppendEntries>(message) ||
+           std::holds_alternative<msg::InstallSnapshot>(message);
 }
 }  // namespace
 
-Core::State::State(const Options& options_in, NodeId self_in, const Restart& restart, uint64_t seed,
+Core::State::State(const Options& options_in, NodeId self_in, const RecoveredState& recovered, uint64_t seed,
                    Instant now_in)
     : options(options_in),
       self(self_in),
       random(seed),
       now(now_in),
-      health(restart.health),
-      boot(restart.boot),
-      hard(restart.hard),
-      log(restart, options_in.in_flight_bytes_max),
-      commit(std::max(restart.base.index, restart.commit)),
-      durable(restart.last),
-      written(restart.last),
-      kept(restart.last) {
+      health(recovered.health),
+      boot(recovered.boot),
+      hard(recovered.hard),
+      log(recovered, options_in.in_flight_bytes_max),
+      commit(std::max(recovered.base.index, recovered.commit)),
+      durable(recovered.last),
+      written_upto(recovered.last),
+      unchanged_upto(recovered.last) {
     // A term found in the log is newer than the one stored: no vote was given in it.
     if (log.last_id().term > hard.term) {
         hard = {log.last_id().term, NodeId{}};
@@ -52,40 +55,40 @@ Core::State::State(const Options& options_in, NodeId self_in, const Restart& res
     become_follower(hard.term, NodeId{});
     // The only member of a cluster campaigns immediately. A sole voter with learners waits, so that the
     // learners can connect and report a data directory that was rolled back (H6).
-    if (membership().now.size() == 1 && voters_of(membership()) == std::vector{self})
+    if (membership().current.size() == 1 && voters_of(membership()) == std::vector{self})
         as<Follower>()->election_at = now;
-    config_told = log.config_version();
-    role_told = {hard.term, NodeId{}, false};
+    reported_config_version = log.config_version();
+    reported_role = {hard.term, NodeId{}, false};
 #ifdef RAFTD_DCHECK
-    checking = true;
+    checks_invariants = true;
 #endif
 }
 
-Core::Taken Core::State::step(const Event& event) {
+Core::AppendResult Core::State::step(const Event& event) {
     now = std::max(now, event.now);
-    Taken taken{log.last(), log.last()};
+    AppendResult result{log.last(), log.last()};
     std::visit(
-        [&](const auto& what) {
-            if constexpr (std::is_void_v<decltype(on(what))>) {
-                on(what);
-                taken = {log.last(), log.last()};
+        [&](const auto& payload) {
+            if constexpr (std::is_void_v<decltype(on(payload))>) {
+                on(payload);
+                result = {log.last(), log.last()};
             } else {
-                taken = on(what);
+                result = on(payload);
             }
         },
-        event.what);
-    return taken;
+        event.payload);
+    return result;
 }
 
 void Core::State::on(const ev::Tick&) {
     if (auto* leader = as<Leader>()) {
-        if (now >= leader->heartbeat_at) heartbeat_due();
+        if (now >= leader->heartbeat_at) on_heartbeat_timeout();
     } else if (auto* follower = as<Follower>()) {
-        if (now >= follower->election_at) election_due();
+        if (now >= follower->election_at) on_election_timeout();
     } else if (auto* pre = as<PreCandidate>()) {
-        if (now >= pre->retry_at) election_due();
+        if (now >= pre->retry_at) on_election_timeout();
     } else if (auto* candidate = as<Candidate>()) {
-        if (now >= candidate->retry_at) election_due();
+        if (now >= candidate->retry_at) on_election_timeout();
     }
     expire_reads();
 }
@@ -93,11 +96,11 @@ void Core::State::on(const ev::Tick&) {
 void Core::State::on(const ev::Durable& event) {
     CHECK_LE(raw(event.id), raw(last_write));
     durable_write = std::max(durable_write, event.id);
-    while (!writes.empty() && writes.front().id <= event.id) {
-        durable = std::max(durable, writes.front().last);
-        writes.pop_front();
+    while (!pending_writes.empty() && pending_writes.front().id <= event.id) {
+        durable = std::max(durable, pending_writes.front().last);
+        pending_writes.pop_front();
     }
-    if (leads())
+    if (is_leader())
         advance_commit();
     else if (std::holds_alternative<Candidate>(role))
         count_votes();  // my own vote may count now
@@ -106,15 +109,15 @@ void Core::State::on(const ev::Durable& event) {
 void Core::State::on(const ev::Health& event) {
     health = event;
     // Cut off in this very turn: the log's files will say so after the next write.
-    if (health.known_from > log.last()) health.hole_first = health.known_from = Index{};
-    if (may_lead() || as<Follower>() != nullptr) return;
+    if (health.terms_known_from > log.last()) health.hole_first = health.terms_known_from = Index{};
+    if (can_lead() || as<Follower>() != nullptr) return;
     auto* leader = as<Leader>();
     if (leader == nullptr)
         become_follower(hard.term, NodeId{});  // it could still win
-    else if (leader->handover)
-        leader->handover->must_leave = true;
+    else if (leader->transfer)
+        leader->transfer->must_step_down = true;
     else
-        hand_over(best_successor(), false, true);
+        begin_transfer(best_successor(), false, true);
 }
 
 void Core::State::on(const ev::Repaired& event) {
@@ -125,31 +128,31 @@ void Core::State::on(const ev::Repaired& event) {
         return;
     const uint64_t version = log.config_version();
     // A snapshot may have ended in the middle of them.
-    log.restate(std::max(event.first, log.base().index + 1), event.last, event.runs, event.configs);
-    if (leads() && log.config_version() != version) configuration_changed();
+    log.replace_metadata(std::max(event.first, log.base().index + 1), event.last, event.runs, event.configs);
+    if (is_leader() && log.config_version() != version) on_config_changed();
 }
 
-void Core::State::on(const ev::Contradicted& event) {
-    Progress* to = follower(event.from);
-    if (to == nullptr) return;
-    to->contradicts = true;
-    const Tally rest = tally(membership(), [&](NodeId id) {
-        const Progress* other = follower(id);
-        return other != nullptr && other->contradicts ? -1 : 0;
+void Core::State::on(const ev::ChainMismatch& event) {
+    Progress* progress = find_progress(event.from);
+    if (progress == nullptr) return;
+    progress->has_chain_mismatch = true;
+    const VoteResult result = tally_votes(membership(), [&](NodeId id) {
+        const Progress* other_progress = find_progress(id);
+        return other_progress != nullptr && other_progress->has_chain_mismatch ? -1 : 0;
     });
-    if (rest != Tally::lost) return;
-    diverged = event.at;
+    if (result != VoteResult::lost) return;
+    diverged = event.index;
     become_follower(hard.term, NodeId{});
 }
 
-void Core::State::on(const ev::Peer& event) {
-    auto at = std::find(unfit_peers.begin(), unfit_peers.end(), event.id);
-    if (event.may_lead && at != unfit_peers.end()) unfit_peers.erase(at);
-    if (event.may_lead || at != unfit_peers.end()) return;
+void Core::State::on(const ev::PeerHealth& event) {
+    auto at = std::find(ineligible_peers.begin(), ineligible_peers.end(), event.id);
+    if (event.can_lead && at != ineligible_peers.end()) ineligible_peers.erase(at);
+    if (event.can_lead || at != ineligible_peers.end()) return;
     // A member that was unfit when it left never takes that back.
-    if (unfit_peers.size() >= kVotersMax)
-        std::erase_if(unfit_peers, [&](NodeId id) { return !is_member(membership(), id); });
-    unfit_peers.push_back(event.id);
+    if (ineligible_peers.size() >= kVotersMax)
+        std::erase_if(ineligible_peers, [&](NodeId id) { return !is_member(membership(), id); });
+    ineligible_peers.push_back(event.id);
 }
 
 // The members of a new cluster have no leader to wait for, so each new connection schedules an early
@@ -157,8 +160,8 @@ void Core::State::on(const ev::Peer& event) {
 //
 // A closed connection of the leader most often means that its process is gone. Stickiness ends here, so that
 // this member grants a pre-vote; those that still hear the leader refuse, so a mere reset changes nothing.
-void Core::State::on(const ev::Link& event) {
-    if (event.up) meet(event.peer);
+void Core::State::on(const ev::LinkChanged& event) {
+    if (event.up) record_contact(event.peer);
     auto* follower = as<Follower>();
     if (event.up && is_fresh() && leader() == NodeId{} && is_member(membership(), event.peer)) {
         if (follower != nullptr)
@@ -172,238 +175,255 @@ void Core::State::on(const ev::Link& event) {
 
 // The source's snapshot may end with an old entry that was committed in its present term (figure 8). A leader
 // of an earlier term may have another entry there, and must not be listened to once the snapshot is in force.
-void Core::State::on(const ev::Heard& event) {
-    if (!plausible(event.term, hard.term)) return;
+void Core::State::on(const ev::SnapshotProgress& event) {
+    if (!is_plausible_term(event.term, hard.term)) return;
     if (event.term > hard.term) return become_follower(event.term, NodeId{});
     const auto* follower = as<Follower>();
     if (follower != nullptr && event.term == hard.term && event.from == follower->leader)
-        heard_leader(event.from);
+        on_leader_contact(event.from);
 }
 
-Core::Taken Core::State::on(const ev::Message& event) {
-    const Taken nothing{log.last(), log.last()};
-    if (event.from == self || event.from == NodeId{}) return nothing;
-    const Spoken spoken = spoken_term(event.message);
-    if (!plausible(spoken.term, hard.term)) return nothing;
-    meet(event.from);
-    if (const auto* answer_in = std::get_if<msg::VoteOk>(&event.message)) hear_of_removal(*answer_in);
-    if (term_rule(event)) return {log.last(), log.last()};
+Core::AppendResult Core::State::on(const ev::Message& event) {
+    const AppendResult unchanged{log.last(), log.last()};
+    if (event.from == self || event.from == NodeId{}) return unchanged;
+    const MessageTerm message_term = term_of_message(event.message);
+    if (!is_plausible_term(message_term.term, hard.term)) return unchanged;
+    record_contact(event.from);
+    if (const auto* response = std::get_if<msg::VoteResponse>(&event.message)) record_removal(*response);
+    if (apply_term_rule(event)) return {log.last(), log.last()};
     return dispatch(event);
 }
 
-bool Core::State::term_rule(const ev::Message& event) {
-    const Spoken spoken = spoken_term(event.message);
-    if (!spoken.binding) return false;
-    if (spoken.term < hard.term) {
-        answer_stale(event);
+bool Core::State::apply_term_rule(const ev::Message& event) {
+    const MessageTerm message_term = term_of_message(event.message);
+    if (!message_term.is_actual) return false;
+    if (message_term.term < hard.term) {
+        reject_stale(event);
         return true;
     }
-    if (spoken.term == hard.term) return false;
-    const auto* vote = std::get_if<msg::Vote>(&event.message);
-    if (vote != nullptr && !vote->transfer && sticky()) {
-        send_when_durable(event.from, msg::VoteOk{hard.term, false, false, removed_at(event.from)});
+    if (message_term.term == hard.term) return false;
+    const auto* vote = std::get_if<msg::RequestVote>(&event.message);
+    if (vote != nullptr && !vote->transfer && has_live_leader()) {
+        send_when_durable(event.from,
+                          msg::VoteResponse{hard.term, false, false, removal_index_of(event.from)});
         return true;
     }
-    become_follower(spoken.term, from_leader(event.message) ? event.from : NodeId{});
+    become_follower(message_term.term, is_leader_message(event.message) ? event.from : NodeId{});
     return false;
 }
 
 // The sender of an older term is told mine; otherwise two sides that can't win may wait for each other for
 // ever. Old answers mean nothing any more and get no reply.
-void Core::State::answer_stale(const ev::Message& event) {
-    if (const auto* append = std::get_if<msg::Append>(&event.message))
+void Core::State::reject_stale(const ev::Message& event) {
+    if (const auto* append = std::get_if<msg::AppendEntries>(&event.message))
+        send_when_durable(
+            event.from,
+            msg::AppendReject{hard.term, {}, log.last(), append->round, msg::RejectReason::stale_term});
+    else if (std::holds_alternative<msg::InstallSnapshot>(event.message))
         send_when_durable(event.from,
-                          msg::AppendNo{hard.term, {}, log.last(), append->round, msg::Why::stale_term});
-    else if (std::holds_alternative<msg::Snapshot>(event.message))
-        send_when_durable(event.from, msg::AppendNo{hard.term, {}, log.last(), 0, msg::Why::stale_term});
-    else if (const auto* vote = std::get_if<msg::Vote>(&event.message))
-        send_when_durable(event.from, msg::VoteOk{hard.term, false, vote->pre, removed_at(event.from)});
-    else if (const auto* ask = std::get_if<msg::ReadIndex>(&event.message))
-        send_when_durable(event.from, msg::ReadIndexOk{hard.term, ask->id, Index{}, false});
+                          msg::AppendReject{hard.term, {}, log.last(), 0, msg::RejectReason::stale_term});
+    else if (const auto* vote = std::get_if<msg::RequestVote>(&event.message))
+        send_when_durable(event.from,
+                          msg::VoteResponse{hard.term, false, vote->pre_vote, removal_index_of(event.from)});
+    else if (const auto* request = std::get_if<msg::ReadIndex>(&event.message))
+        send_when_durable(event.from, msg::ReadIndexResponse{hard.term, request->id, Index{}, false});
 }
 
-Core::Taken Core::State::dispatch(const ev::Message& event) {
+Core::AppendResult Core::State::dispatch(const ev::Message& event) {
     const NodeId from = event.from;
-    if (const auto* append = std::get_if<msg::Append>(&event.message)) {
+    if (const auto* append = std::get_if<msg::AppendEntries>(&event.message)) {
         if (append->last >= kIndexMax) return {log.last(), log.last()};
-        return on_append(event, *append);
+        return on_append_entries(event, *append);
     }
-    if (const auto* ok = std::get_if<msg::AppendOk>(&event.message)) on_append_ok(from, *ok);
-    if (const auto* no = std::get_if<msg::AppendNo>(&event.message)) on_append_no(from, *no);
-    if (const auto* vote = std::get_if<msg::Vote>(&event.message)) on_vote(from, *vote);
-    if (const auto* vote_ok = std::get_if<msg::VoteOk>(&event.message)) on_vote_ok(from, *vote_ok);
-    if (const auto* offer = std::get_if<msg::Snapshot>(&event.message)) on_snapshot(from, *offer);
+    if (const auto* ack = std::get_if<msg::AppendAck>(&event.message)) on_append_ack(from, *ack);
+    if (const auto* reject = std::get_if<msg::AppendReject>(&event.message)) on_append_reject(from, *reject);
+    if (const auto* vote = std::get_if<msg::RequestVote>(&event.message)) on_request_vote(from, *vote);
+    if (const auto* vote_response = std::get_if<msg::VoteResponse>(&event.message))
+        on_vote_response(from, *vote_response);
+    if (const auto* snapshot = std::get_if<msg::InstallSnapshot>(&event.message))
+        on_install_snapshot(from, *snapshot);
     if (std::holds_alternative<msg::TimeoutNow>(event.message)) on_timeout_now(from);
-    if (const auto* ask = std::get_if<msg::ReadIndex>(&event.message)) on_read_index(from, *ask);
-    if (const auto* read = std::get_if<msg::ReadIndexOk>(&event.message)) on_read_index_ok(from, *read);
+    if (const auto* request = std::get_if<msg::ReadIndex>(&event.message)) on_read_index(from, *request);
+    if (const auto* read_response = std::get_if<msg::ReadIndexResponse>(&event.message))
+        on_read_index_response(from, *read_response);
     return {log.last(), log.last()};
 }
 
 // From here on, everything that vouched for the entries that are cut vouches for less.
-void Core::State::cut_log(Index keep) {
-    CHECK_GE(raw(keep), raw(commit));
-    log.cut_after(keep);
-    for (size_t at = 0; at < writes.size(); ++at) writes[at].last = std::min(writes[at].last, keep);
-    durable = std::min(durable, keep);
-    kept = std::min(kept, keep);
-    promised = std::min(promised, keep);
-    answer.verified = std::min(answer.verified, keep);
+void Core::State::truncate_suffix(Index keep_upto) {
+    CHECK_GE(raw(keep_upto), raw(commit));
+    log.truncate_after(keep_upto);
+    for (size_t at = 0; at < pending_writes.size(); ++at)
+        pending_writes[at].last = std::min(pending_writes[at].last, keep_upto);
+    durable = std::min(durable, keep_upto);
+    unchanged_upto = std::min(unchanged_upto, keep_upto);
+    promised_match = std::min(promised_match, keep_upto);
+    pending_ack.verified_upto = std::min(pending_ack.verified_upto, keep_upto);
 }
 
-void Core::State::raise_commit(Index to) {
+void Core::State::commit_to(Index to) {
     if (to <= commit) return;
     CHECK_LE(raw(to), raw(log.last()));
     commit = to;
 }
 
-WriteId Core::State::wait_for_entries(Index upto) const {
+WriteId Core::State::pending_write_for(Index upto) const {
     if (upto <= durable) return WriteId{};
-    for (size_t at = 0; at < writes.size(); ++at)
-        if (writes[at].last >= upto) return writes[at].id;
+    for (size_t at = 0; at < pending_writes.size(); ++at)
+        if (pending_writes[at].last >= upto) return pending_writes[at].id;
     return last_write;
 }
 
 NodeId Core::State::leader() const {
-    if (leads()) return self;
+    if (is_leader()) return self;
     const auto* follower = as<Follower>();
     return follower == nullptr ? NodeId{} : follower->leader;
 }
 
-void Core::State::collect(Output& output) {
+void Core::State::collect_output(Output& output) {
     output.clear();
-    if (leads()) drive_handover();  // may step down
+    if (is_leader()) advance_transfer();  // may step down
     if (auto* leader = as<Leader>()) {
         advance_write_check();
-        want_entries(output);
+        request_proposal(output);
         start_reads(*leader);
     } else {
-        ask_leader();
+        forward_reads();
     }
     output.reset = std::exchange(reset, std::nullopt);
-    if (hard_dirty || kept < written || log.last() > written || output.reset) {
+    if (hard_dirty || unchanged_upto < written_upto || log.last() > written_upto || output.reset) {
         const WriteId id = ++last_write;
-        output.write = {id, hard, std::min(kept, written), log.last()};
+        output.write = {id, hard, std::min(unchanged_upto, written_upto), log.last()};
         if (hard_dirty || output.reset) hard_write = id;  // nothing is sent before a new log is begun
         hard_dirty = false;
-        written = kept = log.last();
-        writes.push_back({id, log.last(), now});
+        written_upto = unchanged_upto = log.last();
+        pending_writes.push_back({id, log.last(), now});
     }
-    for (Waiting& said : waiting)
-        output.send.push_back(
-            {said.to, std::move(said.message), said.after_hard ? wait_for_hard() : WriteId{}});
-    waiting.clear();
-    answer_append(output);
+    for (QueuedMessage& queued : outbox)
+        output.send.push_back({queued.to, std::move(queued.message),
+                               queued.needs_hard_state ? pending_hard_state_write() : WriteId{}});
+    outbox.clear();
+    flush_append_ack(output);
     // The no-op that is due now goes out with the new leader's first messages.
-    const auto* fresh = as<Leader>();
-    const bool opening =
-        fresh != nullptr && fresh->round == 1 && output.want && output.want->kind == EntryKind::noop;
-    if (leads() && !opening) send_appends(output);
+    const auto* leader_state = as<Leader>();
+    const bool is_noop_due = leader_state != nullptr && leader_state->round == 1 && output.proposal &&
+                             output.proposal->kind == EntryKind::noop;
+    if (is_leader() && !is_noop_due) send_appends(output);
     if (auto* leader = as<Leader>()) finish_reads(*leader);
     output.install = std::exchange(install, std::nullopt);
     output.commit = commit;
     output.durable = durable;
-    output.lost_after = std::exchange(lost_after, std::nullopt);
+    output.in_doubt_after = std::exchange(in_doubt_after, std::nullopt);
     output.diverged = std::exchange(diverged, std::nullopt);
-    output.transfer = std::exchange(transfer_end, std::nullopt);
+    output.transfer = std::exchange(transfer_result, std::nullopt);
     output.reads.swap(reads_done);
     output.reads_failed.swap(reads_failed);
-    if (config_told != log.config_version()) {
-        config_told = log.config_version();
-        output.membership = log.config();
+    if (reported_config_version != log.config_version()) {
+        reported_config_version = log.config_version();
+        output.membership = log.active_config();
     }
-    const Output::RoleChange present{hard.term, leader(), leads()};
-    if (present.term != role_told.term || present.leader != role_told.leader ||
-        present.leading != role_told.leading)
-        output.role = role_told = present;
+    const Output::RoleChange current{hard.term, leader(), is_leader()};
+    if (current.term != reported_role.term || current.leader != reported_role.leader ||
+        current.is_leader != reported_role.is_leader)
+        output.role = reported_role = current;
 }
 
 Instant Core::State::deadline() const {
-    Instant first = asked_reads.empty() ? kNever : asked_reads.front().ends_at;
+    Instant earliest = forwarded_reads.empty() ? kNever : forwarded_reads.front().deadline;
     if (const auto* leader = as<Leader>()) {
-        first = std::min(first, leader->heartbeat_at);
+        earliest = std::min(earliest, leader->heartbeat_at);
     } else if (const auto* follower = as<Follower>()) {
-        if (follower->leader != NodeId{} || needed()) first = std::min(first, follower->election_at);
+        if (follower->leader != NodeId{} || should_campaign())
+            earliest = std::min(earliest, follower->election_at);
     } else if (const auto* pre = as<PreCandidate>()) {
-        first = std::min(first, pre->retry_at);
+        earliest = std::min(earliest, pre->retry_at);
     } else if (const auto* candidate = as<Candidate>()) {
-        first = std::min(first, candidate->retry_at);
+        earliest = std::min(earliest, candidate->retry_at);
     }
-    return first;
+    return earliest;
 }
 
-View Core::State::view() const {
-    View view{};
-    view.role = Role{static_cast<uint8_t>(role.index())};
-    view.term = hard.term;
-    view.vote = hard.vote;
-    view.leader = leader();
-    view.commit = commit;
-    view.durable = durable;
-    view.last = log.last();
-    view.base = log.base();
-    view.needed_from = log.last() + 1;
-    view.membership = log.config();
+Status Core::State::status() const {
+    Status status{};
+    status.role = Role{static_cast<uint8_t>(role.index())};
+    status.term = hard.term;
+    status.vote = hard.vote;
+    status.leader = leader();
+    status.commit = commit;
+    status.durable = durable;
+    status.last = log.last();
+    status.base = log.base();
+    status.first_needed = log.last() + 1;
+    status.membership = log.active_config();
     const auto* leader = as<Leader>();
-    if (leader == nullptr) return view;
-    view.accepting = !leader->handover && !disk_stalled(options.disk_stall_max);
-    if (leader->handover) view.transfer_to = leader->handover->to;
-    for (const Progress& to : leader->followers) {
-        view.followers.push_back({to.id, to.mode, to.match, to.next, to.window.bytes(), to.heard_at,
-                                  to.regressed, answers(to, options.election_timeout) && near_end(to)});
-        view.needed_from = std::min(view.needed_from, to.match + 1);
+    if (leader == nullptr) return status;
+    status.accepts_proposals = !leader->transfer && !is_disk_stalled(options.disk_stall_max);
+    if (leader->transfer) status.transfer_to = leader->transfer->to;
+    for (const Progress& progress : leader->followers) {
+        status.followers.push_back(
+            {progress.id, progress.mode, progress.match, progress.next, progress.inflights.bytes(),
+             progress.last_contact, progress.regressed,
+             is_responsive(progress, options.election_timeout) && is_caught_up(progress)});
+        status.first_needed = std::min(status.first_needed, progress.match + 1);
     }
-    return view;
+    return status;
 }
 
 // --- the public interface
 
-Core::Core(const Options& options, NodeId self, const Restart& restart, uint64_t seed, Instant now)
-    : state_(std::make_unique<State>(options, self, restart, seed, now)) {}
+Core::Core(const Options& options, NodeId self, const RecoveredState& recovered, uint64_t seed, Instant now)
+    : state_(std::make_unique<State>(options, self, recovered, seed, now)) {}
 Core::Core(std::unique_ptr<State> state) : state_(std::move(state)) {}
 Core::Core(const Core& other) : state_(std::make_unique<State>(*other.state_)) {}
 Core::Core(Core&&) noexcept = default;
 Core& Core::operator=(Core&&) noexcept = default;
 Core::~Core() = default;
 
-Core::Taken Core::step(const Event& event) {
-    if (!state_->checking) [[likely]]
+Core::AppendResult Core::step(const Event& event) {
+    if (!state_->checks_invariants) [[likely]]
         return state_->step(event);
-    const Milestone before = milestone(*state_);
-    const Taken taken = state_->step(event);
+    const InvariantBaseline before = capture_baseline(*state_);
+    const AppendResult result = state_->step(event);
     raft::check_invariants(*state_);
     check_transition(before, *state_);
-    return taken;
+    return result;
 }
-void Core::collect(Output& output) {
-    state_->collect(output);
-    if (state_->checking) raft::check_invariants(*state_);
+void Core::collect_output(Output& output) {
+    state_->collect_output(output);
+    if (state_->checks_invariants) raft::check_invariants(*state_);
 }
-void Core::check_invariants(bool on) { state_->checking = on; }
+void Core::set_invariant_checks(bool enabled) { state_->checks_invariants = enabled; }
 Instant Core::deadline() const { return state_->deadline(); }
 EntryId Core::next_id() const { return {state_->hard.term, state_->log.last() + 1}; }
-std::optional<Index> Core::keep_upto(const msg::Append& append, std::span<const EntryMeta> entries) const {
-    if (append.term < state_->hard.term || (append.term == state_->hard.term && state_->leads())) return {};
-    const State::Fit fit = state_->judge(append, entries);
-    if (fit.kind != State::Fit::Kind::good) return {};
-    return fit.keep;
+std::optional<Index> Core::preview_append(const msg::AppendEntries& append,
+                                          std::span<const EntryMeta> entries) const {
+    if (append.term < state_->hard.term || (append.term == state_->hard.term && state_->is_leader()))
+        return {};
+    const State::AppendCheck check = state_->check_append(append, entries);
+    if (check.kind != State::AppendCheck::Kind::accepted) return {};
+    return check.keep_upto;
 }
-bool Core::may_install(EntryId at) const { return at.index > state_->commit && !state_->in_doubt(at); }
-std::optional<Refusal> Core::may_change(const Membership& target) const { return state_->may_change(target); }
+bool Core::can_install(EntryId last_included) const {
+    return last_included.index > state_->commit && !state_->is_match_unknown(last_included);
+}
+std::optional<ChangeRefusal> Core::check_change(const Configuration& target) const {
+    return state_->check_change(target);
+}
 bool Core::is_checking_writes() const {
     const auto* leader = state_->as<Leader>();
     return leader != nullptr && leader->write_check.has_value();
 }
-NodeId Core::ids_used_upto() const { return state_->log.ids_used_upto(); }
+NodeId Core::max_member_id() const { return state_->log.max_member_id(); }
 Role Core::role() const { return Role{static_cast<uint8_t>(state_->role.index())}; }
 Term Core::term() const { return state_->hard.term; }
 NodeId Core::leader() const { return state_->leader(); }
 Index Core::commit() const { return state_->commit; }
 Index Core::last() const { return state_->log.last(); }
 Term Core::term_at(Index index) const { return state_->log.term_at(index); }
-bool Core::accepting() const {
+bool Core::accepts_proposals() const {
     const auto* leader = state_->as<Leader>();
-    return leader != nullptr && !leader->handover && !state_->disk_stalled(state_->options.disk_stall_max);
+    return leader != nullptr && !leader->transfer && !state_->is_disk_stalled(state_->options.disk_stall_max);
 }
-View Core::view() const { return state_->view(); }
+Status Core::status() const { return state_->status(); }
 
 }  // namespace raftd::raft

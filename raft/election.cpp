@@ -5,72 +5,73 @@
 namespace raftd::raft {
 
 Instant Core::State::early_election_time() {
-    const auto within = static_cast<uint64_t>((options.election_timeout / 10).ns);
-    return now + Duration{static_cast<int64_t>(random.below(within))};
+    const auto window_ns = static_cast<uint64_t>((options.election_timeout / 10).ns);
+    return now + Duration{static_cast<int64_t>(random.below(window_ns))};
 }
 
-bool Core::State::may_campaign() const {
-    if (is_fresh() && met_peers.size() + 1 < options.min_members) return false;
-    return needed() && may_lead() && health.may_vote && hard.term + 1 < kTermMax &&
-           !disk_stalled(options.disk_stall_max);
+bool Core::State::can_campaign() const {
+    if (is_fresh() && contacted_peers.size() + 1 < options.min_members) return false;
+    return should_campaign() && can_lead() && health.can_vote && hard.term + 1 < kTermMax &&
+           !is_disk_stalled(options.disk_stall_max);
 }
 
 // A voter. Or a member that leaves by a C_new which isn't known to be committed: its log may be the only one
 // that has C_new, and then no other member can be elected (thesis 4.2.2). Or a learner that a C_old,new of an
 // older term makes a voter, in a log that is too old to get its vote: the member with that log can't be
 // elected without it. The last two ask for votes, but have none of their own.
-bool Core::State::needed() const {
-    const ConfigAt& newest = log.config();
+bool Core::State::should_campaign() const {
+    const ConfigEntry& newest = log.active_config();
     if (removed_at_index != Index{} && removed_at_index >= newest.index) return false;
     if (is_voter(newest.members, self)) return true;
-    if (counted_on && is_member(newest.members, self)) return true;
-    const std::span<const ConfigAt> configs = log.configs();
+    if (is_vote_needed && is_member(newest.members, self)) return true;
+    const std::span<const ConfigEntry> configs = log.configs();
     return newest.index > commit && configs.size() > 1 && is_voter(configs[configs.size() - 2].members, self);
 }
 
-void Core::State::meet(NodeId peer) {
-    if (met_peers.size() + 1 >= options.min_members || !is_member(membership(), peer)) return;
-    if (std::find(met_peers.begin(), met_peers.end(), peer) == met_peers.end()) met_peers.push_back(peer);
+void Core::State::record_contact(NodeId peer) {
+    if (contacted_peers.size() + 1 >= options.min_members || !is_member(membership(), peer)) return;
+    if (std::find(contacted_peers.begin(), contacted_peers.end(), peer) == contacted_peers.end())
+        contacted_peers.push_back(peer);
 }
 
-bool Core::State::sticky() const {
+bool Core::State::has_live_leader() const {
     if (!options.check_quorum) return false;
-    if (leads()) return quorum_active();
+    if (is_leader()) return is_quorum_active();
     const auto* follower = as<Follower>();
     return follower != nullptr && follower->leader != NodeId{} && !follower->link_lost &&
-           now - follower->heard_at < half();
+           now - follower->last_contact < election_timeout_min();
 }
 
-void Core::State::become_follower(Term term, NodeId of) {
-    if (leads()) step_down();
-    if (of != NodeId{}) counted_on = false;
+void Core::State::become_follower(Term term, NodeId leader_id) {
+    if (is_leader()) step_down();
+    if (leader_id != NodeId{}) is_vote_needed = false;
     if (term > hard.term) {
         hard = {term, NodeId{}};
         hard_dirty = true;
-        waiting.clear();  // they speak of a term that is over for me
-        answer = {};
-        promised = Index{};
+        outbox.clear();  // they speak of a term that is over for me
+        pending_ack = {};
+        promised_match = Index{};
     }
-    fail_asked_reads();
-    const Duration timeout = draw();
-    role = Follower{of, now, timeout, now + timeout};
+    fail_forwarded_reads();
+    const Duration timeout = random_election_timeout();
+    role = Follower{leader_id, now, timeout, now + timeout};
 }
 
-void Core::State::heard_leader(NodeId from) {
+void Core::State::on_leader_contact(NodeId from) {
     auto* follower = as<Follower>();
     if (follower == nullptr) {  // a campaign that another member has won
         become_follower(hard.term, from);
         return;
     }
-    counted_on = false;
+    is_vote_needed = false;
     follower->leader = from;
-    follower->heard_at = now;
+    follower->last_contact = now;
     follower->election_at = now + follower->timeout;
     follower->link_lost = false;
 }
 
-void Core::State::election_due() {
-    if (!may_campaign()) {
+void Core::State::on_election_timeout() {
+    if (!can_campaign()) {
         become_follower(hard.term, NodeId{});
         return;
     }
@@ -81,14 +82,14 @@ void Core::State::election_due() {
 }
 
 void Core::State::pre_campaign() {
-    fail_asked_reads();
+    fail_forwarded_reads();
     PreCandidate pre;
-    pre.retry_at = now + draw();
-    pre.votes.add(self, true);
+    pre.retry_at = now + random_election_timeout();
+    pre.votes.record(self, true);
     role = std::move(pre);
     for (NodeId id : voters_of(membership()))
         if (id != self)  // asking promises nothing, so it needn't wait for the disk
-            send_now(id, msg::Vote{hard.term + 1, log.last_id(), true, false});
+            send_now(id, msg::RequestVote{hard.term + 1, log.last_id(), true, false});
     count_votes();
 }
 
@@ -96,116 +97,118 @@ void Core::State::campaign(bool transfer) {
     become_follower(hard.term + 1, NodeId{});
     hard.vote = self;
     Candidate candidate;
-    candidate.retry_at = now + draw();
+    candidate.retry_at = now + random_election_timeout();
     candidate.transfer = transfer;
-    candidate.votes.add(self, true);
+    candidate.votes.record(self, true);
     role = std::move(candidate);
     for (NodeId id : voters_of(membership()))
-        if (id != self) send_when_durable(id, msg::Vote{hard.term, log.last_id(), false, transfer});
+        if (id != self) send_when_durable(id, msg::RequestVote{hard.term, log.last_id(), false, transfer});
 }
 
 void Core::State::count_votes() {
     if (const auto* pre = as<PreCandidate>()) {
-        if (tally(membership(), [&](NodeId id) { return pre->votes.of(id); }) == Tally::won) campaign(false);
+        if (tally_votes(membership(), [&](NodeId id) { return pre->votes.vote_of(id); }) == VoteResult::won)
+            campaign(false);
         return;
     }
     const auto* candidate = as<Candidate>();
-    if (candidate == nullptr || !hard_durable()) return;
-    if (tally(membership(), [&](NodeId id) { return candidate->votes.of(id); }) == Tally::won)
+    if (candidate == nullptr || !is_hard_state_durable()) return;
+    if (tally_votes(membership(), [&](NodeId id) { return candidate->votes.vote_of(id); }) == VoteResult::won)
         become_leader();
 }
 
 void Core::State::become_leader() {
-    CHECK(hard_durable());
+    CHECK(is_hard_state_durable());
     CHECK_EQ(raw(hard.vote), raw(self));
-    counted_on = false;
+    is_vote_needed = false;
     Leader leader;
     leader.heartbeat_at = now + options.heartbeat;
-    leader.preference_at = now + options.election_timeout * 10;
+    leader.priority_transfer_at = now + options.election_timeout * 10;
     role = std::move(leader);
-    configuration_changed();  // fills the leader's `followers`
-    tell_the_removed();
+    on_config_changed();  // fills the leader's `followers`
+    track_removed_members();
 }
 
 void Core::State::step_down() {
     auto& leader = std::get<Leader>(role);
-    lost_after = commit;
+    in_doubt_after = commit;
     for (const PendingRead& read : leader.reads)
         if (read.from == NodeId{}) reads_failed.push_back(read.id);
-    if (leader.handover && leader.handover->asked)
-        transfer_end =
-            leader.handover->told ? Output::TransferEnd::done : Output::TransferEnd::lost_leadership;
+    if (leader.transfer && leader.transfer->is_requested)
+        transfer_result = leader.transfer->timeout_now_sent ? Output::TransferResult::done
+                                                            : Output::TransferResult::lost_leadership;
 }
 
 // A vote depends on log and term only, whatever I believe my role or the candidate's to be. The answer leaves
-// once the vote is on disk (Pump::park).
-void Core::State::on_vote(NodeId from, const msg::Vote& vote) {
-    const bool free_to = vote.term > hard.term || hard.vote == NodeId{} || hard.vote == from;
-    const bool current = vote.term >= hard.term && !(vote.term == hard.term && leader() != NodeId{});
-    const bool recent = up_to_date(vote.last, log.last_id());
-    const bool granted = current && free_to && health.may_vote && (vote.transfer || !sticky()) && recent;
+// once the vote is on disk (Pump::defer_until_durable).
+void Core::State::on_request_vote(NodeId from, const msg::RequestVote& vote) {
+    const bool is_vote_available = vote.term > hard.term || hard.vote == NodeId{} || hard.vote == from;
+    const bool is_term_open = vote.term >= hard.term && !(vote.term == hard.term && leader() != NodeId{});
+    const bool is_log_ok = is_up_to_date(vote.last, log.last_id());
+    const bool granted = is_term_open && is_vote_available && health.can_vote &&
+                         (vote.transfer || !has_live_leader()) && is_log_ok;
     // The candidate has a newer configuration than I have.
-    if (current && !recent && leader() == NodeId{} && !is_voter(membership(), self) &&
-        vote.last.index > log.config().index)
-        counted_on = true;
-    if (vote.pre) {
+    if (is_term_open && !is_log_ok && leader() == NodeId{} && !is_voter(membership(), self) &&
+        vote.last.index > log.active_config().index)
+        is_vote_needed = true;
+    if (vote.pre_vote) {
         if (granted)
-            send_when_durable(from, msg::VoteOk{vote.term, true, true, Index{}});
+            send_when_durable(from, msg::VoteResponse{vote.term, true, true, Index{}});
         else
-            send_when_durable(from, msg::VoteOk{hard.term, false, true, removed_at(from)});
+            send_when_durable(from, msg::VoteResponse{hard.term, false, true, removal_index_of(from)});
         // Another member is campaigning, so an early election of this member would only split the vote.
         if (auto* follower = as<Follower>(); granted && follower != nullptr) {
             if (follower->link_lost)
-                follower->election_at = now + draw();
+                follower->election_at = now + random_election_timeout();
             else if (is_fresh())
-                follower->election_at = follower->heard_at + follower->timeout;
+                follower->election_at = follower->last_contact + follower->timeout;
         }
         return;
     }
     if (!granted) {
-        send_when_durable(from, msg::VoteOk{hard.term, false, false, removed_at(from)});
+        send_when_durable(from, msg::VoteResponse{hard.term, false, false, removal_index_of(from)});
         return;
     }
     if (hard.vote != from) {
         CHECK_EQ(raw(hard.vote), 0u);
         become_follower(hard.term, NodeId{});
-        // Durable with the next write, in Wal::group_done(). `send_when_durable` holds the answer back.
+        // Durable with the next write, in Wal::on_group_done(). `send_when_durable` holds the answer back.
         hard.vote = from;
         hard_dirty = true;
     } else if (auto* follower = as<Follower>()) {
         follower->election_at = now + follower->timeout;
     }
-    send_when_durable(from, msg::VoteOk{hard.term, true, false, Index{}});
+    send_when_durable(from, msg::VoteResponse{hard.term, true, false, Index{}});
 }
 
 /// That holds in every term: an id never comes back.
-void Core::State::hear_of_removal(const msg::VoteOk& answer_in) {
-    if (!answer_in.granted && answer_in.removed_at > removed_at_index &&
-        answer_in.removed_at >= log.config().index)
-        removed_at_index = answer_in.removed_at;
+void Core::State::record_removal(const msg::VoteResponse& response) {
+    if (!response.granted && response.removed_at > removed_at_index &&
+        response.removed_at >= log.active_config().index)
+        removed_at_index = response.removed_at;
 }
 
-void Core::State::on_vote_ok(NodeId from, const msg::VoteOk& answer_in) {
+void Core::State::on_vote_response(NodeId from, const msg::VoteResponse& response) {
     if (auto* pre = as<PreCandidate>()) {
-        if (!answer_in.pre || (answer_in.granted && answer_in.term != hard.term + 1)) return;
-        pre->votes.add(from, answer_in.granted);
+        if (!response.pre_vote || (response.granted && response.term != hard.term + 1)) return;
+        pre->votes.record(from, response.granted);
         count_votes();
     } else if (auto* candidate = as<Candidate>()) {
-        if (answer_in.pre || answer_in.term != hard.term) return;
-        candidate->votes.add(from, answer_in.granted);
+        if (response.pre_vote || response.term != hard.term) return;
+        candidate->votes.record(from, response.granted);
         count_votes();
     }
 }
 
 void Core::State::on_timeout_now(NodeId from) {
     const auto* follower = as<Follower>();
-    if (follower == nullptr || follower->leader != from || !may_campaign()) return;
+    if (follower == nullptr || follower->leader != from || !can_campaign()) return;
     campaign(true);
 }
 
 // Only a committed configuration proves that a member was removed.
-Index Core::State::removed_at(NodeId id) const {
-    const ConfigAt& committed = log.config_at(commit);
+Index Core::State::removal_index_of(NodeId id) const {
+    const ConfigEntry& committed = log.config_at(commit);
     if (committed.index > commit || is_member(committed.members, id)) return Index{};
     return committed.index;
 }

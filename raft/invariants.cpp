@@ -21,8 +21,8 @@ void check_log(const Core::State& state) {
     for (size_t at = 1; at < log.configs().size(); ++at)
         CHECK_LT(raw(log.configs()[at - 1].index), raw(log.configs()[at].index));
     CHECK_LE(raw(log.configs().front().index), raw(log.base().index));
-    CHECK_LE(raw(log.config().index), raw(log.last()));
-    if (log.sizes().count() > 0) CHECK(log.sizes().holds(log.last()));
+    CHECK_LE(raw(log.active_config().index), raw(log.last()));
+    if (log.sizes().count() > 0) CHECK(log.sizes().contains(log.last()));
 }
 
 void check_durability(const Core::State& state) {
@@ -30,33 +30,33 @@ void check_durability(const Core::State& state) {
     CHECK_LE(raw(state.durable), raw(state.log.last()));
     CHECK_LE(raw(state.log.base().index), raw(state.commit));
     CHECK_LE(raw(state.commit), raw(state.log.last()));
-    CHECK_LE(raw(state.kept), raw(state.written));
-    CHECK_LE(raw(state.kept), raw(state.log.last()));
-    CHECK_LE(raw(state.promised), raw(state.log.last()));
+    CHECK_LE(raw(state.unchanged_upto), raw(state.written_upto));
+    CHECK_LE(raw(state.unchanged_upto), raw(state.log.last()));
+    CHECK_LE(raw(state.promised_match), raw(state.log.last()));
     Index before = state.durable;
-    for (size_t at = 0; at < state.writes.size(); ++at) {
-        CHECK_GT(raw(state.writes[at].id), raw(state.durable_write));
-        CHECK_LE(raw(state.writes[at].last), raw(state.log.last()));
-        if (at > 0) CHECK_LE(raw(before), raw(state.writes[at].last));
-        before = state.writes[at].last;
+    for (size_t at = 0; at < state.pending_writes.size(); ++at) {
+        CHECK_GT(raw(state.pending_writes[at].id), raw(state.durable_write));
+        CHECK_LE(raw(state.pending_writes[at].last), raw(state.log.last()));
+        if (at > 0) CHECK_LE(raw(before), raw(state.pending_writes[at].last));
+        before = state.pending_writes[at].last;
     }
     CHECK_LE(raw(state.hard_write), raw(state.last_write));
     CHECK_LE(raw(state.log.last_id().term), raw(state.hard.term));
 }
 
 void check_leader(const Core::State& state, const Leader& leader) {
-    CHECK(state.hard_durable());
+    CHECK(state.is_hard_state_durable());
     CHECK_EQ(raw(state.hard.vote), raw(state.self));
     NodeId before{};
-    for (const Progress& to : leader.followers) {
-        CHECK_LT(raw(before), raw(to.id));
-        before = to.id;
-        CHECK_NE(raw(to.id), raw(state.self));
-        CHECK_LT(raw(to.match), raw(to.next));
-        CHECK_LE(raw(to.next), raw(state.log.last()) + 1);
-        CHECK_LE(to.round, leader.round);
-        CHECK_IMPLIES(to.window.empty(), to.window.bytes() == 0);
-        CHECK_IMPLIES(to.mode != FollowerMode::stream, to.window.empty());
+    for (const Progress& progress : leader.followers) {
+        CHECK_LT(raw(before), raw(progress.id));
+        before = progress.id;
+        CHECK_NE(raw(progress.id), raw(state.self));
+        CHECK_LT(raw(progress.match), raw(progress.next));
+        CHECK_LE(raw(progress.next), raw(state.log.last()) + 1);
+        CHECK_LE(progress.round, leader.round);
+        CHECK_IMPLIES(progress.inflights.empty(), progress.inflights.bytes() == 0);
+        CHECK_IMPLIES(progress.mode != FollowerMode::stream, progress.inflights.empty());
     }
     uint64_t round = 0;
     bool started = true;
@@ -68,7 +68,7 @@ void check_leader(const Core::State& state, const Leader& leader) {
 }
 }  // namespace
 
-Milestone milestone(const Core::State& state) {
+InvariantBaseline capture_baseline(const Core::State& state) {
     return {state.hard,
             state.commit,
             state.log.last_id(),
@@ -83,7 +83,7 @@ void check_invariants(const Core::State& state) {
     if (state.as<Candidate>() != nullptr) CHECK_EQ(raw(state.hard.vote), raw(state.self));
 }
 
-void check_transition(const Milestone& before, const Core::State& after) {
+void check_transition(const InvariantBaseline& before, const Core::State& after) {
     CHECK_GE(raw(after.hard.term), raw(before.hard.term));
     if (after.hard.term == before.hard.term && before.hard.vote != NodeId{})
         CHECK_EQ(raw(after.hard.vote), raw(before.hard.vote));
@@ -91,9 +91,9 @@ void check_transition(const Milestone& before, const Core::State& after) {
     // A committed entry stays what it was.
     if (before.commit >= after.log.base().index) CHECK(after.log.matches(before.committed));
     const bool same_term = after.hard.term == before.hard.term;
-    if (before.role == Role::leader && after.leads() && same_term) CHECK(after.log.matches(before.last));
+    if (before.role == Role::leader && after.is_leader() && same_term) CHECK(after.log.matches(before.last));
     // Only a candidate becomes leader, and only in its own term.
-    if (after.leads() && before.role != Role::leader) {
+    if (after.is_leader() && before.role != Role::leader) {
         CHECK(before.role == Role::candidate || before.role == Role::pre_candidate);
         CHECK(same_term);
     }

@@ -6,31 +6,31 @@
 
 namespace raftd::raft {
 
-void SizeRing::push(Index index, uint32_t bytes) {
-    if (ends_.empty()) {
+void EntrySizes::push(Index index, uint32_t bytes) {
+    if (end_offsets_.empty()) {
         first_ = index;
-        before_ = 0;
+        base_offset_ = 0;
     }
-    DCHECK(index == first_ + ends_.size());
-    ends_.push_back((ends_.empty() ? before_ : ends_.back()) + bytes);
-    while (ends_.size() > 1 && (ends_.size() > kEntriesMax || total() > bytes_max_)) {
-        before_ = ends_.front();
-        ends_.pop_front();
+    DCHECK(index == first_ + end_offsets_.size());
+    end_offsets_.push_back((end_offsets_.empty() ? base_offset_ : end_offsets_.back()) + bytes);
+    while (end_offsets_.size() > 1 && (end_offsets_.size() > kEntriesMax || total_bytes() > bytes_max_)) {
+        base_offset_ = end_offsets_.front();
+        end_offsets_.pop_front();
         ++first_;
     }
 }
 
-void SizeRing::cut_after(Index keep) {
-    while (!ends_.empty() && first_ + (ends_.size() - 1) > keep) ends_.pop_back();
+void EntrySizes::truncate_after(Index keep_upto) {
+    while (!end_offsets_.empty() && first_ + (end_offsets_.size() - 1) > keep_upto) end_offsets_.pop_back();
 }
 
-Index SizeRing::fit(Index first, Index last, uint64_t bytes_max) const {
-    const uint64_t limit = begin(first) + bytes_max;
-    if (end(last) <= limit) return last;
+Index EntrySizes::last_within(Index first, Index last, uint64_t bytes_max) const {
+    const uint64_t limit = start_offset(first) + bytes_max;
+    if (end_offset(last) <= limit) return last;
     uint64_t low = 0, high = last - first;  // entries that fit: in [low, high]
     while (low < high) {
         const uint64_t middle = (low + high + 1) / 2;
-        if (end(first + (middle - 1)) <= limit)
+        if (end_offset(first + (middle - 1)) <= limit)
             low = middle;
         else
             high = middle - 1;
@@ -38,23 +38,23 @@ Index SizeRing::fit(Index first, Index last, uint64_t bytes_max) const {
     return first + low - 1;
 }
 
-Log::Log(const Restart& restart, uint64_t sizes_bytes_max)
-    : base_(restart.base),
-      last_(restart.last),
-      runs_(restart.runs.begin(), restart.runs.end()),
-      configs_(restart.configs.begin(), restart.configs.end()),
+Log::Log(const RecoveredState& recovered, uint64_t sizes_bytes_max)
+    : base_(recovered.base),
+      last_(recovered.last),
+      runs_(recovered.runs.begin(), recovered.runs.end()),
+      configs_(recovered.configs.begin(), recovered.configs.end()),
       sizes_(sizes_bytes_max) {
     CHECK(!configs_.empty());
-    note_ids(restart.ids_used_upto);
-    for (const ConfigAt& config : configs_) note_ids(config.members);
+    raise_max_member_id(recovered.max_member_id);
+    for (const ConfigEntry& config : configs_) raise_max_member_id(config.members);
     CHECK_GE(raw(last_), raw(base_.index));
     CHECK_EQ(runs_.empty(), last_ == base_.index);
     CHECK_IMPLIES(!runs_.empty(), runs_.front().first == base_.index + 1 && runs_.front().term >= base_.term);
 }
 
-void Log::note_ids(const Membership& members) {
-    for (const auto* half : {&members.now, &members.next})
-        for (const Member& member : *half) note_ids(member.id);
+void Log::raise_max_member_id(const Configuration& members) {
+    for (const auto* voter_set : {&members.current, &members.incoming})
+        for (const Member& member : *voter_set) raise_max_member_id(member.id);
 }
 
 Term Log::term_at(Index index) const {
@@ -66,7 +66,7 @@ Term Log::term_at(Index index) const {
     return std::prev(after)->term;
 }
 
-EntryId Log::at_most(EntryId at) const {
+EntryId Log::find_conflict_by_term(EntryId at) const {
     Index index = std::min(at.index, last_);
     if (index <= base_.index) return base_;
     for (size_t run = runs_.size(); run-- > 0;) {
@@ -84,28 +84,29 @@ void Log::append(std::span<const EntryMeta> entries) {
         sizes_.push(last_, entry.bytes);
         if (entry.membership != nullptr) {
             configs_.push_back({last_, *entry.membership});
-            note_ids(*entry.membership);
+            raise_max_member_id(*entry.membership);
             ++config_version_;
         }
     }
 }
 
-void Log::cut_after(Index keep) {
-    CHECK_GE(raw(keep), raw(base_.index));
-    if (keep >= last_) return;
-    last_ = keep;
-    while (!runs_.empty() && runs_.back().first > keep) runs_.pop_back();
-    while (configs_.size() > 1 && configs_.back().index > keep) {
+void Log::truncate_after(Index keep_upto) {
+    CHECK_GE(raw(keep_upto), raw(base_.index));
+    if (keep_upto >= last_) return;
+    last_ = keep_upto;
+    while (!runs_.empty() && runs_.back().first > keep_upto) runs_.pop_back();
+    while (configs_.size() > 1 && configs_.back().index > keep_upto) {
         configs_.pop_back();
         ++config_version_;
     }
-    sizes_.cut_after(keep);
+    sizes_.truncate_after(keep_upto);
 }
 
-void Log::restate(Index first, Index last, std::span<const TermRun> runs, std::span<const ConfigAt> configs) {
-    std::vector<TermRun> made;
-    auto add = [&made](Term term, Index from) {
-        if (made.empty() || made.back().term != term) made.push_back({term, from});
+void Log::replace_metadata(Index first, Index last, std::span<const TermRun> runs,
+                           std::span<const ConfigEntry> configs) {
+    std::vector<TermRun> merged;
+    auto add = [&merged](Term term, Index from) {
+        if (merged.empty() || merged.back().term != term) merged.push_back({term, from});
     };
     for (const TermRun& run : runs_)
         if (run.first < first) add(run.term, run.first);
@@ -115,14 +116,15 @@ void Log::restate(Index first, Index last, std::span<const TermRun> runs, std::s
     if (last < last_) add(term_at(last + 1), last + 1);
     for (const TermRun& run : runs_)
         if (run.first > last) add(run.term, run.first);
-    runs_ = std::move(made);
-    for (const ConfigAt& config : configs) {
+    runs_ = std::move(merged);
+    for (const ConfigEntry& config : configs) {
         if (config.index < first) continue;
-        auto behind = std::find_if(configs_.begin(), configs_.end(),
-                                   [&](const ConfigAt& other) { return other.index >= config.index; });
-        if (behind != configs_.end() && behind->index == config.index) continue;
-        note_ids(config.members);
-        configs_.insert(behind, config);
+        auto position = std::find_if(configs_.begin(), configs_.end(), [&](const ConfigEntry& existing) {
+            return existing.index >= config.index;
+        });
+        if (position != configs_.end() && position->index == config.index) continue;
+        raise_max_member_id(config.members);
+        configs_.insert(position, config);
         ++config_version_;
     }
 }
@@ -143,24 +145,24 @@ void Log::compact(EntryId upto) {
     configs_.erase(configs_.begin(), configs_.begin() + static_cast<std::ptrdiff_t>(config));
 }
 
-void Log::reset(EntryId base, const Membership& members) {
+void Log::reset(EntryId base, const Configuration& members) {
     base_ = base;
     last_ = base.index;
     runs_.clear();
     sizes_.clear();
-    configs_.assign(1, ConfigAt{base.index, members});
-    note_ids(members);
+    configs_.assign(1, ConfigEntry{base.index, members});
+    raise_max_member_id(members);
     ++config_version_;
 }
 
-void Log::set_base_config(const Membership& members) {
+void Log::set_base_config(const Configuration& members) {
     if (configs_.front().members == members) return;
     configs_.front().members = members;
-    note_ids(members);
+    raise_max_member_id(members);
     ++config_version_;
 }
 
-const ConfigAt& Log::config_at(Index index) const {
+const ConfigEntry& Log::config_at(Index index) const {
     size_t at = configs_.size() - 1;
     while (at > 0 && configs_[at].index > index) --at;
     return configs_[at];

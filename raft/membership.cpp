@@ -9,38 +9,44 @@ namespace raftd::raft {
 // --- the state of followers
 
 /// It answered in this term, recently.
-bool Core::State::answers(const Progress& to, Duration within) const {
-    return to.round != 0 && now - to.heard_at < within;
+bool Core::State::is_responsive(const Progress& progress, Duration within) const {
+    return progress.round != 0 && now - progress.last_contact < within;
 }
 
 /// What it lacks is no more than what may be in flight to it anyway.
-bool Core::State::near_end(const Progress& to) const {
-    if (to.mode != FollowerMode::stream || to.regressed || to.contradicts) return false;
-    if (to.match >= log.last()) return true;
-    return log.sizes().holds(to.match + 1) &&
-           log.sizes().bytes(to.match + 1, log.last()) <= options.in_flight_bytes_max / 2;
+bool Core::State::is_caught_up(const Progress& progress) const {
+    if (progress.mode != FollowerMode::stream || progress.regressed || progress.has_chain_mismatch)
+        return false;
+    if (progress.match >= log.last()) return true;
+    return log.sizes().contains(progress.match + 1) &&
+           log.sizes().bytes(progress.match + 1, log.last()) <= options.in_flight_bytes_max / 2;
 }
 
 /// Whether a majority of this half's voters answered within T and, if asked for, has nearly all of the log.
-bool Core::State::half_answers(const std::vector<Member>& half, bool near) const {
+bool Core::State::has_responsive_majority(const std::vector<Member>& voter_set,
+                                          bool must_be_caught_up) const {
     const auto& leader = std::get<Leader>(role);
-    return quorum_reaches({half, {}, false}, [&](NodeId id) -> uint64_t {
-               if (id == self) return disk_stalled(options.disk_stall_max) ? 0 : 1;
-               const Progress& to = leader.follower(id);
-               return answers(to, options.election_timeout) && (!near || near_end(to)) ? 1 : 0;
+    return quorum_value({voter_set, {}, false}, [&](NodeId id) -> uint64_t {
+               if (id == self) return is_disk_stalled(options.disk_stall_max) ? 0 : 1;
+               const Progress& progress = leader.progress_of(id);
+               return is_responsive(progress, options.election_timeout) &&
+                              (!must_be_caught_up || is_caught_up(progress))
+                          ? 1
+                          : 0;
            }) == 1;
 }
 
 /// Returns true if the member responds and reports no disk problem that prevents clients' appends.
 bool Core::State::can_accept_appends(NodeId id) const {
-    if (id == self) return health.can_accept_appends && !disk_stalled(options.disk_stall_max);
-    return answers(std::get<Leader>(role).follower(id), options.election_timeout) && peer_may_lead(id);
+    if (id == self) return health.can_accept_appends && !is_disk_stalled(options.disk_stall_max);
+    return is_responsive(std::get<Leader>(role).progress_of(id), options.election_timeout) &&
+           peer_can_lead(id);
 }
 
 /// Returns true if a majority of the voters in `half` can accept appends.
-bool Core::State::has_append_quorum(const std::vector<Member>& half) const {
-    return quorum_reaches({half, {}, false}, [&](NodeId id) -> uint64_t { return can_accept_appends(id); }) ==
-           1;
+bool Core::State::has_append_quorum(const std::vector<Member>& voter_set) const {
+    return quorum_value({voter_set, {}, false},
+                        [&](NodeId id) -> uint64_t { return can_accept_appends(id); }) == 1;
 }
 
 // --- changes
@@ -48,71 +54,74 @@ bool Core::State::has_append_quorum(const std::vector<Member>& half) const {
 // A change of voters takes two entries: (1 2 3) -> (1 2 3)&&(3 4 5) -> (3 4 5). In between, both halves must
 // agree.
 namespace {
-Membership enter_joint(const Membership& present, const std::vector<Member>& target) {
-    return {present.now, target, true};
+Configuration enter_joint(const Configuration& config, const std::vector<Member>& target) {
+    return {config.current, target, true};
 }
-Membership leave_joint(const Membership& joint) { return {joint.next, {}, false}; }
+Configuration leave_joint(const Configuration& joint) { return {joint.incoming, {}, false}; }
 }  // namespace
 
 /// Returns true from the request for a membership change or leadership transfer until its end.
 bool Core::State::is_changing() const {
     const auto& leader = std::get<Leader>(role);
-    if (leader.write_check || leader.wanted || leader.handover) return true;
-    return log.config().index > commit || membership().joint();
+    if (leader.write_check || leader.pending_config || leader.transfer) return true;
+    return log.active_config().index > commit || membership().is_joint();
 }
 
-std::optional<Refusal> Core::State::may_change(const Membership& target) const {
-    if (!leads()) return Refusal::not_leading;
-    if (log.term_at(commit) != hard.term) return Refusal::no_own_commit;
-    if (is_changing()) return Refusal::in_progress;
-    if (target.joint() || !well_formed(target)) return Refusal::malformed;
-    const std::vector<Member>& present = membership().now;
-    const std::vector<NodeId> voters = voters_of(target.now), voters_now = voters_of(present);
-    if ((voters.size() > options.voters_max && voters.size() > voters_now.size()) ||
-        (target.now.size() > options.members_max && target.now.size() > present.size()))
-        return Refusal::too_many;
-    for (const Member& member : target.now)
-        if (!is_member(membership(), member.id) && member.id <= log.ids_used_upto()) return Refusal::id_used;
-    return voters == voters_now ? std::nullopt : check_new_voters(target.now);
+std::optional<ChangeRefusal> Core::State::check_change(const Configuration& target) const {
+    if (!is_leader()) return ChangeRefusal::not_leader;
+    if (log.term_at(commit) != hard.term) return ChangeRefusal::no_commit_in_term;
+    if (is_changing()) return ChangeRefusal::in_progress;
+    if (target.is_joint() || !is_well_formed(target)) return ChangeRefusal::malformed;
+    const std::vector<Member>& current = membership().current;
+    const std::vector<NodeId> voters = voters_of(target.current), current_voters = voters_of(current);
+    if ((voters.size() > options.voters_max && voters.size() > current_voters.size()) ||
+        (target.current.size() > options.members_max && target.current.size() > current.size()))
+        return ChangeRefusal::too_many_members;
+    for (const Member& member : target.current)
+        if (!is_member(membership(), member.id) && member.id <= log.max_member_id())
+            return ChangeRefusal::id_reused;
+    return voters == current_voters ? std::nullopt : check_new_voters(target.current);
 }
 
 /// Returns why the voters must not change to those of `target`, judging by the members' latest responses.
-std::optional<Refusal> Core::State::check_new_voters(const std::vector<Member>& target) const {
+std::optional<ChangeRefusal> Core::State::check_new_voters(const std::vector<Member>& target) const {
     const auto& leader = std::get<Leader>(role);
-    const std::vector<Member>& present = membership().now;
+    const std::vector<Member>& current = membership().current;
     bool can_added_voters_append = true;
     for (NodeId id : voters_of(target)) {
         if (is_voter(membership(), id)) continue;
-        auto ready = [&](const Progress& to) {
-            return to.id == id && answers(to, options.election_timeout) && near_end(to);
+        auto is_ready = [&](const Progress& progress) {
+            return progress.id == id && is_responsive(progress, options.election_timeout) &&
+                   is_caught_up(progress);
         };
-        if (std::none_of(leader.followers.begin(), leader.followers.end(), ready))
-            return Refusal::not_caught_up;
+        if (std::none_of(leader.followers.begin(), leader.followers.end(), is_ready))
+            return ChangeRefusal::not_caught_up;
         can_added_voters_append &= can_accept_appends(id);
     }
     // Each half must be able to decide from the first moment, and must stay so.
-    if (!half_answers(present, false) || !half_answers(target, true)) return Refusal::would_lose_quorum;
+    if (!has_responsive_majority(current, false) || !has_responsive_majority(target, true))
+        return ChangeRefusal::would_lose_quorum;
     // If appends are refused already, as when all disks are full, the change cannot make that worse and may
     // be the remedy (P8).
-    if (has_append_quorum(present) && !(can_added_voters_append && has_append_quorum(target)))
-        return Refusal::would_stop_appends;
+    if (has_append_quorum(current) && !(can_added_voters_append && has_append_quorum(target)))
+        return ChangeRefusal::would_stop_appends;
     return std::nullopt;
 }
 
 void Core::State::on(const ev::ProposeMembership& event) {
-    if (leads() && !may_change(event.target)) begin_change(event.target.now);
+    if (is_leader() && !check_change(event.target)) begin_change(event.target.current);
 }
 
 void Core::State::begin_change(const std::vector<Member>& target) {
     auto& leader = std::get<Leader>(role);
     // A change of learners alone moves no quorum and needs no joint step.
-    if (voters_of(target) == voters_of(membership().now)) {
-        leader.wanted = Membership{target, {}, false};
+    if (voters_of(target) == voters_of(membership().current)) {
+        leader.pending_config = Configuration{target, {}, false};
     } else if (!options.check_writes) {
-        leader.wanted = enter_joint(membership(), target);
+        leader.pending_config = enter_joint(membership(), target);
     } else {
         leader.write_check = Leader::WriteCheck{{target, {}, false}, now + options.election_timeout * 2};
-        leader.check_index = log.last() + 1;
+        leader.write_check_index = log.last() + 1;
     }
 }
 
@@ -123,34 +132,36 @@ void Core::State::begin_change(const std::vector<Member>& target) {
 void Core::State::advance_write_check() {
     auto& leader = std::get<Leader>(role);
     if (!leader.write_check) return;
-    if (now >= leader.write_check->ends_at) return leader.write_check.reset();
-    if (leader.handover || commit < leader.check_index) return;
-    const Membership& target = leader.write_check->target;
+    if (now >= leader.write_check->deadline) return leader.write_check.reset();
+    if (leader.transfer || commit < leader.write_check_index) return;
+    const Configuration& target = leader.write_check->target;
     const auto has_synced = [&](NodeId id) -> uint64_t {
-        return (id == self ? own_match() : leader.follower(id).match) >= leader.check_index;
+        return (id == self ? own_match() : leader.progress_of(id).match) >= leader.write_check_index;
     };
-    if (quorum_reaches(target, has_synced) == 0) return;
+    if (quorum_value(target, has_synced) == 0) return;
     for (NodeId id : voters_of(target))
         if (!is_voter(membership(), id) && !has_synced(id)) return;
-    if (check_new_voters(target.now)) return;  // the responses may have reported a new problem
-    leader.wanted = enter_joint(membership(), target.now);
+    if (check_new_voters(target.current)) return;  // the responses may have reported a new problem
+    leader.pending_config = enter_joint(membership(), target.current);
     leader.write_check.reset();
 }
 
 /// At each heartbeat: what the configuration in force asks its leader to do by itself.
-void Core::State::follow_up() {
+void Core::State::maintain_membership() {
     auto& leader = std::get<Leader>(role);
-    for (Progress& to : leader.followers)
-        to.near_rounds = answers(to, half()) && near_end(to) ? to.near_rounds + 1 : 0;
+    for (Progress& progress : leader.followers)
+        progress.caught_up_rounds = is_responsive(progress, election_timeout_min()) && is_caught_up(progress)
+                                        ? progress.caught_up_rounds + 1
+                                        : 0;
     // Removed members are told so for a while after the commit, then no more.
-    std::erase_if(leader.followers, [&](const Progress& to) { return to.leaves_at <= now; });
-    if (log.config().index <= commit)
-        for (Progress& to : leader.followers)
-            if (to.leaves_at == kNever && !is_member(membership(), to.id))
-                to.leaves_at = now + options.election_timeout * 2;
-    if (leader.handover) leader.handover->told = false;  // it may have been lost: send it again
+    std::erase_if(leader.followers, [&](const Progress& progress) { return progress.remove_at <= now; });
+    if (log.active_config().index <= commit)
+        for (Progress& progress : leader.followers)
+            if (progress.remove_at == kNever && !is_member(membership(), progress.id))
+                progress.remove_at = now + options.election_timeout * 2;
+    if (leader.transfer) leader.transfer->timeout_now_sent = false;  // it may have been lost: send it again
     promote_learners();
-    prefer_higher_priority();
+    maybe_transfer_by_priority();
 }
 
 // The intent is part of the configuration, so every later leader carries it out. All learners that are ready
@@ -159,191 +170,207 @@ void Core::State::promote_learners() {
     const auto& leader = std::get<Leader>(role);
     // After a failed write check, its entry serves as the test for the next attempt. Otherwise a broken disk
     // would cause an endless series of checks, which would fill the log and block other changes.
-    if (commit < leader.check_index) return;
+    if (commit < leader.write_check_index) return;
     std::vector<NodeId> ready;
-    for (const Member& member : membership().now) {
-        const Progress* to = member.learner && member.promote ? follower(member.id) : nullptr;
-        if (to == nullptr || to->near_rounds < 2 || to->match < leader.check_index) continue;
-        if (can_accept_appends(member.id) || !has_append_quorum(membership().now)) ready.push_back(member.id);
+    for (const Member& member : membership().current) {
+        const Progress* progress = member.learner && member.promote ? find_progress(member.id) : nullptr;
+        if (progress == nullptr || progress->caught_up_rounds < 2 ||
+            progress->match < leader.write_check_index)
+            continue;
+        if (can_accept_appends(member.id) || !has_append_quorum(membership().current))
+            ready.push_back(member.id);
     }
     for (; !ready.empty() && !is_changing(); ready.pop_back()) {
-        Membership target{membership().now, {}, false};
-        for (Member& member : target.now)
+        Configuration target{membership().current, {}, false};
+        for (Member& member : target.current)
             if (std::find(ready.begin(), ready.end(), member.id) != ready.end())
                 member.learner = member.promote = false;
-        if (!may_change(target)) begin_change(target.now);
+        if (!check_change(target)) begin_change(target.current);
     }
 }
 
 // A leader follows its newest configuration as soon as it is in the log. Members that are no longer in it
-// still get the entry that says so, and its commit (follow_up).
-void Core::State::configuration_changed() {
+// still get the entry that says so, and its commit (maintain_membership).
+void Core::State::on_config_changed() {
     auto& leader = std::get<Leader>(role);
-    leader.wanted.reset();
+    leader.pending_config.reset();
     leader.write_check.reset();
-    for (const auto* half_of : {&membership().now, &membership().next})
-        for (const Member& member : *half_of) follow(member.id);
+    for (const auto* voter_set : {&membership().current, &membership().incoming})
+        for (const Member& member : *voter_set) add_follower(member.id);
 }
 
 // Elected with a change in its log that isn't known to be committed: the members it removes may not have
 // heard.
-void Core::State::tell_the_removed() {
-    const std::span<const ConfigAt> configs = log.configs();
-    if (log.config().index <= commit || configs.size() < 2) return;
-    const Membership& before = configs[configs.size() - 2].members;
-    for (const auto* half_of : {&before.now, &before.next})
-        for (const Member& member : *half_of) follow(member.id);
+void Core::State::track_removed_members() {
+    const std::span<const ConfigEntry> configs = log.configs();
+    if (log.active_config().index <= commit || configs.size() < 2) return;
+    const Configuration& previous = configs[configs.size() - 2].members;
+    for (const auto* voter_set : {&previous.current, &previous.incoming})
+        for (const Member& member : *voter_set) add_follower(member.id);
 }
 
-void Core::State::follow(NodeId id) {
+void Core::State::add_follower(NodeId id) {
     auto& followers = std::get<Leader>(role).followers;
-    if (id == self || follower(id) != nullptr) return;
-    Progress fresh;
-    fresh.id = id;
-    fresh.next = log.last() + 1;
-    fresh.heard_at = now;
-    followers.push_back(std::move(fresh));
+    if (id == self || find_progress(id) != nullptr) return;
+    Progress progress;
+    progress.id = id;
+    progress.next = log.last() + 1;
+    progress.last_contact = now;
+    followers.push_back(std::move(progress));
     std::sort(followers.begin(), followers.end(),
               [](const Progress& a, const Progress& b) { return a.id < b.id; });
 }
 
 /// Requests the entry that is due: the no-op that opens a term or serves a write check, the first
 /// configuration of a change, or C_new once the joint configuration is committed. The caller proposes it.
-void Core::State::want_entries(Output& output) {
+void Core::State::request_proposal(Output& output) {
     auto& leader = std::get<Leader>(role);
-    if (log.last_id().term != hard.term || log.last() < leader.check_index) {
-        output.want = Output::Want{hard.term, EntryKind::noop, {}};
-    } else if (leader.wanted) {
-        output.want = Output::Want{hard.term, EntryKind::membership, *leader.wanted};
-    } else if (membership().joint() && membership().leave_joint && log.config().index <= commit &&
+    if (log.last_id().term != hard.term || log.last() < leader.write_check_index) {
+        output.proposal = Output::ProposalRequest{hard.term, EntryKind::noop, {}};
+    } else if (leader.pending_config) {
+        output.proposal = Output::ProposalRequest{hard.term, EntryKind::membership, *leader.pending_config};
+    } else if (membership().is_joint() && membership().auto_leave && log.active_config().index <= commit &&
                log.term_at(commit) == hard.term) {
-        output.want = Output::Want{hard.term, EntryKind::membership, leave_joint(membership())};
+        output.proposal =
+            Output::ProposalRequest{hard.term, EntryKind::membership, leave_joint(membership())};
     }
 }
 
 // The change is done: a leader that is no longer a voter brings a successor up to date and steps down.
 // Meanwhile it accepts no proposals; without a successor it steps down at once.
-void Core::State::leave_if_removed() {
-    if (log.config().index > commit || membership().joint() || is_voter(membership(), self)) return;
+void Core::State::step_down_if_removed() {
+    if (log.active_config().index > commit || membership().is_joint() || is_voter(membership(), self)) return;
     auto& leader = std::get<Leader>(role);
-    for (Progress& to : leader.followers)
-        if (!is_member(membership(), to.id)) to.due = true;  // no other member will tell them of the commit
-    if (leader.handover)
-        leader.handover->must_leave = true;
+    for (Progress& progress : leader.followers)
+        if (!is_member(membership(), progress.id))
+            progress.is_send_due = true;  // no other member will tell them of the commit
+    if (leader.transfer)
+        leader.transfer->must_step_down = true;
     else
-        hand_over(best_successor(), false, true);
+        begin_transfer(best_successor(), false, true);
 }
 
 // --- transfer
 
-bool Core::State::fit_to_lead(const Leader& leader, NodeId id) const {
-    if (id == self || !is_voter(membership(), id) || !peer_may_lead(id)) return false;
-    const Progress& to = leader.follower(id);
-    return near_end(to) && answers(to, half()) && !(to.owes && now - to.owes_since > options.disk_stall_max);
+bool Core::State::is_eligible_successor(const Leader& leader, NodeId id) const {
+    if (id == self || !is_voter(membership(), id) || !peer_can_lead(id)) return false;
+    const Progress& progress = leader.progress_of(id);
+    return is_caught_up(progress) && is_responsive(progress, election_timeout_min()) &&
+           !(progress.has_unacked && now - progress.unacked_since > options.disk_stall_max);
 }
 
 NodeId Core::State::best_successor() const {
     const auto& leader = std::get<Leader>(role);
     const Progress* best = nullptr;
-    auto rank = [&](const Progress& to) {
-        return std::pair{member_of(membership(), to.id)->priority, to.match};
+    auto rank = [&](const Progress& progress) {
+        return std::pair{find_member(membership(), progress.id)->priority, progress.match};
     };
-    for (const Progress& to : leader.followers)
-        if (fit_to_lead(leader, to.id) && (best == nullptr || rank(to) > rank(*best))) best = &to;
+    for (const Progress& progress : leader.followers)
+        if (is_eligible_successor(leader, progress.id) && (best == nullptr || rank(progress) > rank(*best)))
+            best = &progress;
     return best == nullptr ? NodeId{} : best->id;
 }
 
 // At most once in 10 T, across terms: a new leader waits that long, too (H27). Otherwise priority and a bad
 // disk would hand leadership back and forth.
-void Core::State::prefer_higher_priority() {
+void Core::State::maybe_transfer_by_priority() {
     auto& leader = std::get<Leader>(role);
-    const Member* me = member_of(membership(), self);
-    if (me == nullptr || now < leader.preference_at || is_changing() || log.term_at(commit) != hard.term)
+    const Member* own_member = find_member(membership(), self);
+    if (own_member == nullptr || now < leader.priority_transfer_at || is_changing() ||
+        log.term_at(commit) != hard.term)
         return;
     const NodeId best = best_successor();
-    if (best == NodeId{} || member_of(membership(), best)->priority <= me->priority) return;
-    leader.preference_at = now + options.election_timeout * 10;
-    hand_over(best, false, false);
+    if (best == NodeId{} || find_member(membership(), best)->priority <= own_member->priority) return;
+    leader.priority_transfer_at = now + options.election_timeout * 10;
+    begin_transfer(best, false, false);
 }
 
-void Core::State::on(const ev::Transfer& event) {
+void Core::State::on(const ev::TransferLeadership& event) {
     const auto* leader = as<Leader>();
-    if (leader == nullptr || leader->handover || !fit_to_lead(*leader, event.to)) {
-        transfer_end = leader == nullptr ? Output::TransferEnd::lost_leadership : Output::TransferEnd::unfit;
+    if (leader == nullptr || leader->transfer || !is_eligible_successor(*leader, event.to)) {
+        transfer_result =
+            leader == nullptr ? Output::TransferResult::lost_leadership : Output::TransferResult::ineligible;
         return;
     }
-    hand_over(event.to, true, false);
+    begin_transfer(event.to, true, false);
 }
 
-void Core::State::hand_over(NodeId to, bool asked, bool must_leave) {
+void Core::State::begin_transfer(NodeId to, bool is_requested, bool must_step_down) {
     if (to == NodeId{}) {
-        if (must_leave) become_follower(hard.term, NodeId{});
+        if (must_step_down) become_follower(hard.term, NodeId{});
         return;
     }
-    std::get<Leader>(role).handover =
-        Leader::Handover{to, now + options.election_timeout, false, must_leave, asked};
+    std::get<Leader>(role).transfer =
+        Leader::LeadershipTransfer{to, now + options.election_timeout, false, must_step_down, is_requested};
 }
 
-void Core::State::drive_handover() {
+void Core::State::advance_transfer() {
     auto& leader = std::get<Leader>(role);
-    if (!leader.handover) return;
-    Leader::Handover& over = *leader.handover;
-    if (now >= over.ends_at) return end_handover(Output::TransferEnd::timed_out);
-    const Progress* to = follower(over.to);
-    if (to == nullptr || !is_voter(membership(), over.to)) return end_handover(Output::TransferEnd::unfit);
-    if (over.told || to->match != log.last()) return;
+    if (!leader.transfer) return;
+    Leader::LeadershipTransfer& transfer = *leader.transfer;
+    if (now >= transfer.deadline) return end_transfer(Output::TransferResult::timed_out);
+    const Progress* progress = find_progress(transfer.to);
+    if (progress == nullptr || !is_voter(membership(), transfer.to))
+        return end_transfer(Output::TransferResult::ineligible);
+    if (transfer.timeout_now_sent || progress->match != log.last()) return;
     // A leader that was asked to hand over is intact and can wait for its own disk: then no append ends
     // without an outcome.
-    if (over.asked && commit != log.last()) return;
-    over.told = true;
-    send_now(over.to, msg::TimeoutNow{hard.term});
+    if (transfer.is_requested && commit != log.last()) return;
+    transfer.timeout_now_sent = true;
+    send_now(transfer.to, msg::TimeoutNow{hard.term});
 }
 
-void Core::State::end_handover(Output::TransferEnd how) {
+void Core::State::end_transfer(Output::TransferResult result) {
     auto& leader = std::get<Leader>(role);
-    const Leader::Handover over = *std::exchange(leader.handover, std::nullopt);
-    if (over.asked) transfer_end = how;
+    const Leader::LeadershipTransfer transfer = *std::exchange(leader.transfer, std::nullopt);
+    if (transfer.is_requested) transfer_result = result;
     // Another one may be fit when this one has gone.
-    if (over.must_leave) hand_over(fit_to_lead(leader, over.to) ? NodeId{} : best_successor(), false, true);
+    if (transfer.must_step_down)
+        begin_transfer(is_eligible_successor(leader, transfer.to) ? NodeId{} : best_successor(), false, true);
 }
 
 // --- snapshots
 
-void Core::State::on_snapshot(NodeId from, const msg::Snapshot& offer) {
-    const auto* known = as<Follower>();
-    if (leads() || (known != nullptr && known->leader != NodeId{} && known->leader != from)) return;
-    heard_leader(from);
-    if (in_doubt(offer.at)) return;  // offered again at each heartbeat, and judged once the hole is repaired
-    if (offer.at.index > commit && offer.at.term <= offer.term) install = Output::Install{from, offer.at};
+void Core::State::on_install_snapshot(NodeId from, const msg::InstallSnapshot& request) {
+    const auto* follower = as<Follower>();
+    if (is_leader() || (follower != nullptr && follower->leader != NodeId{} && follower->leader != from))
+        return;
+    on_leader_contact(from);
+    if (is_match_unknown(request.last_included))
+        return;  // offered again at each heartbeat, and judged once the hole is repaired
+    if (request.last_included.index > commit && request.last_included.term <= request.term)
+        install = Output::InstallRequest{from, request.last_included};
 }
 
-void Core::State::on(const ev::Installed& event) {
-    log.note_ids(event.ids_used_upto);
+void Core::State::on(const ev::SnapshotInstalled& event) {
+    log.raise_max_member_id(event.max_member_id);
     // The member that gave it may have been in a later term by then, which this one hasn't heard of yet.
-    if (event.at.term > hard.term) become_follower(event.at.term, NodeId{});
-    const bool held = log.matches(event.at);
+    if (event.last_included.term > hard.term) become_follower(event.last_included.term, NodeId{});
+    const bool has_entry = log.matches(event.last_included);
     // A change of members in damaged entries: those go now, and no repair will tell of it.
-    const bool news = held && log.config_at(event.at.index).members != event.members;
-    if (event.at.index <= commit && !news) return;  // the log got there first
-    if (held) {
-        raise_commit(event.at.index);
-        durable = std::max(durable, event.at.index);  // the snapshot holds them
-        log.compact(event.at);
+    const bool has_new_config =
+        has_entry && log.config_at(event.last_included.index).members != event.members;
+    if (event.last_included.index <= commit && !has_new_config) return;  // the log got there first
+    if (has_entry) {
+        commit_to(event.last_included.index);
+        durable = std::max(durable, event.last_included.index);  // the snapshot holds them
+        log.compact(event.last_included);
         log.set_base_config(event.members);
-    } else if (!leads()) {  // a leader's log is never replaced
-        log.reset(event.at, event.members);
-        commit = durable = event.at.index;
-        for (size_t at = 0; at < writes.size(); ++at) writes[at].last = event.at.index;
-        written = kept = event.at.index;
-        promised = Index{};
-        answer.verified = std::min(answer.verified, event.at.index);
-        reset = event.at;
+    } else if (!is_leader()) {  // a leader's log is never replaced
+        log.reset(event.last_included, event.members);
+        commit = durable = event.last_included.index;
+        for (size_t at = 0; at < pending_writes.size(); ++at)
+            pending_writes[at].last = event.last_included.index;
+        written_upto = unchanged_upto = event.last_included.index;
+        promised_match = Index{};
+        pending_ack.verified_upto = std::min(pending_ack.verified_upto, event.last_included.index);
+        reset = event.last_included;
     }
-    if (const NodeId of = leader(); of != NodeId{} && !leads()) {
-        if (answer.to != of) answer = {of, Index{}, 0};
-        answer.verified = std::max(answer.verified, event.at.index);
+    if (const NodeId leader_id = leader(); leader_id != NodeId{} && !is_leader()) {
+        if (pending_ack.to != leader_id) pending_ack = {leader_id, Index{}, 0};
+        pending_ack.verified_upto = std::max(pending_ack.verified_upto, event.last_included.index);
     }
-    if (leads()) configuration_changed();
+    if (is_leader()) on_config_changed();
 }
 
 void Core::State::on(const ev::Compacted& event) {

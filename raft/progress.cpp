@@ -4,45 +4,45 @@
 
 namespace raftd::raft {
 
-void Progress::to_probe(Index next_to_try) {
+void Progress::become_probe(Index next_index) {
     mode = FollowerMode::probe;
-    next = std::max(next_to_try, match + 1);
-    window.clear();
-    probe_out = false;
-    owes = false;
-    fetch = 0;
-    ready = {};
+    next = std::max(next_index, match + 1);
+    inflights.clear();
+    probe_sent = false;
+    has_unacked = false;
+    fetch_id = 0;
+    fetched = {};
 }
 
-void Progress::to_stream() {
+void Progress::become_stream() {
     mode = FollowerMode::stream;
     next = std::max(next, match + 1);
-    probe_out = false;
+    probe_sent = false;
     blocked_at = Index{};
 }
 
-void Progress::to_snapshot() {
-    to_probe(next);
+void Progress::become_snapshot() {
+    become_probe(next);
     mode = FollowerMode::snapshot;
-    due = true;
+    is_send_due = true;
 }
 
-bool Progress::acknowledged(Index durable_there, uint64_t my_round, Instant now) {
-    if (durable_there <= match) return false;
-    match = durable_there;
-    match_round = my_round;
+bool Progress::on_ack(Index acked, uint64_t leader_round, Instant now) {
+    if (acked <= match) return false;
+    match = acked;
+    match_round = leader_round;
     next = std::max(next, match + 1);
-    window.answered(match);
-    owes = match + 1 < next;
-    owes_since = now;
+    inflights.release_upto(match);
+    has_unacked = match + 1 < next;
+    unacked_since = now;
     return true;
 }
 
-void Progress::sent(Index last, uint64_t bytes, Instant now) {
-    if (!owes) owes_since = now;
-    owes = true;
+void Progress::on_sent(Index last, uint64_t bytes, Instant now) {
+    if (!has_unacked) unacked_since = now;
+    has_unacked = true;
     if (mode == FollowerMode::probe) return;  // the probe's answer moves next
-    window.push(last, bytes);
+    inflights.push(last, bytes);
     next = last + 1;
 }
 

@@ -11,53 +11,53 @@
 namespace raftd::raft {
 
 /// Append messages sent and not yet answered, by their last entry.
-class Window {
+class Inflights {
 public:
     static constexpr size_t kMessagesMax = 1024;
 
     void push(Index last, uint64_t bytes) {
-        sent_.push_back({last, bytes});
+        messages_.push_back({last, bytes});
         bytes_ += bytes;
     }
-    void answered(Index match) {
-        while (!sent_.empty() && sent_.front().last <= match) {
-            bytes_ -= sent_.front().bytes;
-            sent_.pop_front();
+    void release_upto(Index match) {
+        while (!messages_.empty() && messages_.front().last <= match) {
+            bytes_ -= messages_.front().bytes;
+            messages_.pop_front();
         }
     }
     void clear() {
-        sent_.clear();
+        messages_.clear();
         bytes_ = 0;
     }
-    bool empty() const { return sent_.empty(); }
-    bool full() const { return sent_.size() >= kMessagesMax; }
+    bool empty() const { return messages_.empty(); }
+    bool is_full() const { return messages_.size() >= kMessagesMax; }
     uint64_t bytes() const { return bytes_; }
 
     template <class Archive>
-    void fields(Archive& archive) {
-        archive(bytes_, sent_);
+    void serialize(Archive& archive) {
+        archive(bytes_, messages_);
     }
 
 private:
-    struct Sent {
+    struct Message {
         Index last;
         uint64_t bytes;
         template <class Archive>
-        void fields(Archive& archive) {
+        void serialize(Archive& archive) {
             archive(last, bytes);
         }
     };
     uint64_t bytes_ = 0;
-    Ring<Sent> sent_;
+    Ring<Message> messages_;
 };
 
 struct Progress {
     /// Entries that were read for this follower and wait to be sent.
-    struct Ready {
+    struct FetchedRange {
         Index first{}, last{};
         uint64_t bytes = 0;
         template <class Archive>
-        void fields(Archive& archive) {
+        void serialize(Archive& archive) {
             archive(first, last, bytes);
         }
     };
@@ -66,38 +66,38 @@ struct Progress {
     FollowerMode mode = FollowerMode::probe;
     Index match{};  // durable there and equal to mine
     Index next{};   // next to be sent. Invariant: match < next <= last + 1
-    Window window;
-    Instant heard_at;            // last answer in this term
-    Instant owes_since;          // meaningful while `owes`
+    Inflights inflights;
+    Instant last_contact;        // last answer in this term
+    Instant unacked_since;       // meaningful while `owes`
     Instant paused_until;        // no entries before this (no room there, or nothing to send here)
-    Instant leaves_at = kNever;  // no longer in the configuration: is told so until then
+    Instant remove_at = kNever;  // no longer in the configuration: is told so until then
     uint64_t round = 0;          // newest confirmation round it echoed
     uint64_t match_round = 0;    // my round when match last moved
-    uint64_t fetch = 0;          // id of the fetch under way; 0: none
-    Ready ready;                 // first 0: none
+    uint64_t fetch_id = 0;       // id of the fetch under way; 0: none
+    FetchedRange fetched;        // first 0: none
     Index commit_sent{};
-    Index blocked_at{};      // it refused this entry: stay in probe until it takes it
-    bool owes = false;       // entries were sent that it hasn't acknowledged
-    bool due = true;         // a message is owed even if it is empty
-    bool probe_out = false;  // a probe is on its way
+    Index blocked_at{};        // it refused this entry: stay in probe until it takes it
+    bool has_unacked = false;  // entries were sent that it hasn't acknowledged
+    bool is_send_due = true;   // a message is owed even if it is empty
+    bool probe_sent = false;   // a probe is on its way
     bool readers_waiting = false;
-    bool regressed = false;    // reported less than it had acknowledged in this term (H2)
-    bool contradicts = false;  // holds other bytes than my log (H15)
-    uint32_t near_rounds = 0;  // heartbeats in a row at which it answered and had nearly all
+    bool regressed = false;           // reported less than it had acknowledged in this term (H2)
+    bool has_chain_mismatch = false;  // holds other bytes than my log (H15)
+    uint32_t caught_up_rounds = 0;    // heartbeats in a row at which it answered and had nearly all
 
-    void to_probe(Index next_to_try);
-    void to_stream();
-    void to_snapshot();
+    void become_probe(Index next_index);
+    void become_stream();
+    void become_snapshot();
     /// Takes an acknowledgement up to `durable_there`. True when match moved.
-    bool acknowledged(Index durable_there, uint64_t my_round, Instant now);
+    bool on_ack(Index acked, uint64_t leader_round, Instant now);
     /// Entries up to `last` were handed out.
-    void sent(Index last, uint64_t bytes, Instant now);
+    void on_sent(Index last, uint64_t bytes, Instant now);
 
     template <class Archive>
-    void fields(Archive& archive) {
-        archive(id, mode, match, next, window, heard_at, owes_since, paused_until, leaves_at, round,
-                match_round, fetch, ready, commit_sent, blocked_at, owes, due, probe_out, readers_waiting,
-                regressed, contradicts, near_rounds);
+    void serialize(Archive& archive) {
+        archive(id, mode, match, next, inflights, last_contact, unacked_since, paused_until, remove_at, round,
+                match_round, fetch_id, fetched, commit_sent, blocked_at, has_unacked, is_send_due, probe_sent,
+                readers_waiting, regressed, has_chain_mismatch, caught_up_rounds);
     }
 };
 

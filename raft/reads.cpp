@@ -11,15 +11,15 @@ constexpr size_t kReadsMax = 1u << 14;  // waiting at once; more are refused, wh
 
 void Core::State::on(const ev::Read& event) {
     if (auto* leader = as<Leader>()) return add_read(*leader, event.id, NodeId{});
-    if (this->leader() == NodeId{} || asked_reads.size() >= kReadsMax)
+    if (this->leader() == NodeId{} || forwarded_reads.size() >= kReadsMax)
         reads_failed.push_back(event.id);
     else
-        asked_reads.push_back({event.id, ReadId{}, now + options.election_timeout});
+        forwarded_reads.push_back({event.id, ReadId{}, now + options.election_timeout});
 }
 
-void Core::State::on_read_index(NodeId from, const msg::ReadIndex& ask) {
-    if (auto* leader = as<Leader>()) return add_read(*leader, ask.id, from);
-    send_when_durable(from, msg::ReadIndexOk{hard.term, ask.id, Index{}, false});
+void Core::State::on_read_index(NodeId from, const msg::ReadIndex& request) {
+    if (auto* leader = as<Leader>()) return add_read(*leader, request.id, from);
+    send_when_durable(from, msg::ReadIndexResponse{hard.term, request.id, Index{}, false});
 }
 
 void Core::State::add_read(Leader& leader, ReadId id, NodeId from) {
@@ -28,7 +28,7 @@ void Core::State::add_read(Leader& leader, ReadId id, NodeId from) {
     else if (from == NodeId{})
         reads_failed.push_back(id);
     else
-        send_when_durable(from, msg::ReadIndexOk{hard.term, id, Index{}, false});
+        send_when_durable(from, msg::ReadIndexResponse{hard.term, id, Index{}, false});
 }
 
 // Before an entry of this term is committed, the commit index may lag what a predecessor acknowledged.
@@ -40,13 +40,13 @@ void Core::State::start_reads(Leader& leader) {
         read.index = commit;
         read.round = leader.round;
     }
-    for (Progress& to : leader.followers) to.due = true;
+    for (Progress& progress : leader.followers) progress.is_send_due = true;
 }
 
 void Core::State::finish_reads(Leader& leader) {
     if (leader.reads.empty() || leader.reads.front().round == 0) return;
-    const uint64_t confirmed = quorum_reaches(membership(), [&](NodeId id) -> uint64_t {
-        return id == self ? leader.round : leader.follower(id).round;
+    const uint64_t confirmed = quorum_value(membership(), [&](NodeId id) -> uint64_t {
+        return id == self ? leader.round : leader.progress_of(id).round;
     });
     size_t done = 0;  // rounds rise along the queue
     for (; done < leader.reads.size(); ++done) {
@@ -55,53 +55,54 @@ void Core::State::finish_reads(Leader& leader) {
         if (read.from == NodeId{})
             reads_done.emplace_back(read.id, read.index);
         else
-            send_now(read.from, msg::ReadIndexOk{hard.term, read.id, read.index, true});
+            send_now(read.from, msg::ReadIndexResponse{hard.term, read.id, read.index, true});
     }
     leader.reads.erase(leader.reads.begin(), leader.reads.begin() + static_cast<std::ptrdiff_t>(done));
 }
 
 // One question covers all reads that began before it leaves. Its id is never used again, not even by the next
 // start of this member, so a late answer can't confirm a later read.
-void Core::State::ask_leader() {
-    if (asked_reads.empty() || asked_reads.back().asked != ReadId{}) return;
-    const NodeId of = leader();
-    if (of == NodeId{}) return fail_asked_reads();
-    const ReadId asked{(boot << 32) + ++read_counter};
-    for (size_t at = asked_reads.size(); at-- > 0 && asked_reads[at].asked == ReadId{};)
-        asked_reads[at].asked = asked;
-    send_when_durable(of, msg::ReadIndex{hard.term, asked});
+void Core::State::forward_reads() {
+    if (forwarded_reads.empty() || forwarded_reads.back().request_id != ReadId{}) return;
+    const NodeId leader_id = leader();
+    if (leader_id == NodeId{}) return fail_forwarded_reads();
+    const ReadId request_id{(boot << 32) + ++read_counter};
+    for (size_t at = forwarded_reads.size(); at-- > 0 && forwarded_reads[at].request_id == ReadId{};)
+        forwarded_reads[at].request_id = request_id;
+    send_when_durable(leader_id, msg::ReadIndex{hard.term, request_id});
 }
 
-void Core::State::on_read_index_ok(NodeId from, const msg::ReadIndexOk& answer_in) {
-    if (leads() || from != leader()) return;
-    for (size_t left = asked_reads.size(); left > 0; --left) {
-        const AskedRead read = asked_reads.front();
-        asked_reads.pop_front();
-        if (read.asked != answer_in.id || read.asked == ReadId{})
-            asked_reads.push_back(read);
-        else if (answer_in.ok)
-            reads_done.emplace_back(read.id, answer_in.index);
+void Core::State::on_read_index_response(NodeId from, const msg::ReadIndexResponse& response) {
+    if (is_leader() || from != leader()) return;
+    for (size_t left = forwarded_reads.size(); left > 0; --left) {
+        const ForwardedRead read = forwarded_reads.front();
+        forwarded_reads.pop_front();
+        if (read.request_id != response.id || read.request_id == ReadId{})
+            forwarded_reads.push_back(read);
+        else if (response.ok)
+            reads_done.emplace_back(read.id, response.index);
         else
             reads_failed.push_back(read.id);
     }
 }
 
-void Core::State::fail_asked_reads() {
-    for (; !asked_reads.empty(); asked_reads.pop_front()) reads_failed.push_back(asked_reads.front().id);
+void Core::State::fail_forwarded_reads() {
+    for (; !forwarded_reads.empty(); forwarded_reads.pop_front())
+        reads_failed.push_back(forwarded_reads.front().id);
 }
 
 void Core::State::expire_reads() {
-    for (; !asked_reads.empty() && asked_reads.front().ends_at <= now; asked_reads.pop_front())
-        reads_failed.push_back(asked_reads.front().id);
+    for (; !forwarded_reads.empty() && forwarded_reads.front().deadline <= now; forwarded_reads.pop_front())
+        reads_failed.push_back(forwarded_reads.front().id);
     auto* leader = as<Leader>();
     if (leader == nullptr) return;
     size_t done = 0;
-    for (; done < leader->reads.size() && leader->reads[done].ends_at <= now; ++done) {
+    for (; done < leader->reads.size() && leader->reads[done].deadline <= now; ++done) {
         const PendingRead& read = leader->reads[done];
         if (read.from == NodeId{})
             reads_failed.push_back(read.id);
         else
-            send_when_durable(read.from, msg::ReadIndexOk{hard.term, read.id, Index{}, false});
+            send_when_durable(read.from, msg::ReadIndexResponse{hard.term, read.id, Index{}, false});
     }
     leader->reads.erase(leader->reads.begin(), leader->reads.begin() + static_cast<std::ptrdiff_t>(done));
 }

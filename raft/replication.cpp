@@ -9,53 +9,57 @@ namespace raftd::raft {
 
 namespace {
 /// Whether `append` is consistent: entries consecutive, in order of term, none newer than its sender.
-bool consistent(const msg::Append& append, std::span<const EntryMeta> entries) {
+bool is_consistent(const msg::AppendEntries& append, std::span<const EntryMeta> entries) {
     if (append.last < append.prev.index || append.last - append.prev.index != entries.size()) return false;
-    EntryId before = append.prev;
+    EntryId previous = append.prev;
     for (const EntryMeta& entry : entries) {
-        if (entry.id.index != before.index + 1 || entry.id.term < before.term || entry.id.term == Term{})
+        if (entry.id.index != previous.index + 1 || entry.id.term < previous.term || entry.id.term == Term{})
             return false;
-        if (entry.membership != nullptr && !well_formed(*entry.membership)) return false;
-        before = entry.id;
+        if (entry.membership != nullptr && !is_well_formed(*entry.membership)) return false;
+        previous = entry.id;
     }
-    return before.term <= append.term;
+    return previous.term <= append.term;
 }
 }  // namespace
 
 /// Of entries in a gap we know only that their terms are at most that of the entry after the gap. They are
 /// taken as equal; the caller must check what depends on that.
-size_t Core::State::first_difference(std::span<const EntryMeta> entries) const {
+size_t Core::State::find_conflict(std::span<const EntryMeta> entries) const {
     for (size_t at = 0; at < entries.size(); ++at) {
         const EntryId id = entries[at].id;
-        if (in_gap(id.index) ? id.term > log.term_at(health.known_from) : !log.matches(id)) return at;
+        if (is_term_unknown(id.index) ? id.term > log.term_at(health.terms_known_from) : !log.matches(id))
+            return at;
     }
     return entries.size();
 }
 
-Core::State::Fit Core::State::judge(const msg::Append& append, std::span<const EntryMeta> entries) const {
-    using Kind = Fit::Kind;
-    if (!consistent(append, entries)) return {Kind::malformed, {}, 0, {}};
+Core::State::AppendCheck Core::State::check_append(const msg::AppendEntries& append,
+                                                   std::span<const EntryMeta> entries) const {
+    using Kind = AppendCheck::Kind;
+    if (!is_consistent(append, entries)) return {Kind::malformed, {}, 0, {}};
     const EntryId base = log.base();
     // What the base covers is committed, so every leader of this term has it: only the rest needs a look.
     size_t covered = 0;
     if (append.prev.index < base.index) {
-        if (append.last < base.index) return {Kind::good, log.last(), entries.size(), append.last};
+        if (append.last < base.index) return {Kind::accepted, log.last(), entries.size(), append.last};
         covered = base.index - append.prev.index;
         if (entries[covered - 1].id != base) return {Kind::diverged, base.index, 0, {}};
-    } else if (in_gap(append.prev.index)) {
+    } else if (is_term_unknown(append.prev.index)) {
         // Whether they match isn't known before the repair, unless the term is one that can't be there.
-        const bool differs = append.prev.term > log.term_at(health.known_from) && append.prev.index > commit;
+        const bool differs =
+            append.prev.term > log.term_at(health.terms_known_from) && append.prev.index > commit;
         return {differs ? Kind::conflict : Kind::repairing, append.prev.index, 0, {}};
     } else if (!log.matches(append.prev)) {
         return {append.prev.index <= commit ? Kind::diverged : Kind::conflict, append.prev.index, 0, {}};
     }
-    const size_t first_new = covered + first_difference(entries.subspan(covered));
+    const size_t first_new = covered + find_conflict(entries.subspan(covered));
     if (first_new == entries.size()) {  // all of it is here: the entries after it stay
-        const Index verified = in_gap(append.last) ? health.hole_first - 1 : append.last;
-        return {Kind::good, log.last(), first_new, verified};
+        const Index verified = is_term_unknown(append.last) ? health.hole_first - 1 : append.last;
+        return {Kind::accepted, log.last(), first_new, verified};
     }
     const Index keep = entries[first_new].id.index - 1;
-    if (keep >= health.hole_first && keep < health.known_from && append.prev.index < health.hole_first) {
+    if (keep >= health.hole_first && keep < health.terms_known_from &&
+        append.prev.index < health.hole_first) {
         // The logs part somewhere in the gap or at its end; where isn't known. Entries before that place may
         // have been acknowledged: to drop them with the rest, if only until the leader's are on disk, would
         // break P1.
@@ -63,72 +67,78 @@ Core::State::Fit Core::State::judge(const msg::Append& append, std::span<const E
     }
     if (keep < commit) return {Kind::diverged, keep + 1, 0, {}};
     // Entries that replace the hole and all after it end it; entries that come after it wait for the repair.
-    const bool whole = health.hole_first == Index{} || append.last < health.hole_first;
-    if (!whole && keep >= health.hole_first) return {Kind::repairing, {}, 0, append.prev.index};
-    if (!health.may_ack) return {Kind::no_room, {}, 0, {}};
-    return {Kind::good, keep, first_new, append.last};
+    const bool avoids_hole = health.hole_first == Index{} || append.last < health.hole_first;
+    if (!avoids_hole && keep >= health.hole_first) return {Kind::repairing, {}, 0, append.prev.index};
+    if (!health.can_ack) return {Kind::disk_full, {}, 0, {}};
+    return {Kind::accepted, keep, first_new, append.last};
 }
 
-Core::Taken Core::State::on_append(const ev::Message& event, const msg::Append& append) {
-    const Taken nothing{log.last(), log.last()};
-    const auto* known = as<Follower>();
-    if (leads() || (known != nullptr && known->leader != NodeId{} && known->leader != event.from))
-        return nothing;        // two leaders in one term: one of us lies, and a vote will settle it
-    heard_leader(event.from);  // a rejected append counts as well
-    const Fit fit = judge(append, event.entries);
-    switch (fit.kind) {
-        case Fit::Kind::malformed: return nothing;
-        case Fit::Kind::diverged: diverged = fit.keep; return nothing;
-        case Fit::Kind::conflict: {
+Core::AppendResult Core::State::on_append_entries(const ev::Message& event,
+                                                  const msg::AppendEntries& append) {
+    const AppendResult unchanged{log.last(), log.last()};
+    const auto* follower = as<Follower>();
+    if (is_leader() ||
+        (follower != nullptr && follower->leader != NodeId{} && follower->leader != event.from))
+        return unchanged;           // two leaders in one term: one of us lies, and a vote will settle it
+    on_leader_contact(event.from);  // a rejected append counts as well
+    const AppendCheck check = check_append(append, event.entries);
+    switch (check.kind) {
+        case AppendCheck::Kind::malformed: return unchanged;
+        case AppendCheck::Kind::diverged: diverged = check.keep_upto; return unchanged;
+        case AppendCheck::Kind::conflict: {
             const Index below = append.prev.index <= log.last() ? append.prev.index - 1 : log.last();
-            EntryId hint = log.at_most({append.prev.term, below});
+            EntryId hint = log.find_conflict_by_term({append.prev.term, below});
             // Ask from before the gap on: the entries that replace it must come together.
-            if (in_gap(hint.index)) hint = {log.term_at(health.hole_first - 1), health.hole_first - 1};
-            send_when_durable(event.from,
-                              msg::AppendNo{hard.term, hint, log.last(), append.round, msg::Why::conflict});
-            return nothing;
+            if (is_term_unknown(hint.index))
+                hint = {log.term_at(health.hole_first - 1), health.hole_first - 1};
+            send_when_durable(event.from, msg::AppendReject{hard.term, hint, log.last(), append.round,
+                                                            msg::RejectReason::conflict});
+            return unchanged;
         }
-        case Fit::Kind::no_room:
-        case Fit::Kind::repairing: {
-            const auto why = fit.kind == Fit::Kind::no_room ? msg::Why::no_room : msg::Why::repairing;
-            send_when_durable(event.from, msg::AppendNo{hard.term, {}, log.last(), append.round, why});
-            raise_commit(std::min(append.commit, fit.verified));  // the entries before it are here, and equal
-            return nothing;
+        case AppendCheck::Kind::disk_full:
+        case AppendCheck::Kind::repairing: {
+            const auto reason = check.kind == AppendCheck::Kind::disk_full ? msg::RejectReason::disk_full
+                                                                           : msg::RejectReason::repairing;
+            send_when_durable(event.from, msg::AppendReject{hard.term, {}, log.last(), append.round, reason});
+            commit_to(
+                std::min(append.commit, check.verified_upto));  // the entries before it are here, and equal
+            return unchanged;
         }
-        case Fit::Kind::good: break;
+        case AppendCheck::Kind::accepted: break;
     }
-    if (fit.keep < log.last()) cut_log(fit.keep);
-    if (fit.keep < health.hole_first) health.hole_first = health.known_from = Index{};
-    log.append(event.entries.subspan(fit.first_new));
+    if (check.keep_upto < log.last()) truncate_suffix(check.keep_upto);
+    if (check.keep_upto < health.hole_first) health.hole_first = health.terms_known_from = Index{};
+    log.append(event.entries.subspan(check.first_new));
     // Only what this very message verified may become committed: after it there may be a dead leader's tail.
-    raise_commit(std::min(append.commit, fit.verified));
-    if (answer.to != event.from) answer = {event.from, Index{}, 0};
-    answer.verified = std::max(answer.verified, fit.verified);
-    answer.round = std::max(answer.round, append.round);
-    return {fit.keep, log.last()};
+    commit_to(std::min(append.commit, check.verified_upto));
+    if (pending_ack.to != event.from) pending_ack = {event.from, Index{}, 0};
+    pending_ack.verified_upto = std::max(pending_ack.verified_upto, check.verified_upto);
+    pending_ack.round = std::max(pending_ack.round, append.round);
+    return {check.keep_upto, log.last()};
 }
 
 // One answer a turn. What isn't durable yet is promised once, by an answer that waits for its write; until
 // then heartbeats are answered with what is durable, so that a slow disk doesn't look like a dead member.
-void Core::State::answer_append(Output& output) {
-    if (answer.to == NodeId{}) return;
-    Index match = answer.verified;
+void Core::State::flush_append_ack(Output& output) {
+    if (pending_ack.to == NodeId{}) return;
+    Index match = pending_ack.verified_upto;
     if (health.hole_first != Index{}) match = std::min(match, health.hole_first - 1);
-    WriteId after = wait_for_hard();
-    if (match > promised)
-        after = std::max(after, wait_for_entries(match));
+    WriteId after = pending_hard_state_write();
+    if (match > promised_match)
+        after = std::max(after, pending_write_for(match));
     else
         match = std::min(match, durable);
-    promised = std::max(promised, match);
-    output.send.push_back({answer.to, msg::AppendOk{hard.term, match, answer.round, readers_waiting}, after});
-    answer = {};
+    promised_match = std::max(promised_match, match);
+    output.send.push_back(
+        {pending_ack.to, msg::AppendAck{hard.term, match, pending_ack.round, readers_waiting}, after});
+    pending_ack = {};
 }
 
 // --- the leader
 
-Core::Taken Core::State::on(const ev::Propose& event) {
+Core::AppendResult Core::State::on(const ev::Propose& event) {
     const Index end = log.last();
-    if (!leads()) return {end, end};
+    if (!is_leader()) return {end, end};
     CHECK(!event.entries.empty());
     Index at = end;
     for (const EntryMeta& entry : event.entries) {
@@ -136,84 +146,87 @@ Core::Taken Core::State::on(const ev::Propose& event) {
         CHECK_EQ(raw(entry.id.index), raw(at));
         CHECK_EQ(raw(entry.id.term), raw(hard.term));
         if (entry.membership != nullptr)
-            CHECK(well_formed(*entry.membership) && may_follow(membership(), *entry.membership));
+            CHECK(is_well_formed(*entry.membership) && is_valid_transition(membership(), *entry.membership));
     }
     const uint64_t version = log.config_version();
     log.append(event.entries);
-    if (log.config_version() != version) configuration_changed();
+    if (log.config_version() != version) on_config_changed();
     return {end, log.last()};
 }
 
-const Progress& Leader::follower(NodeId id) const {
+const Progress& Leader::progress_of(NodeId id) const {
     const auto found = std::ranges::find(followers, id, &Progress::id);
     CHECK(found != followers.end());
     return *found;
 }
 
-Progress* Core::State::follower(NodeId id) {
+Progress* Core::State::find_progress(NodeId id) {
     auto* leader = as<Leader>();
     if (leader == nullptr) return nullptr;
-    for (Progress& to : leader->followers)
-        if (to.id == id) return &to;
+    for (Progress& progress : leader->followers)
+        if (progress.id == id) return &progress;
     return nullptr;
 }
 
-void Core::State::on_append_ok(NodeId from, const msg::AppendOk& ok) {
-    Progress* to = follower(from);
+void Core::State::on_append_ack(NodeId from, const msg::AppendAck& ack) {
+    Progress* progress = find_progress(from);
     auto* leader = as<Leader>();
-    if (to == nullptr || ok.match > log.last() || ok.round > leader->round) return;
-    to->heard_at = now;
-    to->round = std::max(to->round, ok.round);
-    to->readers_waiting = ok.readers_waiting;
-    const bool moved = to->acknowledged(ok.match, leader->round, now);
-    switch (to->mode) {
+    if (progress == nullptr || ack.match > log.last() || ack.round > leader->round) return;
+    progress->last_contact = now;
+    progress->round = std::max(progress->round, ack.round);
+    progress->readers_waiting = ack.readers_waiting;
+    const bool has_advanced = progress->on_ack(ack.match, leader->round, now);
+    switch (progress->mode) {
         case FollowerMode::probe:
-            if (to->match + 1 >= to->next) {
+            if (progress->match + 1 >= progress->next) {
                 // The entry that it had no room for may be there by now, with none after it: the refusal came
                 // late.
-                if (to->match >= std::min(to->blocked_at, log.last()))
-                    to->to_stream();
-                else if (moved && now >= to->paused_until)
-                    to->probe_out = false;  // else with the next heartbeat: it can't vouch for what it has
+                if (progress->match >= std::min(progress->blocked_at, log.last()))
+                    progress->become_stream();
+                else if (has_advanced && now >= progress->paused_until)
+                    progress->probe_sent =
+                        false;  // else with the next heartbeat: it can't vouch for what it has
             }
             break;
         case FollowerMode::stream: break;
         case FollowerMode::snapshot:
-            if (ok.match >= log.base().index) {
-                to->next = ok.match + 1;
-                to->to_stream();
+            if (ack.match >= log.base().index) {
+                progress->next = ack.match + 1;
+                progress->become_stream();
             }
             break;
     }
-    if (to->readers_waiting && to->commit_sent < commit) to->due = true;
-    if (moved) advance_commit();
+    if (progress->readers_waiting && progress->commit_sent < commit) progress->is_send_due = true;
+    if (has_advanced) advance_commit();
     // Committing may have ended the leadership (a leader that removed itself).
-    if (leads()) finish_reads(std::get<Leader>(role));
+    if (is_leader()) finish_reads(std::get<Leader>(role));
 }
 
-void Core::State::on_append_no(NodeId from, const msg::AppendNo& no) {
-    Progress* to = follower(from);
+void Core::State::on_append_reject(NodeId from, const msg::AppendReject& reject) {
+    Progress* progress = find_progress(from);
     auto* leader = as<Leader>();
-    if (to == nullptr || no.round > leader->round || no.why == msg::Why::stale_term) return;
-    to->heard_at = now;
-    to->round = std::max(to->round, no.round);
-    if (no.why != msg::Why::conflict) {
-        if (to->mode == FollowerMode::snapshot) return;
-        to->to_probe(std::min(to->next, no.last + 1));
-        to->blocked_at = to->next;
-        to->paused_until = now + options.heartbeat;
-        to->probe_out = true;  // the next heartbeat tries again
+    if (progress == nullptr || reject.round > leader->round || reject.reason == msg::RejectReason::stale_term)
+        return;
+    progress->last_contact = now;
+    progress->round = std::max(progress->round, reject.round);
+    if (reject.reason != msg::RejectReason::conflict) {
+        if (progress->mode == FollowerMode::snapshot) return;
+        progress->become_probe(std::min(progress->next, reject.last + 1));
+        progress->blocked_at = progress->next;
+        progress->paused_until = now + options.heartbeat;
+        progress->probe_sent = true;  // the next heartbeat tries again
     } else {
         // It answers a message that was sent after its acknowledgement came, and has less than it
         // acknowledged.
-        if (no.last < to->match && no.round > to->match_round) to->regressed = true;
+        if (reject.last < progress->match && reject.round > progress->match_round) progress->regressed = true;
         const EntryId base = log.base();
         // Its log ends below my base: asking for `base.index` itself leads to a snapshot.
-        const Index next = no.hint.index < base.index ? base.index : log.at_most(no.hint).index + 1;
-        if (to->mode == FollowerMode::snapshot) {
-            if (no.hint.index >= base.index && log.matches(no.hint)) to->to_probe(next);
-        } else if (next < to->next && to->next > to->match + 1) {
-            to->to_probe(next);  // otherwise it is an old answer with nothing new
+        const Index next =
+            reject.hint.index < base.index ? base.index : log.find_conflict_by_term(reject.hint).index + 1;
+        if (progress->mode == FollowerMode::snapshot) {
+            if (reject.hint.index >= base.index && log.matches(reject.hint)) progress->become_probe(next);
+        } else if (next < progress->next && progress->next > progress->match + 1) {
+            progress->become_probe(next);  // otherwise it is an old answer with nothing new
         }
     }
     finish_reads(*leader);
@@ -226,117 +239,127 @@ Index Core::State::own_match() const {
 void Core::State::advance_commit() {
     const auto& leader = std::get<Leader>(role);
     auto match_of = [&](NodeId id) -> uint64_t {
-        return raw(id == self ? own_match() : leader.follower(id).match);
+        return raw(id == self ? own_match() : leader.progress_of(id).match);
     };
-    const Index reached{quorum_reaches(membership(), match_of)};
-    if (reached <= commit) return;
+    const Index quorum_index{quorum_value(membership(), match_of)};
+    if (quorum_index <= commit) return;
     // Copies of an older term's entry prove nothing (figure 8); one of mine commits all before it.
-    if (log.term_at(reached) != hard.term) return;
-    raise_commit(reached);
-    for (Progress& to : std::get<Leader>(role).followers)
-        if (to.readers_waiting && to.commit_sent < commit) to.due = true;
-    leave_if_removed();
+    if (log.term_at(quorum_index) != hard.term) return;
+    commit_to(quorum_index);
+    for (Progress& progress : std::get<Leader>(role).followers)
+        if (progress.readers_waiting && progress.commit_sent < commit) progress.is_send_due = true;
+    step_down_if_removed();
 }
 
-bool Core::State::quorum_active() const {
+bool Core::State::is_quorum_active() const {
     const auto& leader = std::get<Leader>(role);
-    return quorum_reaches(membership(), [&](NodeId id) -> uint64_t {
+    return quorum_value(membership(), [&](NodeId id) -> uint64_t {
                if (id == self) return 1;
-               const Progress& to = leader.follower(id);
-               const bool hung = to.owes && now - to.owes_since > options.disk_stall_max;
-               return now - to.heard_at < half() && !hung ? 1 : 0;
+               const Progress& progress = leader.progress_of(id);
+               const bool is_stalled =
+                   progress.has_unacked && now - progress.unacked_since > options.disk_stall_max;
+               return now - progress.last_contact < election_timeout_min() && !is_stalled ? 1 : 0;
            }) == 1;
 }
 
-void Core::State::heartbeat_due() {
+void Core::State::on_heartbeat_timeout() {
     auto& leader = std::get<Leader>(role);
     leader.heartbeat_at = now + options.heartbeat;
-    if (options.check_quorum && !quorum_active()) return become_follower(hard.term, NodeId{});
-    if (disk_stalled(std::min(options.election_timeout, options.disk_stall_max)) && !leader.handover) {
-        hand_over(best_successor(), false, true);
-        if (!leads()) return;
+    if (options.check_quorum && !is_quorum_active()) return become_follower(hard.term, NodeId{});
+    if (is_disk_stalled(std::min(options.election_timeout, options.disk_stall_max)) && !leader.transfer) {
+        begin_transfer(best_successor(), false, true);
+        if (!is_leader()) return;
     }
     ++leader.round;
-    for (Progress& to : leader.followers) {
-        to.due = true;
-        to.probe_out = false;
+    for (Progress& progress : leader.followers) {
+        progress.is_send_due = true;
+        progress.probe_sent = false;
     }
-    follow_up();
+    maintain_membership();
 }
 
 void Core::State::send_appends(Output& output) {
-    for (Progress& to : std::get<Leader>(role).followers) send_to(to, output);
+    for (Progress& progress : std::get<Leader>(role).followers) maybe_send_append(progress, output);
 }
 
-void Core::State::send_to(Progress& to, Output& output) {
-    if (to.mode != FollowerMode::snapshot && to.next - 1 < log.base().index) to.to_snapshot();
-    if (to.mode == FollowerMode::snapshot) return send_snapshot(to, output);
+void Core::State::maybe_send_append(Progress& progress, Output& output) {
+    if (progress.mode != FollowerMode::snapshot && progress.next - 1 < log.base().index)
+        progress.become_snapshot();
+    if (progress.mode == FollowerMode::snapshot) return send_snapshot(progress, output);
     uint64_t bytes = 0;
-    const Index before = to.next - 1;
-    Index last = before;
-    if (now >= to.paused_until && !to.probe_out) last = next_batch(to, bytes, output);
-    if (last == before && !to.due && (to.mode == FollowerMode::stream || to.probe_out)) return;
+    const Index prev_index = progress.next - 1;
+    Index last = prev_index;
+    if (now >= progress.paused_until && !progress.probe_sent) last = next_batch(progress, bytes, output);
+    if (last == prev_index && !progress.is_send_due &&
+        (progress.mode == FollowerMode::stream || progress.probe_sent))
+        return;
     const auto& leader = std::get<Leader>(role);
     // A leader's term is durable since its election, so there is nothing to wait for.
-    output.send.push_back({to.id,
-                           msg::Append{hard.term, {log.term_at(before), before}, last, commit, leader.round},
-                           WriteId{}});
-    if (last != before) to.sent(last, bytes, now);
+    output.send.push_back(
+        {progress.id,
+         msg::AppendEntries{hard.term, {log.term_at(prev_index), prev_index}, last, commit, leader.round},
+         WriteId{}});
+    if (last != prev_index) progress.on_sent(last, bytes, now);
     // The entries after these may have to be read first: asked for now, they are there when the window opens.
-    if (last != before && to.next <= log.last() && !log.sizes().holds(to.next)) next_batch(to, bytes, output);
-    to.due = false;
-    to.commit_sent = commit;
-    if (to.mode == FollowerMode::probe) to.probe_out = true;
+    if (last != prev_index && progress.next <= log.last() && !log.sizes().contains(progress.next))
+        next_batch(progress, bytes, output);
+    progress.is_send_due = false;
+    progress.commit_sent = commit;
+    if (progress.mode == FollowerMode::probe) progress.probe_sent = true;
 }
 
 /// The last entry to be sent now, or next - 1; asks for entries whose sizes aren't known any more.
-Index Core::State::next_batch(Progress& to, uint64_t& bytes, Output& output) {
-    const Index none = to.next - 1;
-    if (to.ready.first == to.next && to.ready.last <= log.last()) {
-        bytes = to.ready.bytes;
-        return std::exchange(to.ready, {}).last;
+Index Core::State::next_batch(Progress& progress, uint64_t& bytes, Output& output) {
+    const Index prev_index = progress.next - 1;
+    if (progress.fetched.first == progress.next && progress.fetched.last <= log.last()) {
+        bytes = progress.fetched.bytes;
+        return std::exchange(progress.fetched, {}).last;
     }
-    const uint64_t sent = to.window.bytes();
-    if (to.next > log.last() || to.window.full() || sent >= options.in_flight_bytes_max) return none;
-    const bool stream = to.mode == FollowerMode::stream;
+    const uint64_t in_flight = progress.inflights.bytes();
+    if (progress.next > log.last() || progress.inflights.is_full() ||
+        in_flight >= options.in_flight_bytes_max)
+        return prev_index;
+    const bool is_streaming = progress.mode == FollowerMode::stream;
     // A probe is likely to miss, so it carries little.
-    const uint64_t budget = stream ? std::min(options.batch_bytes_max, options.in_flight_bytes_max - sent)
-                                   : options.batch_bytes_max / 4;
-    const bool at_least_one = stream ? to.window.empty() : to.blocked_at != Index{};
-    if (!log.sizes().holds(to.next)) {
-        if (to.fetch == 0 && (stream || at_least_one)) {
-            to.fetch = ++fetch_counter;
-            output.fetch.push_back({to.fetch, to.id, to.next, budget});
+    const uint64_t budget = is_streaming
+                                ? std::min(options.batch_bytes_max, options.in_flight_bytes_max - in_flight)
+                                : options.batch_bytes_max / 4;
+    const bool at_least_one = is_streaming ? progress.inflights.empty() : progress.blocked_at != Index{};
+    if (!log.sizes().contains(progress.next)) {
+        if (progress.fetch_id == 0 && (is_streaming || at_least_one)) {
+            progress.fetch_id = ++fetch_counter;
+            output.fetch.push_back({progress.fetch_id, progress.id, progress.next, budget});
         }
-        return none;
+        return prev_index;
     }
-    Index last = log.sizes().fit(to.next, log.last(), budget);
-    if (last == none && at_least_one) last = to.next;
-    if (last != none) bytes = log.sizes().bytes(to.next, last);
+    Index last = log.sizes().last_within(progress.next, log.last(), budget);
+    if (last == prev_index && at_least_one) last = progress.next;
+    if (last != prev_index) bytes = log.sizes().bytes(progress.next, last);
     return last;
 }
 
 void Core::State::on(const ev::Fetched& event) {
-    Progress* to = follower(event.to);
-    if (to == nullptr || to->fetch == 0 || to->fetch != event.id) return;
-    to->fetch = 0;
-    if (event.got != ev::Got::ok) {
-        if (to->next <= log.base().index) to->to_snapshot();
-        to->paused_until = now + options.heartbeat;
-    } else if (event.first == to->next && event.last >= event.first && event.last <= log.last()) {
-        to->ready = {event.first, event.last, event.bytes};
+    Progress* progress = find_progress(event.to);
+    if (progress == nullptr || progress->fetch_id == 0 || progress->fetch_id != event.id) return;
+    progress->fetch_id = 0;
+    if (event.status != ev::FetchStatus::ok) {
+        if (progress->next <= log.base().index) progress->become_snapshot();
+        progress->paused_until = now + options.heartbeat;
+    } else if (event.first == progress->next && event.last >= event.first && event.last <= log.last()) {
+        progress->fetched = {event.first, event.last, event.bytes};
     }
 }
 
 // The follower has to download. Heartbeats go on meanwhile: their prev says what it must have before entries
 // follow.
-void Core::State::send_snapshot(Progress& to, Output& output) {
-    if (!to.due) return;
-    to.due = false;
+void Core::State::send_snapshot(Progress& progress, Output& output) {
+    if (!progress.is_send_due) return;
+    progress.is_send_due = false;
     const EntryId base = log.base();
-    output.send.push_back({to.id, msg::Snapshot{hard.term, base}, WriteId{}});
+    output.send.push_back({progress.id, msg::InstallSnapshot{hard.term, base}, WriteId{}});
     output.send.push_back(
-        {to.id, msg::Append{hard.term, base, base.index, commit, std::get<Leader>(role).round}, WriteId{}});
+        {progress.id, msg::AppendEntries{hard.term, base, base.index, commit, std::get<Leader>(role).round},
+         WriteId{}});
 }
 
 }  // namespace raftd::raft

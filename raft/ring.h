@@ -33,9 +33,9 @@ public:
 
 private:
     void grow() {
-        std::vector<T> wider(slots_.empty() ? 16 : slots_.size() * 2);
-        for (size_t at = 0; at < size_; ++at) wider[at] = std::move((*this)[at]);
-        slots_ = std::move(wider);
+        std::vector<T> larger(slots_.empty() ? 16 : slots_.size() * 2);
+        for (size_t at = 0; at < size_; ++at) larger[at] = std::move((*this)[at]);
+        slots_ = std::move(larger);
         head_ = 0;
     }
 

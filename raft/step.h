@@ -10,9 +10,9 @@
 #include <variant>
 #include <vector>
 
+#include "base/configuration.h"
 #include "base/entry.h"
 #include "base/instant.h"
-#include "base/membership.h"
 #include "raft/message.h"
 #include "raft/options.h"
 
@@ -23,30 +23,30 @@ namespace raftd::raft {
 struct EntryMeta {
     EntryId id;
     uint32_t bytes = 0;  // encoded: header and body
-    const Membership* membership = nullptr;
+    const Configuration* membership = nullptr;
 };
 /// What this member's own disk allows it to do. hole_first 0: no hole. The terms of entries in [hole_first,
-/// known_from) aren't known; known_from 0: all terms are known.
+/// terms_known_from) aren't known; terms_known_from 0: all terms are known.
 struct Health {
-    bool may_vote = true, may_lead = true, may_ack = true;
+    bool can_vote = true, can_lead = true, can_ack = true;
     Index hole_first{};
-    Index known_from{};
+    Index terms_known_from{};
     bool can_accept_appends = true;  // false if the disk is too full for clients' appends or the log is gone
     bool operator==(const Health&) const = default;
 };
 /// What a member finds on its disk at a start, all of it durable. `base` is the entry before the log's first
 /// (genesis or snapshot); `configs` has the base's configuration, then each in the log, in order.
-struct Restart {
+struct RecoveredState {
     HardState hard;
     EntryId base;
     std::span<const TermRun> runs;
     Index last;
-    std::span<const ConfigAt> configs;
+    std::span<const ConfigEntry> configs;
     Health health;
     uint64_t boot = 0;  // this start's number: makes read ids unique over restarts
     /// The highest id that any member ever had, as far as the snapshot and the replicated state know: ids
     /// never return. The configurations of the log are counted by the core itself.
-    NodeId ids_used_upto{};
+    NodeId max_member_id{};
     /// Up to here the log is known to be committed: what a snapshot covers. Below it `base` says so by
     /// itself.
     Index commit{};
@@ -59,10 +59,11 @@ struct Tick {};
 struct Propose {
     std::span<const EntryMeta> entries;
 };
-/// Begins a membership change. Call may_change() first. The core requests the entries through Output::want.
-/// If the voters change, a write check comes first, and the change is dropped if that check fails.
+/// Begins a membership change. Call check_change() first. The core requests the entries through
+/// Output::proposal. If the voters change, a write check comes first, and the change is dropped if that check
+/// fails.
 struct ProposeMembership {
-    Membership target;
+    Configuration target;
 };
 struct Message {
     NodeId from;
@@ -73,39 +74,39 @@ struct Message {
 struct Durable {
     WriteId id;
 };
-enum class Got : uint8_t { ok, gone, damaged };
-/// Answer to Output::Fetch: entries [first, last] of `bytes` together are at hand to be sent to `to`.
+enum class FetchStatus : uint8_t { ok, compacted, corrupt };
+/// Answer to Output::FetchRequest: entries [first, last] of `bytes` together are at hand to be sent to `to`.
 struct Fetched {
     uint64_t id;
     NodeId to;
     Index first, last;
     uint64_t bytes;
-    Got got;
+    FetchStatus status;
 };
 /// Bulk bytes of an install came in from a member that is in that term. If it leads, it counts as heard.
-struct Heard {
+struct SnapshotProgress {
     NodeId from;
     Term term;
 };
-/// A snapshot was installed: CURRENT is renamed and synced. Ask Core::may_install before.
-struct Installed {
-    EntryId at;
-    Membership members;
-    NodeId ids_used_upto{};  // as in Restart
+/// A snapshot was installed: CURRENT is renamed and synced. Ask Core::can_install before.
+struct SnapshotInstalled {
+    EntryId last_included;
+    Configuration members;
+    NodeId max_member_id{};  // as in Restart
 };
 /// The log's files up to here are about to be removed.
 struct Compacted {
     EntryId upto;
 };
 /// The connection to a peer came up or ended. The leader's closed one is a hint to pre-vote soon.
-struct Link {
+struct LinkChanged {
     NodeId peer;
     bool up;
 };
 /// From the peer's answer trailers: intact, has room, disk makes progress.
-struct Peer {
+struct PeerHealth {
     NodeId id;
-    bool may_lead;
+    bool can_lead;
 };
 using raft::Health;  // mine has changed
 /// Damaged entries [first, last] are there again: their terms, and the configurations among them. Both may
@@ -113,16 +114,16 @@ using raft::Health;  // mine has changed
 struct Repaired {
     Index first, last;
     std::span<const TermRun> runs;
-    std::span<const ConfigAt> configs;
+    std::span<const ConfigEntry> configs;
 };
-struct Transfer {
+struct TransferLeadership {
     NodeId to;
 };
 /// To a leader: `from` holds other bytes at `at` than this member's log, by chain and in a good frame (H15).
 /// Once a majority says so, the leader steps down and Output::diverged names the entry.
-struct Contradicted {
+struct ChainMismatch {
     NodeId from;
-    Index at;
+    Index index;
 };
 /// A linearizable read begins; ends in Output::reads or reads_failed.
 struct Read {
@@ -130,7 +131,7 @@ struct Read {
 };
 /// Whether a reader here waits for the commit index to move (a tail at the end): then the leader is asked to
 /// send it at once instead of with its next message.
-struct Readers {
+struct ReadersWaiting {
     bool waiting;
 };
 }  // namespace ev
@@ -138,18 +139,19 @@ struct Readers {
 struct Event {
     Instant now;
     std::variant<ev::Tick, ev::Propose, ev::ProposeMembership, ev::Message, ev::Durable, ev::Fetched,
-                 ev::Heard, ev::Installed, ev::Compacted, ev::Link, ev::Peer, ev::Health, ev::Transfer,
-                 ev::Read, ev::Readers, ev::Contradicted, ev::Repaired>
-        what;
+                 ev::SnapshotProgress, ev::SnapshotInstalled, ev::Compacted, ev::LinkChanged, ev::PeerHealth,
+                 ev::Health, ev::TransferLeadership, ev::Read, ev::ReadersWaiting, ev::ChainMismatch,
+                 ev::Repaired>
+        payload;
 };
 
 /// A message to be sent once write `after` is durable (0: at once).
 /// An Append's entries are [prev.index + 1, last] of the log as it is when collect returns, or what Fetched
 /// named.
-struct Send {
+struct OutgoingMessage {
     NodeId to;
     msg::Any message;
-    WriteId after;
+    WriteId after_write;
 };
 
 /// All that is owed since the last collect. The caller performs it in the order of daemon/pump.cpp.
@@ -163,62 +165,62 @@ struct Output {
         Index last;
     };
     /// Build this entry and Propose it within the same turn.
-    struct Want {
+    struct ProposalRequest {
         Term term;
         EntryKind kind;  // noop or membership
-        Membership membership;
+        Configuration membership;
     };
     /// Have entries from `first` on, at most bytes_max of them (at least one), ready for a send to `to`.
-    struct Fetch {
+    struct FetchRequest {
         uint64_t id;
         NodeId to;
         Index first;
         uint64_t bytes_max;
     };
-    struct Install {
+    struct InstallRequest {
         NodeId from;
-        EntryId at;
+        EntryId last_included;
     };
     struct RoleChange {
         Term term;
         NodeId leader;  // 0: not known
-        bool leading;
+        bool is_leader;
     };
-    enum class TransferEnd : uint8_t { done, timed_out, unfit, lost_leadership };
+    enum class TransferResult : uint8_t { done, timed_out, ineligible, lost_leadership };
 
     std::optional<EntryId> reset;  // before write: the log was replaced and begins after this
     std::optional<Write> write;
-    std::optional<Want> want;
-    std::vector<Send> send;
-    std::vector<Fetch> fetch;
-    std::optional<Install> install;
+    std::optional<ProposalRequest> proposal;
+    std::vector<OutgoingMessage> send;
+    std::vector<FetchRequest> fetch;
+    std::optional<InstallRequest> install;
     Index commit{};   // always set
     Index durable{};  // always set; of the log as it is now. Apply only up to min(commit, durable)
-    std::optional<Index> lost_after;  // stepped down: own proposals after this have an unknown outcome
+    std::optional<Index> in_doubt_after;  // stepped down: own proposals after this have an unknown outcome
     std::vector<std::pair<ReadId, Index>> reads;  // answer once this much is committed and delivered here
     std::vector<ReadId> reads_failed;             // nothing was read: try again
-    std::optional<ConfigAt> membership;           // new in force: appended, rolled back, installed
+    std::optional<ConfigEntry> membership;        // new in force: appended, rolled back, installed
     std::optional<RoleChange> role;
-    std::optional<TransferEnd> transfer;
+    std::optional<TransferResult> transfer;
     std::optional<Index> diverged;  // the leader contradicts this entry, which is committed here (H6), or, to
                                     // a leader, a majority does (H15); nothing was changed: stop (exit 22)
 
     void clear() {
-        reset.reset(), write.reset(), want.reset(), install.reset(), lost_after.reset();
+        reset.reset(), write.reset(), proposal.reset(), install.reset(), in_doubt_after.reset();
         membership.reset(), role.reset(), transfer.reset(), diverged.reset();
         send.clear(), fetch.clear(), reads.clear(), reads_failed.clear();
     }
 };
 
 /// Why a change of membership can't begin now.
-enum class Refusal : uint8_t {
-    not_leading,
-    no_own_commit,       // nothing of the present term is committed yet
+enum class ChangeRefusal : uint8_t {
+    not_leader,
+    no_commit_in_term,   // nothing of the present term is committed yet
     in_progress,         // another change, or a transfer of leadership
     would_lose_quorum,   // too few voters answer, of the present configuration or of the new one
     not_caught_up,       // a new voter lags, or doesn't answer
-    id_used,             // a new member's id isn't above all that were ever used
-    too_many,            // grows beyond voters_max or members_max
+    id_reused,           // a new member's id isn't above all that were ever used
+    too_many_members,    // grows beyond voters_max or members_max
     malformed,           // not in order of id, no voter, a voter to be promoted, already joint
     would_stop_appends,  // appends work now, but would depend on a voter that cannot accept them
 };

@@ -3,35 +3,35 @@
 namespace raftd::raft {
 
 namespace {
-std::string number(uint64_t value) { return std::to_string(value); }
+std::string number_text(uint64_t value) { return std::to_string(value); }
 template <Tagged E>
-std::string number(E value) {
+std::string number_text(E value) {
     return std::to_string(raw(value));
 }
-std::string term(Term value) { return " t" + number(value); }
-const char* name_of(msg::Why why) {
-    switch (why) {
-        case msg::Why::conflict: return "conflict";
-        case msg::Why::no_room: return "no-room";
-        case msg::Why::repairing: return "repairing";
-        case msg::Why::stale_term: return "stale-term";
+std::string term_text(Term value) { return " t" + number_text(value); }
+const char* name_of(msg::RejectReason reason) {
+    switch (reason) {
+        case msg::RejectReason::conflict: return "conflict";
+        case msg::RejectReason::disk_full: return "no-room";
+        case msg::RejectReason::repairing: return "repairing";
+        case msg::RejectReason::stale_term: return "stale-term";
     }
     return "?";
 }
-const char* name_of(Output::TransferEnd end) {
-    switch (end) {
-        case Output::TransferEnd::done: return "done";
-        case Output::TransferEnd::timed_out: return "timed-out";
-        case Output::TransferEnd::unfit: return "unfit";
-        case Output::TransferEnd::lost_leadership: return "lost-leadership";
+const char* name_of(Output::TransferResult result) {
+    switch (result) {
+        case Output::TransferResult::done: return "done";
+        case Output::TransferResult::timed_out: return "timed-out";
+        case Output::TransferResult::ineligible: return "unfit";
+        case Output::TransferResult::lost_leadership: return "lost-leadership";
     }
     return "?";
 }
-const char* name_of(ev::Got got) {
-    switch (got) {
-        case ev::Got::ok: return "ok";
-        case ev::Got::gone: return "gone";
-        case ev::Got::damaged: return "damaged";
+const char* name_of(ev::FetchStatus status) {
+    switch (status) {
+        case ev::FetchStatus::ok: return "ok";
+        case ev::FetchStatus::compacted: return "gone";
+        case ev::FetchStatus::corrupt: return "damaged";
     }
     return "?";
 }
@@ -39,7 +39,7 @@ std::string members_text(const std::vector<Member>& members) {
     std::string out = "{";
     for (const Member& member : members) {
         if (out.size() > 1) out += ' ';
-        out += number(member.id);
+        out += number_text(member.id);
         if (member.learner) out += '?';
         if (member.promote) out += '!';
         if (member.priority != 0) out += '*' + std::to_string(member.priority);
@@ -47,91 +47,94 @@ std::string members_text(const std::vector<Member>& members) {
     return out + "}";
 }
 
-struct MessageText {
-    std::string operator()(const msg::Append& m) const {
-        return "append" + term(m.term) + " prev=" + text(m.prev) + " last=" + number(m.last) +
-               " commit=" + number(m.commit) + " round=" + number(m.round);
+struct MessageFormatter {
+    std::string operator()(const msg::AppendEntries& m) const {
+        return "append" + term_text(m.term) + " prev=" + to_text(m.prev) + " last=" + number_text(m.last) +
+               " commit=" + number_text(m.commit) + " round=" + number_text(m.round);
     }
-    std::string operator()(const msg::AppendOk& m) const {
-        return "append-ok" + term(m.term) + " match=" + number(m.match) + " round=" + number(m.round) +
-               (m.readers_waiting ? " readers" : "");
+    std::string operator()(const msg::AppendAck& m) const {
+        return "append-ok" + term_text(m.term) + " match=" + number_text(m.match) +
+               " round=" + number_text(m.round) + (m.readers_waiting ? " readers" : "");
     }
-    std::string operator()(const msg::AppendNo& m) const {
-        return "append-no" + term(m.term) + " " + name_of(m.why) + " hint=" + text(m.hint) +
-               " last=" + number(m.last) + " round=" + number(m.round);
+    std::string operator()(const msg::AppendReject& m) const {
+        return "append-no" + term_text(m.term) + " " + name_of(m.reason) + " hint=" + to_text(m.hint) +
+               " last=" + number_text(m.last) + " round=" + number_text(m.round);
     }
-    std::string operator()(const msg::Vote& m) const {
-        return (m.pre ? "pre-vote" : "vote") + term(m.term) + " last=" + text(m.last) +
+    std::string operator()(const msg::RequestVote& m) const {
+        return (m.pre_vote ? "pre-vote" : "vote") + term_text(m.term) + " last=" + to_text(m.last) +
                (m.transfer ? " transfer" : "");
     }
-    std::string operator()(const msg::VoteOk& m) const {
-        return (m.pre ? "pre-vote-ok" : "vote-ok") + term(m.term) + (m.granted ? " granted" : " refused") +
-               (m.removed_at == Index{} ? "" : " removed-at=" + number(m.removed_at));
+    std::string operator()(const msg::VoteResponse& m) const {
+        return (m.pre_vote ? "pre-vote-ok" : "vote-ok") + term_text(m.term) +
+               (m.granted ? " granted" : " refused") +
+               (m.removed_at == Index{} ? "" : " removed-at=" + number_text(m.removed_at));
     }
-    std::string operator()(const msg::Snapshot& m) const {
-        return "snapshot" + term(m.term) + " at=" + text(m.at);
+    std::string operator()(const msg::InstallSnapshot& m) const {
+        return "snapshot" + term_text(m.term) + " at=" + to_text(m.last_included);
     }
-    std::string operator()(const msg::TimeoutNow& m) const { return "timeout-now" + term(m.term); }
+    std::string operator()(const msg::TimeoutNow& m) const { return "timeout-now" + term_text(m.term); }
     std::string operator()(const msg::ReadIndex& m) const {
-        return "read-index" + term(m.term) + " id=" + number(m.id);
+        return "read-index" + term_text(m.term) + " id=" + number_text(m.id);
     }
-    std::string operator()(const msg::ReadIndexOk& m) const {
-        return "read-index-ok" + term(m.term) + " id=" + number(m.id) +
-               (m.ok ? " index=" + number(m.index) : " refused");
+    std::string operator()(const msg::ReadIndexResponse& m) const {
+        return "read-index-ok" + term_text(m.term) + " id=" + number_text(m.id) +
+               (m.ok ? " index=" + number_text(m.index) : " refused");
     }
 };
 
-struct EventText {
+struct EventFormatter {
     std::string operator()(const ev::Tick&) const { return "tick"; }
-    std::string operator()(const ev::Propose& e) const { return "propose " + text(e.entries); }
+    std::string operator()(const ev::Propose& e) const { return "propose " + to_text(e.entries); }
     std::string operator()(const ev::ProposeMembership& e) const {
-        return "propose-membership " + text(e.target);
+        return "propose-membership " + to_text(e.target);
     }
     std::string operator()(const ev::Message& e) const {
-        return "from " + text(e.from) + " " + text(e.message) +
-               (e.entries.empty() ? "" : " " + text(e.entries));
+        return "from " + to_text(e.from) + " " + to_text(e.message) +
+               (e.entries.empty() ? "" : " " + to_text(e.entries));
     }
-    std::string operator()(const ev::Durable& e) const { return "durable #" + number(e.id); }
+    std::string operator()(const ev::Durable& e) const { return "durable #" + number_text(e.id); }
     std::string operator()(const ev::Fetched& e) const {
-        return "fetched " + number(e.id) + " for " + text(e.to) + " " + number(e.first) + ".." +
-               number(e.last) + " bytes=" + number(e.bytes) + " " + name_of(e.got);
+        return "fetched " + number_text(e.id) + " for " + to_text(e.to) + " " + number_text(e.first) + ".." +
+               number_text(e.last) + " bytes=" + number_text(e.bytes) + " " + name_of(e.status);
     }
-    std::string operator()(const ev::Heard& e) const { return "heard " + text(e.from) + term(e.term); }
-    std::string operator()(const ev::Installed& e) const {
-        return "installed " + text(e.at) + " " + text(e.members);
+    std::string operator()(const ev::SnapshotProgress& e) const {
+        return "heard " + to_text(e.from) + term_text(e.term);
     }
-    std::string operator()(const ev::Compacted& e) const { return "compacted " + text(e.upto); }
-    std::string operator()(const ev::Link& e) const {
-        return "link " + text(e.peer) + (e.up ? " up" : " down");
+    std::string operator()(const ev::SnapshotInstalled& e) const {
+        return "installed " + to_text(e.last_included) + " " + to_text(e.members);
     }
-    std::string operator()(const ev::Peer& e) const {
-        return "peer " + text(e.id) + (e.may_lead ? " fit" : " unfit");
+    std::string operator()(const ev::Compacted& e) const { return "compacted " + to_text(e.upto); }
+    std::string operator()(const ev::LinkChanged& e) const {
+        return "link " + to_text(e.peer) + (e.up ? " up" : " down");
+    }
+    std::string operator()(const ev::PeerHealth& e) const {
+        return "peer " + to_text(e.id) + (e.can_lead ? " fit" : " unfit");
     }
     std::string operator()(const Health& e) const {
-        return std::string("health") + (e.may_vote ? "" : " no-vote") + (e.may_lead ? "" : " no-lead") +
-               (e.may_ack ? "" : " no-ack") + (e.can_accept_appends ? "" : " no-appends") +
-               (e.hole_first == Index{} ? "" : " hole=" + number(e.hole_first)) +
-               (e.known_from == Index{} ? "" : " known-from=" + number(e.known_from));
+        return std::string("health") + (e.can_vote ? "" : " no-vote") + (e.can_lead ? "" : " no-lead") +
+               (e.can_ack ? "" : " no-ack") + (e.can_accept_appends ? "" : " no-appends") +
+               (e.hole_first == Index{} ? "" : " hole=" + number_text(e.hole_first)) +
+               (e.terms_known_from == Index{} ? "" : " known-from=" + number_text(e.terms_known_from));
     }
-    std::string operator()(const ev::Transfer& e) const { return "transfer " + text(e.to); }
-    std::string operator()(const ev::Read& e) const { return "read " + number(e.id); }
-    std::string operator()(const ev::Contradicted& e) const {
-        return "contradicted by " + text(e.from) + " at " + number(e.at);
+    std::string operator()(const ev::TransferLeadership& e) const { return "transfer " + to_text(e.to); }
+    std::string operator()(const ev::Read& e) const { return "read " + number_text(e.id); }
+    std::string operator()(const ev::ChainMismatch& e) const {
+        return "contradicted by " + to_text(e.from) + " at " + number_text(e.index);
     }
     std::string operator()(const ev::Repaired& e) const {
-        return "repaired " + number(e.first) + ".." + number(e.last);
+        return "repaired " + number_text(e.first) + ".." + number_text(e.last);
     }
-    std::string operator()(const ev::Readers& e) const {
+    std::string operator()(const ev::ReadersWaiting& e) const {
         return std::string("readers ") + (e.waiting ? "waiting" : "none");
     }
 };
 
-void part(std::vector<std::string>& out, std::string line) { out.push_back(std::move(line)); }
+void add_line(std::vector<std::string>& out, std::string line) { out.push_back(std::move(line)); }
 }  // namespace
 
-std::string text(NodeId id) { return "n" + number(id); }
-std::string text(EntryId id) { return number(id.index) + "@" + number(id.term); }
-std::string text(Role role) {
+std::string to_text(NodeId id) { return "n" + number_text(id); }
+std::string to_text(EntryId id) { return number_text(id.index) + "@" + number_text(id.term); }
+std::string to_text(Role role) {
     switch (role) {
         case Role::follower: return "follower";
         case Role::pre_candidate: return "pre-candidate";
@@ -140,7 +143,7 @@ std::string text(Role role) {
     }
     return "?";
 }
-std::string text(FollowerMode mode) {
+std::string to_text(FollowerMode mode) {
     switch (mode) {
         case FollowerMode::probe: return "probe";
         case FollowerMode::stream: return "stream";
@@ -148,24 +151,25 @@ std::string text(FollowerMode mode) {
     }
     return "?";
 }
-std::string text(Refusal refusal) {
+std::string to_text(ChangeRefusal refusal) {
     switch (refusal) {
-        case Refusal::not_leading: return "not-leading";
-        case Refusal::no_own_commit: return "no-own-commit";
-        case Refusal::in_progress: return "in-progress";
-        case Refusal::would_lose_quorum: return "would-lose-quorum";
-        case Refusal::not_caught_up: return "not-caught-up";
-        case Refusal::id_used: return "id-used";
-        case Refusal::too_many: return "too-many";
-        case Refusal::malformed: return "malformed";
-        case Refusal::would_stop_appends: return "would-stop-appends";
+        case ChangeRefusal::not_leader: return "not-leading";
+        case ChangeRefusal::no_commit_in_term: return "no-own-commit";
+        case ChangeRefusal::in_progress: return "in-progress";
+        case ChangeRefusal::would_lose_quorum: return "would-lose-quorum";
+        case ChangeRefusal::not_caught_up: return "not-caught-up";
+        case ChangeRefusal::id_reused: return "id-used";
+        case ChangeRefusal::too_many_members: return "too-many";
+        case ChangeRefusal::malformed: return "malformed";
+        case ChangeRefusal::would_stop_appends: return "would-stop-appends";
     }
     return "?";
 }
-std::string text(const Membership& membership) {
-    return members_text(membership.now) + (membership.joint() ? "->" + members_text(membership.next) : "");
+std::string to_text(const Configuration& membership) {
+    return members_text(membership.current) +
+           (membership.is_joint() ? "->" + members_text(membership.incoming) : "");
 }
-std::string text(std::span<const EntryMeta> entries) {
+std::string to_text(std::span<const EntryMeta> entries) {
     std::string out = "[";
     for (size_t first = 0; first < entries.size();) {
         size_t last = first;
@@ -173,61 +177,66 @@ std::string text(std::span<const EntryMeta> entries) {
                entries[last + 1].id.index == entries[last].id.index + 1)
             ++last;
         if (out.size() > 1) out += ' ';
-        if (last > first) out += number(entries[first].id.index) + "..";
-        out += text(entries[last].id);
+        if (last > first) out += number_text(entries[first].id.index) + "..";
+        out += to_text(entries[last].id);
         first = last + 1;
     }
     return out + "]";
 }
-std::string text(const msg::Any& message) { return std::visit(MessageText{}, message); }
-std::string text(const Event& event) { return std::visit(EventText{}, event.what); }
+std::string to_text(const msg::Any& message) { return std::visit(MessageFormatter{}, message); }
+std::string to_text(const Event& event) { return std::visit(EventFormatter{}, event.payload); }
 
-std::vector<std::string> text(const Output& output) {
+std::vector<std::string> to_text(const Output& output) {
     std::vector<std::string> out;
     if (output.role)
-        part(out, std::string("role ") + (output.role->leading ? "leader" : "follower") +
-                      term(output.role->term) +
-                      " leader=" + (output.role->leader == NodeId{} ? "?" : text(output.role->leader)));
-    if (output.reset) part(out, "reset " + text(*output.reset));
+        add_line(out, std::string("role ") + (output.role->is_leader ? "leader" : "follower") +
+                          term_text(output.role->term) + " leader=" +
+                          (output.role->leader == NodeId{} ? "?" : to_text(output.role->leader)));
+    if (output.reset) add_line(out, "reset " + to_text(*output.reset));
     if (output.write)
-        part(out, "write #" + number(output.write->id) + term(output.write->hard.term) +
-                      " vote=" + (output.write->hard.vote == NodeId{} ? "-" : text(output.write->hard.vote)) +
-                      " keep=" + number(output.write->keep_upto) + " last=" + number(output.write->last));
-    if (output.want)
-        part(out, std::string("want ") + (output.want->kind == EntryKind::noop
-                                              ? "noop"
-                                              : "membership " + text(output.want->membership)));
-    for (const Send& send : output.send)
-        part(out, "send " + text(send.to) + " " + text(send.message) +
-                      (send.after == WriteId{} ? "" : " after #" + number(send.after)));
-    for (const Output::Fetch& fetch : output.fetch)
-        part(out, "fetch " + number(fetch.id) + " for " + text(fetch.to) + " first=" + number(fetch.first) +
-                      " bytes<=" + number(fetch.bytes_max));
+        add_line(
+            out,
+            "write #" + number_text(output.write->id) + term_text(output.write->hard.term) +
+                " vote=" + (output.write->hard.vote == NodeId{} ? "-" : to_text(output.write->hard.vote)) +
+                " keep=" + number_text(output.write->keep_upto) + " last=" + number_text(output.write->last));
+    if (output.proposal)
+        add_line(out, std::string("want ") + (output.proposal->kind == EntryKind::noop
+                                                  ? "noop"
+                                                  : "membership " + to_text(output.proposal->membership)));
+    for (const OutgoingMessage& send : output.send)
+        add_line(out, "send " + to_text(send.to) + " " + to_text(send.message) +
+                          (send.after_write == WriteId{} ? "" : " after #" + number_text(send.after_write)));
+    for (const Output::FetchRequest& fetch : output.fetch)
+        add_line(out, "fetch " + number_text(fetch.id) + " for " + to_text(fetch.to) +
+                          " first=" + number_text(fetch.first) + " bytes<=" + number_text(fetch.bytes_max));
     if (output.install)
-        part(out, "install " + text(output.install->at) + " from " + text(output.install->from));
+        add_line(out, "install " + to_text(output.install->last_included) + " from " +
+                          to_text(output.install->from));
     if (output.membership)
-        part(out,
-             "membership " + text(output.membership->members) + " of " + number(output.membership->index));
-    if (output.lost_after) part(out, "lost-after " + number(*output.lost_after));
-    for (const auto& [id, index] : output.reads) part(out, "read " + number(id) + " at " + number(index));
-    for (ReadId id : output.reads_failed) part(out, "read " + number(id) + " failed");
-    if (output.transfer) part(out, std::string("transfer ") + name_of(*output.transfer));
-    if (output.diverged) part(out, "diverged " + number(*output.diverged));
-    part(out, "commit=" + number(output.commit) + " durable=" + number(output.durable));
+        add_line(out, "membership " + to_text(output.membership->members) + " of " +
+                          number_text(output.membership->index));
+    if (output.in_doubt_after) add_line(out, "lost-after " + number_text(*output.in_doubt_after));
+    for (const auto& [id, index] : output.reads)
+        add_line(out, "read " + number_text(id) + " at " + number_text(index));
+    for (ReadId id : output.reads_failed) add_line(out, "read " + number_text(id) + " failed");
+    if (output.transfer) add_line(out, std::string("transfer ") + name_of(*output.transfer));
+    if (output.diverged) add_line(out, "diverged " + number_text(*output.diverged));
+    add_line(out, "commit=" + number_text(output.commit) + " durable=" + number_text(output.durable));
     return out;
 }
 
-std::string text(const View& view) {
-    std::string out =
-        text(view.role) + term(view.term) + " vote=" + (view.vote == NodeId{} ? "-" : text(view.vote)) +
-        " leader=" + (view.leader == NodeId{} ? "?" : text(view.leader)) + " commit=" + number(view.commit) +
-        " durable=" + number(view.durable) + " last=" + number(view.last) + " base=" + text(view.base);
-    if (view.membership.index != Index{} || view.membership.members.joint())
-        out += " members=" + text(view.membership.members);
-    for (const View::Follower& follower : view.followers) {
-        out += " | " + text(follower.id) + " " + text(follower.mode) + " " + number(follower.match) + "->" +
-               number(follower.next);
-        if (follower.in_flight_bytes > 0) out += " in-flight=" + number(follower.in_flight_bytes);
+std::string to_text(const Status& status) {
+    std::string out = to_text(status.role) + term_text(status.term) +
+                      " vote=" + (status.vote == NodeId{} ? "-" : to_text(status.vote)) +
+                      " leader=" + (status.leader == NodeId{} ? "?" : to_text(status.leader)) +
+                      " commit=" + number_text(status.commit) + " durable=" + number_text(status.durable) +
+                      " last=" + number_text(status.last) + " base=" + to_text(status.base);
+    if (status.membership.index != Index{} || status.membership.members.is_joint())
+        out += " members=" + to_text(status.membership.members);
+    for (const Status::Follower& follower : status.followers) {
+        out += " | " + to_text(follower.id) + " " + to_text(follower.mode) + " " +
+               number_text(follower.match) + "->" + number_text(follower.next);
+        if (follower.in_flight_bytes > 0) out += " in-flight=" + number_text(follower.in_flight_bytes);
         if (follower.regressed) out += " regressed";
     }
     return out;

@@ -10,19 +10,19 @@
 
 namespace raftd::raft {
 
-std::string text(NodeId id);
-std::string text(EntryId id);
-std::string text(Role role);
-std::string text(FollowerMode mode);
-std::string text(Refusal refusal);
+std::string to_text(NodeId id);
+std::string to_text(EntryId id);
+std::string to_text(Role role);
+std::string to_text(FollowerMode mode);
+std::string to_text(ChangeRefusal refusal);
 /// `{1 2 3}`, `{1 2 3}->{3 4 5}` while joint; a learner is `4?`.
-std::string text(const Membership& membership);
+std::string to_text(const Configuration& membership);
 /// Runs of one term: `[2..4@1 5@3]`.
-std::string text(std::span<const EntryMeta> entries);
-std::string text(const msg::Any& message);
-std::string text(const Event& event);
+std::string to_text(std::span<const EntryMeta> entries);
+std::string to_text(const msg::Any& message);
+std::string to_text(const Event& event);
 /// One line a part, in the order the caller performs them; commit and durable last.
-std::vector<std::string> text(const Output& output);
-std::string text(const View& view);
+std::vector<std::string> to_text(const Output& output);
+std::string to_text(const Status& status);
 
 }  // namespace raftd::raft

@@ -10,7 +10,7 @@
 #include "daemon/log/black_box.h"
 #include "sim/history/explain.h"
 #include "sim/shrink.h"
-#include "view/picture/page.h"
+#include "view/timeline/page.h"
 
 namespace raftd::sim {
 extern const char *const kRevision, *const kVersion;  // sim/revision.cpp
@@ -63,74 +63,75 @@ constexpr const char* kHelp =
     "Exit codes: 0 pass, 1 too slow or too few changes, 2 correctness, 3 liveness, 4 a seed that didn't\n"
     "repeat itself, 5 something that must be reached wasn't, 134 a failed check, 64 wrong usage.\n";
 
-constexpr int kUsage = 64;
-constexpr int kNotReached = 5;
-constexpr int kNotWritten = 1;
+constexpr int kExitUsage = 64;
+constexpr int kExitNotReached = 5;
+constexpr int kExitWriteFailed = 1;
 
-struct Command {
-    TrialOptions trial;
+struct CommandLine {
+    SimulationOptions simulation;
     uint64_t seeds = 1;
     bool twice = false, help = false, version = false;
     uint64_t changes_min = 0;
     std::string replay, ledger, html, scenario;
     bool explain = false, shrink = false;
-    bool drawn = false;             // an option says what to draw
+    bool has_run_options = false;   // an option says what to draw
     std::optional<uint64_t> index;  // to be explained
 };
 
-std::optional<uint64_t> number(std::string_view text) {
+std::optional<uint64_t> parse_number(std::string_view text) {
     int base = 10;
     if (text.starts_with("0x")) base = 16, text.remove_prefix(2);
     uint64_t value = 0;
-    auto [end, fault] = std::from_chars(text.data(), text.data() + text.size(), value, base);
-    if (fault != std::errc() || end != text.data() + text.size() || text.empty()) return std::nullopt;
+    auto [end, status] = std::from_chars(text.data(), text.data() + text.size(), value, base);
+    if (status != std::errc() || end != text.data() + text.size() || text.empty()) return std::nullopt;
     return value;
 }
 
 /// The value of one option; false when it can't be.
-bool set_option(Command& command, std::string_view name, std::string_view value) {
+bool set_option(CommandLine& command, std::string_view name, std::string_view value) {
     if (name == "--ledger") return command.ledger = value, !value.empty();
     if (name == "--html") return command.html = value, !value.empty();
     if (name == "--replay") return command.replay = value, !value.empty();
     if (name == "--scenario") return command.scenario = value, !value.empty();
-    command.drawn |= name == "--seed" || name == "--profile" || name == "--nodes" || name == "--time";
+    command.has_run_options |=
+        name == "--seed" || name == "--profile" || name == "--nodes" || name == "--time";
     if (name == "--profile") {
         auto profile = parse_profile(value);
-        if (profile) command.trial.profile = *profile;
+        if (profile) command.simulation.profile = *profile;
         return profile.has_value();
     }
-    auto parsed = number(value);
+    auto parsed = parse_number(value);
     if (!parsed) return false;
-    if (name == "--seed") return command.trial.seed = *parsed, true;
+    if (name == "--seed") return command.simulation.seed = *parsed, true;
     if (name == "--seeds") return command.seeds = *parsed, *parsed > 0;
     if (name == "--nodes")
-        return command.trial.members = static_cast<uint32_t>(*parsed), *parsed >= 1 && *parsed <= 9;
+        return command.simulation.members = static_cast<uint32_t>(*parsed), *parsed >= 1 && *parsed <= 9;
     if (name == "--time")
-        return command.trial.length = seconds(static_cast<int64_t>(*parsed)),
+        return command.simulation.length = seconds(static_cast<int64_t>(*parsed)),
                *parsed >= 1 && *parsed <= 1'000'000;
     if (name == "--changes-min") return command.changes_min = *parsed, true;
     if (name == "--index") return command.index = *parsed, *parsed > 0;
     return false;
 }
 
-bool wrong_usage(const std::string& what) {
-    std::fprintf(stderr, "raftsim: %s; see raftsim --help\n", what.c_str());
+bool usage_error(const std::string& message) {
+    std::fprintf(stderr, "raftsim: %s; see raftsim --help\n", message.c_str());
     return false;
 }
 
-bool read_scenario(Command& command) {
-    if (command.drawn) return wrong_usage("a scenario has its own seed, profile, nodes and time");
+bool read_scenario(CommandLine& command) {
+    if (command.has_run_options) return usage_error("a scenario has its own seed, profile, nodes and time");
     std::ifstream file(command.scenario);
     std::string text;
-    if (!std::getline(file, text, '\0')) return wrong_usage(command.scenario + " is empty or can't be read");
-    Result<TrialOptions> read = parse_scenario(text);
-    if (!read) return wrong_usage(command.scenario + ": " + read.error().what);
-    read->trace = command.trial.trace;
-    command.trial = std::move(*read);
+    if (!std::getline(file, text, '\0')) return usage_error(command.scenario + " is empty or can't be read");
+    Result<SimulationOptions> read = parse_scenario(text);
+    if (!read) return usage_error(command.scenario + ": " + read.error().message);
+    read->trace = command.simulation.trace;
+    command.simulation = std::move(*read);
     return true;
 }
 
-bool parse(int argc, char** argv, Command& command) {
+bool parse_command_line(int argc, char** argv, CommandLine& command) {
     for (int i = 1; i < argc; ++i) {
         std::string_view name = argv[i];
         if (name == "--help" || name == "-h")
@@ -138,7 +139,7 @@ bool parse(int argc, char** argv, Command& command) {
         else if (name == "--version" || name == "-V")
             command.version = true;
         else if (name == "--trace")
-            command.trial.trace = true;
+            command.simulation.trace = true;
         else if (name == "--twice")
             command.twice = true;
         else if (name == "--shrink")
@@ -146,21 +147,21 @@ bool parse(int argc, char** argv, Command& command) {
         else if (name == "--explain")
             command.explain = true;
         else if (i + 1 >= argc || !set_option(command, name, argv[++i]))
-            return wrong_usage(std::string("don't understand ") + argv[i]);
+            return usage_error(std::string("don't understand ") + argv[i]);
     }
-    if (command.index && !command.explain) return wrong_usage("--index belongs to --explain");
+    if (command.index && !command.explain) return usage_error("--index belongs to --explain");
     if (!command.scenario.empty() && !read_scenario(command)) return false;
-    command.trial.history = command.explain || !command.html.empty();
-    if (command.shrink && (command.trial.history || command.trial.trace))
-        return wrong_usage("--shrink prints a scenario; look at that with --scenario FILE");
+    command.simulation.history = command.explain || !command.html.empty();
+    if (command.shrink && (command.simulation.history || command.simulation.trace))
+        return usage_error("--shrink prints a scenario; look at that with --scenario FILE");
     if (command.shrink && (command.twice || command.changes_min != 0 || !command.ledger.empty()))
-        return wrong_usage("--shrink doesn't go with --twice, --changes-min or --ledger");
+        return usage_error("--shrink doesn't go with --twice, --changes-min or --ledger");
     return true;
 }
 
 /// The run with this seed. Those of a scenario differ in their timing alone.
-TrialOptions options_of(const Command& command, uint64_t seed) {
-    TrialOptions options = command.trial;
+SimulationOptions options_of(const CommandLine& command, uint64_t seed) {
+    SimulationOptions options = command.simulation;
     if (options.schedule)
         options.schedule->timing += seed - options.seed;
     else
@@ -168,23 +169,24 @@ TrialOptions options_of(const Command& command, uint64_t seed) {
     return options;
 }
 
-std::string run_command_of(const Command& command, uint64_t seed) {
+std::string repro_command(const CommandLine& command, uint64_t seed) {
     if (!command.scenario.empty()) return "raftsim --scenario " + command.scenario;
     std::string text = "raftsim --seed " + std::to_string(seed) + " --profile " +
-                       std::string(text_of(command.trial.profile));
-    if (command.trial.members != 0) text += " --nodes " + std::to_string(command.trial.members);
-    if (command.trial.length) text += " --time " + std::to_string(command.trial.length->ns / 1'000'000'000);
+                       std::string(text_of(command.simulation.profile));
+    if (command.simulation.members != 0) text += " --nodes " + std::to_string(command.simulation.members);
+    if (command.simulation.length)
+        text += " --time " + std::to_string(command.simulation.length->ns / 1'000'000'000);
     return text;
 }
 
 /// What was asked for besides the result. False when the page can't be written.
-bool show(const Command& command, uint64_t seed, const TrialResult& result) {
+bool write_reports(const CommandLine& command, uint64_t seed, const SimulationResult& result) {
     if (command.explain) std::fputs(explain(*result.history, command.index).c_str(), stdout);
     if (command.html.empty()) return true;
-    const std::string page =
-        page_of(*result.history, {.title = "A cluster under faults: nothing that was acknowledged is lost",
-                                  .about = result.knobs,
-                                  .command = run_command_of(command, seed)});
+    const std::string page = render_timeline_page(
+        *result.history, {.title = "A cluster under faults: nothing that was acknowledged is lost",
+                          .description = result.knobs,
+                          .command = repro_command(command, seed)});
     std::ofstream file(command.html, std::ios::binary);
     file << page;
     file.close();
@@ -194,22 +196,23 @@ bool show(const Command& command, uint64_t seed, const TrialResult& result) {
 }
 
 /// What many runs add up to.
-struct Sum {
+struct BatchStats {
     uint64_t seeds = 0, events = 0, elections = 0, acked = 0, restarts = 0;
     int64_t virtual_ns = 0;
-    Reached reached;
-    NetTotals net;
+    Coverage coverage;
+    NetStats net;
     std::map<std::string, uint64_t> faults;
-    ChangeTotals changes;
+    ChangeStats changes;
 
-    void add(const TrialResult& result) {
+    void add(const SimulationResult& result) {
         ++seeds;
         events += result.events, elections += result.elections, acked += result.acked,
             restarts += result.restarts;
         virtual_ns += result.virtual_time.ns;
         changes.add(result.changes);
-        reached.add(result.reached);
-        net.frames += result.net.frames, net.dropped += result.net.dropped, net.doubled += result.net.doubled;
+        coverage.add(result.coverage);
+        net.frames += result.net.frames, net.dropped += result.net.dropped,
+            net.duplicated += result.net.duplicated;
         net.reordered += result.net.reordered, net.resets += result.net.resets,
             net.delayed += result.net.delayed, net.corrupted += result.net.corrupted;
         for (const auto& [name, times] : result.faults) faults[name] += times;
@@ -224,12 +227,12 @@ struct Sum {
             "reordered=%llu delayed=%llu resets=%llu corrupted=%llu\n",
             static_cast<unsigned long long>(elections), static_cast<unsigned long long>(acked),
             static_cast<unsigned long long>(restarts), static_cast<unsigned long long>(net.frames),
-            static_cast<unsigned long long>(net.dropped), static_cast<unsigned long long>(net.doubled),
+            static_cast<unsigned long long>(net.dropped), static_cast<unsigned long long>(net.duplicated),
             static_cast<unsigned long long>(net.reordered), static_cast<unsigned long long>(net.delayed),
             static_cast<unsigned long long>(net.resets), static_cast<unsigned long long>(net.corrupted));
-        const uint64_t unknown = reached[Reach::append_unknown];
-        const uint64_t appends =
-            unknown + reached[Reach::append_committed] + reached[Reach::append_refused_client];
+        const uint64_t unknown = coverage[CoveragePoint::append_unknown];
+        const uint64_t appends = unknown + coverage[CoveragePoint::append_committed] +
+                                 coverage[CoveragePoint::append_refused_client];
         std::printf("appends=%llu unknown=%llu unknown_percent=%.3f\n",
                     static_cast<unsigned long long>(appends), static_cast<unsigned long long>(unknown),
                     appends == 0 ? 0.0 : 100.0 * static_cast<double>(unknown) / static_cast<double>(appends));
@@ -240,28 +243,28 @@ struct Sum {
             std::printf("changes_completed=%llu (completed/refused/abandoned: %s)\n",
                         static_cast<unsigned long long>(changes.completed()), changes.text().c_str());
         line = "reached:";
-        for (size_t i = 0; i < kReachCount; ++i)
-            line +=
-                " " + std::string(text_of(static_cast<Reach>(i))) + "=" + std::to_string(reached.counts[i]);
+        for (size_t i = 0; i < kCoveragePointCount; ++i)
+            line += " " + std::string(text_of(static_cast<CoveragePoint>(i))) + "=" +
+                    std::to_string(coverage.counts[i]);
         std::printf("%s\n", line.c_str());
     }
 };
 
-TrialResult run_one(const Command& command, uint64_t seed) {
-    TrialOptions options = options_of(command, seed);
-    TrialResult result = run_trial(options);
-    if (result.ending != Ending::pass || (!command.twice && seed % 100 != 0)) return result;
+SimulationResult run_seed(const CommandLine& command, uint64_t seed) {
+    SimulationOptions options = options_of(command, seed);
+    SimulationResult result = run_simulation(options);
+    if (result.failure != FailureKind::none || (!command.twice && seed % 100 != 0)) return result;
     options.trace = options.history = false;
-    TrialResult again = run_trial(options);
-    if (again.hash == result.hash && again.events == result.events) return result;
-    result.ending = Ending::not_repeatable;
-    result.text = "ran twice and differed: " + std::to_string(result.events) + " and " +
-                  std::to_string(again.events) + " events";
+    SimulationResult repeat = run_simulation(options);
+    if (repeat.hash == result.hash && repeat.events == result.events) return result;
+    result.failure = FailureKind::nondeterminism;
+    result.message = "ran twice and differed: " + std::to_string(result.events) + " and " +
+                     std::to_string(repeat.events) + " events";
     return result;
 }
 
 /// One line, of all runs so far.
-bool add_to_ledger(const std::string& path, ChangeTotals changes) {
+bool add_to_ledger(const std::string& path, ChangeStats changes) {
     std::string line;
     if (std::ifstream before(path); before) std::getline(before, line);
     changes.parse(line);
@@ -272,44 +275,45 @@ bool add_to_ledger(const std::string& path, ChangeTotals changes) {
     return after.good();
 }
 
-int run_seeds(const Command& command, double (*real_seconds)()) {
-    double begun = real_seconds();
-    Sum sum;
+int run_seeds(const CommandLine& command, double (*real_seconds)()) {
+    double start = real_seconds();
+    BatchStats stats;
     for (uint64_t i = 0; i < command.seeds; ++i) {
-        uint64_t seed = command.trial.seed + i;
-        TrialResult result = run_one(command, seed);
-        sum.add(result);
-        const bool last = result.ending != Ending::pass || i + 1 == command.seeds;
-        if (result.history && last && !show(command, seed, result)) return kNotWritten;
-        if (result.ending == Ending::pass) {
+        uint64_t seed = command.simulation.seed + i;
+        SimulationResult result = run_seed(command, seed);
+        stats.add(result);
+        const bool last = result.failure != FailureKind::none || i + 1 == command.seeds;
+        if (result.history && last && !write_reports(command, seed, result)) return kExitWriteFailed;
+        if (result.failure == FailureKind::none) {
             if (command.seeds == 1)
                 std::printf("knobs: %s\nhash=%016llx committed=%llu\n", result.knobs.c_str(),
                             static_cast<unsigned long long>(result.hash),
                             static_cast<unsigned long long>(result.committed));
             continue;
         }
-        const TrialOptions options = options_of(command, seed);
+        const SimulationOptions options = options_of(command, seed);
         std::printf(
             "seed %llu failed after %.6f s: %s\nknobs: %s\n", static_cast<unsigned long long>(options.seed),
-            static_cast<double>(result.virtual_time.ns) / 1e9, result.text.c_str(), result.knobs.c_str());
+            static_cast<double>(result.virtual_time.ns) / 1e9, result.message.c_str(), result.knobs.c_str());
         if (!result.dumps.empty()) std::printf("%s", result.dumps.c_str());
         if (options.schedule && i > 0)
             std::printf("to repeat it, write `timing %llu` into the scenario\n",
                         static_cast<unsigned long long>(options.schedule->timing));
-        std::printf("%s --trace\n", run_command_of(command, seed).c_str());
-        return static_cast<int>(result.ending);
+        std::printf("%s --trace\n", repro_command(command, seed).c_str());
+        return static_cast<int>(result.failure);
     }
-    double real = real_seconds() - begun;
-    sum.print(real);
-    if (!command.ledger.empty() && !add_to_ledger(command.ledger, sum.changes)) return 1;
-    bool as_drawn = command.trial.members == 0 && !command.trial.length && !command.trial.schedule;
-    std::string missing = sum.reached.missing(command.trial.profile);
-    if (command.seeds >= kBatchSeeds && as_drawn && !missing.empty()) {
+    double real = real_seconds() - start;
+    stats.print(real);
+    if (!command.ledger.empty() && !add_to_ledger(command.ledger, stats.changes)) return 1;
+    bool is_unconstrained =
+        command.simulation.members == 0 && !command.simulation.length && !command.simulation.schedule;
+    std::string missing = stats.coverage.missing(command.simulation.profile);
+    if (command.seeds >= kBatchSeeds && is_unconstrained && !missing.empty()) {
         std::printf("never reached, though %llu seeds of this profile must: %s\n",
                     static_cast<unsigned long long>(command.seeds), missing.c_str());
-        return kNotReached;
+        return kExitNotReached;
     }
-    if (sum.changes.completed() < command.changes_min) {
+    if (stats.changes.completed() < command.changes_min) {
         std::printf("too few changes of the members were completed: wanted %llu\n",
                     static_cast<unsigned long long>(command.changes_min));
         return 1;
@@ -318,33 +322,33 @@ int run_seeds(const Command& command, double (*real_seconds)()) {
 }
 
 /// Exits as the run does: with 0 only when there is nothing to shrink.
-int shrink_first_failure(const Command& command) {
+int shrink_first_failure(const CommandLine& command) {
     for (uint64_t i = 0; i < command.seeds; ++i) {
-        const uint64_t seed = command.trial.seed + i;
-        const TrialOptions options = options_of(command, seed);
-        TrialResult failed = run_trial(options);
-        if (failed.ending == Ending::pass) continue;
+        const uint64_t seed = command.simulation.seed + i;
+        const SimulationOptions options = options_of(command, seed);
+        SimulationResult failed = run_simulation(options);
+        if (failed.failure == FailureKind::none) continue;
         const size_t events = failed.schedule.events.size();
-        std::fprintf(stderr, "%s fails: %s\n", run_command_of(command, seed).c_str(), failed.text.c_str());
-        const SmallestRun small = shrink(options, std::move(failed));
+        std::fprintf(stderr, "%s fails: %s\n", repro_command(command, seed).c_str(), failed.message.c_str());
+        const ShrinkResult smallest = shrink(options, std::move(failed));
         std::fprintf(stderr, "%zu of %zu events are left after %llu runs\n",
-                     small.options.schedule->events.size(), events,
-                     static_cast<unsigned long long>(small.runs));
-        std::fputs(scenario_of(small.options, small.result.text).c_str(), stdout);
-        if (std::fflush(stdout) == 0) return static_cast<int>(small.result.ending);
+                     smallest.options.schedule->events.size(), events,
+                     static_cast<unsigned long long>(smallest.runs));
+        std::fputs(format_scenario(smallest.options, smallest.result.message).c_str(), stdout);
+        if (std::fflush(stdout) == 0) return static_cast<int>(smallest.result.failure);
         std::fprintf(stderr, "raftsim: can't write the scenario\n");
-        return kNotWritten;
+        return kExitWriteFailed;
     }
     std::fprintf(stderr, "raftsim: no run fails, so there is nothing to shrink\n");
     return 0;
 }
 
-int run_black_box(const std::string& path) {
+int replay_black_box(const std::string& path) {
     std::ifstream file(path, std::ios::binary);
     std::string box{std::istreambuf_iterator<char>(file), {}};
     if (!file.good() && box.empty()) {
         std::fprintf(stderr, "raftsim: can't read %s\n", path.c_str());
-        return kUsage;
+        return kExitUsage;
     }
     std::printf("replay=%s revision=%s\n", path.c_str(), kRevision);
     auto events = daemon::replay(as_bytes(box), [](const std::string& line) {
@@ -352,8 +356,8 @@ int run_black_box(const std::string& path) {
         std::fflush(stdout);  // the next event may be the one that aborts
     });
     if (!events) {
-        std::fprintf(stderr, "raftsim: %s: %s\n", path.c_str(), events.error().what.c_str());
-        return kUsage;
+        std::fprintf(stderr, "raftsim: %s: %s\n", path.c_str(), events.error().message.c_str());
+        return kExitUsage;
     }
     std::printf("%llu events, and no check failed\n", static_cast<unsigned long long>(*events));
     return 0;
@@ -362,14 +366,15 @@ int run_black_box(const std::string& path) {
 }  // namespace
 
 int run_command(int argc, char** argv, double (*real_seconds)()) {
-    Command command;
-    if (!parse(argc, argv, command)) return kUsage;
+    CommandLine command;
+    if (!parse_command_line(argc, argv, command)) return kExitUsage;
     if (command.help) return std::fputs(kHelp, stdout), 0;
     if (command.version) return std::printf("raftsim %s, revision %s\n", kVersion, kRevision), 0;
-    if (!command.replay.empty()) return run_black_box(command.replay);
+    if (!command.replay.empty()) return replay_black_box(command.replay);
     if (command.shrink) return shrink_first_failure(command);
-    std::printf("seed=%llu revision=%s profile=%s\n", static_cast<unsigned long long>(command.trial.seed),
-                kRevision, std::string(text_of(command.trial.profile)).c_str());
+    std::printf("seed=%llu revision=%s profile=%s\n",
+                static_cast<unsigned long long>(command.simulation.seed), kRevision,
+                std::string(text_of(command.simulation.profile)).c_str());
     return run_seeds(command, real_seconds);
 }
 

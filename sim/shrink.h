@@ -8,25 +8,26 @@
 #include <functional>
 
 #include "base/result.h"
-#include "sim/trial.h"
+#include "sim/simulation.h"
 
 namespace raftd::sim {
 
-struct SmallestRun {
-    TrialOptions options;  // with a schedule
-    TrialResult result;    // of these
-    uint64_t runs = 0;     // that were tried
+struct ShrinkResult {
+    SimulationOptions options;  // with a schedule
+    SimulationResult result;    // of these
+    uint64_t runs = 0;          // that were tried
 };
 
-using RunTrial = std::function<TrialResult(const TrialOptions&)>;
+using SimulationRunner = std::function<SimulationResult(const SimulationOptions&)>;
 
 /// Leaves out time, groups of events, conditions, members, clients and single events, as long as the run
 /// fails with the same words. Requires: `failed` is what `run` made of `options`, and is no pass.
-SmallestRun shrink(const TrialOptions& options, TrialResult failed, const RunTrial& run = run_trial);
+ShrinkResult shrink(const SimulationOptions& options, SimulationResult failed,
+                    const SimulationRunner& run = run_simulation);
 
 /// Requires: `options` has a schedule. `about` becomes the first comment.
-std::string scenario_of(const TrialOptions& options, std::string_view about);
+std::string format_scenario(const SimulationOptions& options, std::string_view comment);
 /// Fails: bad_input, and says which line is wrong.
-Result<TrialOptions> parse_scenario(const std::string& text);
+Result<SimulationOptions> parse_scenario(const std::string& text);
 
 }  // namespace raftd::sim

@@ -33,7 +33,7 @@ struct ArchiveInfo {
 
     Index first() const { return before.index + 1; }
     Index last() const { return end.index; }
-    uint64_t records() const { return end.lsn_next - before.lsn_next; }
+    uint64_t record_count() const { return end.lsn_next - before.lsn_next; }
     /// `FIRST-LAST-HASH.zst`, with the first 32 digits of the hash.
     std::string name() const;
     /// By content: the files of equal archives may differ, by zstd's version and level.
@@ -68,10 +68,10 @@ struct ArchiveHeader {
 static_assert(sizeof(ArchiveHeader) == 144);
 
 struct FrameRecord {
-    LogPoint before;                       // of the first entry in the frame
-    uint64_t offset;                       // in the file
-    uint32_t packed_bytes, content_bytes;  // in the file, and unpacked
-    uint64_t checksum;                     // of the packed bytes
+    LogPoint before;                           // of the first entry in the frame
+    uint64_t offset;                           // in the file
+    uint32_t compressed_bytes, content_bytes;  // in the file, and unpacked
+    uint64_t checksum;                         // of the packed bytes
 };
 static_assert(sizeof(FrameRecord) == 64);
 
@@ -88,7 +88,7 @@ static_assert(sizeof(ArchiveFooter) == 24);
 /// the start.
 class ArchiveWriter {
 public:
-    static constexpr const char* kPartialName = "archive.tmp";
+    static constexpr const char* kTempName = "archive.tmp";
 
     /// `level`: zstd's, 1 to 19; equal content whatever it is.
     ArchiveWriter(std::string dir, const LogPoint& before, int level);
@@ -105,22 +105,22 @@ public:
     const LogPoint& end() const { return end_; }
 
 private:
-    class Target;
-    class Output;
-    struct Tools;  // of zstd and SHA-256
-    Result<void> write_frame(Target& file, ByteView last);
-    Result<void> write_index(Target& file, const ContentHash& hash);
+    class TempFile;
+    class OutputBuffer;
+    struct Encoder;  // of zstd and SHA-256
+    Result<void> write_frame(TempFile& file, ByteView tail);
+    Result<void> write_index(TempFile& file, const ContentHash& hash);
 
     std::string dir_;
     LogPoint before_, end_;
     int level_;
     int frame_level_ = 0;  // that, or a quicker one
-    bool begun_ = false;
+    bool is_started_ = false;
     uint64_t file_bytes_ = 0, content_bytes_ = 0;
     LogPoint frame_before_;
     std::vector<std::byte> frame_;  // content of the frame that add() left unfinished
-    std::vector<FrameRecord> records_;
-    std::unique_ptr<Tools> tools_;
+    std::vector<FrameRecord> frame_records_;
+    std::unique_ptr<Encoder> encoder_;
 };
 
 }  // namespace raftd::snapshot

@@ -16,76 +16,77 @@ void append_point(std::string& text, const LogPoint& point) {
 }
 
 /// Takes one token after the other off a text. After the first mismatch nothing is taken any more.
-class Taker {
+class Tokenizer {
 public:
-    explicit Taker(std::string_view text) : left_(text) {}
+    explicit Tokenizer(std::string_view text) : remaining_(text) {}
 
-    bool good() const { return good_; }
-    std::string_view left() const { return left_; }
-    bool next_is(std::string_view text) const { return left_.starts_with(text); }
+    bool ok() const { return ok_; }
+    std::string_view remaining() const { return remaining_; }
+    bool next_is(std::string_view text) const { return remaining_.starts_with(text); }
 
-    void word(std::string_view wanted) {
-        if (!next_is(wanted)) good_ = false;
-        if (good_) left_.remove_prefix(wanted.size());
+    void expect(std::string_view expected) {
+        if (!next_is(expected)) ok_ = false;
+        if (ok_) remaining_.remove_prefix(expected.size());
     }
     /// Without a sign or leading zeros, so that there is one way to write it.
-    uint64_t number() {
+    uint64_t read_number() {
         uint64_t value = 0;
-        const auto [end, fault] = std::from_chars(left_.data(), left_.data() + left_.size(), value);
-        const auto digits = static_cast<size_t>(end - left_.data());
-        if (fault != std::errc{} || (left_.front() == '0' && digits != 1)) good_ = false;
-        if (good_) left_.remove_prefix(digits);
+        const auto [end, ec] =
+            std::from_chars(remaining_.data(), remaining_.data() + remaining_.size(), value);
+        const auto digits = static_cast<size_t>(end - remaining_.data());
+        if (ec != std::errc{} || (remaining_.front() == '0' && digits != 1)) ok_ = false;
+        if (ok_) remaining_.remove_prefix(digits);
         return value;
     }
-    uint64_t hex() {
+    uint64_t read_hex() {
         uint64_t value = 0;
-        for (size_t i = 0; i < 16 && good_; ++i) {
-            const char c = i < left_.size() ? left_[i] : '?';
+        for (size_t i = 0; i < 16 && ok_; ++i) {
+            const char c = i < remaining_.size() ? remaining_[i] : '?';
             const int digit = c >= '0' && c <= '9' ? c - '0' : c >= 'a' && c <= 'f' ? c - 'a' + 10 : -1;
-            if (digit < 0) good_ = false;
+            if (digit < 0) ok_ = false;
             value = value << 4 | static_cast<uint64_t>(digit);
         }
-        if (good_) left_.remove_prefix(16);
+        if (ok_) remaining_.remove_prefix(16);
         return value;
     }
-    LogPoint point() {
+    LogPoint read_point() {
         LogPoint point;
-        word("{\"chain\":\"");
-        point.chain = hex();
-        word("\",\"index\":");
-        point.index = Index{number()};
-        word(",\"lsn_next\":");
-        point.lsn_next = Lsn{number()};
-        word(",\"term\":");
-        point.term = Term{number()};
-        word(",\"timestamp_ms\":");
-        point.timestamp_ms = number();
-        word("}");
+        expect("{\"chain\":\"");
+        point.chain = read_hex();
+        expect("\",\"index\":");
+        point.index = Index{read_number()};
+        expect(",\"lsn_next\":");
+        point.lsn_next = Lsn{read_number()};
+        expect(",\"term\":");
+        point.term = Term{read_number()};
+        expect(",\"timestamp_ms\":");
+        point.timestamp_ms = read_number();
+        expect("}");
         return point;
     }
-    ArchiveInfo archive() {
+    ArchiveInfo read_archive() {
         ArchiveInfo archive;
-        word("{\"before\":");
-        archive.before = point();
-        word(",\"content_bytes\":");
-        archive.content_bytes = number();
-        word(",\"end\":");
-        archive.end = point();
-        word(",\"file_bytes\":");
-        archive.file_bytes = number();
-        word(",\"sha256\":\"");
+        expect("{\"before\":");
+        archive.before = read_point();
+        expect(",\"content_bytes\":");
+        archive.content_bytes = read_number();
+        expect(",\"end\":");
+        archive.end = read_point();
+        expect(",\"file_bytes\":");
+        archive.file_bytes = read_number();
+        expect(",\"sha256\":\"");
         for (size_t i = 0; i < archive.hash.size(); i += 8) {
-            const uint64_t part = hex();
+            const uint64_t part = read_hex();
             for (size_t byte = 0; byte < 8; ++byte)
                 archive.hash[i + byte] = static_cast<uint8_t>(part >> (56 - byte * 8));
         }
-        word("\"}");
+        expect("\"}");
         return archive;
     }
 
 private:
-    std::string_view left_;
-    bool good_ = true;
+    std::string_view remaining_;
+    bool ok_ = true;
 };
 
 }  // namespace
@@ -103,17 +104,17 @@ void append_archives(std::string& text, const std::vector<ArchiveInfo>& archives
     text += ']';
 }
 
-std::optional<std::vector<ArchiveInfo>> take_archives(std::string_view& text) {
-    Taker taker(text);
+std::optional<std::vector<ArchiveInfo>> parse_archives(std::string_view& text) {
+    Tokenizer tokenizer(text);
     std::vector<ArchiveInfo> archives;
-    taker.word("[");
-    while (taker.good() && !taker.next_is("]")) {
-        if (!archives.empty()) taker.word(",");
-        archives.push_back(taker.archive());
+    tokenizer.expect("[");
+    while (tokenizer.ok() && !tokenizer.next_is("]")) {
+        if (!archives.empty()) tokenizer.expect(",");
+        archives.push_back(tokenizer.read_archive());
     }
-    taker.word("]");
-    if (!taker.good()) return std::nullopt;
-    text = taker.left();
+    tokenizer.expect("]");
+    if (!tokenizer.ok()) return std::nullopt;
+    text = tokenizer.remaining();
     return archives;
 }
 

@@ -14,6 +14,6 @@ namespace raftd::snapshot {
 
 void append_archives(std::string& text, const std::vector<ArchiveInfo>& archives);
 /// Takes them off the front of `text`. Nothing: the text there isn't what append_archives() writes.
-std::optional<std::vector<ArchiveInfo>> take_archives(std::string_view& text);
+std::optional<std::vector<ArchiveInfo>> parse_archives(std::string_view& text);
 
 }  // namespace raftd::snapshot

@@ -9,55 +9,57 @@
 
 namespace raftd::snapshot {
 namespace {
-constexpr uint64_t kPieceBytes = 1u << 20;
+constexpr uint64_t kVerifyChunkBytes = 1u << 20;
 }
 
-Error FetchedFile::failed(int error) const { return raftd::os_error(Errc::io, path_, error); }
+Error FetchedFile::make_io_error(int err) const { return raftd::os_error(Errc::io, path_, err); }
 
 /// One descriptor from the first read to the sync: the system reports to it every write that failed since.
-Result<bool> FetchedFile::go_on(io::Files& files) {
-    int fault = 0;
-    if (file_ == io::kNoFile) file_ = files.open(path_, io::OpenMode::read_write, fault);
-    Result<bool> done = file_ == io::kNoFile ? failed(fault) : piece(files);
-    if (done && !*done) return false;
+Result<bool> FetchedFile::verify_step(io::Files& files) {
+    int err = 0;
+    if (file_ == io::kNoFile) file_ = files.open(path_, io::OpenMode::read_write, err);
+    Result<bool> result = file_ == io::kNoFile ? make_io_error(err) : process_chunk(files);
+    if (result && !*result) return false;
     if (file_ != io::kNoFile) files.close(std::exchange(file_, io::kNoFile));
-    if (!done) (void)files.remove(path_);
-    return done;
+    if (!result) (void)files.remove(path_);
+    return result;
 }
 
-Result<bool> FetchedFile::piece(io::Files& files) {
-    if (right_) {  // the disk has worked meanwhile
-        if (int error = files.sync(file_).error; error != 0) return failed(error);
+Result<bool> FetchedFile::process_chunk(io::Files& files) {
+    if (is_verified_) {  // the disk has worked meanwhile
+        if (int err = files.sync(file_).error; err != 0) return make_io_error(err);
         files.drop_cache(file_);  // others' pages are worth more than pages that aren't read yet
         return true;
     }
     const io::FileResult size = files.size(file_);
-    if (size.error != 0) return failed(size.error);
-    const uint64_t end = std::min(checked_ + kPieceBytes, size.bytes);
-    std::vector<std::byte> bytes(wanted_.state || wanted_.begun_before ? end - checked_ : 0);
-    const io::FileResult got = files.read(file_, checked_, bytes);
-    if (got.error != 0 || got.bytes != bytes.size()) return failed(got.error != 0 ? got.error : EIO);
-    if (wanted_.begun_before) {
+    if (size.error != 0) return make_io_error(size.error);
+    const uint64_t end = std::min(verified_bytes_ + kVerifyChunkBytes, size.bytes);
+    std::vector<std::byte> bytes(expected_.state || expected_.is_resumed ? end - verified_bytes_ : 0);
+    const io::FileResult result = files.read(file_, verified_bytes_, bytes);
+    if (result.error != 0 || result.bytes != bytes.size())
+        return make_io_error(result.error != 0 ? result.error : EIO);
+    if (expected_.is_resumed) {
         // After a failed sync, the written bytes may be readable and lost all the same: the next sync says
         // that all is well (H1). The process that saw it fail is gone, so the bytes it left are written once
         // more.
-        const int error = io::write_gently(files, file_, checked_, bytes, io::Cache::keep);
-        if (error != 0) return failed(error);
+        const int err =
+            io::write_with_periodic_sync(files, file_, verified_bytes_, bytes, io::CacheMode::keep);
+        if (err != 0) return make_io_error(err);
     }
-    TRY_VOID(check_.check(files, {1, size.bytes, checked_, end, bytes}));
-    checked_ = end;
+    TRY_VOID(verifier_.verify(files, {1, size.bytes, verified_bytes_, end, bytes}));
+    verified_bytes_ = end;
     if (end < size.bytes) return false;
-    if (wanted_.archive) TRY_VOID(compare_archive(files));
-    right_ = true;
+    if (expected_.archive) TRY_VOID(compare_archive(files));
+    is_verified_ = true;
     return false;
 }
 
 /// Only the content of the file counts: members may pack it differently.
 Result<void> FetchedFile::compare_archive(io::Files& files) {
     TRY(reader, ArchiveReader::open(files, path_));
-    if (reader.info() != *wanted_.archive)
+    if (reader.info() != *expected_.archive)
         return error(Errc::damaged, path_ + ": not the archive that the manifest names");
-    wanted_.archive = reader.info();
+    expected_.archive = reader.info();
     return {};
 }
 

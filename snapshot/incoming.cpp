@@ -6,10 +6,10 @@
 namespace raftd::snapshot {
 namespace {
 
-std::string path_of(const std::string& snapshots) { return snapshots + "/" + kIncoming; }
+std::string incoming_path(const std::string& snapshot_dir) { return snapshot_dir + "/" + kIncomingName; }
 
 /// `NAME.TAG.part` is a part of NAME.
-std::string whole_name(const std::string& name) {
+std::string strip_partial_suffix(const std::string& name) {
     constexpr size_t kSuffix = 1 + 16 + sizeof(".part") - 1;
     if (!name.ends_with(".part") || name.size() <= kSuffix) return {};
     return name.substr(0, name.size() - kSuffix);
@@ -17,52 +17,56 @@ std::string whole_name(const std::string& name) {
 
 }  // namespace
 
-Result<void> note_incoming(io::Files& files, const std::string& snapshots, const SnapshotManifest& manifest) {
-    const std::string text = encode_snapshot(manifest);
-    const io::FileResult done = io::write_file_atomically(files, snapshots, kIncoming, as_bytes(text));
-    if (done.error != 0) return os_error(Errc::io, path_of(snapshots), done.error);
+Result<void> write_incoming_manifest(io::Files& files, const std::string& snapshot_dir,
+                                     const SnapshotManifest& manifest) {
+    const std::string text = encode_snapshot_manifest(manifest);
+    const io::FileResult result =
+        io::write_file_atomically(files, snapshot_dir, kIncomingName, as_bytes(text));
+    if (result.error != 0) return os_error(Errc::io, incoming_path(snapshot_dir), result.error);
     return {};
 }
 
-std::set<std::string> incoming_files(io::Files& files, const std::string& snapshots) {
+std::set<std::string> list_incoming_files(io::Files& files, const std::string& snapshot_dir) {
     std::string text;
-    if (io::read_file(files, path_of(snapshots), kManifestBytesMax, text).error != 0) return {};
-    Result<SnapshotManifest> manifest = parse_snapshot(text);
+    if (io::read_file(files, incoming_path(snapshot_dir), kManifestBytesMax, text).error != 0) return {};
+    Result<SnapshotManifest> manifest = parse_snapshot_manifest(text);
     if (!manifest) return {};
     std::set<std::string> names{manifest->state.name};
     for (const ArchiveInfo& archive : manifest->archives) names.insert(archive.name());
-    int failed = 0;
-    for (const std::string& name : files.list(snapshots, failed))
-        if (names.contains(whole_name(name))) names.insert(name);
-    names.insert(kIncoming);
+    int err = 0;
+    for (const std::string& name : files.list(snapshot_dir, err))
+        if (names.contains(strip_partial_suffix(name))) names.insert(name);
+    names.insert(kIncomingName);
     return names;
 }
 
-std::vector<std::string> remove_stale_parts(io::Files& files, const std::string& snapshots,
-                                            const SnapshotManifest& manifest) {
-    const auto current = read_current(files, snapshots);
-    auto left = current ? find_leftovers(files, snapshots, *current) : current.error();
-    if (!left) return {};
-    std::erase_if(*left, [&](const std::string& name) {
-        const std::string whole = whole_name(name);
-        if (whole.empty()) return manifest.needs(name) || name.ends_with(".tmp") || name == kIncoming;
-        if (!manifest.needs(whole) && !(current->snapshot && current->snapshot->needs(whole)))
-            (void)files.remove(snapshots + "/" + name);
+std::vector<std::string> remove_stale_partial_files(io::Files& files, const std::string& snapshot_dir,
+                                                    const SnapshotManifest& manifest) {
+    const auto current = read_current(files, snapshot_dir);
+    auto leftovers = current ? find_leftovers(files, snapshot_dir, *current) : current.error();
+    if (!leftovers) return {};
+    std::erase_if(*leftovers, [&](const std::string& name) {
+        const std::string final_name = strip_partial_suffix(name);
+        if (final_name.empty())
+            return manifest.needs_file(name) || name.ends_with(".tmp") || name == kIncomingName;
+        if (!manifest.needs_file(final_name) &&
+            !(current->snapshot && current->snapshot->needs_file(final_name)))
+            (void)files.remove(snapshot_dir + "/" + name);
         return true;
     });
-    return std::move(*left);
+    return std::move(*leftovers);
 }
 
-std::vector<std::string> forget_incoming(io::Files& files, const std::string& snapshots) {
-    const auto current = read_current(files, snapshots);
-    auto left = current ? find_leftovers(files, snapshots, *current) : current.error();
-    if (!left) return {};
-    std::erase_if(*left, [&](const std::string& name) {
-        if (name.ends_with(".part")) (void)files.remove(snapshots + "/" + name);
-        return name.ends_with(".part") || name.ends_with(".tmp") || name == kIncoming;
+std::vector<std::string> clear_incoming(io::Files& files, const std::string& snapshot_dir) {
+    const auto current = read_current(files, snapshot_dir);
+    auto leftovers = current ? find_leftovers(files, snapshot_dir, *current) : current.error();
+    if (!leftovers) return {};
+    std::erase_if(*leftovers, [&](const std::string& name) {
+        if (name.ends_with(".part")) (void)files.remove(snapshot_dir + "/" + name);
+        return name.ends_with(".part") || name.ends_with(".tmp") || name == kIncomingName;
     });
-    (void)files.remove(path_of(snapshots));  // last: until then a start knows what is left
-    return std::move(*left);
+    (void)files.remove(incoming_path(snapshot_dir));  // last: until then a start knows what is left
+    return std::move(*leftovers);
 }
 
 }  // namespace raftd::snapshot

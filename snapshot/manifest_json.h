@@ -8,7 +8,7 @@
 #include <stdexcept>
 
 #include "base/uuid.h"
-#include "snapshot/manifest.h"
+#include "snapshot/genesis.h"
 
 namespace raftd::snapshot {
 
@@ -17,14 +17,14 @@ using Json = nlohmann::json;
 /// A whole number that fits. The library turns any other one, say 1e99, into something that depends on the
 /// processor.
 template <class T>
-T number_in(const Json& json) {
+T number_from_json(const Json& json) {
     if (!json.is_number_unsigned() || json.get<uint64_t>() > std::numeric_limits<T>::max())
         throw std::invalid_argument("not a number from 0 to " +
                                     std::to_string(std::numeric_limits<T>::max()));
     return json.get<T>();
 }
 
-inline Json json_of(const GenesisMember& member) {
+inline Json encode_json(const GenesisMember& member) {
     return {{"id", raw(member.id)},
             {"name", member.name},
             {"peer", member.peer},
@@ -34,31 +34,31 @@ inline Json json_of(const GenesisMember& member) {
             {"priority", member.priority}};
 }
 
-inline Uuid uuid_in(const Json& json, const char* key) {
+inline Uuid uuid_from_json(const Json& json, const char* key) {
     std::optional<Uuid> id = parse_uuid(json.at(key).get_ref<const std::string&>());
     if (!id) throw std::invalid_argument(std::string(key) + " is not an id");
     return *id;
 }
 
-inline GenesisMember member_in(const Json& json) {
+inline GenesisMember member_from_json(const Json& json) {
     GenesisMember member;
-    member.id = NodeId{number_in<uint64_t>(json.at("id"))};
+    member.id = NodeId{number_from_json<uint64_t>(json.at("id"))};
     member.name = json.at("name").get<std::string>();
     member.peer = json.at("peer").get<std::string>();
     member.client = json.at("client").get<std::string>();
-    member.incarnation = uuid_in(json, "incarnation");
+    member.incarnation = uuid_from_json(json, "incarnation");
     member.learner = json.at("role").get<std::string>() == "learner";
-    member.priority = number_in<uint8_t>(json.at("priority"));
+    member.priority = number_from_json<uint8_t>(json.at("priority"));
     return member;
 }
 
-inline uint64_t hash_in(const Json& json, const char* key) {
+inline uint64_t hash_from_json(const Json& json, const char* key) {
     std::optional<Uuid> hash = parse_uuid(to_hex(uint64_t{0}) + json.at(key).get<std::string>());
     if (!hash) throw std::invalid_argument(std::string(key) + " is not a number of 16 hex digits");
     return hash->low;
 }
 
-inline ContentHash content_hash_in(const Json& json, const char* key) {
+inline ContentHash content_hash_from_json(const Json& json, const char* key) {
     const auto& text = json.at(key).get_ref<const std::string&>();
     const std::optional<Uuid> high = parse_uuid(text.substr(0, 32)),
                               low = text.size() == 64 ? parse_uuid(text.substr(32)) : std::nullopt;

@@ -8,9 +8,9 @@ namespace raftd::snapshot {
 
 struct Sha256Hasher::Context {
     EVP_MD_CTX* md = EVP_MD_CTX_new();
-    Context() { begin(); }
+    Context() { reset(); }
     ~Context() { EVP_MD_CTX_free(md); }
-    void begin() const { CHECK_EQ(EVP_DigestInit_ex(md, EVP_sha256(), nullptr), 1); }
+    void reset() const { CHECK_EQ(EVP_DigestInit_ex(md, EVP_sha256(), nullptr), 1); }
 };
 
 Sha256Hasher::Sha256Hasher() : context_(std::make_unique<Context>()) {}
@@ -22,12 +22,12 @@ void Sha256Hasher::add(ByteView bytes) {
     CHECK_EQ(EVP_DigestUpdate(context_->md, bytes.data(), bytes.size()), 1);
 }
 
-Sha256 Sha256Hasher::result() {
+Sha256 Sha256Hasher::finish() {
     Sha256 sum;
     unsigned bytes = 0;
     CHECK_EQ(EVP_DigestFinal_ex(context_->md, reinterpret_cast<unsigned char*>(sum.data()), &bytes), 1);
     CHECK_EQ(bytes, sum.size());
-    context_->begin();
+    context_->reset();
     return sum;
 }
 

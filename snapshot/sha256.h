@@ -18,7 +18,7 @@ public:
     Sha256Hasher& operator=(Sha256Hasher&&) noexcept;
     void add(ByteView bytes);
     /// Of all that was added; then begins again.
-    Sha256 result();
+    Sha256 finish();
 
 private:
     struct Context;

@@ -11,7 +11,7 @@
 #include <vector>
 
 #include "snapshot/archive.h"
-#include "snapshot/manifest.h"
+#include "snapshot/genesis.h"
 #include "snapshot/state_file.h"
 
 namespace raftd::snapshot {
@@ -19,7 +19,7 @@ namespace raftd::snapshot {
 /// A configuration as the log had it: both halves while it was joint, and who its members are.
 struct SnapshotConfig {
     Index index{};
-    Membership membership;
+    Configuration membership;
     std::vector<GenesisMember> infos;  // by id
 };
 
@@ -41,54 +41,57 @@ struct SnapshotManifest {
     /// `manifest-S.json`, or with the revision after S.
     std::string name() const;
     /// Each trim takes the next revision, each new try after a failure the next multiple of this.
-    static constexpr uint64_t kRevisionsATry = 1u << 20;
+    static constexpr uint64_t kRevisionsPerAttempt = 1u << 20;
     /// Whether archives were let go since the snapshot was taken. `restored`: it is what a restored cluster
     /// began with, whose first revision is 1, since 0 is the name of its genesis.
-    bool released(bool restored) const { return revision % kRevisionsATry > (restored ? 1u : 0u); }
+    bool has_trimmed_archives(bool is_restored) const {
+        return revision % kRevisionsPerAttempt > (is_restored ? 1u : 0u);
+    }
     /// The log before the first entry that the archives hold.
-    const LogPoint& begin() const { return archives.front().before; }
+    const LogPoint& log_start() const { return archives.front().before; }
     /// Whether it needs the file of this name: its own, that of its state, or an archive.
-    bool needs(std::string_view file) const;
+    bool needs_file(std::string_view file) const;
 };
 /// No manifest is larger, whether written or read: 13 million archives, 800 TiB of log. Only there so that a
 /// file that isn't a manifest can't take all memory.
 inline constexpr uint64_t kManifestBytesMax = uint64_t{4} << 30;
-std::string encode_snapshot(const SnapshotManifest& manifest);
-/// Errors: damaged (not what encode_snapshot writes, or parts that contradict each other), too_new.
-Result<SnapshotManifest> parse_snapshot(std::string_view text);
+std::string encode_snapshot_manifest(const SnapshotManifest& manifest);
+/// Errors: damaged (not what encode_snapshot_manifest writes, or parts that contradict each other), too_new.
+Result<SnapshotManifest> parse_snapshot_manifest(std::string_view text);
 
 /// What CURRENT leads to.
-struct Current {
+struct CurrentManifest {
     std::string name;  // of the manifest in force
-    Manifest genesis;
+    Genesis genesis;
     std::string genesis_name;
     std::optional<SnapshotManifest> snapshot;
-    std::string meant{};  // what CURRENT should say: one byte of it is wrong; empty: it says that
+    std::string corrected_line{};  // what CURRENT should say: one byte of it is wrong; empty: it says that
     /// Where the log above begins.
-    LogPoint base() const { return snapshot ? snapshot->at : empty_base(genesis); }
+    LogPoint base() const { return snapshot ? snapshot->at : initial_log_base(genesis); }
 };
 /// `snapshots`: the directory. Errors: damaged, too_new, io.
-Result<Current> read_current(io::Files& files, const std::string& snapshots);
+Result<CurrentManifest> read_current(io::Files& files, const std::string& snapshot_dir);
 /// The same for a member's own directory, where one wrong byte of CURRENT can be corrected: see `meant`.
-Result<Current> read_current_as_meant(io::Files& files, const std::string& snapshots);
+Result<CurrentManifest> read_and_correct_current(io::Files& files, const std::string& snapshot_dir);
 /// Writes CURRENT again if a byte of it is wrong, synced. Errors: io.
-Result<void> repair_current(io::Files& files, const std::string& snapshots, const Current& current);
+Result<void> repair_current(io::Files& files, const std::string& snapshot_dir,
+                            const CurrentManifest& current);
 
 /// Puts `manifest` in force. Its archives and state file must be there under their names, synced; their names
 /// needn't be. Durable when this succeeds; an error leaves the old one in force. Errors: io, failed (it is
 /// larger than any reader takes).
-Result<void> put_in_force(io::Files& files, const std::string& snapshots, const SnapshotManifest& manifest);
+Result<void> publish(io::Files& files, const std::string& snapshot_dir, const SnapshotManifest& manifest);
 
 /// A repaired archive may be packed differently: takes the present size of each file. If a file can't be
 /// looked at, it keeps the size it had.
-void note_file_sizes(io::Files& files, const std::string& snapshots, SnapshotManifest& manifest);
+void update_archive_sizes(io::Files& files, const std::string& snapshot_dir, SnapshotManifest& manifest);
 
 /// Names of our files that `current` doesn't lead to, except `keep`. Errors: io.
-Result<std::vector<std::string>> find_leftovers(io::Files& files, const std::string& snapshots,
-                                                const Current& current,
+Result<std::vector<std::string>> find_leftovers(io::Files& files, const std::string& snapshot_dir,
+                                                const CurrentManifest& current,
                                                 const std::set<std::string>& keep = {});
 /// Removes them. Returns how many files went. Errors: io.
-Result<uint32_t> remove_leftovers(io::Files& files, const std::string& snapshots, const Current& current,
-                                  const std::set<std::string>& keep = {});
+Result<uint32_t> remove_leftovers(io::Files& files, const std::string& snapshot_dir,
+                                  const CurrentManifest& current, const std::set<std::string>& keep = {});
 
 }  // namespace raftd::snapshot

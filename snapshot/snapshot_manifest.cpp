@@ -1,4 +1,4 @@
-// The manifest of a snapshot as canonical JSON, and back. Besides manifest.cpp, the only file in snapshot/
+// The manifest of a snapshot as canonical JSON, and back. Besides genesis.cpp, the only file in snapshot/
 // that includes the JSON library.
 #include <algorithm>
 
@@ -14,11 +14,11 @@ namespace {
 constexpr uint64_t kSnapshotFormat = 1;
 constexpr std::string_view kArchivesKey = "{\"archives\":";  // the first of all keys
 
-Error bad_manifest(std::string_view why) {
-    return error(Errc::damaged, "the snapshot's manifest: " + std::string(why));
+Error corrupt_manifest_error(std::string_view reason) {
+    return error(Errc::damaged, "the snapshot's manifest: " + std::string(reason));
 }
 
-Json json_of(const LogPoint& point) {
+Json encode_json(const LogPoint& point) {
     return {{"index", raw(point.index)},
             {"term", raw(point.term)},
             {"chain", to_hex(point.chain)},
@@ -26,15 +26,16 @@ Json json_of(const LogPoint& point) {
             {"timestamp_ms", point.timestamp_ms}};
 }
 
-LogPoint point_in(const Json& json) {
-    return {Index{number_in<uint64_t>(json.at("index"))}, Term{number_in<uint64_t>(json.at("term"))},
-            hash_in(json, "chain"), Lsn{number_in<uint64_t>(json.at("lsn_next"))},
-            number_in<uint64_t>(json.at("timestamp_ms"))};
+LogPoint point_from_json(const Json& json) {
+    return {Index{number_from_json<uint64_t>(json.at("index"))},
+            Term{number_from_json<uint64_t>(json.at("term"))}, hash_from_json(json, "chain"),
+            Lsn{number_from_json<uint64_t>(json.at("lsn_next"))},
+            number_from_json<uint64_t>(json.at("timestamp_ms"))};
 }
 
-Json json_of(const std::vector<Member>& half) {
+Json encode_json(const std::vector<Member>& members) {
     Json list = Json::array();
-    for (const Member& member : half)
+    for (const Member& member : members)
         list.push_back({{"id", raw(member.id)},
                         {"learner", member.learner},
                         {"promote", member.promote},
@@ -42,53 +43,55 @@ Json json_of(const std::vector<Member>& half) {
     return list;
 }
 
-std::vector<Member> half_in(const Json& json) {
-    std::vector<Member> half;
+std::vector<Member> member_set_from_json(const Json& json) {
+    std::vector<Member> members;
     for (const Json& member : json)
-        half.push_back({NodeId{number_in<uint64_t>(member.at("id"))}, member.at("learner").get<bool>(),
-                        member.at("promote").get<bool>(), number_in<uint8_t>(member.at("priority"))});
-    return half;
+        members.push_back({NodeId{number_from_json<uint64_t>(member.at("id"))},
+                           member.at("learner").get<bool>(), member.at("promote").get<bool>(),
+                           number_from_json<uint8_t>(member.at("priority"))});
+    return members;
 }
 
-Json json_of(const SnapshotConfig& config) {
+Json encode_json(const SnapshotConfig& config) {
     Json infos = Json::array();
-    for (const GenesisMember& info : config.infos) infos.push_back(snapshot::json_of(info));
+    for (const GenesisMember& info : config.infos) infos.push_back(snapshot::encode_json(info));
     return {{"index", raw(config.index)},
-            {"now", json_of(config.membership.now)},
-            {"next", json_of(config.membership.next)},
-            {"leave_joint", config.membership.leave_joint},
+            {"now", encode_json(config.membership.current)},
+            {"next", encode_json(config.membership.incoming)},
+            {"leave_joint", config.membership.auto_leave},
             {"members", std::move(infos)}};
 }
 
-SnapshotConfig config_in(const Json& json) {
+SnapshotConfig config_from_json(const Json& json) {
     SnapshotConfig config;
-    config.index = Index{number_in<uint64_t>(json.at("index"))};
-    config.membership.now = half_in(json.at("now"));
-    config.membership.next = half_in(json.at("next"));
-    config.membership.leave_joint = json.at("leave_joint").get<bool>();
-    for (const Json& info : json.at("members")) config.infos.push_back(member_in(info));
+    config.index = Index{number_from_json<uint64_t>(json.at("index"))};
+    config.membership.current = member_set_from_json(json.at("now"));
+    config.membership.incoming = member_set_from_json(json.at("next"));
+    config.membership.auto_leave = json.at("leave_joint").get<bool>();
+    for (const Json& info : json.at("members")) config.infos.push_back(member_from_json(info));
     return config;
 }
 
-SnapshotManifest snapshot_in(const Json& json) {
+SnapshotManifest manifest_from_json(const Json& json) {
     SnapshotManifest manifest;
-    manifest.cluster_id = uuid_in(json, "cluster_id");
+    manifest.cluster_id = uuid_from_json(json, "cluster_id");
     manifest.cluster_name = json.at("cluster_name").get<std::string>();
     manifest.genesis_name = json.at("genesis").get<std::string>();
-    manifest.genesis_hash = hash_in(json, "genesis_hash");
-    manifest.at = point_in(json.at("at"));
-    manifest.revision = number_in<uint64_t>(json.at("revision"));
-    manifest.feature_level = number_in<uint32_t>(json.at("feature_level"));
-    for (const Json& config : json.at("configurations")) manifest.configs.push_back(config_in(config));
-    for (const Json& id : json.at("used_ids")) manifest.used_ids.insert(NodeId{number_in<uint64_t>(id)});
+    manifest.genesis_hash = hash_from_json(json, "genesis_hash");
+    manifest.at = point_from_json(json.at("at"));
+    manifest.revision = number_from_json<uint64_t>(json.at("revision"));
+    manifest.feature_level = number_from_json<uint32_t>(json.at("feature_level"));
+    for (const Json& config : json.at("configurations")) manifest.configs.push_back(config_from_json(config));
+    for (const Json& id : json.at("used_ids"))
+        manifest.used_ids.insert(NodeId{number_from_json<uint64_t>(id)});
     const Json& state = json.at("state");
-    manifest.state = {state_file_name(manifest.at.index), number_in<uint64_t>(state.at("bytes")),
-                      content_hash_in(state, "sha256")};
+    manifest.state = {state_file_name(manifest.at.index), number_from_json<uint64_t>(state.at("bytes")),
+                      content_hash_from_json(state, "sha256")};
     return manifest;
 }
 
 /// Why the parts contradict each other; nothing when they don't.
-std::optional<std::string> contradiction(const SnapshotManifest& manifest) {
+std::optional<std::string> find_inconsistency(const SnapshotManifest& manifest) {
     if (manifest.archives.empty() || manifest.archives.back().end != manifest.at)
         return "the archives don't end where the snapshot stands";
     for (size_t i = 0; i < manifest.archives.size(); ++i) {
@@ -118,16 +121,16 @@ std::string SnapshotManifest::name() const {
 namespace {
 
 /// What follows the archives.
-std::string text_behind(const SnapshotManifest& manifest) {
+std::string encode_after_archives(const SnapshotManifest& manifest) {
     Json configs = Json::array(), ids = Json::array();
-    for (const SnapshotConfig& config : manifest.configs) configs.push_back(json_of(config));
+    for (const SnapshotConfig& config : manifest.configs) configs.push_back(encode_json(config));
     for (NodeId id : manifest.used_ids) ids.push_back(raw(id));
     Json json = {{"format", kSnapshotFormat},
                  {"cluster_id", to_hex(manifest.cluster_id)},
                  {"cluster_name", manifest.cluster_name},
                  {"genesis", manifest.genesis_name},
                  {"genesis_hash", to_hex(manifest.genesis_hash)},
-                 {"at", json_of(manifest.at)},
+                 {"at", encode_json(manifest.at)},
                  {"revision", manifest.revision},
                  {"feature_level", manifest.feature_level},
                  {"configurations", std::move(configs)},
@@ -138,35 +141,36 @@ std::string text_behind(const SnapshotManifest& manifest) {
 
 }  // namespace
 
-std::string encode_snapshot(const SnapshotManifest& manifest) {
+std::string encode_snapshot_manifest(const SnapshotManifest& manifest) {
     std::string text(kArchivesKey);
     append_archives(text, manifest.archives);
-    return text + text_behind(manifest);
+    return text + encode_after_archives(manifest);
 }
 
-Result<SnapshotManifest> parse_snapshot(std::string_view text) {
+Result<SnapshotManifest> parse_snapshot_manifest(std::string_view text) {
     try {
-        std::string_view behind = text.substr(std::min(text.size(), kArchivesKey.size()));
-        auto archives = text.starts_with(kArchivesKey) ? take_archives(behind) : std::nullopt;
-        const bool read = archives && behind.starts_with(',');
-        const Json json = read ? Json::parse("{" + std::string(behind.substr(1))) : Json::parse(text);
-        const auto format = number_in<uint64_t>(json.at("format"));
+        std::string_view rest = text.substr(std::min(text.size(), kArchivesKey.size()));
+        auto archives = text.starts_with(kArchivesKey) ? parse_archives(rest) : std::nullopt;
+        const bool has_archives = archives && rest.starts_with(',');
+        const Json json = has_archives ? Json::parse("{" + std::string(rest.substr(1))) : Json::parse(text);
+        const auto format = number_from_json<uint64_t>(json.at("format"));
         if (format > kSnapshotFormat)
             return error(Errc::too_new, "the snapshot's manifest has format " + std::to_string(format) +
                                             ", this version knows " + std::to_string(kSnapshotFormat));
-        if (!read) return bad_manifest("is not in canonical form");
-        SnapshotManifest manifest = snapshot_in(json);
+        if (!has_archives) return corrupt_manifest_error("is not in canonical form");
+        SnapshotManifest manifest = manifest_from_json(json);
         manifest.archives = std::move(*archives);
         if (manifest.feature_level > feature_level_max())
             return error(Errc::too_new,
                          "the snapshot asks for feature level " + std::to_string(manifest.feature_level) +
                              ", this version knows " + std::to_string(feature_level_max()),
                          "install the version that the other members run, then start this one again");
-        if (auto why = contradiction(manifest)) return bad_manifest(*why);
-        if (text_behind(manifest) != behind) return bad_manifest("is not in canonical form");
+        if (auto reason = find_inconsistency(manifest)) return corrupt_manifest_error(*reason);
+        if (encode_after_archives(manifest) != rest)
+            return corrupt_manifest_error("is not in canonical form");
         return manifest;
     } catch (const std::exception& e) {
-        return bad_manifest(e.what());
+        return corrupt_manifest_error(e.what());
     }
 }
 

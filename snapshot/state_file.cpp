@@ -13,32 +13,32 @@ namespace raftd::snapshot {
 namespace {
 
 constexpr std::string_view kStatePrefix = "state-";
-constexpr uint64_t kReadAtOnceBytes = 256u << 10;
+constexpr uint64_t kStateBufferBytes = 256u << 10;
 constexpr uint64_t kStateVersionMask = 0xffull << 56;
 
-Error bad(const std::string& path, uint64_t offset, std::string_view why) {
-    return error_in_file(Errc::damaged, {path, offset, std::string(why)});
+Error corrupt_state_file_error(const std::string& path, uint64_t offset, std::string_view reason) {
+    return error_in_file(Errc::damaged, {path, offset, std::string(reason)});
 }
 
 /// A new file, written in pieces, hashed on the way.
-class Output {
+class StateFileWriter {
 public:
-    Output(io::Files& files, std::string path) : files_(files), path_(std::move(path)) {
+    StateFileWriter(io::Files& files, std::string path) : files_(files), path_(std::move(path)) {
         file_ = files_.open(path_, io::OpenMode::truncate, error_);
         CHECK(sha_ && EVP_DigestInit_ex(sha_.get(), EVP_sha256(), nullptr) == 1);
     }
-    ~Output() {
+    ~StateFileWriter() {
         if (file_ != io::kNoFile) files_.close(file_);
     }
-    Output(const Output&) = delete;
-    Output& operator=(const Output&) = delete;
+    StateFileWriter(const StateFileWriter&) = delete;
+    StateFileWriter& operator=(const StateFileWriter&) = delete;
 
-    void put(ByteView bytes) {
-        pending_.insert(pending_.end(), bytes.begin(), bytes.end());
-        if (pending_.size() >= kReadAtOnceBytes) write();
+    void append(ByteView bytes) {
+        buffer_.insert(buffer_.end(), bytes.begin(), bytes.end());
+        if (buffer_.size() >= kStateBufferBytes) flush();
     }
     Result<StateFileInfo> finish(std::string name) {
-        write();
+        flush();
         if (error_ == 0) error_ = files_.sync(file_).error;
         if (error_ != 0) return os_error(Errc::io, "can't write " + path_, error_);
         StateFileInfo info{std::move(name), bytes_, {}};
@@ -51,12 +51,12 @@ public:
     }
 
 private:
-    void write() {
+    void flush() {
         if (error_ != 0) return;
-        CHECK(EVP_DigestUpdate(sha_.get(), pending_.data(), pending_.size()) == 1);
-        error_ = io::write_gently(files_, file_, bytes_, pending_, io::Cache::keep);
-        bytes_ += pending_.size();
-        pending_.clear();
+        CHECK(EVP_DigestUpdate(sha_.get(), buffer_.data(), buffer_.size()) == 1);
+        error_ = io::write_with_periodic_sync(files_, file_, bytes_, buffer_, io::CacheMode::keep);
+        bytes_ += buffer_.size();
+        buffer_.clear();
     }
 
     io::Files& files_;
@@ -64,7 +64,7 @@ private:
     int error_ = 0;
     io::FileId file_;
     uint64_t bytes_ = 0;
-    std::vector<std::byte> pending_;
+    std::vector<std::byte> buffer_;
     std::unique_ptr<EVP_MD_CTX, void (*)(EVP_MD_CTX*)> sha_{EVP_MD_CTX_new(), EVP_MD_CTX_free};
 };
 
@@ -91,16 +91,16 @@ uint64_t StateFileInfo::digest() const {
 Result<StateFileInfo> write_state_file(io::Files& files, const std::string& dir, const LogPoint& at,
                                        const Store& store) {
     const std::string name = state_file_name(at.index);
-    Output out(files, dir + "/" + name);
-    out.put(bytes_view(StateFileHeader{kStateFileMagic, at, 0}));
-    const auto all = store.for_each([&](std::string_view key, std::string_view value) {
+    StateFileWriter out(files, dir + "/" + name);
+    out.append(bytes_view(StateFileHeader{kStateFileMagic, at, 0}));
+    const auto iterated = store.for_each([&](std::string_view key, std::string_view value) {
         CHECK(key.size() <= kStateKeyBytesMax && value.size() <= kStateValueBytesMax);
-        out.put(bytes_view(static_cast<uint32_t>(key.size())));
-        out.put(bytes_view(static_cast<uint32_t>(value.size())));
-        out.put(as_bytes(key));
-        out.put(as_bytes(value));
+        out.append(bytes_view(static_cast<uint32_t>(key.size())));
+        out.append(bytes_view(static_cast<uint32_t>(value.size())));
+        out.append(as_bytes(key));
+        out.append(as_bytes(value));
     });
-    Result<StateFileInfo> info = all ? out.finish(name) : all.error();
+    Result<StateFileInfo> info = iterated ? out.finish(name) : iterated.error();
     if (!info) out.remove();
     return info;
 }
@@ -108,13 +108,13 @@ Result<StateFileInfo> write_state_file(io::Files& files, const std::string& dir,
 Result<StateFile> StateFile::open(io::Files& files, const std::string& dir, const StateFileInfo& info) {
     const std::string path = dir + "/" + info.name;
     std::string content;
-    const io::FileResult got = io::read_file(files, path, kStateFileBytesMax, content);
-    if (got.error == ENOENT) return error(Errc::not_found, path + " is missing");
-    if (got.error != 0) return os_error(Errc::io, "can't read " + path, got.error);
+    const io::FileResult result = io::read_file(files, path, kStateFileBytesMax, content);
+    if (result.error == ENOENT) return error(Errc::not_found, path + " is missing");
+    if (result.error != 0) return os_error(Errc::io, "can't read " + path, result.error);
     ContentHash hash{};
     CHECK(EVP_Digest(content.data(), content.size(), hash.data(), nullptr, EVP_sha256(), nullptr) == 1);
     if (content.size() != info.bytes || hash != info.hash)
-        return bad(path, 0, "not the bytes that the manifest names");
+        return corrupt_state_file_error(path, 0, "not the bytes that the manifest names");
     return parse(std::move(content), path);
 }
 
@@ -123,29 +123,31 @@ Result<StateFile> StateFile::parse(std::string content, const std::string& path)
     file.content_ = std::move(content);
     ByteReader reader(as_bytes(file.content_));
     const auto header = reader.get<StateFileHeader>();
-    if (!reader.ok()) return bad(path, 0, "too short for a state file");
+    if (!reader.ok()) return corrupt_state_file_error(path, 0, "too short for a state file");
     if (header.magic_version != kStateFileMagic) {
         if ((header.magic_version & ~kStateVersionMask) != (kStateFileMagic & ~kStateVersionMask))
-            return bad(path, 0, "no state file");
+            return corrupt_state_file_error(path, 0, "no state file");
         return error_in_file(Errc::too_new,
                              {path,
                               {},
                               "a state file of format " + std::to_string(header.magic_version >> 56) +
                                   ", this version knows 1"});
     }
-    if (header.reserved != 0) return bad(path, 48, "bytes that are reserved aren't zero");
+    if (header.reserved != 0)
+        return corrupt_state_file_error(path, 48, "bytes that are reserved aren't zero");
     file.at_ = header.at;
-    std::optional<std::string_view> key_before;
-    while (!reader.done()) {
-        const uint64_t offset = file.content_.size() - reader.rest().size();
+    std::optional<std::string_view> previous_key;
+    while (!reader.is_at_end()) {
+        const uint64_t offset = file.content_.size() - reader.remaining().size();
         const auto key_bytes = reader.get<uint32_t>(), value_bytes = reader.get<uint32_t>();
         if (key_bytes > kStateKeyBytesMax || value_bytes > kStateValueBytesMax)
-            return bad(path, offset, "a key or value of impossible length");
-        const std::string_view key = as_text(reader.bytes(key_bytes));
-        reader.bytes(value_bytes);
-        if (!reader.ok()) return bad(path, offset, "a key or value is cut off");
-        if (key_before && *key_before >= key) return bad(path, offset, "a key is out of order");
-        key_before = key;
+            return corrupt_state_file_error(path, offset, "a key or value of impossible length");
+        const std::string_view key = as_text(reader.get_bytes(key_bytes));
+        reader.get_bytes(value_bytes);
+        if (!reader.ok()) return corrupt_state_file_error(path, offset, "a key or value is cut off");
+        if (previous_key && *previous_key >= key)
+            return corrupt_state_file_error(path, offset, "a key is out of order");
+        previous_key = key;
     }
     return file;
 }
@@ -154,10 +156,10 @@ Result<StateFile> StateFile::parse(std::string content, const std::string& path)
 Result<void> StateFile::for_each(
     const std::function<void(std::string_view key, std::string_view value)>& visit) const {
     ByteReader reader(as_bytes(content_).subspan(sizeof(StateFileHeader)));
-    while (!reader.done()) {
+    while (!reader.is_at_end()) {
         const auto key_bytes = reader.get<uint32_t>(), value_bytes = reader.get<uint32_t>();
-        const std::string_view key = as_text(reader.bytes(key_bytes));
-        visit(key, as_text(reader.bytes(value_bytes)));
+        const std::string_view key = as_text(reader.get_bytes(key_bytes));
+        visit(key, as_text(reader.get_bytes(value_bytes)));
     }
     return {};
 }

@@ -1,12 +1,12 @@
 // The replicated state at one point of the log as a file: all keys and values of its store in key order
-// (snapshot/state_format.h). The manifest that names it has its SHA-256. Byte diagram: docs/formats.md.
+// (snapshot/state/state_format.h). The manifest that names it has its SHA-256. Byte diagram: docs/formats.md.
 // Blocking: runs in jobs, or at a start.
 #pragma once
 
 #include <string>
 
 #include "snapshot/archive.h"
-#include "snapshot/store.h"
+#include "snapshot/state/store.h"
 
 namespace raftd::snapshot {
 
@@ -51,7 +51,7 @@ public:
     Result<void> write(const StoreBatch&) override { return error(Errc::io, "a state file is only read"); }
     Result<void> flush() override { return {}; }
     /// Only the point is known.
-    Result<std::optional<StoreMark>> mark() const override { return StoreMark{{}, {}, at_}; }
+    Result<std::optional<AppliedMarker>> marker() const override { return AppliedMarker{{}, {}, at_}; }
     Result<void> for_each(
         const std::function<void(std::string_view key, std::string_view value)>& visit) const override;
 

@@ -7,35 +7,36 @@
 
 namespace raftd::wal {
 
-Error io_error(const std::string& path, const char* verb, int number) {
-    return os_error(Errc::io, std::string("can't ") + verb + " " + path, number);
+Error io_error(const std::string& path, const char* verb, int err) {
+    return os_error(Errc::io, std::string("can't ") + verb + " " + path, err);
 }
 
-Error segment_create_error(const std::string& path, int number) {
-    Error result = io_error(path, "make", number);
+Error segment_create_error(const std::string& path, int err) {
+    Error result = io_error(path, "make", err);
     if (result.reason == Reason::none) result.reason = Reason::segment_create_failed;
     return result;
 }
 
 SegmentHeader make_segment_header(const Options& options, SegmentKey key, const LogPoint& base,
-                                  const Segment* before, NumberedHard hard, uint64_t file_bytes,
-                                  bool begins_again) {
+                                  const Segment* previous, NumberedHardState hard, uint64_t file_bytes,
+                                  bool is_reset) {
     SegmentHeader header{};
-    header.magic_version = begins_again ? kSegmentResetMagic : kSegmentMagic;
+    header.magic_version = is_reset ? kSegmentResetMagic : kSegmentMagic;
     header.segment_id = key.id;
     header.cluster_id = options.cluster_id;
     header.incarnation = options.incarnation;
     header.base = base;
-    header.before_segment_id = before != nullptr ? before->key.id : 0;
-    header.before_end = before != nullptr ? before->end_offset : 0;
+    header.prev_segment_id = previous != nullptr ? previous->key.id : 0;
+    header.prev_end_offset = previous != nullptr ? previous->end_offset : 0;
     header.hard = hard;
     header.file_bytes = file_bytes;
     header.salt = key.salt;
-    sign(header);
+    set_checksum(header);
     return header;
 }
 
-Seal make_seal(const Segment& segment, const FooterPlace& footer, uint64_t next_id, Index next_first) {
+Seal make_seal(const Segment& segment, const FooterLocation& footer, uint64_t next_id,
+               Index next_first_index) {
     Seal seal{};
     seal.magic_version = kSealMagic;
     seal.segment_id = segment.key.id;
@@ -46,12 +47,12 @@ Seal make_seal(const Segment& segment, const FooterPlace& footer, uint64_t next_
     seal.footer_bytes = footer.bytes;
     seal.footer_checksum = footer.checksum;
     seal.next_segment_id = next_id;
-    seal.next_index_first = raw(next_first);
-    sign(seal, segment.key);
+    seal.next_first_index = raw(next_first_index);
+    set_checksum(seal, segment.key);
     return seal;
 }
 
-GroupHeader make_empty_group(const Segment& segment, NumberedHard hard) {
+GroupHeader make_empty_group(const Segment& segment, NumberedHardState hard) {
     GroupHeader header{};
     header.magic_version = kGroupMagic;
     header.segment_id = segment.key.id;
@@ -62,34 +63,34 @@ GroupHeader make_empty_group(const Segment& segment, NumberedHard hard) {
     header.before = segment.end;
     header.chain_after = segment.end.chain;
     header.group_bytes = kBlockBytes;
-    sign(header, segment.key);
+    set_checksum(header, segment.key);
     return header;
 }
 
-Result<void> create_first(io::Files& files, const Options& options) {
-    int failed = files.make_dir(options.dir).error;
-    if (failed != 0 && failed != EEXIST) return io_error(options.dir, "make", failed);
+Result<void> create_first_segment(io::Files& files, const Options& options) {
+    int err = files.create_dir(options.dir).error;
+    if (err != 0 && err != EEXIST) return io_error(options.dir, "make", err);
     std::string path = segment_path(options.dir, 1);
     OpenFile file(files, path, io::OpenMode::create_new);
     if (!file) {
         if (file.error() == EEXIST) return error(Errc::conflict, path + " exists: there is a log already");
         return segment_create_error(path, file.error());
     }
-    uint64_t bytes = whole_blocks(options.first_segment_bytes);
-    io::FileResult done = files.fill_zeros(file.id(), 0, bytes);
-    if (done.error == 0) {
+    uint64_t bytes = round_up_to_block(options.first_segment_bytes);
+    io::FileResult result = files.fill_zeros(file.id(), 0, bytes);
+    if (result.error == 0) {
         std::vector<std::byte> block(kBlockBytes);
-        SegmentKey key{1, salt_after(options.salt_seed, 1)};
+        SegmentKey key{1, derive_salt(options.salt_seed, 1)};
         SegmentHeader header = make_segment_header(options, key, options.base, nullptr, {}, bytes);
         std::memcpy(block.data(), &header, sizeof header);
-        done = files.write(file.id(), 0, block);
+        result = files.write(file.id(), 0, block);
     }
-    if (done.error == 0) done = files.sync(file.id());
-    if (done.error == 0) done = files.sync_dir(options.dir);
+    if (result.error == 0) result = files.sync(file.id());
+    if (result.error == 0) result = files.sync_dir(options.dir);
     size_t slash = options.dir.rfind('/');
-    if (done.error == 0 && slash != std::string::npos && slash != 0)
-        done = files.sync_dir(options.dir.substr(0, slash));
-    if (done.error != 0) return segment_create_error(path, done.error);
+    if (result.error == 0 && slash != std::string::npos && slash != 0)
+        result = files.sync_dir(options.dir.substr(0, slash));
+    if (result.error != 0) return segment_create_error(path, result.error);
     return {};
 }
 

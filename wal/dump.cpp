@@ -9,231 +9,242 @@
 namespace raftd::wal {
 namespace {
 
-constexpr uint64_t kDumpAheadBytes = 1u << 20;
+constexpr uint64_t kDumpReadAheadBytes = 1u << 20;
 
 /// One line: `kind at=8192 key=value`, or the same as a JSON object.
-class Line {
+class DumpLine {
 public:
-    Line(std::string& out, DumpForm form, const char* kind, uint64_t at)
-        : out_(out), json_(form == DumpForm::jsonl) {
-        out_ += json_ ? "{\"kind\":\"" : "";
+    DumpLine(std::string& out, DumpFormat format, const char* kind, uint64_t offset)
+        : out_(out), is_json_(format == DumpFormat::jsonl) {
+        out_ += is_json_ ? "{\"kind\":\"" : "";
         out_ += kind;
-        out_ += json_ ? "\"" : "";
-        (*this)("at", at);
+        out_ += is_json_ ? "\"" : "";
+        (*this)("at", offset);
     }
-    ~Line() { out_ += json_ ? "}\n" : "\n"; }
-    Line(const Line&) = delete;
-    Line& operator=(const Line&) = delete;
+    ~DumpLine() { out_ += is_json_ ? "}\n" : "\n"; }
+    DumpLine(const DumpLine&) = delete;
+    DumpLine& operator=(const DumpLine&) = delete;
 
-    Line& operator()(const char* key, uint64_t value) { return put(key, std::to_string(value), false); }
+    DumpLine& operator()(const char* key, uint64_t value) {
+        return add_field(key, std::to_string(value), false);
+    }
     template <Tagged E>
-    Line& operator()(const char* key, E value) {
+    DumpLine& operator()(const char* key, E value) {
         return (*this)(key, raw(value));
     }
     /// Texts are made here and hold nothing that would need an escape, but a path.
-    Line& operator()(const char* key, const std::string& value) { return put(key, value, true); }
-    Line& point(const LogPoint& point) {
+    DumpLine& operator()(const char* key, const std::string& value) { return add_field(key, value, true); }
+    DumpLine& add_point(const LogPoint& point) {
         return (*this)("index", point.index)("term", point.term)("chain", to_hex(point.chain))(
             "lsn_next", point.lsn_next)("time_ms", point.timestamp_ms);
     }
 
 private:
-    Line& put(const char* key, const std::string& value, bool text) {
-        out_ += json_ ? ",\"" : " ";
+    DumpLine& add_field(const char* key, const std::string& value, bool is_text) {
+        out_ += is_json_ ? ",\"" : " ";
         out_ += key;
-        out_ += json_ ? "\":" : "=";
-        const bool quoted = text && (json_ || value.find(' ') != std::string::npos);
-        if (quoted) out_ += '"';
+        out_ += is_json_ ? "\":" : "=";
+        const bool needs_quotes = is_text && (is_json_ || value.find(' ') != std::string::npos);
+        if (needs_quotes) out_ += '"';
         for (char c : value) {
-            if (quoted && (c == '"' || c == '\\')) out_ += '\\';
+            if (needs_quotes && (c == '"' || c == '\\')) out_ += '\\';
             out_ += c;
         }
-        if (quoted) out_ += '"';
+        if (needs_quotes) out_ += '"';
         return *this;
     }
     std::string& out_;
-    bool json_;
+    bool is_json_;
 };
 
-class Dump {
+class SegmentDumper {
 public:
-    Dump(FileWindow& window, DumpForm form, uint64_t id) : window_(window), form_(form), id_(id) {}
+    SegmentDumper(FileWindow& window, DumpFormat format, uint64_t id)
+        : window_(window), format_(format), id_(id) {}
 
-    Dumped run() {
+    SegmentDump run() {
         SegmentHeader header;
-        switch (form_of_header(window_.at(0, kBlockBytes), id_, header)) {
-            case Form::zero:
-                if (window_.error() != 0) return finished();  // unread, not zero
-                if (looks_like_group(window_.at(kFirstGroupAt, kBlockBytes), id_, kFirstGroupAt))
-                    return without_header();
-                dumped_.unused = true;
-                line("unused", 0)("id", id_)("file_bytes", window_.file_bytes());
-                return finished();
-            case Form::too_new:
-                damage(0, Part::header, "the header was written by a newer version");
-                return finished();
-            case Form::bad: return without_header();
-            case Form::good: break;
+        switch (parse_segment_header(window_.read(0, kBlockBytes), id_, header)) {
+            case BlockStatus::zero:
+                if (window_.error() != 0) return finish();  // unread, not zero
+                if (looks_like_group(window_.read(kFirstGroupOffset, kBlockBytes), id_, kFirstGroupOffset))
+                    return dump_without_header();
+                result_.is_unused = true;
+                add_line("unused", 0)("id", id_)("file_bytes", window_.file_bytes());
+                return finish();
+            case BlockStatus::too_new:
+                report_corruption(0, SegmentPart::header, "the header was written by a newer version");
+                return finish();
+            case BlockStatus::corrupt: return dump_without_header();
+            case BlockStatus::valid: break;
         }
         key_ = {id_, header.salt};
-        show_header(header);
-        show_seal();
-        show_groups(header);
-        show_end();
-        return finished();
+        dump_header(header);
+        dump_seal();
+        dump_groups(header);
+        dump_end();
+        return finish();
     }
 
 private:
-    Dumped without_header() {
-        damage(0, Part::header, "the segment's header is damaged: groups can't be checked without its salt");
-        list_unchecked();
-        return finished();
+    SegmentDump dump_without_header() {
+        report_corruption(0, SegmentPart::header,
+                          "the segment's header is damaged: groups can't be checked without its salt");
+        dump_unverified_groups();
+        return finish();
     }
-    Dumped finished() {
+    SegmentDump finish() {
         if (window_.error() != 0)
-            damage(window_.error_offset(), Part::file,
-                   std::string("can't be read: ") + std::strerror(window_.error()));
-        if (form_ == DumpForm::none) dumped_.text.clear();
-        return std::move(dumped_);
+            report_corruption(window_.error_offset(), SegmentPart::file,
+                              std::string("can't be read: ") + std::strerror(window_.error()));
+        if (format_ == DumpFormat::none) result_.text.clear();
+        return std::move(result_);
     }
-    Line line(const char* kind, uint64_t at) {
-        if (form_ == DumpForm::none) dumped_.text.clear();
-        return {dumped_.text, form_, kind, at};
+    DumpLine add_line(const char* kind, uint64_t offset) {
+        if (format_ == DumpFormat::none) result_.text.clear();
+        return {result_.text, format_, kind, offset};
     }
-    void damage(uint64_t at, Part part, const std::string& what) {
-        ++dumped_.damages;
-        dumped_.found.push_back({at, part, at_.log.index, what});
-        line("damage", at)("what", what);
+    void report_corruption(uint64_t offset, SegmentPart part, const std::string& message) {
+        ++result_.corruption_count;
+        result_.corruptions.push_back({offset, part, position_.log.index, message});
+        add_line("damage", offset)("what", message);
     }
 
-    void show_header(const SegmentHeader& header) {
-        line("segment", 0)("id", header.segment_id)("cluster", to_hex(header.cluster_id))(
-            "incarnation", to_hex(header.incarnation))("before_segment", header.before_segment_id)(
-            "before_end", header.before_end)("hard_number", header.hard.number)(
+    void dump_header(const SegmentHeader& header) {
+        add_line("segment", 0)("id", header.segment_id)("cluster", to_hex(header.cluster_id))(
+            "incarnation", to_hex(header.incarnation))("before_segment", header.prev_segment_id)(
+            "before_end", header.prev_end_offset)("hard_number", header.hard.number)(
             "hard_term", header.hard.state.term)("vote", header.hard.state.vote)(
             "made_bytes", header.file_bytes)("file_bytes", window_.file_bytes())("begins_anew",
-                                                                                 header.begins_again())
-            .point(header.base);
+                                                                                 header.is_reset())
+            .add_point(header.base);
         if (window_.file_bytes() < header.file_bytes)
-            damage(window_.file_bytes(), Part::file, "the file is shorter than made");
+            report_corruption(window_.file_bytes(), SegmentPart::file, "the file is shorter than made");
     }
 
-    void show_seal() {
+    void dump_seal() {
         Seal seal;
-        switch (form_of_seal(window_.at(kSealAt, kBlockBytes), key_, seal)) {
-            case Form::zero: return;
-            case Form::good: break;
-            default: damage(kSealAt, Part::seal, "the seal is damaged or torn"); return;
+        switch (parse_seal(window_.read(kSealOffset, kBlockBytes), key_, seal)) {
+            case BlockStatus::zero: return;
+            case BlockStatus::valid: break;
+            default: report_corruption(kSealOffset, SegmentPart::seal, "the seal is damaged or torn"); return;
         }
         known_end_ = seal.end_offset;
         footer_ = {seal.footer_offset, seal.footer_bytes, seal.footer_checksum};
-        line("seal", kSealAt)("end", seal.end_offset)("last_index", seal.last_index)(
+        add_line("seal", kSealOffset)("end", seal.end_offset)("last_index", seal.last_index)(
             "last_group", seal.last_group)("footer", seal.footer_offset)("footer_bytes", seal.footer_bytes)(
-            "next_segment", seal.next_segment_id)("next_index", seal.next_index_first);
+            "next_segment", seal.next_segment_id)("next_index", seal.next_first_index);
     }
 
-    void show_groups(const SegmentHeader& header) {
-        at_.log = header.base;
-        while (known_end_ == 0 || at_.offset < known_end_) {
-            GroupSeen seen = read_group(window_, key_, at_, &index_);
-            if (seen.place == PlaceContent::good) {
-                show_group(seen.header);
-                at_ = {at_.offset + seen.header.group_bytes, seen.header.group_number, seen.after};
+    void dump_groups(const SegmentHeader& header) {
+        position_.log = header.base;
+        while (known_end_ == 0 || position_.offset < known_end_) {
+            ScannedGroup scanned = read_group(window_, key_, position_, &index_);
+            if (scanned.status == GroupStatus::valid) {
+                dump_group(scanned.header);
+                position_ = {position_.offset + scanned.header.group_bytes, scanned.header.group_number,
+                             scanned.after};
                 continue;
             }
             std::optional<GroupHeader> later = find_later_group(
-                window_, key_, at_.offset, known_end_ != 0 ? known_end_ : window_.file_bytes());
-            if (!later && known_end_ == 0) return show_torn(seen);
-            whole_ = false;
-            show_bad(seen, later);
+                window_, key_, position_.offset, known_end_ != 0 ? known_end_ : window_.file_bytes());
+            if (!later && known_end_ == 0) return dump_torn_group(scanned);
+            is_complete_ = false;
+            dump_corrupt_group(scanned, later);
             if (!later) return;
-            at_ = {later->file_offset, later->group_number - 1, later->before};
+            position_ = {later->file_offset, later->group_number - 1, later->before};
         }
     }
 
-    void show_group(const GroupHeader& header) {
-        line("group", header.file_offset)("number", header.group_number)("bytes", header.group_bytes)(
+    void dump_group(const GroupHeader& header) {
+        add_line("group", header.file_offset)("number", header.group_number)("bytes", header.group_bytes)(
             "first", header.before.index + 1)("entries", uint64_t{header.entry_count})(
             "durable_group", header.durable_group)("hard_number", header.hard.number)(
             "hard_term", header.hard.state.term)("vote", header.hard.state.vote)("chain_after",
                                                                                  to_hex(header.chain_after));
     }
 
-    void show_bad(const GroupSeen& seen, const std::optional<GroupHeader>& later) {
-        if (seen.place == PlaceContent::bad_entries) {
-            show_group(seen.header);
-            damage(seen.fault_offset, Part::group, std::string("entry: ") + text_of(seen.fault));
-        } else if (seen.place == PlaceContent::misplaced) {
-            show_group(seen.header);
-            damage(at_.offset, Part::group, "the group doesn't follow the one before it");
+    void dump_corrupt_group(const ScannedGroup& scanned, const std::optional<GroupHeader>& later) {
+        if (scanned.status == GroupStatus::bad_entries) {
+            dump_group(scanned.header);
+            report_corruption(scanned.error_offset, SegmentPart::group,
+                              std::string("entry: ") + text_of(scanned.entry_error));
+        } else if (scanned.status == GroupStatus::out_of_order) {
+            dump_group(scanned.header);
+            report_corruption(position_.offset, SegmentPart::group,
+                              "the group doesn't follow the one before it");
         } else {
-            damage(at_.offset, later && follows(*later, at_) ? Part::marker : Part::group,
-                   seen.place == PlaceContent::zero ? "a group is missing" : "the group's header is damaged");
+            report_corruption(
+                position_.offset,
+                later && is_contiguous(*later, position_) ? SegmentPart::marker : SegmentPart::group,
+                scanned.status == GroupStatus::zero ? "a group is missing" : "the group's header is damaged");
         }
     }
 
-    void show_torn(const GroupSeen& seen) {
-        if (seen.place != PlaceContent::bad_entries) return;  // else what an older segment left there
-        dumped_.torn_at = at_.offset;
-        line("torn", at_.offset)("what",
-                                 std::string("the last group was being written, or is damaged and nothing "
-                                             "witnesses it"));
+    void dump_torn_group(const ScannedGroup& scanned) {
+        if (scanned.status != GroupStatus::bad_entries) return;  // else what an older segment left there
+        result_.torn_offset = position_.offset;
+        add_line("torn", position_.offset)(
+            "what", std::string("the last group was being written, or is damaged and nothing "
+                                "witnesses it"));
     }
 
-    void show_end() {
-        line("end", at_.offset)("groups", at_.last_group).point(at_.log);
+    void dump_end() {
+        add_line("end", position_.offset)("groups", position_.last_group).add_point(position_.log);
         if (footer_.offset == 0) return;
         const std::optional<Footer> footer = read_footer(window_, key_, footer_);
-        if (!footer) return damage(footer_.offset, Part::footer, "the footer is damaged");
-        line("footer", footer_.offset)("marks", footer->index.marks.size())(
-            "term_runs", footer->index.runs.size())("memberships", footer->index.configs.size());
+        if (!footer) return report_corruption(footer_.offset, SegmentPart::footer, "the footer is damaged");
+        add_line("footer", footer_.offset)("marks", footer->index.seek_points.size())(
+            "term_runs", footer->index.term_runs.size())("memberships", footer->index.configs.size());
         // Marks may stand elsewhere: they were set as pieces came.
-        const bool same = footer->end == at_.log && footer->index.runs == index_.runs &&
-                          footer->index.configs == index_.configs;
-        if (whole_ && !same)
-            damage(footer_.offset, Part::footer, "the footer doesn't say what the groups hold");
+        const bool matches_groups = footer->end == position_.log &&
+                                    footer->index.term_runs == index_.term_runs &&
+                                    footer->index.configs == index_.configs;
+        if (is_complete_ && !matches_groups)
+            report_corruption(footer_.offset, SegmentPart::footer,
+                              "the footer doesn't say what the groups hold");
     }
 
-    void list_unchecked() {
-        for (uint64_t at = kFirstGroupAt; at < window_.file_bytes(); at += kBlockBytes) {
-            ByteView block = window_.at(at, kBlockBytes);
-            if (!looks_like_group(block, id_, at)) continue;
+    void dump_unverified_groups() {
+        for (uint64_t offset = kFirstGroupOffset; offset < window_.file_bytes(); offset += kBlockBytes) {
+            ByteView block = window_.read(offset, kBlockBytes);
+            if (!looks_like_group(block, id_, offset)) continue;
             GroupHeader header;
             std::memcpy(&header, block.data(), sizeof header);
-            show_group(header);
+            dump_group(header);
         }
     }
 
     FileWindow& window_;
-    DumpForm form_;
+    DumpFormat format_;
     uint64_t id_;
     SegmentKey key_;
     uint64_t known_end_ = 0;
-    FooterPlace footer_;
-    ScanPoint at_;
-    SegmentIndex index_;  // of the groups seen
-    bool whole_ = true;   // no group was passed over
-    Dumped dumped_;
+    FooterLocation footer_;
+    ScanPosition position_;
+    SegmentIndex index_;       // of the groups seen
+    bool is_complete_ = true;  // no group was passed over
+    SegmentDump result_;
 };
 
 }  // namespace
 
-Result<Dumped> dump_segment(io::Files& files, const std::string& path, DumpForm form) {
+Result<SegmentDump> dump_segment(io::Files& files, const std::string& path, DumpFormat format) {
     OpenFile file(files, path, io::OpenMode::read);
     if (!file)
         return os_error(file.error() == ENOENT ? Errc::not_found : Errc::io, "can't open " + path,
                         file.error());
-    FileWindow window(files, file.id(), kDumpAheadBytes);
+    FileWindow window(files, file.id(), kDumpReadAheadBytes);
     // The number is in the name; a copy under another name is taken at its header's word.
     const size_t slash = path.rfind('/');
-    std::optional<uint64_t> id = segment_id_of(path.substr(slash == std::string::npos ? 0 : slash + 1));
+    std::optional<uint64_t> id = parse_segment_name(path.substr(slash == std::string::npos ? 0 : slash + 1));
     SegmentHeader header{};
-    ByteView block = window.at(0, sizeof header);
+    ByteView block = window.read(0, sizeof header);
     if (!id && block.size() == sizeof header) {
         std::memcpy(&header, block.data(), sizeof header);
         id = header.segment_id;
     }
-    return Dump(window, form, id.value_or(0)).run();
+    return SegmentDumper(window, format, id.value_or(0)).run();
 }
 
 }  // namespace raftd::wal

@@ -13,10 +13,10 @@
 
 namespace raftd::wal {
 
-enum class DumpForm : uint8_t { text, jsonl, none };
+enum class DumpFormat : uint8_t { text, jsonl, none };
 
 /// Which part of a segment isn't as it was written.
-enum class Part : uint8_t {
+enum class SegmentPart : uint8_t {
     file,    // shorter than made, or can't be read
     header,  // of the segment
     seal,    // damaged, or its write was torn
@@ -24,21 +24,22 @@ enum class Part : uint8_t {
     marker,  // a lost group that held no entries and no news: the next one continues from the same point
     footer,  // or not what the groups say
 };
-struct Damage {
+struct Corruption {
     uint64_t offset = 0;
-    Part part = Part::file;
-    Index behind{};  // the last good entry before it; 0: not known
-    std::string what;
+    SegmentPart part = SegmentPart::file;
+    Index last_valid_index{};  // the last good entry before it; 0: not known
+    std::string message;
 };
 
-struct Dumped {
-    std::string text;                 // lines, each ended; empty: DumpForm::none
-    uint32_t damages = 0;             // 0: the file is as it was written (a torn end is no damage)
-    std::vector<Damage> found;        // as many as `damages`
-    bool unused = false;              // made ahead
-    std::optional<uint64_t> torn_at;  // where the last write was under way, or rotted with nothing after it
+struct SegmentDump {
+    std::string text;                     // lines, each ended; empty: DumpFormat::none
+    uint32_t corruption_count = 0;        // 0: the file is as it was written (a torn end is no damage)
+    std::vector<Corruption> corruptions;  // as many as `damages`
+    bool is_unused = false;               // made ahead
+    std::optional<uint64_t>
+        torn_offset;  // where the last write was under way, or rotted with nothing after it
 };
 /// Errors: io, not_found. Damage is no error, it is in the text.
-Result<Dumped> dump_segment(io::Files& files, const std::string& path, DumpForm form);
+Result<SegmentDump> dump_segment(io::Files& files, const std::string& path, DumpFormat format);
 
 }  // namespace raftd::wal

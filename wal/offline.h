@@ -9,42 +9,42 @@
 namespace raftd::wal {
 
 /// Walks a log with every chain and body checked. Changes no file.
-class LogWalk {
+class OfflineReader {
 public:
     /// Errors: as open() of wal/wal.h, and conflict when a snapshot was being installed.
-    static Result<LogWalk> open(io::Files& files, const Options& options);
+    static Result<OfflineReader> open(io::Files& files, const Options& options);
 
-    const Recovered& found() const { return recovered_; }
+    const RecoveryResult& recovery_result() const { return recovery_result_; }
     /// Damage that lost nothing, one clause each.
-    const std::vector<std::string>& notes() const { return found_.notes; }
+    const std::vector<std::string>& warnings() const { return log_files_.warnings; }
     /// The segments, and what a start would clear away.
-    const RecoveredFiles& files() const { return found_; }
+    const RecoveredFiles& log_files() const { return log_files_; }
     /// Continues after `index`. Requires: the log reaches back to there.
-    void seek(Index index) { next_ = index + 1; }
+    void seek_after(Index index) { next_ = index + 1; }
     /// Ends with `last`. Requires: the log reaches up to there.
-    void end_with(Index last) { last_ = last; }
+    void set_last_index(Index last) { last_ = last; }
     /// Whole entries of at most `bytes_max` (or one, however large), which the caller may write to; empty at
     /// the end. Errors: damaged (file and offset), io.
     Result<Slice> next(uint64_t bytes_max);
 
 private:
-    LogWalk(io::Files& files, const Options& options) : files_(&files), options_(options) {}
+    OfflineReader(io::Files& files, const Options& options) : files_(&files), options_(options) {}
     io::Files* files_;
     Options options_;
-    Recovered recovered_;
-    RecoveredFiles found_;
+    RecoveryResult recovery_result_;
+    RecoveredFiles log_files_;
     Index next_{}, last_{};
 };
 
 /// Makes the log of a new data directory; the caller makes that visible only after finish() has returned.
-class LogMaker {
+class OfflineWriter {
 public:
     /// `hard` is what the log is to start with; options.base is where it begins. The directory is made, and
     /// must hold no log yet.
-    LogMaker(io::Files& files, const Options& options, HardState hard);
-    ~LogMaker();
-    LogMaker(const LogMaker&) = delete;
-    LogMaker& operator=(const LogMaker&) = delete;
+    OfflineWriter(io::Files& files, const Options& options, HardState hard_state);
+    ~OfflineWriter();
+    OfflineWriter(const OfflineWriter&) = delete;
+    OfflineWriter& operator=(const OfflineWriter&) = delete;
 
     const LogPoint& end() const { return end_; }
     /// Whole encoded entries that follow end(). Errors: io; bad_input (they don't follow).
@@ -56,15 +56,15 @@ private:
     Result<void> write_group(ByteView entries);
     Result<void> begin_segment(uint64_t group_bytes);
     Result<void> seal_segment();
-    Result<void> put(uint64_t offset, ByteView bytes);
+    Result<void> write_at(uint64_t offset, ByteView bytes);
     Result<void> sync_and_close();
-    bool fits(uint64_t group_bytes) const;
+    bool has_space_for(uint64_t group_bytes) const;
     std::string path() const { return segment_path(options_.dir, segment_.key.id); }
-    NumberedHard next_hard() { return {++hard_.number, hard_.state}; }
+    NumberedHardState next_hard_state() { return {++hard_.number, hard_.state}; }
 
     io::Files& files_;
     const Options options_;
-    NumberedHard hard_;
+    NumberedHardState hard_;
     LogPoint end_;
     io::FileId file_ = io::kNoFile;
     Segment segment_;  // the one being written; id 0: none yet

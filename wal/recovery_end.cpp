@@ -1,7 +1,7 @@
-// Compares a recovered log with the recorded durable end (base/durable_end.h).
+// Compares a recovered log with the recorded durable end (lib/base/durable_end.h).
 #include <algorithm>
 
-#include "wal/groups.h"
+#include "wal/group_scanner.h"
 #include "wal/recovery.h"
 
 namespace raftd::wal {
@@ -15,31 +15,32 @@ std::string describe_log_end(const LogPoint& last) {
 }  // namespace
 
 Result<std::string> check_durable_end(const Options& options, bool has_base, bool is_vote_from_torn_group,
-                                      RecoveredFiles& found) {
+                                      RecoveredFiles& log_files) {
     if (!options.durable_end) return std::string();
     const DurableEnd& synced = *options.durable_end;
-    const Segment& active = found.segments.back();
+    const Segment& active = log_files.segments.back();
     // The header of a torn group proves only that the groups before it were synced.
-    const uint64_t newest_complete = found.hard.number - (is_vote_from_torn_group ? 1 : 0);
+    const uint64_t newest_complete = log_files.hard.number - (is_vote_from_torn_group ? 1 : 0);
     // Missing headers are harmless if they changed nothing, as closing markers do.
     const bool is_complete = newest_complete >= synced.header_number ||
-                             (active.end == synced.last && found.hard.state == synced.hard);
+                             (active.end == synced.last && log_files.hard.state == synced.hard);
     const bool has_snapshot_end = has_base || options.was_installing;
     if (is_complete && has_snapshot_end) {
-        found.hard.number = std::max(found.hard.number, synced.header_number);
+        log_files.hard.number = std::max(log_files.hard.number, synced.header_number);
         return std::string();
     }
     const std::string expected = is_complete ? "the snapshot ends at " + describe_log_end(options.base)
                                              : "it was synced up to " + describe_log_end(synced.last) +
                                                    " in term " + std::to_string(raw(synced.hard.term));
-    Error lost = damaged_at(segment_path(options.dir, active.key.id), active.end_offset,
-                            "the log ends at " + describe_log_end(active.end) + " in term " +
-                                std::to_string(raw(found.hard.state.term)) + ", but " + expected +
-                                "; the end of the log is corrupt, or an older copy was put back");
-    lost.hint = kLostEndHint;
-    if (!options.can_lose_end) return lost;
-    if (!has_snapshot_end) return wrap_error(lost, Errc::not_found, lost.what);
-    return lost.what;
+    Error loss_error =
+        corruption_error(segment_path(options.dir, active.key.id), active.end_offset,
+                         "the log ends at " + describe_log_end(active.end) + " in term " +
+                             std::to_string(raw(log_files.hard.state.term)) + ", but " + expected +
+                             "; the end of the log is corrupt, or an older copy was put back");
+    loss_error.hint = kLostEndHint;
+    if (!options.allow_lost_end) return loss_error;
+    if (!has_snapshot_end) return wrap_error(loss_error, Errc::not_found, loss_error.message);
+    return loss_error.message;
 }
 
 }  // namespace raftd::wal

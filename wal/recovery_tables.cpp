@@ -9,109 +9,117 @@ namespace {
 
 /// A set of values of one condition.
 template <class E>
-struct Set {
+struct EnumSet {
     uint32_t bits = 0;
-    constexpr bool has(E value) const { return (bits >> static_cast<int>(value) & 1) != 0; }
+    constexpr bool contains(E value) const { return (bits >> static_cast<int>(value) & 1) != 0; }
 };
 template <class E>
-constexpr Set<E> any_of(std::initializer_list<E> values) {
-    Set<E> set;
+constexpr EnumSet<E> any_of(std::initializer_list<E> values) {
+    EnumSet<E> set;
     for (E value : values) set.bits |= 1u << static_cast<int>(value);
     return set;
 }
 template <class E>
-constexpr Set<E> any() {
+constexpr EnumSet<E> any() {
     return {~0u};
 }
 
 struct FileRule {
-    Set<SealState> seal;
-    Set<NextState> next;
-    Set<Behind> behind;
+    EnumSet<SealState> seal;
+    EnumSet<NextFileState> next;
+    EnumSet<FileBody> body;
     FileOutcome outcome;
 };
 using S = SealState;
-using N = NextState;
+using N = NextFileState;
 using F = FileOutcome;
 
 /// A roll is: header of the new file, synced; seal of the old, synced; groups. So a successor whose header is
 /// not good is a torn creation only while the seal is zero and no group follows the header.
 constexpr FileRule kFileRules[] = {
-    {any<S>(), any_of({N::too_new}), any<Behind>(), F::too_new},
-    {any<S>(), any_of({N::foreign}), any<Behind>(), F::foreign},
+    {any<S>(), any_of({N::too_new}), any<FileBody>(), F::too_new},
+    {any<S>(), any_of({N::foreign}), any<FileBody>(), F::foreign},
 
-    {any_of({S::no_segment}), any_of({N::absent, N::zero, N::bad}), any<Behind>(), F::damaged},
-    {any_of({S::no_segment}), any_of({N::fits, N::stranger}), any<Behind>(),
+    {any_of({S::no_segment}), any_of({N::absent, N::zero, N::corrupt}), any<FileBody>(), F::corrupt},
+    {any_of({S::no_segment}), any_of({N::successor, N::not_successor}), any<FileBody>(),
      F::accept},  // older ones were dropped
 
-    {any_of({S::zero}), any_of({N::absent}), any<Behind>(), F::go_on},
-    {any_of({S::zero, S::torn}), any_of({N::fits}), any<Behind>(), F::finish_roll},
-    {any_of({S::zero, S::names_other}), any_of({N::zero}), any_of({Behind::nothing}), F::spare},
-    {any_of({S::zero}), any_of({N::bad}), any_of({Behind::nothing}), F::remove},
-    {any_of({S::zero}), any_of({N::zero, N::bad}), any_of({Behind::groups}), F::damaged},
-    {any_of({S::zero}), any_of({N::stranger}), any<Behind>(), F::damaged},
+    {any_of({S::zero}), any_of({N::absent}), any<FileBody>(), F::end_of_log},
+    {any_of({S::zero, S::torn}), any_of({N::successor}), any<FileBody>(), F::finish_roll},
+    {any_of({S::zero, S::points_to_other}), any_of({N::zero}), any_of({FileBody::no_groups}), F::spare},
+    {any_of({S::zero}), any_of({N::corrupt}), any_of({FileBody::no_groups}), F::remove},
+    {any_of({S::zero}), any_of({N::zero, N::corrupt}), any_of({FileBody::has_groups}), F::corrupt},
+    {any_of({S::zero}), any_of({N::not_successor}), any<FileBody>(), F::corrupt},
 
-    {any_of({S::torn}), any_of({N::absent, N::zero, N::bad, N::stranger}), any<Behind>(), F::damaged},
+    {any_of({S::torn}), any_of({N::absent, N::zero, N::corrupt, N::not_successor}), any<FileBody>(),
+     F::corrupt},
 
-    {any_of({S::names_next}), any_of({N::fits}), any<Behind>(), F::accept},
-    {any_of({S::names_next}), any_of({N::absent, N::zero, N::bad, N::stranger}), any<Behind>(), F::damaged},
+    {any_of({S::points_to_next}), any_of({N::successor}), any<FileBody>(), F::accept},
+    {any_of({S::points_to_next}), any_of({N::absent, N::zero, N::corrupt, N::not_successor}), any<FileBody>(),
+     F::corrupt},
 
-    {any_of({S::names_other}), any_of({N::zero}), any_of({Behind::groups}), F::damaged},
-    {any_of({S::names_other}), any_of({N::absent, N::bad, N::fits, N::stranger}), any<Behind>(), F::damaged},
+    {any_of({S::points_to_other}), any_of({N::zero}), any_of({FileBody::has_groups}), F::corrupt},
+    {any_of({S::points_to_other}), any_of({N::absent, N::corrupt, N::successor, N::not_successor}),
+     any<FileBody>(), F::corrupt},
 };
 
 struct GroupRule {
-    Set<PlaceContent> place;
-    Set<Later> later;
-    Set<KnownEnd> end;
+    EnumSet<GroupStatus> status;
+    EnumSet<LaterGroup> later;
+    EnumSet<KnownEnd> end;
     GroupOutcome outcome;
 };
-using P = PlaceContent;
-using L = Later;
+using GS = GroupStatus;
+using L = LaterGroup;
 using K = KnownEnd;
 using G = GroupOutcome;
 
 /// One group is in flight at a time, so only the last one can be torn, and every later group witnesses it.
 constexpr GroupRule kGroupRules[] = {
-    {any_of({P::good}), any<L>(), any_of({K::none, K::further}), G::take},
-    {any_of({P::good}), any<L>(), any_of({K::here}), G::damaged},
-    {any_of({P::zero, P::bad_header, P::bad_entries, P::misplaced}), any<L>(), any_of({K::here}), G::end},
+    {any_of({GS::valid}), any<L>(), any_of({K::none, K::further}), G::accept},
+    {any_of({GS::valid}), any<L>(), any_of({K::here}), G::corrupt},
+    {any_of({GS::zero, GS::bad_header, GS::bad_entries, GS::out_of_order}), any<L>(), any_of({K::here}),
+     G::end},
 
-    {any_of({P::misplaced}), any<L>(), any_of({K::none, K::further}), G::damaged},
-    {any_of({P::zero}), any_of({L::none}), any_of({K::none}), G::end},
-    {any_of({P::bad_header, P::bad_entries}), any_of({L::none}), any_of({K::none}), G::torn},
-    {any_of({P::zero, P::bad_header, P::bad_entries}), any_of({L::none}), any_of({K::further}), G::damaged},
-    {any_of({P::zero, P::bad_header}), any_of({L::follows}), any_of({K::none, K::further}), G::skip},
-    {any_of({P::bad_entries}), any_of({L::follows}), any_of({K::none, K::further}), G::damaged},
-    {any_of({P::zero, P::bad_header, P::bad_entries}), any_of({L::witness}), any_of({K::none, K::further}),
-     G::damaged},
+    {any_of({GS::out_of_order}), any<L>(), any_of({K::none, K::further}), G::corrupt},
+    {any_of({GS::zero}), any_of({L::none}), any_of({K::none}), G::end},
+    {any_of({GS::bad_header, GS::bad_entries}), any_of({L::none}), any_of({K::none}), G::torn},
+    {any_of({GS::zero, GS::bad_header, GS::bad_entries}), any_of({L::none}), any_of({K::further}),
+     G::corrupt},
+    {any_of({GS::zero, GS::bad_header}), any_of({L::contiguous}), any_of({K::none, K::further}), G::skip},
+    {any_of({GS::bad_entries}), any_of({L::contiguous}), any_of({K::none, K::further}), G::corrupt},
+    {any_of({GS::zero, GS::bad_header, GS::bad_entries}), any_of({L::after_gap}),
+     any_of({K::none, K::further}), G::corrupt},
 };
 
 }  // namespace
 
-FileOutcome decide_file(SealState seal, NextState next, Behind behind) {
+FileOutcome decide_file(SealState seal, NextFileState next, FileBody body) {
     for (const FileRule& rule : kFileRules)
-        if (rule.seal.has(seal) && rule.next.has(next) && rule.behind.has(behind)) return rule.outcome;
+        if (rule.seal.contains(seal) && rule.next.contains(next) && rule.body.contains(body))
+            return rule.outcome;
     UNREACHABLE();
 }
 
-GroupOutcome decide_group(PlaceContent place, Later later, KnownEnd known_end) {
+GroupOutcome decide_group(GroupStatus status, LaterGroup later, KnownEnd known_end) {
     for (const GroupRule& rule : kGroupRules)
-        if (rule.place.has(place) && rule.later.has(later) && rule.end.has(known_end)) return rule.outcome;
+        if (rule.status.contains(status) && rule.later.contains(later) && rule.end.contains(known_end))
+            return rule.outcome;
     UNREACHABLE();
 }
 
-int file_rules_matching(SealState seal, NextState next, Behind behind) {
+int count_matching_file_rules(SealState seal, NextFileState next, FileBody body) {
     int count = 0;
     for (const FileRule& rule : kFileRules)
-        if (rule.seal.has(seal) && rule.next.has(next) && rule.behind.has(behind)) ++count;
+        if (rule.seal.contains(seal) && rule.next.contains(next) && rule.body.contains(body)) ++count;
     return count;
 }
 
-int group_rules_matching(PlaceContent place, Later later, KnownEnd known_end) {
+int count_matching_group_rules(GroupStatus status, LaterGroup later, KnownEnd known_end) {
     int count = 0;
     for (const GroupRule& rule : kGroupRules)
-        if (rule.place.has(place) && rule.later.has(later) && rule.end.has(known_end)) ++count;
+        if (rule.status.contains(status) && rule.later.contains(later) && rule.end.contains(known_end))
+            ++count;
     return count;
 }
 

@@ -11,24 +11,25 @@ FileWindow::FileWindow(io::Files& files, io::FileId file, uint64_t read_ahead_by
     error_ = size.error;
 }
 
-ByteView FileWindow::at(uint64_t offset, uint64_t bytes) {
+ByteView FileWindow::read(uint64_t offset, uint64_t bytes) {
     if (offset >= file_bytes_) return {};
     bytes = std::min(bytes, file_bytes_ - offset);
     if (offset < start_ || offset + bytes > start_ + window_.size()) {
-        uint64_t wanted = std::min(std::max(bytes, read_ahead_bytes_), file_bytes_ - offset);
-        window_.resize(wanted);
-        io::FileResult got = files_.read(file_, offset, window_);
-        if (got.error != 0 && wanted > bytes) {  // what was read ahead may be the part that can't be read
+        uint64_t read_bytes = std::min(std::max(bytes, read_ahead_bytes_), file_bytes_ - offset);
+        window_.resize(read_bytes);
+        io::FileResult result = files_.read(file_, offset, window_);
+        if (result.error != 0 &&
+            read_bytes > bytes) {  // what was read ahead may be the part that can't be read
             window_.resize(bytes);
-            got = files_.read(file_, offset, window_);
+            result = files_.read(file_, offset, window_);
         }
-        if (got.error != 0) {
-            error_ = got.error;
+        if (result.error != 0) {
+            error_ = result.error;
             error_offset_ = offset;
-            got.bytes = 0;
+            result.bytes = 0;
         }
-        window_.resize(got.bytes);
-        bytes_read_ += got.bytes;
+        window_.resize(result.bytes);
+        bytes_read_ += result.bytes;
         start_ = offset;
     }
     return ByteView(window_).subspan(offset - start_, std::min(bytes, start_ + window_.size() - offset));
@@ -41,77 +42,81 @@ OpenFile::~OpenFile() {
     if (file_ != io::kNoFile) files_.close(file_);
 }
 
-EntryFault read_entry(FileWindow& window, uint64_t offset, uint64_t group_end, const LogPoint& before,
-                      Bodies bodies, EntryHeader& header, ByteView* entry) {
-    if (offset + kEntryHeaderBytes > group_end) return EntryFault::truncated;
-    ByteView bytes = window.at(offset, kEntryHeaderBytes);
-    if (bytes.size() != kEntryHeaderBytes) return EntryFault::truncated;
+EntryError read_entry(FileWindow& window, uint64_t offset, uint64_t group_end, const LogPoint& before,
+                      BodyCheck body_check, EntryHeader& header, ByteView* entry) {
+    if (offset + kEntryHeaderBytes > group_end) return EntryError::truncated;
+    ByteView bytes = window.read(offset, kEntryHeaderBytes);
+    if (bytes.size() != kEntryHeaderBytes) return EntryError::truncated;
     std::memcpy(&header, bytes.data(), sizeof header);
-    if (EntryFault fault = check_form(header); fault != EntryFault::none) return fault;
-    if (EntryFault fault = check_follows(before, header); fault != EntryFault::none) return fault;
-    if (offset + encoded_bytes(header) > group_end) return EntryFault::truncated;
-    if (bodies == Bodies::skip) return EntryFault::none;
-    bytes = window.at(offset, encoded_bytes(header));
-    if (bytes.size() != encoded_bytes(header)) return EntryFault::truncated;
+    if (EntryError entry_error = check_header_format(header); entry_error != EntryError::none)
+        return entry_error;
+    if (EntryError entry_error = check_continuity(before, header); entry_error != EntryError::none)
+        return entry_error;
+    if (offset + encoded_bytes(header) > group_end) return EntryError::truncated;
+    if (body_check == BodyCheck::skip) return EntryError::none;
+    bytes = window.read(offset, encoded_bytes(header));
+    if (bytes.size() != encoded_bytes(header)) return EntryError::truncated;
     // The file may have become another segment's between the two.
-    if (std::memcmp(bytes.data(), &header, sizeof header) != 0) return EntryFault::chain;
+    if (std::memcmp(bytes.data(), &header, sizeof header) != 0) return EntryError::chain_mismatch;
     if (entry != nullptr) *entry = bytes;
     return check_body(header, bytes.subspan(kEntryHeaderBytes));
 }
 
-std::optional<ByteView> read_config(FileWindow& window, const ConfigPlace& place, EntryHeader& header) {
-    ByteView bytes = window.at(place.offset, kEntryHeaderBytes);
+std::optional<ByteView> read_config(FileWindow& window, const ConfigLocation& location, EntryHeader& header) {
+    ByteView bytes = window.read(location.offset, kEntryHeaderBytes);
     if (bytes.size() != kEntryHeaderBytes) return std::nullopt;
     std::memcpy(&header, bytes.data(), sizeof header);
-    const bool good = Index{header.index} == place.index && header.kind == EntryKind::membership &&
-                      header.chain == chain_after(place.chain_before, header);
-    if (!good) return std::nullopt;
-    bytes = window.at(place.offset + kEntryHeaderBytes, header.body_bytes);
-    if (check_body(header, bytes) != EntryFault::none) return std::nullopt;
+    const bool is_valid = Index{header.index} == location.index && header.kind == EntryKind::membership &&
+                          header.chain == chain_after(location.chain_before, header);
+    if (!is_valid) return std::nullopt;
+    bytes = window.read(location.offset + kEntryHeaderBytes, header.body_bytes);
+    if (check_body(header, bytes) != EntryError::none) return std::nullopt;
     return bytes;
 }
 
-bool configs_readable(const SegmentIndex& index, FileWindow& window) {
-    for (const ConfigPlace& place : index.configs) {
+bool can_read_configs(const SegmentIndex& index, FileWindow& window) {
+    for (const ConfigLocation& location : index.configs) {
         EntryHeader header{};
-        FileWindow small = window.another(kConfigReadBytes);  // less read ahead
-        if (!read_config(small, place, header)) return false;
+        FileWindow small_window = window.with_read_ahead(kConfigReadBytes);  // less read ahead
+        if (!read_config(small_window, location, header)) return false;
     }
     return true;
 }
 
-GroupSeen read_group(FileWindow& window, SegmentKey key, const ScanPoint& at, SegmentIndex* index) {
-    GroupSeen seen;
-    ByteView block = window.at(at.offset, kBlockBytes);
-    if (all_zero(block)) return seen;
-    seen.place = PlaceContent::bad_header;
-    if (!is_group(block, key, at.offset, seen.header)) return seen;
-    const GroupHeader& header = seen.header;
+ScannedGroup read_group(FileWindow& window, SegmentKey key, const ScanPosition& position,
+                        SegmentIndex* index) {
+    ScannedGroup scanned;
+    ByteView block = window.read(position.offset, kBlockBytes);
+    if (is_all_zero(block)) return scanned;
+    scanned.status = GroupStatus::bad_header;
+    if (!parse_group_header(block, key, position.offset, scanned.header)) return scanned;
+    const GroupHeader& header = scanned.header;
     // Numbers that are passed over: a hole of several groups was repaired with one.
-    if (header.group_number <= at.last_group || header.before != at.log) {
-        seen.place = PlaceContent::misplaced;
-        return seen;
+    if (header.group_number <= position.last_group || header.before != position.log) {
+        scanned.status = GroupStatus::out_of_order;
+        return scanned;
     }
-    seen.place = PlaceContent::bad_entries;
-    seen.after = at.log;
-    uint64_t offset = at.offset + kGroupHeaderBytes;
+    scanned.status = GroupStatus::bad_entries;
+    scanned.after = position.log;
+    uint64_t offset = position.offset + kGroupHeaderBytes;
     for (uint32_t i = 0; i < header.entry_count; ++i) {
         EntryHeader entry;
-        seen.fault_offset = offset;
-        seen.fault =
-            read_entry(window, offset, at.offset + header.group_bytes, seen.after, Bodies::check, entry);
-        if (seen.fault != EntryFault::none) return seen;
+        scanned.error_offset = offset;
+        scanned.entry_error = read_entry(window, offset, position.offset + header.group_bytes, scanned.after,
+                                         BodyCheck::verify, entry);
+        if (scanned.entry_error != EntryError::none) return scanned;
         if (index != nullptr)
-            index->note(seen.after, Term{entry.term}, entry.kind == EntryKind::membership, offset, at.offset);
-        seen.after = point_after(entry);
+            index->add_entry(scanned.after, Term{entry.term}, entry.kind == EntryKind::membership, offset,
+                             position.offset);
+        scanned.after = point_after(entry);
         offset += encoded_bytes(entry);
     }
-    if (seen.after.chain != header.chain_after) {
-        seen.fault = EntryFault::chain;
-        return seen;
+    if (scanned.after.chain != header.chain_after) {
+        scanned.entry_error = EntryError::chain_mismatch;
+        return scanned;
     }
-    seen.place = PlaceContent::good;
-    return seen;
+    scanned.status = GroupStatus::valid;
+    return scanned;
 }
 
 std::optional<GroupHeader> find_later_group(FileWindow& window, SegmentKey key, uint64_t after,
@@ -119,22 +124,22 @@ std::optional<GroupHeader> find_later_group(FileWindow& window, SegmentKey key, 
     end = std::min(end, window.file_bytes());
     for (uint64_t offset = after + kBlockBytes; offset < end; offset += kBlockBytes) {
         GroupHeader header;
-        ByteView block = window.at(offset, kBlockBytes);
-        if (is_group(block, key, offset, header)) return header;
+        ByteView block = window.read(offset, kBlockBytes);
+        if (parse_group_header(block, key, offset, header)) return header;
     }
     return std::nullopt;
 }
 
-bool follows(const GroupHeader& later, const ScanPoint& at) {
-    return later.before == at.log && later.group_number > at.last_group + 1 &&
-           later.durable_group > at.last_group;
+bool is_contiguous(const GroupHeader& later, const ScanPosition& position) {
+    return later.before == position.log && later.group_number > position.last_group + 1 &&
+           later.durable_group > position.last_group;
 }
 
-std::optional<Footer> read_footer(FileWindow& window, SegmentKey key, const FooterPlace& place) {
-    if (place.offset == 0 || place.offset > window.file_bytes() ||
-        place.bytes > window.file_bytes() - place.offset)
+std::optional<Footer> read_footer(FileWindow& window, SegmentKey key, const FooterLocation& location) {
+    if (location.offset == 0 || location.offset > window.file_bytes() ||
+        location.bytes > window.file_bytes() - location.offset)
         return std::nullopt;
-    return decode_footer(window.at(place.offset, place.bytes), key, place);
+    return decode_footer(window.read(location.offset, location.bytes), key, location);
 }
 
 }  // namespace raftd::wal

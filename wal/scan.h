@@ -14,18 +14,18 @@ class FileWindow {
 public:
     FileWindow(io::Files& files, io::FileId file, uint64_t read_ahead_bytes);
     /// The bytes [offset, offset + bytes) as far as the file has them. Valid until the next call.
-    ByteView at(uint64_t offset, uint64_t bytes);
+    ByteView read(uint64_t offset, uint64_t bytes);
     uint64_t file_bytes() const { return file_bytes_; }
     uint64_t bytes_read() const { return bytes_read_; }
     /// Sets how much later reads take from the file at least.
-    void read_ahead(uint64_t bytes) { read_ahead_bytes_ = bytes; }
+    void set_read_ahead(uint64_t bytes) { read_ahead_bytes_ = bytes; }
     /// Of the same file.
-    FileWindow another(uint64_t read_ahead_bytes) const { return {files_, file_, read_ahead_bytes}; }
+    FileWindow with_read_ahead(uint64_t read_ahead_bytes) const { return {files_, file_, read_ahead_bytes}; }
     /// Reading failed at this place (a bad sector, say): what at() gave since is not to be judged.
     int error() const { return error_; }
     uint64_t error_offset() const { return error_offset_; }
     /// From here on only later errors count.
-    void forgive() { error_ = 0; }
+    void clear_error() { error_ = 0; }
 
 private:
     io::Files& files_;
@@ -54,54 +54,55 @@ private:
     io::FileId file_;
 };
 
-enum class Bodies : uint8_t { check, skip };
+enum class BodyCheck : uint8_t { verify, skip };
 
 /// The entry at `offset` of a group that ends at `group_end`, checked against `before`. `header` is filled
 /// unless truncated; `entry` (optional) gets header and body, valid until the window's next use.
-EntryFault read_entry(FileWindow& window, uint64_t offset, uint64_t group_end, const LogPoint& before,
-                      Bodies bodies, EntryHeader& header, ByteView* entry = nullptr);
+EntryError read_entry(FileWindow& window, uint64_t offset, uint64_t group_end, const LogPoint& before,
+                      BodyCheck body_check, EntryHeader& header, ByteView* entry = nullptr);
 
 /// The body of the membership entry at `place`, when it and its header are whole. Valid until the window's
 /// next use.
-std::optional<ByteView> read_config(FileWindow& window, const ConfigPlace& place, EntryHeader& header);
+std::optional<ByteView> read_config(FileWindow& window, const ConfigLocation& location, EntryHeader& header);
 inline constexpr uint64_t kConfigReadBytes = 1024;  // most membership entries fit
 /// Whether all membership entries of the index can be read.
-bool configs_readable(const SegmentIndex& index, FileWindow& window);
+bool can_read_configs(const SegmentIndex& index, FileWindow& window);
 
 /// Where the scan of a segment stands.
-struct ScanPoint {
-    uint64_t offset = kFirstGroupAt;
+struct ScanPosition {
+    uint64_t offset = kFirstGroupOffset;
     uint64_t last_group = 0;
     LogPoint log;
 };
 
 /// What lies at a place where a group should begin.
-enum class PlaceContent : uint8_t {
-    zero,         // nothing was written in this block
-    bad_header,   // something, not a group of this segment and place: an older segment's, or torn
-    bad_entries,  // a good header; what follows is not what it announces
-    misplaced,    // a good header that doesn't follow the group before
-    good,
+enum class GroupStatus : uint8_t {
+    zero,          // nothing was written in this block
+    bad_header,    // something, not a group of this segment and place: an older segment's, or torn
+    bad_entries,   // a good header; what follows is not what it announces
+    out_of_order,  // a good header that doesn't follow the group before
+    valid,
 };
-inline constexpr int kPlaces = 5;
+inline constexpr int kGroupStatusCount = 5;
 
-struct GroupSeen {
-    PlaceContent place = PlaceContent::zero;
+struct ScannedGroup {
+    GroupStatus status = GroupStatus::zero;
     GroupHeader header{};
-    LogPoint after;                       // after the group, when good
-    EntryFault fault = EntryFault::none;  // of the first bad entry
-    uint64_t fault_offset = 0;
+    LogPoint after;                             // after the group, when good
+    EntryError entry_error = EntryError::none;  // of the first bad entry
+    uint64_t error_offset = 0;
 };
 /// Checks the group at `at`. Its entries are noted in `index`, if there is one; so are those before the first
 /// bad one.
-GroupSeen read_group(FileWindow& window, SegmentKey key, const ScanPoint& at, SegmentIndex* index);
+ScannedGroup read_group(FileWindow& window, SegmentKey key, const ScanPosition& position,
+                        SegmentIndex* index);
 
 /// The first good group header at a later block than `after` and before `end`; nothing: no witness.
 std::optional<GroupHeader> find_later_group(FileWindow& window, SegmentKey key, uint64_t after, uint64_t end);
 
 /// The later group continues exactly from where the log is: what was lost between held no entries.
-bool follows(const GroupHeader& later, const ScanPoint& at);
+bool is_contiguous(const GroupHeader& later, const ScanPosition& position);
 
-std::optional<Footer> read_footer(FileWindow& window, SegmentKey key, const FooterPlace& place);
+std::optional<Footer> read_footer(FileWindow& window, SegmentKey key, const FooterLocation& location);
 
 }  // namespace raftd::wal

@@ -10,26 +10,26 @@
 namespace raftd::wal {
 
 /// One file that has the name of a segment.
-struct FileFound {
+struct SegmentFile {
     uint64_t id = 0;
     std::string path;
     uint64_t bytes = 0;
     SegmentHeader header{};
-    Form header_form = Form::zero;
+    BlockStatus header_status = BlockStatus::zero;
     Seal seal{};
-    Form seal_form = Form::zero;
-    bool finish_seal = false;
-    std::optional<uint64_t> unreadable_at;  // offset of a read error in a file without a good header
+    BlockStatus seal_status = BlockStatus::zero;
+    bool needs_seal = false;
+    std::optional<uint64_t> read_error_offset;  // offset of a read error in a file without a good header
 };
 
 /// Syncs a file and drops it from the page cache, so that later reads show what is on the disk. After a
 /// failed sync, the cache may hold clean pages that never reached the disk.
-Result<void> settle_file(io::Files& files, const std::string& path);
+Result<void> sync_and_drop_cache(io::Files& files, const std::string& path);
 
 /// Reads the header and seal of `file.path` into `file`, and adds to `bytes_read`. An unreadable header
-/// counts as Form::bad. Fails with Errc::damaged if the header is good but the file is truncated or its seal
-/// is unreadable.
-Result<void> read_header_and_seal(io::Files& files, FileFound& file, uint64_t& bytes_read);
+/// counts as Form::corrupt. Fails with Errc::damaged if the header is good but the file is truncated or its
+/// seal is unreadable.
+Result<void> read_header_and_seal(io::Files& files, SegmentFile& file, uint64_t& bytes_read);
 
 /// Returns the ID of the newest segment that begins at or before the snapshot `options.base`. The snapshot
 /// replaces all older segments, and this segment's header repeats their term and vote. Returns 0 if there are

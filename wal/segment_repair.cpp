@@ -16,15 +16,15 @@ void close_file(io::Files& files, io::FileId& file) {
 }
 
 Result<io::FileId> open_file(io::Files& files, const std::string& path, io::OpenMode mode) {
-    int failed = 0;
-    io::FileId file = files.open(path, mode, failed);
-    if (file == io::kNoFile) return io_error(path, "open", failed);
+    int err = 0;
+    io::FileId file = files.open(path, mode, err);
+    if (file == io::kNoFile) return io_error(path, "open", err);
     return file;
 }
 
 }  // namespace
 
-bool clip(Hole& hole, const Segment& segment) {
+bool clip_hole(Hole& hole, const Segment& segment) {
     if (hole.from.index >= segment.logical_end.index) return false;
     if (hole.to.index <= segment.logical_end.index) return true;
     hole.to = segment.logical_end;
@@ -32,11 +32,11 @@ bool clip(Hole& hole, const Segment& segment) {
     return true;
 }
 
-std::vector<Hole> beyond(const std::vector<Hole>& known, Hole hole) {
+std::vector<Hole> subtract_known_holes(const std::vector<Hole>& known_holes, Hole hole) {
     std::vector<Hole> parts;
-    for (const Hole& other : known) {
-        const bool apart = other.from.index >= hole.to.index || other.to.index <= hole.from.index;
-        if (other.segment_id != hole.segment_id || apart) continue;
+    for (const Hole& other : known_holes) {
+        const bool is_disjoint = other.from.index >= hole.to.index || other.to.index <= hole.from.index;
+        if (other.segment_id != hole.segment_id || is_disjoint) continue;
         if (hole.from.index < other.from.index) {
             parts.push_back(hole);
             parts.back().to = other.from;
@@ -47,173 +47,177 @@ std::vector<Hole> beyond(const std::vector<Hole>& known, Hole hole) {
         hole.offset = other.end_offset;
         hole.group_number = std::max(hole.group_number, other.group_number) + 1;
         hole.hard_number = std::max(hole.hard_number, other.hard_number) + 1;
-        hole.hard = other.hard;
+        hole.hard_state = other.hard_state;
     }
     if (hole.from.index < hole.to.index) parts.push_back(std::move(hole));
     return parts;
 }
 
-Result<SegmentWalk> SegmentWalk::begin(io::Files& files, io::FileId file, const std::string& path,
-                                       const Segment& segment, const Successor& next) {
+Result<SegmentScanner> SegmentScanner::create(io::Files& files, io::FileId file, const std::string& path,
+                                              const Segment& segment, const Successor& successor) {
     FileWindow window(files, file, kStepBytes);
     SegmentHeader header{};
-    if (form_of_header(window.at(0, kBlockBytes), segment.key.id, header) != Form::good ||
+    if (parse_segment_header(window.read(0, kBlockBytes), segment.key.id, header) != BlockStatus::valid ||
         header.salt != segment.key.salt)
-        return damaged_at(path, 0, "the segment's header is damaged");
-    KnownBounds bounds{segment.end_offset, segment.end, true, next.id == 0};
-    if (next.id != 0 && next.base.index < segment.end.index) bounds.log = next.base;
-    return SegmentWalk(std::move(window), GroupsWalk(path, header, bounds), header);
+        return corruption_error(path, 0, "the segment's header is damaged");
+    ScanBounds bounds{segment.end_offset, segment.end, true, successor.id == 0};
+    if (successor.id != 0 && successor.base.index < segment.end.index) bounds.log_end = successor.base;
+    return SegmentScanner(std::move(window), GroupScanner(path, header, bounds), header);
 }
 
 void SegmentJob::run(io::Files& files) noexcept {
-    Result<bool> done = step(files);
-    if (!done) failure = done.error().what;
-    finished = !done || *done;
-    if (finished) end(files);
+    Result<bool> step_result = step(files);
+    if (!step_result) error_message = step_result.error().message;
+    is_finished = !step_result || *step_result;
+    if (is_finished) clean_up(files);
 }
 
-Result<bool> DamageScanJob::step(io::Files& files) {
-    if (!walk_) {
+Result<bool> CorruptionScanJob::step(io::Files& files) {
+    if (!scanner_) {
         TRY(file, open_file(files, path(), io::OpenMode::read));
         file_ = file;
-        TRY(walk, SegmentWalk::begin(files, file_, path(), segment, next));
-        walk_.emplace(std::move(walk));
+        TRY(scanner, SegmentScanner::create(files, file_, path(), segment, successor));
+        scanner_.emplace(std::move(scanner));
     }
-    TRY(ended, walk_->step());
-    if (ended) holes = std::move(walk_->found().holes), notes = std::move(walk_->found().notes);
-    return ended;
+    TRY(at_end, scanner_->step());
+    if (at_end)
+        holes = std::move(scanner_->result().holes), warnings = std::move(scanner_->result().warnings);
+    return at_end;
 }
 
-void DamageScanJob::end(io::Files& files) { close_file(files, file_); }
+void CorruptionScanJob::clean_up(io::Files& files) { close_file(files, file_); }
 
 Result<bool> RepairJob::step(io::Files& files) {
     switch (stage_) {
-        case Stage::scan_damage: TRY_VOID(scan_damage(files)); return false;
-        case Stage::write: TRY_VOID(write(files)); return false;
-        case Stage::check: TRY_VOID(check()); return false;
+        case Stage::scan: TRY_VOID(scan_old_file(files)); return false;
+        case Stage::write: TRY_VOID(write_new_file(files)); return false;
+        case Stage::verify: TRY_VOID(verify_new_file()); return false;
         case Stage::finish: TRY_VOID(finish(files)); return true;
     }
     UNREACHABLE();
 }
 
-void RepairJob::end(io::Files& files) {
-    close_file(files, old_);
-    const bool made = new_ != io::kNoFile;
-    close_file(files, new_);
-    if (made && !failure.empty() && !in_doubt) files.remove(fresh());  // a full disk has no room for it
+void RepairJob::clean_up(io::Files& files) {
+    close_file(files, old_file_);
+    const bool was_created = new_file_ != io::kNoFile;
+    close_file(files, new_file_);
+    if (was_created && !error_message.empty() && !is_in_doubt)
+        files.remove(temp_path());  // a full disk has no room for it
 }
 
-Result<void> RepairJob::scan_damage(io::Files& files) {
-    if (!walk_) {
+Result<void> RepairJob::scan_old_file(io::Files& files) {
+    if (!scanner_) {
         TRY(file, open_file(files, path(), io::OpenMode::read));
-        old_ = file;
-        TRY(walk, SegmentWalk::begin(files, old_, path(), segment, next));
-        walk_.emplace(std::move(walk));
+        old_file_ = file;
+        TRY(scanner, SegmentScanner::create(files, old_file_, path(), segment, successor));
+        scanner_.emplace(std::move(scanner));
     }
-    TRY(ended, walk_->step());
-    if (!ended) return {};
-    TRY_VOID(compare());
-    file_bytes = std::max(segment.file_bytes, walk_->header().file_bytes);
-    TRY(file, open_file(files, fresh(), io::OpenMode::truncate));
-    new_ = file;
+    TRY(at_end, scanner_->step());
+    if (!at_end) return {};
+    TRY_VOID(check_for_new_holes());
+    file_bytes = std::max(segment.file_bytes, scanner_->header().file_bytes);
+    TRY(file, open_file(files, temp_path(), io::OpenMode::truncate));
+    new_file_ = file;
     stage_ = Stage::write;
     return {};
 }
 
 /// Damage that wasn't known is reported first, and repaired in its turn.
-Result<void> RepairJob::compare() {
-    GroupsFound& found = walk_->found();
-    damaged_ = found.needless;
-    damaged_.push_back({hole.offset, hole.end_offset});
-    for (const Hole& other : found.holes) {
-        damaged_.push_back({other.offset, other.end_offset});
-        Hole in_force = other;
-        if (!clip(in_force, segment) || beyond(known, in_force).empty()) continue;
-        holes = std::move(found.holes);
-        return damaged_at(path(), in_force.offset, "there is more damage than was known");
+Result<void> RepairJob::check_for_new_holes() {
+    GroupScanResult& scan = scanner_->result();
+    corrupt_ranges_ = scan.skipped_ranges;
+    corrupt_ranges_.push_back({hole.offset, hole.end_offset});
+    for (const Hole& other : scan.holes) {
+        corrupt_ranges_.push_back({other.offset, other.end_offset});
+        Hole clipped = other;
+        if (!clip_hole(clipped, segment) || subtract_known_holes(known_holes, clipped).empty()) continue;
+        holes = std::move(scan.holes);
+        return corruption_error(path(), clipped.offset, "there is more damage than was known");
     }
     return {};
 }
 
-bool RepairJob::is_damaged(uint64_t offset) const {
-    return std::any_of(damaged_.begin(), damaged_.end(),
-                       [offset](const Blocks& blocks) { return blocks.has(offset); });
+bool RepairJob::is_corrupt(uint64_t offset) const {
+    return std::any_of(corrupt_ranges_.begin(), corrupt_ranges_.end(),
+                       [offset](const BlockRange& range) { return range.contains(offset); });
 }
 
 /// The next piece of the new file, in order of offset.
-Result<void> RepairJob::write_piece(io::Files& files) {
-    if (at_ < kSealAt) return copy(files, kSealAt);
-    if (at_ < kFirstGroupAt) return zeros(files, kFirstGroupAt);
-    if (at_ < hole.offset) return copy(files, hole.offset);
-    if (at_ < hole.end_offset) return fill(files);
-    if (at_ < segment.end_offset) return copy(files, segment.end_offset);
-    return zeros(files, file_bytes);
+Result<void> RepairJob::write_next_chunk(io::Files& files) {
+    if (offset_ < kSealOffset) return copy_until(files, kSealOffset);
+    if (offset_ < kFirstGroupOffset) return zero_until(files, kFirstGroupOffset);
+    if (offset_ < hole.offset) return copy_until(files, hole.offset);
+    if (offset_ < hole.end_offset) return fill_hole(files);
+    if (offset_ < segment.end_offset) return copy_until(files, segment.end_offset);
+    return zero_until(files, file_bytes);
 }
 
 /// Each piece goes to the disk by itself, so that a sync of the log never waits behind a whole segment.
-Result<void> RepairJob::write(io::Files& files) {
-    TRY_VOID(write_piece(files));
-    if (io::FileResult done = files.sync(new_); done.error != 0) return doubt(fresh(), "sync", done.error);
-    if (at_ < file_bytes) return {};
-    TRY(walk, SegmentWalk::begin(files, new_, fresh(), segment, next));
-    walk_.emplace(std::move(walk));
-    stage_ = Stage::check;
+Result<void> RepairJob::write_new_file(io::Files& files) {
+    TRY_VOID(write_next_chunk(files));
+    if (io::FileResult result = files.sync(new_file_); result.error != 0)
+        return fail_in_doubt(temp_path(), "sync", result.error);
+    if (offset_ < file_bytes) return {};
+    TRY(scanner, SegmentScanner::create(files, new_file_, temp_path(), segment, successor));
+    scanner_.emplace(std::move(scanner));
+    stage_ = Stage::verify;
     return {};
 }
 
-Result<void> RepairJob::put(io::Files& files, uint64_t offset, ByteView bytes) {
-    io::FileResult done = files.write(new_, offset, bytes);
-    if (done.error == 0 && done.bytes != bytes.size()) done.error = ENOSPC;
-    if (done.error != 0) return io_error(fresh(), "write", done.error);
+Result<void> RepairJob::write_at(io::Files& files, uint64_t offset, ByteView bytes) {
+    io::FileResult result = files.write(new_file_, offset, bytes);
+    if (result.error == 0 && result.bytes != bytes.size()) result.error = ENOSPC;
+    if (result.error != 0) return io_error(temp_path(), "write", result.error);
     return {};
 }
 
 /// What can't be read may stay zero where it is known to be damaged: no reader believes it. Anywhere else the
 /// repair ends: there is no other copy of these bytes, and a later read may succeed.
-Result<void> RepairJob::copy(io::Files& files, uint64_t end) {
-    const uint64_t bytes = std::min(kStepBytes, end - at_);
-    piece_.assign(bytes, std::byte{0});
-    io::FileResult got = files.read(old_, at_, piece_);
-    if (got.error != 0 || got.bytes != bytes) {
+Result<void> RepairJob::copy_until(io::Files& files, uint64_t end) {
+    const uint64_t bytes = std::min(kStepBytes, end - offset_);
+    buffer_.assign(bytes, std::byte{0});
+    io::FileResult result = files.read(old_file_, offset_, buffer_);
+    if (result.error != 0 || result.bytes != bytes) {
         for (uint64_t from = 0; from < bytes; from += kBlockBytes) {
-            MutableBytes block = MutableBytes(piece_).subspan(from, std::min(kBlockBytes, bytes - from));
-            got = files.read(old_, at_ + from, block);
-            if (got.error == 0 && got.bytes == block.size()) continue;
-            if (!is_damaged(at_ + from))
-                return damaged_at(
-                    path(), at_ + from,
-                    std::string("can't be read: ") + std::strerror(got.error != 0 ? got.error : EIO));
+            MutableBytes block = MutableBytes(buffer_).subspan(from, std::min(kBlockBytes, bytes - from));
+            result = files.read(old_file_, offset_ + from, block);
+            if (result.error == 0 && result.bytes == block.size()) continue;
+            if (!is_corrupt(offset_ + from))
+                return corruption_error(
+                    path(), offset_ + from,
+                    std::string("can't be read: ") + std::strerror(result.error != 0 ? result.error : EIO));
             std::fill(block.begin(), block.end(), std::byte{0});
         }
     }
-    TRY_VOID(put(files, at_, piece_));
-    at_ += bytes;
+    TRY_VOID(write_at(files, offset_, buffer_));
+    offset_ += bytes;
     return {};
 }
 
-Result<void> RepairJob::zeros(io::Files& files, uint64_t end) {
-    const uint64_t to = std::min(at_ + kStepBytes, end);
-    if (io::FileResult done = files.fill_zeros(new_, at_, to); done.error != 0)
-        return io_error(fresh(), "write", done.error);
-    at_ = to;
+Result<void> RepairJob::zero_until(io::Files& files, uint64_t end) {
+    const uint64_t to = std::min(offset_ + kStepBytes, end);
+    if (io::FileResult result = files.fill_zeros(new_file_, offset_, to); result.error != 0)
+        return io_error(temp_path(), "write", result.error);
+    offset_ = to;
     return {};
 }
 
 /// One group in place of all that were lost: they had room for these entries and a header each.
-Result<void> RepairJob::fill(io::Files& files) {
-    if (at_ == hole.offset) {
+Result<void> RepairJob::fill_hole(io::Files& files) {
+    if (offset_ == hole.offset) {
         const GroupHeader group = make_group();
         uint64_t bytes = sizeof group;
         for (const Slice& slice : entries) bytes += slice.size();
         if (bytes > group.group_bytes)
-            return error(Errc::io, fresh() + ": the entries take more room than those that were lost");
-        TRY_VOID(put(files, at_, {reinterpret_cast<const std::byte*>(&group), sizeof group}));
-        at_ += sizeof group;
+            return error(Errc::io, temp_path() + ": the entries take more room than those that were lost");
+        TRY_VOID(write_at(files, offset_, {reinterpret_cast<const std::byte*>(&group), sizeof group}));
+        offset_ += sizeof group;
     }
-    if (slice_ == entries.size()) return zeros(files, hole.end_offset);
-    for (const uint64_t from = at_; slice_ < entries.size() && at_ - from < kStepBytes; ++slice_) {
-        TRY_VOID(put(files, at_, entries[slice_].view()));
-        at_ += entries[slice_].size();
+    if (next_slice_ == entries.size()) return zero_until(files, hole.end_offset);
+    for (const uint64_t from = offset_; next_slice_ < entries.size() && offset_ - from < kStepBytes;
+         ++next_slice_) {
+        TRY_VOID(write_at(files, offset_, entries[next_slice_].view()));
+        offset_ += entries[next_slice_].size();
     }
     return {};
 }
@@ -226,7 +230,7 @@ GroupHeader RepairJob::make_group() const {
     group.file_offset = hole.offset;
     group.durable_group = hole.group_number - 1;
     // Which vote was here isn't known and doesn't matter: later groups have higher numbers.
-    group.hard = {hole.hard_number + 1, hole.hard};
+    group.hard = {hole.hard_number + 1, hole.hard_state};
     group.before = hole.from;
     group.chain_after = hole.to.chain;
     group.group_bytes = static_cast<uint32_t>(hole.end_offset - hole.offset);
@@ -234,63 +238,68 @@ GroupHeader RepairJob::make_group() const {
         EntryCursor cursor(slice.view());
         while (cursor.next() != nullptr) ++group.entry_count;
     }
-    sign(group, segment.key);
+    set_checksum(group, segment.key);
     return group;
 }
 
 /// The new file holds what the old one held, and the hole's entries.
-Result<void> RepairJob::check() {
-    TRY(ended, walk_->step());
-    if (!ended) return {};
-    const GroupsFound& found = walk_->found();
-    bool good = found.end.offset == segment.end_offset;
-    good = good && (found.end.log.index > segment.logical_end.index || found.end.log == segment.logical_end);
-    for (const Hole& left : found.holes) {
-        const bool apart = left.from.index >= hole.to.index || left.to.index <= hole.from.index;
-        good = good && apart && is_damaged(left.offset);
+Result<void> RepairJob::verify_new_file() {
+    TRY(at_end, scanner_->step());
+    if (!at_end) return {};
+    const GroupScanResult& scan = scanner_->result();
+    bool is_valid = scan.end.offset == segment.end_offset;
+    is_valid =
+        is_valid && (scan.end.log.index > segment.logical_end.index || scan.end.log == segment.logical_end);
+    for (const Hole& remaining : scan.holes) {
+        const bool is_disjoint =
+            remaining.from.index >= hole.to.index || remaining.to.index <= hole.from.index;
+        is_valid = is_valid && is_disjoint && is_corrupt(remaining.offset);
     }
-    if (!good) return error(Errc::io, fresh() + ": what was written isn't what was read back");
+    if (!is_valid) return error(Errc::io, temp_path() + ": what was written isn't what was read back");
     stage_ = Stage::finish;
     return {};
 }
 
 Result<void> RepairJob::finish(io::Files& files) {
-    TRY_VOID(seal(files));
-    if (io::FileResult done = files.sync(new_); done.error != 0) return doubt(fresh(), "sync", done.error);
-    if (io::FileResult done = files.rename(fresh(), path()); done.error != 0)
-        return done.error == ENOSPC || done.error == EDQUOT ? io_error(fresh(), "rename", done.error)
-                                                            : doubt(fresh(), "rename", done.error);
-    if (io::FileResult done = files.sync_dir(dir); done.error != 0) return doubt(dir, "sync", done.error);
+    TRY_VOID(write_footer_and_seal(files));
+    if (io::FileResult result = files.sync(new_file_); result.error != 0)
+        return fail_in_doubt(temp_path(), "sync", result.error);
+    if (io::FileResult result = files.rename(temp_path(), path()); result.error != 0)
+        return result.error == ENOSPC || result.error == EDQUOT
+                   ? io_error(temp_path(), "rename", result.error)
+                   : fail_in_doubt(temp_path(), "rename", result.error);
+    if (io::FileResult result = files.sync_dir(dir); result.error != 0)
+        return fail_in_doubt(dir, "sync", result.error);
     return {};
 }
 
-Error RepairJob::doubt(const std::string& what, const char* verb, int number) {
-    in_doubt = true;
-    return io_error(what, verb, number);
+Error RepairJob::fail_in_doubt(const std::string& target_path, const char* verb, int err) {
+    is_in_doubt = true;
+    return io_error(target_path, verb, err);
 }
 
 /// The footer is made again from the entries. While there is other damage there is none, so that a start
 /// scans the file and finds it.
-Result<void> RepairJob::seal(io::Files& files) {
-    GroupsFound& found = walk_->found();
-    Segment made = segment;
-    made.last_group = found.end.last_group;
-    made.end = log_end = found.end.log;
+Result<void> RepairJob::write_footer_and_seal(io::Files& files) {
+    GroupScanResult& scan = scanner_->result();
+    Segment repaired = segment;
+    repaired.last_group = scan.end.last_group;
+    repaired.end = log_end = scan.end.log;
     footer = {};
-    if (found.holes.empty()) {
-        const std::vector<std::byte> bytes = encode_footer(segment.key.id, made.end, found.index);
+    if (scan.holes.empty()) {
+        const std::vector<std::byte> bytes = encode_footer(segment.key.id, repaired.end, scan.index);
         footer = {segment.end_offset, bytes.size(), checksum(bytes, segment.key.salt)};
-        TRY_VOID(put(files, footer.offset, bytes));
+        TRY_VOID(write_at(files, footer.offset, bytes));
         file_bytes = std::max(file_bytes, footer.offset + footer.bytes);
     }
     std::vector<std::byte> block(kBlockBytes);
-    const Seal seal = make_seal(made, footer, next.id, next.base.index + 1);
+    const Seal seal = make_seal(repaired, footer, successor.id, successor.base.index + 1);
     std::memcpy(block.data(), &seal, sizeof seal);
-    TRY_VOID(put(files, kSealAt, block));
-    holes = std::move(found.holes);
+    TRY_VOID(write_at(files, kSealOffset, block));
+    holes = std::move(scan.holes);
     for (Hole& other : holes) {
         other.problem.path = path();
-        other.what = other.problem.text();
+        other.message = other.problem.text();
     }
     return {};
 }

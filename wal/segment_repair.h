@@ -5,7 +5,7 @@
 
 #include <optional>
 
-#include "wal/groups.h"
+#include "wal/group_scanner.h"
 
 namespace raftd::wal {
 
@@ -19,24 +19,24 @@ struct Successor {
 };
 
 /// The parts of a hole that aren't in the known ones: all of it, or what lies below, between and after them.
-std::vector<Hole> beyond(const std::vector<Hole>& known, Hole hole);
+std::vector<Hole> subtract_known_holes(const std::vector<Hole>& known_holes, Hole hole);
 
 /// A walk through the groups of a segment whose end is known, in steps.
-class SegmentWalk {
+class SegmentScanner {
 public:
     /// Requires: `file` stays open. Errors: damaged (its header).
-    static Result<SegmentWalk> begin(io::Files& files, io::FileId file, const std::string& path,
-                                     const Segment& segment, const Successor& next);
+    static Result<SegmentScanner> create(io::Files& files, io::FileId file, const std::string& path,
+                                         const Segment& segment, const Successor& successor);
     /// True: the end was reached. Errors: damaged.
-    Result<bool> step() { return walk_.go_on(window_, kStepBytes); }
-    GroupsFound& found() { return walk_.found(); }
+    Result<bool> step() { return scanner_.scan(window_, kStepBytes); }
+    GroupScanResult& result() { return scanner_.result(); }
     const SegmentHeader& header() const { return header_; }
 
 private:
-    SegmentWalk(FileWindow window, GroupsWalk walk, const SegmentHeader& header)
-        : window_(std::move(window)), walk_(std::move(walk)), header_(header) {}
+    SegmentScanner(FileWindow window, GroupScanner scanner, const SegmentHeader& header)
+        : window_(std::move(window)), scanner_(std::move(scanner)), header_(header) {}
     FileWindow window_;
-    GroupsWalk walk_;
+    GroupScanner scanner_;
     SegmentHeader header_;
 };
 
@@ -50,29 +50,29 @@ public:
     // In:
     std::string dir;
     Segment segment;
-    Successor next;
+    Successor successor;
     // Out:
-    bool finished = false;
-    std::string failure;      // why it couldn't be done; also damage that isn't a hole
-    std::vector<Hole> holes;  // found; those that a repair has left, or met before it wrote anything
+    bool is_finished = false;
+    std::string error_message;  // why it couldn't be done; also damage that isn't a hole
+    std::vector<Hole> holes;    // found; those that a repair has left, or met before it wrote anything
 
 protected:
     virtual Result<bool> step(io::Files& files) = 0;  // true: finished
-    virtual void end(io::Files& files) = 0;           // closes its files
+    virtual void clean_up(io::Files& files) = 0;      // closes its files
     std::string path() const { return segment_path(dir, segment.key.id); }
 };
 
 /// Reads a segment from end to end.
-class DamageScanJob final : public SegmentJob {
+class CorruptionScanJob final : public SegmentJob {
 public:
     // Out:
-    std::vector<std::string> notes;  // damage that lost nothing in force, one clause each
+    std::vector<std::string> warnings;  // damage that lost nothing in force, one clause each
 
 private:
     Result<bool> step(io::Files& files) override;
-    void end(io::Files& files) override;
+    void clean_up(io::Files& files) override;
     io::FileId file_ = io::kNoFile;
-    std::optional<SegmentWalk> walk_;
+    std::optional<SegmentScanner> scanner_;
 };
 
 /// Rewrites a sealed segment with one hole filled. First it reads the old file, since damage that isn't known
@@ -82,41 +82,41 @@ class RepairJob final : public SegmentJob {
 public:
     // In:
     Hole hole;
-    std::vector<Hole> known;  // of this segment, `hole` among them
+    std::vector<Hole> known_holes;  // of this segment, `hole` among them
     std::vector<Slice> entries;
     // Out:
-    bool in_doubt = false;  // a sync or the rename failed: what the disk has isn't known
-    FooterPlace footer;
+    bool is_in_doubt = false;  // a sync or the rename failed: what the disk has isn't known
+    FooterLocation footer;
     LogPoint log_end;  // after the last entry in the file
     uint64_t file_bytes = 0;
 
 private:
-    enum class Stage : uint8_t { scan_damage, write, check, finish };
+    enum class Stage : uint8_t { scan, write, verify, finish };
     Result<bool> step(io::Files& files) override;
-    void end(io::Files& files) override;
-    Result<void> scan_damage(io::Files& files);
-    Result<void> compare();
-    Result<void> write(io::Files& files);
-    Result<void> write_piece(io::Files& files);
-    Result<void> copy(io::Files& files, uint64_t end);
-    Result<void> zeros(io::Files& files, uint64_t end);
-    Result<void> fill(io::Files& files);
+    void clean_up(io::Files& files) override;
+    Result<void> scan_old_file(io::Files& files);
+    Result<void> check_for_new_holes();
+    Result<void> write_new_file(io::Files& files);
+    Result<void> write_next_chunk(io::Files& files);
+    Result<void> copy_until(io::Files& files, uint64_t end);
+    Result<void> zero_until(io::Files& files, uint64_t end);
+    Result<void> fill_hole(io::Files& files);
     GroupHeader make_group() const;
-    Result<void> check();
+    Result<void> verify_new_file();
     Result<void> finish(io::Files& files);
-    Result<void> seal(io::Files& files);
-    Result<void> put(io::Files& files, uint64_t offset, ByteView bytes);
-    Error doubt(const std::string& what, const char* verb, int number);
-    bool is_damaged(uint64_t offset) const;
-    std::string fresh() const { return path() + kRepairSuffix; }
+    Result<void> write_footer_and_seal(io::Files& files);
+    Result<void> write_at(io::Files& files, uint64_t offset, ByteView bytes);
+    Error fail_in_doubt(const std::string& target_path, const char* verb, int err);
+    bool is_corrupt(uint64_t offset) const;
+    std::string temp_path() const { return path() + kRepairSuffix; }
 
-    Stage stage_ = Stage::scan_damage;
-    io::FileId old_ = io::kNoFile, new_ = io::kNoFile;
-    std::optional<SegmentWalk> walk_;
-    std::vector<Blocks> damaged_;  // of the old file
-    uint64_t at_ = 0;              // written up to here
-    size_t slice_ = 0;             // the next one of `entries`
-    std::vector<std::byte> piece_;
+    Stage stage_ = Stage::scan;
+    io::FileId old_file_ = io::kNoFile, new_file_ = io::kNoFile;
+    std::optional<SegmentScanner> scanner_;
+    std::vector<BlockRange> corrupt_ranges_;  // of the old file
+    uint64_t offset_ = 0;                     // written up to here
+    size_t next_slice_ = 0;                   // the next one of `entries`
+    std::vector<std::byte> buffer_;
 };
 
 }  // namespace raftd::wal

@@ -9,217 +9,222 @@
 
 namespace raftd::wal {
 namespace {
-constexpr uint64_t kMarkCacheBytes = 4u << 20;
+constexpr uint64_t kIndexCacheBytes = 4u << 20;
 
-Slice zeroed(uint32_t bytes) {
-    Slice made = Chunk::make(bytes);
-    std::memset(made.data(), 0, bytes);
-    return made;
+Slice make_zeroed(uint32_t bytes) {
+    Slice slice = Chunk::allocate(bytes);
+    std::memset(slice.data(), 0, bytes);
+    return slice;
 }
 }  // namespace
 
-Wal::Wal(io::World& world, const Options& options, RecoveredFiles found, io::FileId active, io::FileId spare)
+Wal::Wal(io::World& world, const Options& options, RecoveredFiles log_files, io::FileId active,
+         io::FileId spare)
     : world_(world),
       options_(options),
-      pending_(found.segments.back().end),
-      hard_(found.hard.state),
-      hard_written_(found.hard),
-      header_bytes_(Chunk::make(kGroupHeaderBytes)),
-      zeros_(zeroed(kBlockBytes)),
-      last_group_closes_(found.last_group_closes),
-      segments_(std::move(found.segments)),
-      active_index_(std::move(found.active_index)),
+      pending_(log_files.segments.back().end),
+      hard_state_(log_files.hard.state),
+      submitted_hard_(log_files.hard),
+      header_buffer_(Chunk::allocate(kGroupHeaderBytes)),
+      zeros_(make_zeroed(kBlockBytes)),
+      has_closing_marker_(log_files.has_closing_marker),
+      segments_(std::move(log_files.segments)),
+      active_index_(std::move(log_files.active_index)),
       active_file_(active),
-      next_segment_id_(found.next_segment_id),
-      marks_(kMarkCacheBytes),
-      holes_(std::move(found.holes)) {
+      next_segment_id_(log_files.next_segment_id),
+      index_cache_(kIndexCacheBytes),
+      holes_(std::move(log_files.holes)) {
     CHECK_GE(options_.segment_bytes, kSegmentBytesMin);
-    durable_end_ = {hard_written_.number, hard_written_.state, segments_.back().end};
-    if (found.spare_id != 0) spare_ = {found.spare_id, found.spare_bytes, spare, Spare::State::ready};
-    arm_closing();
-    want_spare();
+    durable_end_ = {submitted_hard_.number, submitted_hard_.state, segments_.back().end};
+    if (log_files.spare_id != 0)
+        spare_ = {log_files.spare_id, log_files.spare_bytes, spare, SpareSegment::State::ready};
+    schedule_closing_marker();
+    preallocate_spare();
 }
 
 void Wal::write(const WriteRequest& request) {
     CHECK_GT(request.id, newest_id_);
     newest_id_ = request.id;
-    CHECK_GE(request.hard.term, hard_.term);
-    CHECK_IMPLIES(request.hard.term == hard_.term, request.hard.vote == hard_.vote || hard_.vote == NodeId{});
-    const bool cuts = request.before.index < pending_.end().index;
-    const bool nothing_new = request.entries.empty() && !cuts && !cut_ && request.hard == hard_;
-    if (nothing_new && !waiting_.empty()) {  // durable with what is under way
-        if (group_.covers == waiting_.back().id) group_.covers = request.id;
-        waiting_.back().id = request.id;
+    CHECK_GE(request.hard_state.term, hard_state_.term);
+    CHECK_IMPLIES(request.hard_state.term == hard_state_.term,
+                  request.hard_state.vote == hard_state_.vote || hard_state_.vote == NodeId{});
+    const bool truncates = request.before.index < pending_.end().index;
+    const bool is_noop =
+        request.entries.empty() && !truncates && !truncation_ && request.hard_state == hard_state_;
+    if (is_noop && !unsynced_.empty()) {  // durable with what is under way
+        if (group_.last_write_id == unsynced_.back().id) group_.last_write_id = request.id;
+        unsynced_.back().id = request.id;
         return;
     }
-    hard_ = request.hard;
-    if (cuts) take_cut(request.before);
+    hard_state_ = request.hard_state;
+    if (truncates) truncate_suffix(request.before);
     CHECK(pending_.end() == request.before);
-    const uint64_t piece_bytes_max = std::min(kMarkEveryBytes, options_.group_bytes_max);
-    for (const Slice& entries : request.entries) pending_.append(entries, piece_bytes_max);
+    const uint64_t run_bytes_max = std::min(kSeekIntervalBytes, options_.group_bytes_max);
+    for (const Slice& entries : request.entries) pending_.append(entries, run_bytes_max);
     CHECK_EQ(pending_.end().index, request.last);
-    waiting_.push_back({request.id, request.last, world_.clock.now()});
+    unsynced_.push_back({request.id, request.last, world_.clock.now()});
     advance();
 }
 
 /// Entries after `before` are replaced. Those still waiting are dropped here; for those on disk a roll is
 /// due, since truncation never destroys bytes.
-void Wal::take_cut(const LogPoint& before) {
+void Wal::truncate_suffix(const LogPoint& before) {
     CHECK_GE(before.index, base().index);
-    ++counters_.cuts;
-    for (Waiting& waiting : waiting_) waiting.last = std::min(waiting.last, before.index);
+    ++counters_.truncations;
+    for (UnsyncedWrite& unsynced : unsynced_) unsynced.last = std::min(unsynced.last, before.index);
     if (before.index >= pending_.begin().index) {
-        pending_.cut_after(before.index);
+        pending_.truncate_after(before.index);
         return;
     }
-    cut_ = Cut{before};
-    pending_.restart(before);
-    cut_on_disk();
-    cut_reads(before.index);
-    note_file_cut(before.index + 1);
+    truncation_ = Truncation{before};
+    pending_.reset(before);
+    apply_truncation();
+    invalidate_reads_after(before.index);
+    record_truncation(before.index + 1);
 }
 
 void Wal::reset(const LogPoint& base) {
-    for (Waiting& waiting : waiting_) waiting.last = std::min(waiting.last, base.index);
-    cut_ = Cut{base, true};
-    pending_.restart(base);
-    cut_on_disk();
-    cut_reads(Index{});
-    note_file_cut(base.index + 1);
+    for (UnsyncedWrite& unsynced : unsynced_) unsynced.last = std::min(unsynced.last, base.index);
+    truncation_ = Truncation{base, true};
+    pending_.reset(base);
+    apply_truncation();
+    invalidate_reads_after(Index{});
+    record_truncation(base.index + 1);
 }
 
 /// Segments end where the cut says, including those that were written to since it was requested.
-void Wal::cut_on_disk() {
-    if (!cut_) return;
-    if (cut_->begins_again)
+void Wal::apply_truncation() {
+    if (!truncation_) return;
+    if (truncation_->is_reset)
         for (Segment& segment : segments_) segment.logical_end = segment.base;
     else
-        cut_segments(segments_, cut_->point);
+        truncate_segments(segments_, truncation_->point);
     clip_holes();
 }
 
 LogPoint Wal::base() const {
-    if (cut_ && cut_->begins_again) return cut_->point;
-    if (roll_ && roll_->begins_again) return roll_->next.base;
+    if (truncation_ && truncation_->is_reset) return truncation_->point;
+    if (roll_ && roll_->is_reset) return roll_->next.base;
     return lowest_base(segments_);
 }
 
 /// Starts what is to be done next, if nothing is under way.
 void Wal::advance() {
-    if (!lane_.idle()) return;
+    if (!disk_write_.is_idle()) return;
     if (roll_) return continue_roll();
-    if (repairing_ && !repairing_->begun) {
+    if (repair_ && !repair_->is_started) {
         advance_repair();
-        if (!lane_.idle() || roll_) return;
+        if (!disk_write_.is_idle() || roll_) return;
     }
-    if (!waiting_.empty()) {
-        if (cut_) return begin_roll(0);
-        if (plan_group()) return submit_group(false);
+    if (!unsynced_.empty()) {
+        if (truncation_) return begin_roll(0);
+        if (build_group()) return submit_group(false);
         const uint64_t bytes = pending_.empty() ? 0 : pending_.front().bytes.size();
-        return begin_roll(kFirstGroupAt + whole_blocks(kGroupHeaderBytes + bytes) + 4 * kBlockBytes);
+        return begin_roll(kFirstGroupOffset + round_up_to_block(kGroupHeaderBytes + bytes) + 4 * kBlockBytes);
     }
-    if (last_group_closes_) return;
-    if (closing_soon_)
+    if (has_closing_marker_) return;
+    if (is_closing_)
         submit_group(true);
     else
-        arm_closing();
+        schedule_closing_marker();
 }
 
 /// Bytes for groups before the segment is full; keeps a footer's place and one block of slack.
-uint64_t Wal::room() const {
-    const uint64_t kept = whole_blocks(footer_bytes(active_index_)) + kBlockBytes;
-    const uint64_t used = active().end_offset + kept;
+uint64_t Wal::segment_free_bytes() const {
+    const uint64_t reserved = round_up_to_block(footer_bytes(active_index_)) + kBlockBytes;
+    const uint64_t used = active().end_offset + reserved;
     return used < active().file_bytes ? active().file_bytes - used : 0;
 }
 
 /// A member whose disk alone is full is still sent the others' new entries. It has to stop accepting them in
 /// time: no vote can be written after an entry that waits for room, and then the others can't elect a leader
 /// without the third.
-bool Wal::takes_entries() const {
-    if (no_room_) return false;
-    if (spare_.state == Spare::State::ready) return true;
-    if (!next_refused_ && world_.disk.free_bytes() >= options_.disk_free_reserve / 2) return true;
-    return room() > pending_.bytes() + active().file_bytes / 2;
+bool Wal::can_accept_entries() const {
+    if (is_disk_full_) return false;
+    if (spare_.state == SpareSegment::State::ready) return true;
+    if (!is_preallocation_failing_ && world_.disk.free_bytes() >= options_.disk_free_reserve / 2) return true;
+    return segment_free_bytes() > pending_.bytes() + active().file_bytes / 2;
 }
 
 /// Gathers the waiting entries that fit into the group and the segment. False: the segment is full.
-bool Wal::plan_group() {
-    CHECK(group_.pieces.empty());
+bool Wal::build_group() {
+    CHECK(group_.runs.empty());
     // A block stays free for the closing marker, so that an idle log never has to roll.
-    const uint64_t room_bytes = room() < kBlockBytes ? 0 : room() - kBlockBytes;
-    if (room_bytes < kBlockBytes) return false;
+    const uint64_t free_bytes = segment_free_bytes() < kBlockBytes ? 0 : segment_free_bytes() - kBlockBytes;
+    if (free_bytes < kBlockBytes) return false;
     uint64_t bytes = kGroupHeaderBytes;
     while (!pending_.empty()) {
-        const uint64_t with_next = bytes + pending_.front().bytes.size();
-        if (whole_blocks(with_next) > room_bytes) break;
-        if (!group_.pieces.empty() && with_next - kGroupHeaderBytes > options_.group_bytes_max) break;
-        bytes = with_next;
-        group_.pieces.push_back(pending_.pop());
+        const uint64_t bytes_with_next = bytes + pending_.front().bytes.size();
+        if (round_up_to_block(bytes_with_next) > free_bytes) break;
+        if (!group_.runs.empty() && bytes_with_next - kGroupHeaderBytes > options_.group_bytes_max) break;
+        bytes = bytes_with_next;
+        group_.runs.push_back(pending_.pop());
     }
-    return !group_.pieces.empty() || pending_.empty();
+    return !group_.runs.empty() || pending_.empty();
 }
 
-NumberedHard Wal::next_hard() {
-    hard_written_ = {hard_written_.number + 1, hard_};
-    return hard_written_;
+NumberedHardState Wal::next_hard_state() {
+    submitted_hard_ = {submitted_hard_.number + 1, hard_state_};
+    return submitted_hard_;
 }
 
-void Wal::submit_group(bool closing) {
+void Wal::submit_group(bool is_closing_marker) {
     GroupHeader& header = group_.header;
-    header = make_empty_group(active(), next_hard());
-    group_.closing = closing;
-    closing_at_ = kNever;
-    lane_.parts.assign(1, header_bytes_);
+    header = make_empty_group(active(), next_hard_state());
+    group_.is_closing_marker = is_closing_marker;
+    closing_marker_at_ = kNever;
+    disk_write_.parts.assign(1, header_buffer_);
     uint64_t bytes = kGroupHeaderBytes;
     group_.end = active().end;
-    for (const Piece& piece : group_.pieces) {
-        header.entry_count += piece.entries;
-        bytes += piece.bytes.size();
-        group_.end = piece.after;
-        if (!lane_.parts.back().join(piece.bytes)) lane_.parts.push_back(piece.bytes);
+    for (const EntryRun& run : group_.runs) {
+        header.entry_count += run.entry_count;
+        bytes += run.bytes.size();
+        group_.end = run.after;
+        if (!disk_write_.parts.back().try_extend(run.bytes)) disk_write_.parts.push_back(run.bytes);
     }
-    CHECK_LE(whole_blocks(bytes), UINT32_MAX);
-    header.group_bytes = static_cast<uint32_t>(whole_blocks(bytes));
+    CHECK_LE(round_up_to_block(bytes), UINT32_MAX);
+    header.group_bytes = static_cast<uint32_t>(round_up_to_block(bytes));
     header.chain_after = group_.end.chain;
-    sign(header, active().key);
-    std::memcpy(header_bytes_.data(), &header, sizeof header);
+    set_checksum(header, active().key);
+    std::memcpy(header_buffer_.data(), &header, sizeof header);
     if (auto padding = static_cast<uint32_t>(header.group_bytes - bytes); padding != 0)
-        lane_.parts.push_back(zeros_.part(0, padding));
-    group_.covers = durable_;
-    for (const Waiting& waiting : waiting_)
-        if (waiting.last <= group_.end.index) group_.covers = waiting.id;
-    give_to_lane(Op::group, active_file_, header.file_offset);
+        disk_write_.parts.push_back(zeros_.subslice(0, padding));
+    group_.last_write_id = durable_;
+    for (const UnsyncedWrite& unsynced : unsynced_)
+        if (unsynced.last <= group_.end.index) group_.last_write_id = unsynced.id;
+    submit_write(Op::group, active_file_, header.file_offset);
 }
 
-void Wal::give_to_lane(Op op, io::FileId file, uint64_t offset) {
-    lane_.busy = true;
-    lane_.retry_at = kNever;
-    lane_.op = op;
-    lane_.file = file;
-    lane_.offset = offset;
-    world_.disk.write(file, offset, lane_.parts, token(op));
+void Wal::submit_write(Op op, io::FileId file, uint64_t offset) {
+    disk_write_.is_in_flight = true;
+    disk_write_.retry_at = kNever;
+    disk_write_.op = op;
+    disk_write_.file = file;
+    disk_write_.offset = offset;
+    world_.disk.write(file, offset, disk_write_.parts, make_token(op));
 }
 
-void Wal::lane_done(io::Completed& done) {
-    lane_.busy = false;
-    if (done.error != 0 && lane_.op != Op::roll_footer) {
+void Wal::on_write_done(io::Completed& completion) {
+    disk_write_.is_in_flight = false;
+    if (completion.error != 0 && disk_write_.op != Op::roll_footer) {
         // No room, most likely. Try the same bytes again: even what no member was told of may not be
         // replaced.
-        if (!no_room_) LogLine(world_.log, LogLevel::warn, "wal_write_refused")("errno", done.error);
-        no_room_ = true;
-        refused_ = done.error;
-        lane_.retry_at = world_.clock.now() + kRetryAfter;
+        if (!is_disk_full_)
+            LogLine(world_.log, LogLevel::warn, "wal_write_refused")("errno", completion.error);
+        is_disk_full_ = true;
+        last_errno_ = completion.error;
+        disk_write_.retry_at = world_.clock.now() + kRetryDelay;
         return;
     }
-    no_room_ = false;
+    is_disk_full_ = false;
     ++counters_.syncs;
-    for (const Slice& part : lane_.parts) counters_.bytes_written += part.size();
-    lane_.parts.clear();
-    switch (lane_.op) {
-        case Op::group: group_done(); break;
+    for (const Slice& part : disk_write_.parts) counters_.bytes_written += part.size();
+    disk_write_.parts.clear();
+    switch (disk_write_.op) {
+        case Op::group: on_group_done(); break;
         case Op::roll_header: write_footer(); break;
         case Op::roll_footer:
-            if (done.error != 0) roll_->footer = {};  // sealed without: its readers will scan
+            if (completion.error != 0) roll_->footer = {};  // sealed without: its readers will scan
             write_seal();
             break;
         case Op::roll_seal: finish_roll(); break;
@@ -228,12 +233,12 @@ void Wal::lane_done(io::Completed& done) {
 }
 
 /// Durable: the group is synced, and with it its entries and the term and vote in its header.
-void Wal::group_done() {
+void Wal::on_group_done() {
     const GroupHeader& header = group_.header;
     uint64_t offset = header.file_offset + kGroupHeaderBytes;
-    for (const Piece& piece : group_.pieces) {
-        active_index_.note(piece.before, piece.term, piece.membership, offset, header.file_offset);
-        offset += piece.bytes.size();
+    for (const EntryRun& run : group_.runs) {
+        active_index_.add_entry(run.before, run.term, run.starts_with_config, offset, header.file_offset);
+        offset += run.bytes.size();
     }
     Segment& segment = active();
     segment.end = group_.end;
@@ -241,86 +246,88 @@ void Wal::group_done() {
     segment.last_group = header.group_number;
     segment.logical_end = segment.end;
     durable_end_ = {header.hard.number, header.hard.state, segment.end};
-    cut_on_disk();  // a cut that was requested while this group was in flight
-    group_.pieces.clear();
-    last_group_closes_ = group_.closing;
+    apply_truncation();  // a cut that was requested while this group was in flight
+    group_.runs.clear();
+    has_closing_marker_ = group_.is_closing_marker;
     ++counters_.groups;
     counters_.group_entries += header.entry_count;
-    if (group_.closing) ++counters_.marker_groups;
-    while (!waiting_.empty() && waiting_.front().id <= group_.covers) waiting_.pop_front();
-    durable_ = std::max(durable_, group_.covers);
+    if (group_.is_closing_marker) ++counters_.marker_groups;
+    while (!unsynced_.empty() && unsynced_.front().id <= group_.last_write_id) unsynced_.pop_front();
+    durable_ = std::max(durable_, group_.last_write_id);
     advance();
 }
 
-void Wal::arm_closing() {
-    if (!last_group_closes_ && closing_at_ == kNever)
-        closing_at_ = world_.clock.now() + options_.closing_marker_after;
+void Wal::schedule_closing_marker() {
+    if (!has_closing_marker_ && closing_marker_at_ == kNever)
+        closing_marker_at_ = world_.clock.now() + options_.closing_marker_delay;
 }
 
-void Wal::completed(io::Completed& done) {
-    switch (static_cast<Op>(static_cast<uint64_t>(done.token) >> kOpAt)) {
+void Wal::on_completion(io::Completed& completion) {
+    switch (static_cast<Op>(static_cast<uint64_t>(completion.token) >> kOpShift)) {
         case Op::group:
         case Op::roll_header:
         case Op::roll_footer:
-        case Op::roll_seal: lane_done(done); break;
-        case Op::create: spare_done(done); break;
+        case Op::roll_seal: on_write_done(completion); break;
+        case Op::create: on_spare_created(completion); break;
         case Op::discard:
-            if (done.error != 0 && done.error != ENOENT) {
-                spare_retry_at_ = world_.clock.now() + kRetryAfter;
+            if (completion.error != 0 && completion.error != ENOENT) {
+                spare_retry_at_ = world_.clock.now() + kRetryDelay;
                 break;
             }
             spare_ = {};
-            want_spare();
+            preallocate_spare();
             break;
-        case Op::drop: drop_done(done.error); break;
+        case Op::drop: on_drop_done(completion.error); break;
     }
 }
 
 std::optional<WriteId> Wal::take_durable() {
-    if (durable_ == durable_taken_) return std::nullopt;
-    durable_taken_ = durable_;
+    if (durable_ == durable_reported_) return std::nullopt;
+    durable_reported_ = durable_;
     return durable_;
 }
 
 Instant Wal::deadline() const {
-    return std::min({lane_.retry_at, spare_retry_at_, drop_retry_at_, closing_at_});
+    return std::min({disk_write_.retry_at, spare_retry_at_, drop_retry_at_, closing_marker_at_});
 }
 
 void Wal::tick(Instant now) {
-    if (lane_.retry_at <= now) give_to_lane(lane_.op, lane_.file, lane_.offset);
+    if (disk_write_.retry_at <= now) submit_write(disk_write_.op, disk_write_.file, disk_write_.offset);
     if (spare_retry_at_ <= now) {
         spare_retry_at_ = kNever;
-        spare_.state == Spare::State::discarding ? discard_spare() : want_spare();
+        spare_.state == SpareSegment::State::discarding ? discard_spare() : preallocate_spare();
     }
     if (drop_retry_at_ <= now) {
         drop_retry_at_ = kNever;
-        drop_more();
+        drop_next_file();
     }
-    if (closing_at_ <= now) {
-        closing_at_ = kNever;  // armed again when what is under way is done
-        if (lane_.idle() && !roll_ && waiting_.empty() && !last_group_closes_) submit_group(true);
+    if (closing_marker_at_ <= now) {
+        closing_marker_at_ = kNever;  // armed again when what is under way is done
+        if (disk_write_.is_idle() && !roll_ && unsynced_.empty() && !has_closing_marker_) submit_group(true);
     }
 }
 
-bool Wal::closed() const { return lane_.idle() && !roll_ && waiting_.empty() && last_group_closes_; }
+bool Wal::is_closed() const {
+    return disk_write_.is_idle() && !roll_ && unsynced_.empty() && has_closing_marker_;
+}
 
-void Wal::close_soon() {
-    closing_soon_ = true;
+void Wal::begin_close() {
+    is_closing_ = true;
     advance();
 }
 
 std::optional<Instant> Wal::oldest_unsynced() const {
-    if (waiting_.empty()) return std::nullopt;
-    return waiting_.front().asked;
+    if (unsynced_.empty()) return std::nullopt;
+    return unsynced_.front().requested_at;
 }
 
-uint64_t Wal::bytes() const {
-    uint64_t sum = spare_.bytes + kept_bytes();
-    for (const Old& old : old_) sum += old.bytes;
+uint64_t Wal::total_bytes() const {
+    uint64_t sum = spare_.bytes + live_bytes();
+    for (const RecycledSegment& recycled : recycled_) sum += recycled.bytes;
     return sum;
 }
 
-uint64_t Wal::kept_bytes() const {
+uint64_t Wal::live_bytes() const {
     uint64_t sum = 0;
     for (const Segment& segment : segments_) sum += segment.file_bytes;
     return sum;
@@ -328,48 +335,51 @@ uint64_t Wal::kept_bytes() const {
 
 uint64_t Wal::bytes_after(Index index) const {
     uint64_t sum = 0;
-    for (auto at = segments_.rbegin(); at != segments_.rend() && !(at->sealed && at->end.index <= index);
-         ++at)
-        sum += at->file_bytes;
+    for (auto it = segments_.rbegin(); it != segments_.rend() && !(it->is_sealed && it->end.index <= index);
+         ++it)
+        sum += it->file_bytes;
     return sum;
 }
 
 uint64_t Wal::used_bytes_after(Index index) {
     uint64_t sum = 0;
-    for (auto at = segments_.rbegin(); at != segments_.rend(); ++at) {
-        if (at->logical_end.index <= index && at->base.index < index) break;
-        sum += at->sealed ? at->file_bytes : at->end_offset;
-        if (at->base.index >= index) continue;
-        const std::shared_ptr<const Marks> cached = at->sealed ? marks_.find(at->key.id) : nullptr;
-        const Marks* marks = at->sealed ? cached.get() : &active_index_.marks;
-        if (const Mark* mark = marks != nullptr ? mark_for_index(*marks, index + 1) : nullptr)
-            sum -= mark->offset;
+    for (auto it = segments_.rbegin(); it != segments_.rend(); ++it) {
+        if (it->logical_end.index <= index && it->base.index < index) break;
+        sum += it->is_sealed ? it->file_bytes : it->end_offset;
+        if (it->base.index >= index) continue;
+        const std::shared_ptr<const SparseIndex> cached =
+            it->is_sealed ? index_cache_.find(it->key.id) : nullptr;
+        const SparseIndex* seek_points = it->is_sealed ? cached.get() : &active_index_.seek_points;
+        if (const SeekPoint* seek_point =
+                seek_points != nullptr ? seek_point_for_index(*seek_points, index + 1) : nullptr)
+            sum -= seek_point->offset;
     }
     return sum;
 }
 
-Result<Recovered> open(io::World& world, const Options& options) {
-    Recovered recovered;
-    TRY(found, recover(world.files, options, recovered));
-    int failed = 0;
-    const std::string path = segment_path(options.dir, found.segments.back().key.id);
-    io::FileId active = world.disk.open(path, failed);
-    if (active == io::kNoFile) return io_error(path, "open", failed);
+Result<RecoveryResult> open(io::World& world, const Options& options) {
+    RecoveryResult recovered;
+    TRY(log_files, recover(world.files, options, recovered));
+    int err = 0;
+    const std::string path = segment_path(options.dir, log_files.segments.back().key.id);
+    io::FileId active = world.disk.open(path, err);
+    if (active == io::kNoFile) return io_error(path, "open", err);
     io::FileId spare = io::kNoFile;
-    if (found.spare_id != 0) {
-        spare = world.disk.open(segment_path(options.dir, found.spare_id), failed);
-        if (spare == io::kNoFile) return io_error(segment_path(options.dir, found.spare_id), "open", failed);
+    if (log_files.spare_id != 0) {
+        spare = world.disk.open(segment_path(options.dir, log_files.spare_id), err);
+        if (spare == io::kNoFile) return io_error(segment_path(options.dir, log_files.spare_id), "open", err);
     }
-    recovered.holes = found.holes;
-    for (const Hole& hole : found.holes)
-        LogLine(world.log, LogLevel::error, "wal_damaged")("what", hole.what)("first", hole.from.index + 1)(
-            "last", hole.to.index);
-    for (const std::string& note : found.notes)
-        LogLine(world.log, LogLevel::warn, "wal_damage_survived")("what", note);
-    LogLine(world.log, LogLevel::info, "wal_recovered")("segments", recovered.report.segments)(
-        "last", recovered.last.index)("term", recovered.hard.term)("torn_bytes", recovered.report.torn_bytes)(
-        "finished_roll", recovered.report.finished_roll)("bytes_read", recovered.report.bytes_read);
-    recovered.wal = std::make_unique<Wal>(world, options, std::move(found), active, spare);
+    recovered.holes = log_files.holes;
+    for (const Hole& hole : log_files.holes)
+        LogLine(world.log, LogLevel::error, "wal_damaged")("what", hole.message)(
+            "first", hole.from.index + 1)("last", hole.to.index);
+    for (const std::string& warning : log_files.warnings)
+        LogLine(world.log, LogLevel::warn, "wal_damage_survived")("what", warning);
+    LogLine(world.log, LogLevel::info, "wal_recovered")("segments", recovered.stats.segments)(
+        "last", recovered.last.index)("term", recovered.hard_state.term)(
+        "torn_bytes", recovered.stats.torn_bytes)("finished_roll", recovered.stats.finished_roll)(
+        "bytes_read", recovered.stats.bytes_read);
+    recovered.wal = std::make_unique<Wal>(world, options, std::move(log_files), active, spare);
     return recovered;
 }
 

@@ -10,12 +10,14 @@
 
 namespace raftd::wal {
 
-const Segment* Wal::segment_of(uint64_t id) const {
+const Segment* Wal::find_segment(uint64_t id) const {
     for (const Segment& segment : segments_)
         if (segment.key.id == id) return &segment;
     return nullptr;
 }
-Segment* Wal::segment_of(uint64_t id) { return const_cast<Segment*>(std::as_const(*this).segment_of(id)); }
+Segment* Wal::find_segment(uint64_t id) {
+    return const_cast<Segment*>(std::as_const(*this).find_segment(id));
+}
 
 Successor Wal::successor_of(const Segment& segment) const {
     for (size_t i = 0; i + 1 < segments_.size(); ++i)
@@ -23,79 +25,83 @@ Successor Wal::successor_of(const Segment& segment) const {
     return {};
 }
 
-bool Wal::holed(const Segment& segment) const {
+bool Wal::has_holes(const Segment& segment) const {
     return std::any_of(holes_.begin(), holes_.end(),
                        [&](const Hole& hole) { return hole.segment_id == segment.key.id; });
 }
 
 void Wal::clip_holes() {
     std::erase_if(holes_, [this](Hole& hole) {
-        const Segment* segment = segment_of(hole.segment_id);
-        return segment == nullptr || !clip(hole, *segment);
+        const Segment* segment = find_segment(hole.segment_id);
+        return segment == nullptr || !clip_hole(hole, *segment);
     });
 }
 
-void Wal::scan_damage(Index index) {
+void Wal::scan_for_corruption(Index index) {
     if (scanning_id_ != 0) return;
-    auto found = std::find_if(segments_.begin(), segments_.end(),
-                              [&](const Segment& segment) { return segment.holds(index); });
-    if (found == segments_.end() || repairs(found->key.id)) return;
-    auto job = std::make_unique<DamageScanJob>();
+    auto it = std::find_if(segments_.begin(), segments_.end(),
+                           [&](const Segment& segment) { return segment.contains(index); });
+    if (it == segments_.end() || is_repairing_segment(it->key.id)) return;
+    auto job = std::make_unique<CorruptionScanJob>();
     job->dir = options_.dir;
-    job->segment = *found;
-    job->next = successor_of(*found);
-    scanning_id_ = found->key.id;
-    scan_damage(std::move(job));
+    job->segment = *it;
+    job->successor = successor_of(*it);
+    scanning_id_ = it->key.id;
+    scan_for_corruption(std::move(job));
 }
 
-void Wal::scan_damage(std::unique_ptr<DamageScanJob> job) {
-    world_.worker.submit(io::Lane::read, std::move(job),
-                         [this](std::unique_ptr<DamageScanJob> done) { damage_scan_done(std::move(done)); });
+void Wal::scan_for_corruption(std::unique_ptr<CorruptionScanJob> job) {
+    world_.worker.submit(io::WorkQueue::read, std::move(job),
+                         [this](std::unique_ptr<CorruptionScanJob> returned_job) {
+                             on_corruption_scan_done(std::move(returned_job));
+                         });
 }
 
-void Wal::damage_scan_done(std::unique_ptr<DamageScanJob> scanned) {
-    if (!scanned->finished) return scan_damage(std::move(scanned));
-    const DamageScanJob& job = *scanned;
+void Wal::on_corruption_scan_done(std::unique_ptr<CorruptionScanJob> returned_job) {
+    if (!returned_job->is_finished) return scan_for_corruption(std::move(returned_job));
+    const CorruptionScanJob& job = *returned_job;
     scanning_id_ = 0;
-    const bool dropped = segment_of(job.segment.key.id) == nullptr;  // its file may have gone first
-    if (!job.failure.empty() && !dropped)
-        LogLine(world_.log, LogLevel::error, "wal_scan_failed")("why", job.failure);
-    learn(job.holes);
-    for (const std::string& note : job.notes)
-        LogLine(world_.log, LogLevel::warn, "wal_damage_survived")("what", note);
+    const bool was_dropped = find_segment(job.segment.key.id) == nullptr;  // its file may have gone first
+    if (!job.error_message.empty() && !was_dropped)
+        LogLine(world_.log, LogLevel::error, "wal_scan_failed")("why", job.error_message);
+    add_holes(job.holes);
+    for (const std::string& warning : job.warnings)
+        LogLine(world_.log, LogLevel::warn, "wal_damage_survived")("what", warning);
     // It may have been the newest vote: one more group repeats it.
-    if (!job.notes.empty() && job.segment.key.id == active().key.id) last_group_closes_ = false;
+    if (!job.warnings.empty() && job.segment.key.id == active().key.id) has_closing_marker_ = false;
     advance();  // a repair may wait for it
 }
 
 /// A hole that is known already stays as it is: it may be about to be filled.
-void Wal::learn(const std::vector<Hole>& found) {
-    for (Hole hole : found) {
-        const Segment* segment = segment_of(hole.segment_id);
-        if (segment == nullptr || !clip(hole, *segment)) continue;
-        for (Hole& part : beyond(holes_, hole)) {
-            LogLine(world_.log, LogLevel::error, "wal_damaged")("what", part.what)(
+void Wal::add_holes(const std::vector<Hole>& new_holes) {
+    for (Hole hole : new_holes) {
+        const Segment* segment = find_segment(hole.segment_id);
+        if (segment == nullptr || !clip_hole(hole, *segment)) continue;
+        for (Hole& part : subtract_known_holes(holes_, hole)) {
+            LogLine(world_.log, LogLevel::error, "wal_damaged")("what", part.message)(
                 "first", part.from.index + 1)("last", part.to.index);
-            auto behind = std::find_if(holes_.begin(), holes_.end(),
-                                       [&](const Hole& other) { return other.from.index >= part.to.index; });
-            holes_.insert(behind, std::move(part));
+            auto next_hole = std::find_if(holes_.begin(), holes_.end(), [&](const Hole& other) {
+                return other.from.index >= part.to.index;
+            });
+            holes_.insert(next_hole, std::move(part));
         }
     }
 }
 
 /// Room for a whole new file, and for the next segment if the active one has to be sealed first: the segment
 /// made ahead is kept for votes and rolls while the disk is full.
-bool Wal::room_to_repair(const Hole& hole) const {
-    const Segment* segment = segment_of(hole.segment_id);
+bool Wal::has_space_to_repair(const Hole& hole) const {
+    const Segment* segment = find_segment(hole.segment_id);
     if (segment == nullptr) return true;
-    const uint64_t bytes = segment->file_bytes + (segment->sealed ? 0 : whole_blocks(options_.segment_bytes));
+    const uint64_t bytes =
+        segment->file_bytes + (segment->is_sealed ? 0 : round_up_to_block(options_.segment_bytes));
     return world_.disk.free_bytes() >= bytes + options_.disk_free_reserve;
 }
 
 void Wal::repair(const Hole& hole, std::vector<Slice> entries) {
-    CHECK(!repairing_);
-    repairing_ = Repairing{hole, std::move(entries), false};
-    repaired_.reset();
+    CHECK(!repair_);
+    repair_ = ActiveRepair{hole, std::move(entries), false};
+    repair_result_.reset();
     advance();
 }
 
@@ -103,58 +109,59 @@ void Wal::repair(const Hole& hole, std::vector<Slice> entries) {
 /// the roll that makes a cut durable: without it the log needs what was cut off, and the repair of a clipped
 /// hole drops that.
 void Wal::advance_repair() {
-    const Segment* segment = segment_of(repairing_->hole.segment_id);
-    const bool there =
-        std::any_of(holes_.begin(), holes_.end(), [&wanted = repairing_->hole](const Hole& hole) {
-            return hole.segment_id == wanted.segment_id && hole.from == wanted.from && hole.to == wanted.to;
+    const Segment* segment = find_segment(repair_->hole.segment_id);
+    const bool still_exists =
+        std::any_of(holes_.begin(), holes_.end(), [&target = repair_->hole](const Hole& hole) {
+            return hole.segment_id == target.segment_id && hole.from == target.from && hole.to == target.to;
         });
-    if (segment == nullptr || !there) return end_repair("it was cut off, or is no longer needed");
-    if (!room_to_repair(repairing_->hole)) return end_repair("there is no room for the new file");
-    if (cut_ || scanning_id_ == segment->key.id) return;
-    if (!segment->sealed) {
-        if (spare_.state == Spare::State::ready) begin_roll(0);  // writes go on until there is one
+    if (segment == nullptr || !still_exists) return finish_repair("it was cut off, or is no longer needed");
+    if (!has_space_to_repair(repair_->hole)) return finish_repair("there is no room for the new file");
+    if (truncation_ || scanning_id_ == segment->key.id) return;
+    if (!segment->is_sealed) {
+        if (spare_.state == SpareSegment::State::ready) begin_roll(0);  // writes go on until there is one
         return;
     }
     auto job = std::make_unique<RepairJob>();
     job->dir = options_.dir;
     job->segment = *segment;
-    job->next = successor_of(*segment);
-    job->hole = repairing_->hole;
-    std::copy_if(holes_.begin(), holes_.end(), std::back_inserter(job->known),
+    job->successor = successor_of(*segment);
+    job->hole = repair_->hole;
+    std::copy_if(holes_.begin(), holes_.end(), std::back_inserter(job->known_holes),
                  [&](const Hole& hole) { return hole.segment_id == segment->key.id; });
-    job->entries = std::move(repairing_->entries);
-    repairing_->begun = true;
+    job->entries = std::move(repair_->entries);
+    repair_->is_started = true;
     repair(std::move(job));
 }
 
 void Wal::repair(std::unique_ptr<RepairJob> job) {
     // In line with the reads: one that began before it ends before it, and keeps no marks of the old file.
-    world_.worker.submit(io::Lane::read, std::move(job),
-                         [this](std::unique_ptr<RepairJob> done) { repair_done(std::move(done)); });
+    world_.worker.submit(
+        io::WorkQueue::read, std::move(job),
+        [this](std::unique_ptr<RepairJob> returned_job) { on_repair_done(std::move(returned_job)); });
 }
 
-void Wal::repair_done(std::unique_ptr<RepairJob> worked) {
-    if (!worked->finished) return repair(std::move(worked));
-    RepairJob& job = *worked;
-    if (job.in_doubt) fatal(ExitCode::sync_failed, job.failure);
-    Segment* segment = segment_of(job.segment.key.id);
-    if (job.failure.empty() && segment != nullptr) {
+void Wal::on_repair_done(std::unique_ptr<RepairJob> returned_job) {
+    if (!returned_job->is_finished) return repair(std::move(returned_job));
+    RepairJob& job = *returned_job;
+    if (job.is_in_doubt) fatal(ExitCode::sync_failed, job.error_message);
+    Segment* segment = find_segment(job.segment.key.id);
+    if (job.error_message.empty() && segment != nullptr) {
         segment->footer = job.footer;
         segment->file_bytes = job.file_bytes;
         segment->end = job.log_end;
-        marks_.forget(segment->key.id);
+        index_cache_.erase(segment->key.id);
         std::erase_if(holes_, [&](const Hole& hole) {
             return hole.segment_id == job.hole.segment_id && hole.from == job.hole.from;
         });
     }
-    learn(job.holes);
-    end_repair(std::move(job.failure));
-    drop_more();
+    add_holes(job.holes);
+    finish_repair(std::move(job.error_message));
+    drop_next_file();
 }
 
-void Wal::end_repair(std::string failure) {
-    repaired_ = Repaired{std::move(repairing_->hole), std::move(failure)};
-    repairing_.reset();
+void Wal::finish_repair(std::string error_message) {
+    repair_result_ = RepairResult{std::move(repair_->hole), std::move(error_message)};
+    repair_.reset();
 }
 
 }  // namespace raftd::wal

@@ -1,9 +1,9 @@
 // Reads of the running log: chooses the ranges of files that are in force and gives them to a job
-// (wal/reader.h).
+// (wal/read_job.h).
 #include <algorithm>
 
 #include "base/check.h"
-#include "wal/reader.h"
+#include "wal/read_job.h"
 #include "wal/wal.h"
 
 namespace raftd::wal {
@@ -13,19 +13,19 @@ namespace {
 constexpr size_t kRangesMax = 8;
 /// Memory for one read, however much is asked for; a single entry may be larger.
 constexpr uint64_t kReadBytesMax = 16u << 20;
-constexpr size_t kCutsKept = 16;
+constexpr size_t kTruncationHistoryMax = 16;
 
-bool begins_in(const Segment& segment, const ReadRequest& request) {
+bool read_starts_in(const Segment& segment, const ReadRequest& request) {
     if (segment.logical_end.index <= segment.base.index) return false;
     switch (request.by) {
-        case ReadRequest::By::index: return segment.holds(Index{request.value});
+        case ReadRequest::By::index: return segment.contains(Index{request.value});
         case ReadRequest::By::lsn: return raw(segment.logical_end.lsn_next) > request.value;
         case ReadRequest::By::time_ms: return segment.logical_end.timestamp_ms >= request.value;
     }
     UNREACHABLE();
 }
 
-bool is_gone(const LogPoint& base, const ReadRequest& request) {
+bool starts_before_base(const LogPoint& base, const ReadRequest& request) {
     switch (request.by) {
         case ReadRequest::By::index: return request.value <= raw(base.index);
         case ReadRequest::By::lsn: return request.value < raw(base.lsn_next);
@@ -34,15 +34,15 @@ bool is_gone(const LogPoint& base, const ReadRequest& request) {
     UNREACHABLE();
 }
 
-void take_result(ReadJob& job, ReadResult& result) {
+void copy_result(ReadJob& job, ReadResult& result) {
     if (job.code != ReadCode::ok) {
-        result.what = job.what;
+        result.message = job.message;
         result.first = job.first;
         return;
     }
     result.before = job.before;
     result.after = job.after;
-    result.entries = job.into.part(0, job.bytes);
+    result.entries = job.buffer.subslice(0, job.bytes);
     result.first = job.first;
     result.last = job.last;
     result.file_bytes = job.file_bytes;
@@ -50,129 +50,135 @@ void take_result(ReadJob& job, ReadResult& result) {
 
 }  // namespace
 
-std::unique_ptr<ReadJob> Wal::make_read(const ReadRequest& request) {
+std::unique_ptr<ReadJob> Wal::make_read_job(const ReadRequest& request) {
     auto job = std::make_unique<ReadJob>();
     job->dir = options_.dir;
     job->request = request;
-    Index on_disk = active().logical_end.index;
-    if (cut_) on_disk = std::min(on_disk, cut_->point.index);
-    job->request.upto = std::min(request.upto, on_disk);
+    Index last_on_disk = active().logical_end.index;
+    if (truncation_) last_on_disk = std::min(last_on_disk, truncation_->point.index);
+    job->request.last_index = std::min(request.last_index, last_on_disk);
     uint64_t bytes = 0;
-    if (is_gone(base(), request)) {
-        job->code = ReadCode::gone;
+    if (starts_before_base(base(), request)) {
+        job->code = ReadCode::discarded;
     } else {
         auto first = std::find_if(segments_.begin(), segments_.end(),
-                                  [&](const Segment& segment) { return begins_in(segment, request); });
+                                  [&](const Segment& segment) { return read_starts_in(segment, request); });
         for (auto it = first; it != segments_.end(); ++it) {
             if (it->logical_end.index <= it->base.index) continue;
             if (bytes >= request.bytes_max || job->ranges.size() == kRangesMax) break;
             job->ranges.push_back({it->key, it->base, it->logical_end.index, it->end_offset, it->footer});
-            uint64_t from = kFirstGroupAt;
+            uint64_t from = kFirstGroupOffset;
             if (it == first) {
-                std::shared_ptr<const Marks> cached = marks_.find(it->key.id);
-                const Mark* mark = it->sealed ? cached ? mark_for(*cached, request) : nullptr
-                                              : mark_for(active_index_.marks, request);
-                if (mark != nullptr) job->mark = *mark;
-                if (mark != nullptr) from = mark->offset;
+                std::shared_ptr<const SparseIndex> cached = index_cache_.find(it->key.id);
+                const SeekPoint* seek_point = it->is_sealed
+                                                  ? cached ? find_seek_point(*cached, request) : nullptr
+                                                  : find_seek_point(active_index_.seek_points, request);
+                if (seek_point != nullptr) job->seek_point = *seek_point;
+                if (seek_point != nullptr) from = seek_point->offset;
             }
             bytes += it->end_offset - from;
         }
     }
     // The job fills memory that was made here: chunks are counted on the loop thread only.
     if (!job->ranges.empty()) {
-        const uint64_t most = std::clamp(request.bytes_max, kBlockBytes, kReadBytesMax);
-        job->into = Chunk::make(static_cast<uint32_t>(std::clamp(bytes, kBlockBytes, most)));
+        const uint64_t buffer_bytes_max = std::clamp(request.bytes_max, kBlockBytes, kReadBytesMax);
+        job->buffer =
+            Chunk::allocate(static_cast<uint32_t>(std::clamp(bytes, kBlockBytes, buffer_bytes_max)));
     }
     return job;
 }
 
-std::string Wal::file_of(Index index) const {
+std::string Wal::path_of_entry(Index index) const {
     for (const Segment& segment : segments_)
-        if (segment.holds(index)) return segment_path(options_.dir, segment.key.id);
+        if (segment.contains(index)) return segment_path(options_.dir, segment.key.id);
     return {};
 }
 
 void Wal::read(const ReadRequest& request, uint64_t cookie) {
-    read(make_read(request), ReadUnderWay{request, cookie});
+    read(make_read_job(request), InFlightRead{request, cookie});
 }
 
-void Wal::read(std::unique_ptr<ReadJob> job, ReadUnderWay read) {
-    const uint64_t number = ++reads_begun_;
-    reads_.emplace(number, std::move(read));
-    world_.worker.submit(io::Lane::read, std::move(job), [this, number](std::unique_ptr<ReadJob> done) {
-        read_done(std::move(done), number);
-    });
+void Wal::read(std::unique_ptr<ReadJob> job, InFlightRead read) {
+    const uint64_t read_id = ++read_count_;
+    reads_.emplace(read_id, std::move(read));
+    world_.worker.submit(io::WorkQueue::read, std::move(job),
+                         [this, read_id](std::unique_ptr<ReadJob> returned_job) {
+                             on_read_done(std::move(returned_job), read_id);
+                         });
 }
 
-void Wal::cut_reads(Index last) {
-    for (auto& [number, read] : reads_) read.cut_after = std::min(read.cut_after, last);
+void Wal::invalidate_reads_after(Index last) {
+    for (auto& [number, read] : reads_) read.truncated_after = std::min(read.truncated_after, last);
 }
 
-void Wal::note_file_cut(Index first) {
-    while (!file_cuts_.empty() && file_cuts_.back().second >= first) file_cuts_.pop_back();
-    file_cuts_.emplace_back(++file_cuts_count_, first);
-    if (file_cuts_.size() <= kCutsKept) return;
-    file_cuts_[1].second = file_cuts_[0].second;
-    file_cuts_.pop_front();
+void Wal::record_truncation(Index first) {
+    while (!truncation_history_.empty() && truncation_history_.back().second >= first)
+        truncation_history_.pop_back();
+    truncation_history_.emplace_back(++truncation_count_, first);
+    if (truncation_history_.size() <= kTruncationHistoryMax) return;
+    truncation_history_[1].second = truncation_history_[0].second;
+    truncation_history_.pop_front();
 }
 
-std::optional<Index> Wal::cut_since(uint64_t& seen) const {
+std::optional<Index> Wal::truncated_since(uint64_t& seen_count) const {
     std::optional<Index> lowest;
-    for (const auto& [number, first] : file_cuts_)
-        if (number > seen && (!lowest || first < *lowest)) lowest = first;
-    seen = file_cuts_count_;
+    for (const auto& [sequence, first] : truncation_history_)
+        if (sequence > seen_count && (!lowest || first < *lowest)) lowest = first;
+    seen_count = truncation_count_;
     return lowest;
 }
 
-void Wal::read_done(std::unique_ptr<ReadJob> job, uint64_t number) {
-    auto place = reads_.find(number);
-    if (place == reads_.end()) return;
-    if (job->marks) marks_.keep(job->marks_of, std::move(job->marks));
-    ReadUnderWay read = place->second;
-    reads_.erase(place);
-    const bool was_cut = read.cut_after != Index{UINT64_MAX};
+void Wal::on_read_done(std::unique_ptr<ReadJob> job, uint64_t read_id) {
+    auto it = reads_.find(read_id);
+    if (it == reads_.end()) return;
+    if (job->loaded_seek_points)
+        index_cache_.insert(job->loaded_segment_id, std::move(job->loaded_seek_points));
+    InFlightRead read = it->second;
+    reads_.erase(it);
+    const bool was_truncated = read.truncated_after != Index{UINT64_MAX};
     // Its file may hold a newer segment by now, which looks like damage.
-    const bool dropped = std::ranges::any_of(
-        job->ranges, [this](const EntryRange& range) { return segment_of(range.key.id) == nullptr; });
-    if (job->bytes_needed != 0 && !was_cut) {  // one entry larger than asked for: again, with memory for it
-        job->into = Chunk::make(job->bytes_needed);
+    const bool was_dropped = std::ranges::any_of(
+        job->ranges, [this](const EntryRange& range) { return find_segment(range.key.id) == nullptr; });
+    if (job->bytes_needed != 0 &&
+        !was_truncated) {  // one entry larger than asked for: again, with memory for it
+        job->buffer = Chunk::allocate(job->bytes_needed);
         job->bytes_needed = 0;
-        job->code = ReadCode::beyond;
+        job->code = ReadCode::past_end;
         return this->read(std::move(job), read);
     }
     ReadResult result;
     result.cookie = read.cookie;
     result.code = job->code;
-    if ((dropped && job->code != ReadCode::ok) ||
-        (was_cut && (job->code != ReadCode::ok || job->last > read.cut_after))) {
-        result.code = ReadCode::gone;
+    if ((was_dropped && job->code != ReadCode::ok) ||
+        (was_truncated && (job->code != ReadCode::ok || job->last > read.truncated_after))) {
+        result.code = ReadCode::discarded;
     } else {
         // Somebody has removed a file that is part of the log: another try would find none either.
-        if (job->code == ReadCode::gone && !job->ranges.empty()) result.code = ReadCode::failed;
-        take_result(*job, result);
+        if (job->code == ReadCode::discarded && !job->ranges.empty()) result.code = ReadCode::failed;
+        copy_result(*job, result);
     }
-    reads_done_.push_back(std::move(result));
+    read_results_.push_back(std::move(result));
 }
 
-ReadResult Wal::read_now(const ReadRequest& request) {
-    std::unique_ptr<ReadJob> job = make_read(request);
+ReadResult Wal::read_blocking(const ReadRequest& request) {
+    std::unique_ptr<ReadJob> job = make_read_job(request);
     job->read(world_.files);
     if (job->bytes_needed != 0) {
-        job->into = Chunk::make(job->bytes_needed);
+        job->buffer = Chunk::allocate(job->bytes_needed);
         job->bytes_needed = 0;
-        job->code = ReadCode::beyond;
+        job->code = ReadCode::past_end;
         job->read(world_.files);
     }
     ReadResult result;
     result.code = job->code;
-    take_result(*job, result);
+    copy_result(*job, result);
     return result;
 }
 
-std::optional<ReadResult> Wal::take_read() {
-    if (reads_done_.empty()) return std::nullopt;
-    ReadResult result = std::move(reads_done_.front());
-    reads_done_.pop_front();
+std::optional<ReadResult> Wal::take_read_result() {
+    if (read_results_.empty()) return std::nullopt;
+    ReadResult result = std::move(read_results_.front());
+    read_results_.pop_front();
     return result;
 }
 

@@ -5,103 +5,109 @@
 
 #include <algorithm>
 
-#include "cli/cluster/view.h"
+#include "cli/cluster/observe.h"
 #include "view/diagnosis.h"
 
 namespace raftd::cli {
 
 namespace {
 
-constexpr Duration kLookTimeout = seconds(1);
+constexpr Duration kLeaderCheckTimeout = seconds(1);
 
 /// A step that may change the outcome.
-std::string hint_for(const LocatedCluster& found, const Error& why) {
-    const Errc code = why.code;
-    if (why.reason == Reason::name_unresolved)
+std::string connect_error_hint(const LocatedCluster& cluster, const Error& failure) {
+    const Errc code = failure.code;
+    if (failure.reason == Reason::name_unresolved)
         return "check the spelling of the name, and that this machine knows it: getent hosts NAME";
     if (code == Errc::conflict)
         return "compare the id in cluster.toml with that of the cluster at these addresses";
     if (code == Errc::denied)
-        return found.tls.empty() || why.reason == Reason::tls_unsupported ? way_in(why.reason)
-                                                                          : "raftctl tls show";
+        return cluster.tls_dir.empty() || failure.reason == Reason::tls_unsupported
+                   ? access_denied_hint(failure.reason)
+                   : "raftctl tls show";
     if (code != Errc::unreachable) return {};
-    if (const std::string step = next_step({}, found); !step.empty()) return step;  // they may run, and hang
-    if (!found.folder.empty()) return "raftctl start";
+    if (const std::string step = next_step_hint({}, cluster); !step.empty())
+        return step;  // they may run, and hang
+    if (!cluster.dir.empty()) return "raftctl start";
     return "start that member, or name one that runs, by the `client` that it has in cluster.toml";
 }
 
 }  // namespace
 
-boost::system::result<Connected, Exit> connect(const Context& context, client::SessionOptions options,
-                                               Needs needs) {
-    auto found = find_cluster(context);
-    if (!found) return fail(context, found.error());
-    options.endpoints = found->endpoints;
-    options.tls = found->tls;
-    if (found->spec && found->spec->id != ClusterId{}) options.cluster = found->spec->id;
+boost::system::result<ClusterConnection, ExitCode> connect(const Context& context,
+                                                           client::ClientOptions options,
+                                                           Requirement requirement) {
+    auto cluster = find_cluster(context);
+    if (!cluster) return fail(context, cluster.error());
+    options.endpoints = cluster->endpoints;
+    options.tls_dir = cluster->tls_dir;
+    if (cluster->spec && cluster->spec->id != ClusterId{}) options.cluster = cluster->spec->id;
     options.timeout = context.timeout;
     options.fail_fast = true;
-    if (!options.give_up) options.give_up = interrupted;
+    if (!options.should_cancel) options.should_cancel = is_interrupted;
     auto client = client::Client::open(std::move(options));
     if (!client) return fail(context, client.error());
-    Connected connected{std::move(*found), std::move(*client), needs};
+    ClusterConnection connection{std::move(*cluster), std::move(*client), requirement};
     // In short waits, so that Ctrl-C works. A member that is down doesn't hold up the others.
-    Instant until = connected.client.now() + context.timeout;
+    Instant deadline = connection.client.now() + context.timeout;
     for (;;) {
-        auto done = connected.client.connect(milliseconds(100));
-        if (done) break;
-        if (!interrupted() && !connected.client.hopeless() && connected.client.now() < until) continue;
-        Error why = done.error();
-        why.hint = hint_for(connected.found, why);
-        return fail_with_cluster(context, connected, why, "no member of the cluster answered: ");
+        auto result = connection.client.connect(milliseconds(100));
+        if (result) break;
+        if (!is_interrupted() && !connection.client.has_fatal_error() && connection.client.now() < deadline)
+            continue;
+        Error failure = result.error();
+        failure.hint = connect_error_hint(connection.cluster, failure);
+        return fail_with_cluster(context, connection, failure, "no member of the cluster answered: ");
     }
-    if (needs == Needs::leader && !connected.client.connect_leader(kLookTimeout) &&
-        leader_wont_come(connected.found))
-        return fail_with_cluster(context, connected, error(Errc::unavailable, "there is no leader"));
-    return connected;
+    if (requirement == Requirement::leader && !connection.client.connect_leader(kLeaderCheckTimeout) &&
+        is_election_impossible(connection.cluster))
+        return fail_with_cluster(context, connection, error(Errc::unavailable, "there is no leader"));
+    return connection;
 }
 
-Exit fail_with_cluster(const Context& context, const Connected& connected, Error error,
-                       const std::string& before) {
-    if (interrupted() && error.code != Errc::unknown) return Exit::interrupted;
-    if (error.code == Errc::unavailable && connected.needs == Needs::leader) {
-        const ClusterView view = observe(connected.found, std::min(context.timeout, kLookTimeout));
+ExitCode fail_with_cluster(const Context& context, const ClusterConnection& connection, Error error,
+                           const std::string& prefix) {
+    if (is_interrupted() && error.code != Errc::unknown) return ExitCode::interrupted;
+    if (error.code == Errc::unavailable && connection.requirement == Requirement::leader) {
+        const ClusterView view = observe(connection.cluster, std::min(context.timeout, kLeaderCheckTimeout));
         if (view.state == ClusterState::unavailable)
-            error = raftd::error(Errc::unavailable, Reason::no_leader, closing_sentence(view),
-                                 next_step(view, connected.found));
+            error = raftd::error(Errc::unavailable, Reason::no_leader, format_summary(view),
+                                 next_step_hint(view, connection.cluster));
     }
-    error.what = before + error.what;
-    std::vector<Tried> tried;
-    for (const auto& member : connected.client.cluster().members)
-        tried.push_back({member.address, member.result});
-    bool nobody = error.code == Errc::unavailable || error.code == Errc::unreachable;
-    if (nobody && error.hint.empty()) error.hint = "raftctl why";
+    error.message = prefix + error.message;
+    std::vector<EndpointAttempt> tried;
+    for (const auto& member : connection.client.cluster().members)
+        tried.push_back({member.address, member.last_attempt});
+    bool is_unavailable = error.code == Errc::unavailable || error.code == Errc::unreachable;
+    if (is_unavailable && error.hint.empty()) error.hint = "raftctl why";
     return fail(context, error, tried);
 }
 
-Result<void> check_runs(const Connected& connected, const std::string& node) {
-    for (const auto& member : connected.client.cluster().members)
+Result<void> check_member_running(const ClusterConnection& connection, const std::string& node) {
+    for (const auto& member : connection.client.cluster().members)
         if (member.name == node && member.connected) return {};
-    Error why = error(Errc::unreachable, node + " isn't running");
-    const bool there = happens_soon(connected.found, [&](const ClusterView& view, const IsDown& is_down) {
-        const MemberView* member = view.find(node);
-        if (member == nullptr) return true;  // the tail says who there is
-        why = error(Errc::unreachable, node + " isn't running: " + member->client + ": " + member->failure,
-                    "raftctl start " + node + "; without --node, any member answers");
-        return !is_down(*member);
-    });
-    return there ? Result<void>() : why;
+    Error failure = error(Errc::unreachable, node + " isn't running");
+    const bool is_up =
+        poll_briefly_until(connection.cluster, [&](const ClusterView& view, const DownPredicate& is_down) {
+            const MemberView* member = view.find(node);
+            if (member == nullptr) return true;  // the tail says who there is
+            failure =
+                error(Errc::unreachable, node + " isn't running: " + member->client + ": " + member->failure,
+                      "raftctl start " + node + "; without --node, any member answers");
+            return !is_down(*member);
+        });
+    return is_up ? Result<void>() : failure;
 }
 
-Ready wait_ready(client::Client& client, int input, bool& input_ready, bool& unread) {
-    pollfd waiting[4] = {{client.wait_fd(), POLLIN, 0},
-                         {interrupt_fd(), POLLIN, 0},
-                         {unread ? -1 : STDOUT_FILENO, unread_events(), 0},
-                         {input, POLLIN, 0}};
-    int count = ::poll(waiting, 4, 100);  // poll() ignores descriptor -1
-    input_ready = count > 0 && waiting[3].revents != 0;
-    unread |= count > 0 && waiting[2].revents != 0;
-    return interrupted() ? Ready::interrupted : Ready::something;
+WaitResult wait_for_activity(client::Client& client, int input_fd, bool& input_ready, bool& output_closed) {
+    pollfd fds[4] = {{client.wait_fd(), POLLIN, 0},
+                     {interrupt_fd(), POLLIN, 0},
+                     {output_closed ? -1 : STDOUT_FILENO, stdout_hangup_events(), 0},
+                     {input_fd, POLLIN, 0}};
+    int count = ::poll(fds, 4, 100);  // poll() ignores descriptor -1
+    input_ready = count > 0 && fds[3].revents != 0;
+    output_closed |= count > 0 && fds[2].revents != 0;
+    return is_interrupted() ? WaitResult::interrupted : WaitResult::ready;
 }
 
 }  // namespace raftd::cli

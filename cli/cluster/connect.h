@@ -3,37 +3,38 @@
 
 #include <string_view>
 
-#include "cli/cluster/discover.h"
-#include "cli/text/command.h"
+#include "cli/framework/command.h"
+#include "cli/local/discover.h"
 #include "client/client.h"
 
 namespace raftd::cli {
 
 /// What a command can't do without.
-enum class Needs : uint8_t { member, leader };
-struct Connected {
-    LocatedCluster found;
+enum class Requirement : uint8_t { member, leader };
+struct ClusterConnection {
+    LocatedCluster cluster;
     client::Client client;
-    Needs needs = Needs::leader;
+    Requirement requirement = Requirement::leader;
 };
 /// Finds the cluster and shakes hands with a member. `options`: what differs from the defaults; endpoints,
 /// cluster and timeout are filled in. Ends early where waiting for what it needs is vain. On failure the
 /// error has been printed, and the exit code is returned.
-boost::system::result<Connected, Exit> connect(const Context& context, client::SessionOptions options = {},
-                                               Needs needs = Needs::leader);
+boost::system::result<ClusterConnection, ExitCode> connect(const Context& context,
+                                                           client::ClientOptions options = {},
+                                                           Requirement requirement = Requirement::leader);
 
 /// fail() with a hint for the cluster's errors, and with what each endpoint said. If nobody leads and that is
 /// needed, it is the reason, whatever the last member that was asked said. `before` stands before it.
-Exit fail_with_cluster(const Context& context, const Connected& connected, Error error,
-                       const std::string& before = {});
+ExitCode fail_with_cluster(const Context& context, const ClusterConnection& connection, Error error,
+                           const std::string& prefix = {});
 
 /// For a read from one member alone: that it runs. Errors: unreachable.
-Result<void> check_runs(const Connected& connected, const std::string& node);
+Result<void> check_member_running(const ClusterConnection& connection, const std::string& node);
 
-enum class Ready : uint8_t { something, interrupted };
+enum class WaitResult : uint8_t { ready, interrupted };
 /// Waits, at most 100 ms, until the client, `input` (-1: none) or an interrupt has something. `input_ready`
 /// says whether it was the input. `unread` becomes true once nobody reads standard output any more, which is
 /// then no longer looked at.
-Ready wait_ready(client::Client& client, int input, bool& input_ready, bool& unread);
+WaitResult wait_for_activity(client::Client& client, int input_fd, bool& input_ready, bool& output_closed);
 
 }  // namespace raftd::cli

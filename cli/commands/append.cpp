@@ -7,21 +7,21 @@
 #include <cerrno>
 #include <cstring>
 
-#include "cli/cluster/batcher.h"
 #include "cli/cluster/connect.h"
-#include "cli/text/flags.h"
-#include "cli/text/input_files.h"
-#include "cli/text/passed_over.h"
+#include "cli/framework/flags.h"
+#include "cli/records/batcher.h"
+#include "cli/records/input_files.h"
+#include "cli/records/resume_skipper.h"
 #include "view/records.h"
 
 namespace raftd::cli {
-Exit resolve(const Context& context, const std::string& what);  // append_resolve.cpp
+ExitCode append_resolve(const Context& context, const std::string& argument);  // append_resolve.cpp
 
 namespace {
 
 struct AppendOptions {
     std::vector<std::string> records;  // arguments; with none: `files`, else standard input
-    bool input = false;                // `-`: standard input
+    bool use_stdin = false;            // `-`: standard input
     std::vector<std::string> files;    // --file
     Framing framing = Framing::lines;  // --format
     uint32_t batch = 0;                // --batch: records of one batch at most; 0: what one read returned
@@ -34,83 +34,85 @@ struct AppendOptions {
     std::string resolve;               // --resolve PRODUCER:SEQUENCE: nothing is appended
 };
 
-constexpr size_t kInputBytes = 256u << 10;
-constexpr uint64_t kSummaryFrom = 1000;  // fewer records need none: their LSNs are on the screen
-constexpr Duration kProgressEvery = seconds(1);
+constexpr size_t kInputBufferBytes = 256u << 10;
+constexpr uint64_t kSummaryRecordsMin = 1000;  // fewer records need none: their LSNs are on the screen
+constexpr Duration kAppendProgressInterval = seconds(1);
 /// Nobody reads the answers: so long after the last input, none is waited for any more.
-constexpr Duration kUnreadPatience = seconds(1);
+constexpr Duration kClosedOutputIdleTimeout = seconds(1);
 
 /// Sequences of one producer whose outcome isn't known.
-struct Doubt {
+struct InDoubtRange {
     uint64_t records = 0, producer = 0, first = 0, last = 0;
-    void add(uint64_t count, uint64_t by, uint64_t from, uint64_t to) {
+    void add(uint64_t count, uint64_t producer_id, uint64_t from, uint64_t to) {
         records += count;
         if (from == 0) return;
-        producer = by;
+        producer = producer_id;
         first = first == 0 ? from : std::min(first, from);
         last = std::max(last, to);
     }
 };
 
-class AppendRun {
+class AppendCommand {
 public:
     /// `bytes`: of the input; 0: not known.
-    AppendRun(const Context& context, const AppendOptions& options, Connected& connected, uint64_t bytes)
+    AppendCommand(const Context& context, const AppendOptions& options, ClusterConnection& connection,
+                  uint64_t bytes)
         : context_(context),
           options_(options),
-          connected_(connected),
-          client_(connected.client),
+          connection_(connection),
+          client_(connection.client),
           limits_(client_.cluster().limits),
           splitter_(options.framing, limits_.record_bytes_max),
           batcher_(client_, {options.batch, options.linger, Lsn{options.expect_lsn}}),
           input_bytes_(bytes) {}
 
-    Exit run() {
+    ExitCode run() {
         if (!options_.producer.empty()) {
-            if (auto failed = open_producer()) return *failed;
+            if (auto exit = open_producer()) return *exit;
         }
         if (!options_.records.empty())
-            take_arguments();
+            append_arguments();
         else if (options_.files.empty())
-            take_input(STDIN_FILENO, "the input");
+            append_stream(STDIN_FILENO, "the input");
         else
-            for (const std::string& file : options_.files) take_file(file);
-        if (passed_over_.left() > 0 && !stop() && !input_error_ && !given_up_)
-            other_input(error(Errc::bad_input,
-                              "the input ends after " + shortfall() + ": this is a different input"));
+            for (const std::string& file : options_.files) append_file(file);
+        if (skipper_.remaining() > 0 && !should_stop() && !input_error_ && !input_abandoned_)
+            on_input_mismatch(error(Errc::bad_input, "the input ends after " + describe_shortfall() +
+                                                         ": this is a different input"));
         flush_batch();
-        while (!interrupted() && client_.open_appends() > 0) turn(-1);
+        while (!is_interrupted() && client_.pending_appends() > 0) poll_once(-1);
         return finish();
     }
 
 private:
-    bool stop() const { return failure_ || interrupted(); }
+    bool should_stop() const { return failure_ || is_interrupted(); }
 
     /// Says where the named producer stands.
-    std::optional<Exit> open_producer() {
-        Instant until = client_.now() + context_.timeout;
+    std::optional<ExitCode> open_producer() {
+        Instant deadline = client_.now() + context_.timeout;
         for (;;) {
-            auto facts = client_.open_producer(milliseconds(100));
-            if (!facts) {
-                bool final =
-                    facts.error().code != Errc::unavailable && facts.error().code != Errc::unreachable;
-                if (!final && !interrupted() && client_.now() < until) continue;
-                return fail_with_cluster(context_, connected_, facts.error(),
+            auto info = client_.open_producer(milliseconds(100));
+            if (!info) {
+                bool is_fatal =
+                    info.error().code != Errc::unavailable && info.error().code != Errc::unreachable;
+                if (!is_fatal && !is_interrupted() && client_.now() < deadline) continue;
+                return fail_with_cluster(context_, connection_, info.error(),
                                          "producer " + options_.producer + " can't be opened: ");
             }
-            if (options_.resume) return resume(*facts);
-            if (facts->records > 0)
-                note(context_, "producer " + options_.producer + " has appended " +
-                                   std::to_string(facts->records) +
-                                   " records before; all of the input is appended after them (--resume skips "
-                                   "that many)");
+            if (options_.resume) return resume(*info);
+            if (info->records > 0)
+                print_note(context_,
+                           "producer " + options_.producer + " has appended " +
+                               std::to_string(info->records) +
+                               " records before; all of the input is appended after them (--resume skips "
+                               "that many)");
             return std::nullopt;
         }
     }
 
     /// Skips what the producer has appended; refuses if the cluster no longer knows what that is.
-    std::optional<Exit> resume(const client::ProducerFacts& facts) {
-        if (facts.unsure)
+    std::optional<ExitCode> resume(const client::ProducerInfo& info) {
+        if (info.is_uncertain)
             return fail(
                 context_,
                 error(Errc::conflict,
@@ -118,309 +120,318 @@ private:
                           " has appended: it dropped the producer, or was restored with --to; without "
                           "--resume all of the input is appended after what is there",
                       "raftctl tail"));
-        std::vector<client::BatchFacts> batches;
-        if (facts.records > 0) {
-            auto remembered = client_.last_batches(interrupted);
-            if (!remembered) return fail_with_cluster(context_, connected_, remembered.error());
+        std::vector<client::BatchInfo> batches;
+        if (info.records > 0) {
+            auto remembered = client_.last_batches(is_interrupted);
+            if (!remembered) return fail_with_cluster(context_, connection_, remembered.error());
             batches = std::move(*remembered);
         }
-        passed_over_ = PassedOver(facts.records, std::move(batches));
-        const bool lines = options_.records.empty() && options_.framing == Framing::lines;
-        note(context_, "resuming " + options_.producer + " at input " + (lines ? "line " : "record ") +
-                           std::to_string(facts.records + 1));
+        skipper_ = ResumeSkipper(info.records, std::move(batches));
+        const bool is_lines = options_.records.empty() && options_.framing == Framing::lines;
+        print_note(context_, "resuming " + options_.producer + " at input " +
+                                 (is_lines ? "line " : "record ") + std::to_string(info.records + 1));
         return std::nullopt;
     }
 
     /// Waits for outcomes, for room, or for input; true when `input` can be read.
-    bool turn(int input) {
+    bool poll_once(int input_fd) {
         bool input_ready = false;
-        bool room = !stop() && client_.open_appends() < options_.in_flight;
-        collect();
-        wait_ready(client_, room ? input : -1, input_ready, unread_);
-        collect();
-        tell_progress();
-        if (!stop() && !batcher_.may_linger()) batcher_.flush();
-        return input_ready && !stop();
+        bool has_capacity = !should_stop() && client_.pending_appends() < options_.in_flight;
+        collect_results();
+        wait_for_activity(client_, has_capacity ? input_fd : -1, input_ready, output_closed_);
+        collect_results();
+        report_progress();
+        if (!should_stop() && !batcher_.can_linger()) batcher_.flush();
+        return input_ready && !should_stop();
     }
 
     /// LSNs on the same terminal are progress enough.
-    void tell_progress() {
-        const bool seen = context_.output == Output::text && ::isatty(STDOUT_FILENO) == 1;
-        if (committed_ == 0 || client_.now() < told_at_ + kProgressEvery || !shows_progress(context_) || seen)
+    void report_progress() {
+        const bool shows_lsns = context_.output == Output::text && ::isatty(STDOUT_FILENO) == 1;
+        if (committed_ == 0 || client_.now() < last_progress_at_ + kAppendProgressInterval ||
+            !is_progress_enabled(context_) || shows_lsns)
             return;
-        told_at_ = client_.now();
-        progress(context_, counted(committed_, "record") + " appended" +
-                               (input_bytes_ == 0 ? ""
-                                                  : ", " + std::to_string(taken_bytes_ * 100 / input_bytes_) +
-                                                        " % of the input read"));
+        last_progress_at_ = client_.now();
+        print_progress(context_,
+                       format_count(committed_, "record") + " appended" +
+                           (input_bytes_ == 0 ? ""
+                                              : ", " + std::to_string(bytes_read_ * 100 / input_bytes_) +
+                                                    " % of the input read"));
     }
 
     void flush_batch() {
-        while (!stop() && !batcher_.flush()) turn(-1);
+        while (!should_stop() && !batcher_.flush()) poll_once(-1);
     }
 
-    void collect() {
-        client::Appended some[256];
-        while (size_t count = client_.poll(some, Duration{})) {
-            for (size_t i = 0; i < count; ++i) take(some[i]);
-            if (!output_.empty() && !output_gone_ && !write_out(output_)) output_gone_ = true;
+    void collect_results() {
+        client::AppendResult results[256];
+        while (size_t count = client_.poll(results, Duration{})) {
+            for (size_t i = 0; i < count; ++i) on_result(results[i]);
+            if (!output_.empty() && !output_failed_ && !write_stdout(output_)) output_failed_ = true;
             output_.clear();
-            if (count < std::size(some)) break;
+            if (count < std::size(results)) break;
         }
     }
 
-    void take(const client::Appended& one) {
-        if (one.outcome != client::Outcome::committed) {
-            if (one.outcome == client::Outcome::unknown)
-                doubt_.add(one.count, one.producer, one.sequence, one.sequence);
-            if (one.observed != Lsn{}) observed_ = one.observed;
-            bool worse =
-                one.outcome == client::Outcome::unknown && (!failure_ || failure_->code != Errc::unknown);
-            if (one.why && (!failure_ || worse)) failure_ = *one.why;
+    void on_result(const client::AppendResult& result) {
+        if (result.outcome != client::Outcome::committed) {
+            if (result.outcome == client::Outcome::unknown)
+                in_doubt_.add(result.count, result.producer, result.sequence, result.sequence);
+            if (result.observed != Lsn{}) observed_ = result.observed;
+            bool is_worse =
+                result.outcome == client::Outcome::unknown && (!failure_ || failure_->code != Errc::unknown);
+            if (result.error && (!failure_ || is_worse)) failure_ = *result.error;
             return;
         }
-        bool known = one.first != Lsn{};  // else the cluster only knows that it is committed
-        if (first_ == Lsn{}) first_ = one.first;
-        committed_ += one.count;
-        if (known) last_ = one.last();
+        bool has_lsn = result.first_lsn != Lsn{};  // else the cluster only knows that it is committed
+        if (first_ == Lsn{}) first_ = result.first_lsn;
+        committed_ += result.count;
+        if (has_lsn) last_ = result.last_lsn();
         ++batches_;
-        producer_ = one.producer;
+        producer_ = result.producer;
         if (context_.output == Output::text) {
-            for (uint64_t i = 0; i < one.count; ++i)
-                output_ += (known ? std::to_string(raw(one.first) + i) : std::string("?")) + "\n";
+            for (uint64_t i = 0; i < result.count; ++i)
+                output_ += (has_lsn ? std::to_string(raw(result.first_lsn) + i) : std::string("?")) + "\n";
         } else if (context_.output == Output::jsonl) {
-            output_ += line_of(one);
+            output_ += result_to_json_line(result);
         }
     }
 
-    static std::string line_of(const client::Appended& one) {
-        auto known = [&one](uint64_t value) {
-            return one.first == Lsn{} ? std::nullopt : std::optional(value);
+    static std::string result_to_json_line(const client::AppendResult& result) {
+        auto if_known = [&result](uint64_t value) {
+            return result.first_lsn == Lsn{} ? std::nullopt : std::optional(value);
         };
         Json line = Json::object()
-                        .add("lsn", known(raw(one.first)))
-                        .add("count", one.count)
-                        .add("term", known(raw(one.term)))
-                        .add("timestamp_ms", known(one.timestamp_ms));
-        if (one.producer != 0)
-            line.add("producer", one.producer).add("sequence", one.sequence).add("repeated", one.repeated);
-        return line.line();
+                        .add("lsn", if_known(raw(result.first_lsn)))
+                        .add("count", result.count)
+                        .add("term", if_known(raw(result.term)))
+                        .add("timestamp_ms", if_known(result.timestamp_ms));
+        if (result.producer != 0)
+            line.add("producer", result.producer)
+                .add("sequence", result.sequence)
+                .add("repeated", result.is_duplicate);
+        return line.to_line();
     }
 
-    void take_arguments() {
+    void append_arguments() {
         std::vector<ByteView> records;
         for (const std::string& text : options_.records) {
             if (text.size() > limits_.record_bytes_max) {
-                bad_input(error(Errc::bad_input, "argument " + std::to_string(records.size() + 1) + " has " +
-                                                     std::to_string(text.size()) +
-                                                     " bytes, and a record has at most " +
-                                                     std::to_string(limits_.record_bytes_max)));
+                on_input_error(error(Errc::bad_input, "argument " + std::to_string(records.size() + 1) +
+                                                          " has " + std::to_string(text.size()) +
+                                                          " bytes, and a record has at most " +
+                                                          std::to_string(limits_.record_bytes_max)));
                 return;
             }
             records.push_back(as_bytes(text));
         }
-        add(records);
+        add_records(records);
     }
 
-    void take_file(const std::string& path) {
-        if (stop() || input_error_ || given_up_) return;
-        if (path == "-") return take_input(STDIN_FILENO, "the input");
+    void append_file(const std::string& path) {
+        if (should_stop() || input_error_ || input_abandoned_) return;
+        if (path == "-") return append_stream(STDIN_FILENO, "the input");
         int file = ::open(path.c_str(), O_RDONLY | O_CLOEXEC);
-        if (file < 0) return bad_input(os_error(Errc::bad_input, "can't read " + path, errno));
-        take_input(file, path);
+        if (file < 0) return on_input_error(os_error(Errc::bad_input, "can't read " + path, errno));
+        append_stream(file, path);
         ::close(file);
     }
 
-    void take_input(int input, const std::string& name) {
-        std::string buffer(kInputBytes, '\0');
+    void append_stream(int input_fd, const std::string& name) {
+        std::string buffer(kInputBufferBytes, '\0');
         std::vector<ByteView> records;
-        Instant busy_at = client_.now();
-        while (!stop() && !input_error_) {
-            const bool ready = turn(input);
-            if (ready || client_.open_appends() > 0) busy_at = client_.now();
-            if (unread_ && client_.now() > busy_at + kUnreadPatience) given_up_ = true;
-            if (given_up_) return;
-            if (!ready && passed_over_.left() > 0) report_short_input(client_.now() - busy_at);
+        Instant last_activity = client_.now();
+        while (!should_stop() && !input_error_) {
+            const bool ready = poll_once(input_fd);
+            if (ready || client_.pending_appends() > 0) last_activity = client_.now();
+            if (output_closed_ && client_.now() > last_activity + kClosedOutputIdleTimeout)
+                input_abandoned_ = true;
+            if (input_abandoned_) return;
+            if (!ready && skipper_.remaining() > 0) report_short_input(client_.now() - last_activity);
             if (!ready) continue;
-            ssize_t count = ::read(input, buffer.data(), buffer.size());
+            ssize_t count = ::read(input_fd, buffer.data(), buffer.size());
             if (count < 0 && (errno == EINTR || errno == EAGAIN)) continue;
-            if (count < 0) return bad_input(os_error(Errc::bad_input, "can't read " + name, errno));
-            taken_bytes_ += static_cast<uint64_t>(count);
+            if (count < 0) return on_input_error(os_error(Errc::bad_input, "can't read " + name, errno));
+            bytes_read_ += static_cast<uint64_t>(count);
             records.clear();
-            Result<void> cut =
+            Result<void> split =
                 count == 0
                     ? splitter_.finish(records)
                     : splitter_.feed(as_bytes(std::string_view(buffer).substr(0, static_cast<size_t>(count))),
                                      records);
-            add(records);
-            if (!cut) return bad_input(cut.error());
+            add_records(records);
+            if (!split) return on_input_error(split.error());
             if (count == 0) return;
         }
     }
 
-    std::string shortfall() const { return passed_over_.describe_shortfall(options_.producer); }
+    std::string describe_shortfall() const { return skipper_.describe_shortfall(options_.producer); }
 
     /// Warns while --resume waits for input to skip, and fails once the input has been idle for --timeout.
     /// The first record may take any time, because a program such as sort(1) starts its output late.
     void report_short_input(Duration idle) {
-        if (passed_over_.passed() > 0 && idle > context_.timeout)
-            return other_input(
-                error(Errc::bad_input, "the input stalled for --timeout after " + shortfall()));
-        if (client_.now() < warn_at_) return;
-        warn_at_ = client_.now() + seconds(60);
-        note(context_, "warning: --resume is still skipping: the input has only " + shortfall());
+        if (skipper_.skipped() > 0 && idle > context_.timeout)
+            return on_input_mismatch(
+                error(Errc::bad_input, "the input stalled for --timeout after " + describe_shortfall()));
+        if (client_.now() < next_warning_at_) return;
+        next_warning_at_ = client_.now() + seconds(60);
+        print_note(context_,
+                   "warning: --resume is still skipping: the input has only " + describe_shortfall());
     }
 
-    void add(const std::vector<ByteView>& records) {
+    void add_records(const std::vector<ByteView>& records) {
         for (ByteView record : records) {
-            if (passed_over_.left() > 0) {
-                if (auto same = passed_over_.pass(record); !same) return other_input(same.error());
+            if (skipper_.remaining() > 0) {
+                if (auto matched = skipper_.skip(record); !matched) return on_input_mismatch(matched.error());
                 continue;
             }
-            if (batcher_.full_for(record)) flush_batch();
-            if (stop()) return;
-            batcher_.put(record);
+            if (batcher_.is_full_for(record)) flush_batch();
+            if (should_stop()) return;
+            batcher_.add(record);
         }
-        if (!batcher_.may_linger()) flush_batch();
+        if (!batcher_.can_linger()) flush_batch();
     }
 
     /// Nothing was appended yet, and nothing will be.
-    void other_input(Error why) {
-        why.what += "; without --resume all of it is appended after what is there";
-        why.hint = again(false);
-        failure_ = std::move(why);
+    void on_input_mismatch(Error failure) {
+        failure.message += "; without --resume all of it is appended after what is there";
+        failure.hint = retry_command(false);
+        failure_ = std::move(failure);
     }
 
     /// The records before it are still appended; then the command ends with this.
-    void bad_input(Error why) {
-        if (!input_error_) input_error_ = std::move(why);
+    void on_input_error(Error failure) {
+        if (!input_error_) input_error_ = std::move(failure);
     }
 
-    std::string so_far() const {
+    std::string describe_committed() const {
         if (committed_ == 0) return "nothing was appended";
         std::string text =
             std::to_string(committed_) + (committed_ == 1 ? " record was" : " records were") + " appended";
         return last_ == Lsn{} ? text : text + ", the last one as LSN " + std::to_string(raw(last_));
     }
 
-    Exit finish() {
+    ExitCode finish() {
         client_.cancel_unsent();
-        collect();
-        client::Unresolved open = client_.unresolved();
-        doubt_.add(open.records, open.producer, open.first_sequence, open.last_sequence);
-        if (doubt_.records > 0) return fail_unknown();
+        collect_results();
+        client::UnresolvedAppends unresolved = client_.unresolved();
+        in_doubt_.add(unresolved.records, unresolved.producer, unresolved.first_sequence,
+                      unresolved.last_sequence);
+        if (in_doubt_.records > 0) return fail_unknown();
         if (failure_) {
             const char* rest = committed_ == 0 ? ": " : ", the rest was refused: ";
-            if (observed_ != Lsn{}) failure_->hint = expecting(observed_);
-            return fail_with_cluster(context_, connected_, *failure_, so_far() + rest);
+            if (observed_ != Lsn{}) failure_->hint = command_with_expected_lsn(observed_);
+            return fail_with_cluster(context_, connection_, *failure_, describe_committed() + rest);
         }
-        if (interrupted()) {
-            if (context_.output == Output::json) summary_document();
-            note(context_, "interrupted: " + so_far());
-            resume_hint();
-            return Exit::interrupted;
+        if (is_interrupted()) {
+            if (context_.output == Output::json) print_summary_json();
+            print_note(context_, "interrupted: " + describe_committed());
+            print_resume_hint();
+            return ExitCode::interrupted;
         }
         if (input_error_) {
-            input_error_->what += "; before it, " + so_far();
+            input_error_->message += "; before it, " + describe_committed();
             return fail(context_, *input_error_);
         }
-        if (context_.output == Output::json) summary_document();
-        if (committed_ >= kSummaryFrom && shows_progress(context_)) note(context_, so_far());
-        Exit exit = finish_output(context_, Exit::done);
+        if (context_.output == Output::json) print_summary_json();
+        if (committed_ >= kSummaryRecordsMin && is_progress_enabled(context_))
+            print_note(context_, describe_committed());
+        ExitCode exit = finish_output(context_, ExitCode::success);
         // A user who sees the failure must not append everything again.
-        if (exit != Exit::done) note(context_, "even so, " + so_far());
+        if (exit != ExitCode::success) print_note(context_, "even so, " + describe_committed());
         return exit;
     }
 
-    Exit fail_unknown() {
-        Error why =
-            error(Errc::unknown, "the outcome of " + std::to_string(doubt_.records) +
+    ExitCode fail_unknown() {
+        Error failure =
+            error(Errc::unknown, "the outcome of " + std::to_string(in_doubt_.records) +
                                      " records is unknown: they may or may not be committed; before them, " +
-                                     so_far());
-        if (doubt_.first != 0)
-            why.what += "; producer " + std::to_string(doubt_.producer) +
-                        (doubt_.first == doubt_.last ? ", sequence " : ", sequences ") +
-                        std::to_string(doubt_.first) +
-                        (doubt_.first == doubt_.last ? "" : " to " + std::to_string(doubt_.last));
-        if (interrupted() && !failure_) why.what = "interrupted: " + why.what;
-        if (failure_) why.what += " (" + failure_->what + ")";
+                                     describe_committed());
+        if (in_doubt_.first != 0)
+            failure.message +=
+                "; producer " + std::to_string(in_doubt_.producer) +
+                (in_doubt_.first == in_doubt_.last ? ", sequence " : ", sequences ") +
+                std::to_string(in_doubt_.first) +
+                (in_doubt_.first == in_doubt_.last ? "" : " to " + std::to_string(in_doubt_.last));
+        if (is_interrupted() && !failure_) failure.message = "interrupted: " + failure.message;
+        if (failure_) failure.message += " (" + failure_->message + ")";
         std::string from = committed_ == 0 ? "-n 10" : "--from " + std::to_string(raw(last_) + 1);
-        why.hint = "raftctl tail " + from;
+        failure.hint = "raftctl tail " + from;
         if (!options_.producer.empty())
-            why.hint = again(true);  // goes on after what was committed
-        else if (doubt_.first != 0)
-            why.hint = "raftctl append --resolve " + std::to_string(doubt_.producer) + ":" +
-                       std::to_string(doubt_.first) +
-                       (doubt_.first == doubt_.last ? "" : "-" + std::to_string(doubt_.last));
-        return fail_with_cluster(context_, connected_, why);
+            failure.hint = retry_command(true);  // goes on after what was committed
+        else if (in_doubt_.first != 0)
+            failure.hint = "raftctl append --resolve " + std::to_string(in_doubt_.producer) + ":" +
+                           std::to_string(in_doubt_.first) +
+                           (in_doubt_.first == in_doubt_.last ? "" : "-" + std::to_string(in_doubt_.last));
+        return fail_with_cluster(context_, connection_, failure);
     }
 
-    void resume_hint() {
-        bool lines =
+    void print_resume_hint() {
+        bool is_lines =
             options_.records.empty() && options_.files.size() == 1 && options_.framing == Framing::lines;
         if (!options_.producer.empty())
-            note_hint(context_, again(true));
-        else if (lines)
-            note_hint(context_, "tail -n +" + std::to_string(committed_ + 1) + " " +
-                                    shell_word(options_.files[0]) + " | raftctl append");
+            print_hint(context_, retry_command(true));
+        else if (is_lines)
+            print_hint(context_, "tail -n +" + std::to_string(committed_ + 1) + " " +
+                                     shell_quote(options_.files[0]) + " | raftctl append");
     }
 
     /// The line as it was typed, with or without --resume: for the same input once more.
-    std::string again(bool resume) const {
+    std::string retry_command(bool resume) const {
         constexpr std::string_view kResume = " --resume", kCommand = " append";
-        std::string line = context_.typed;
-        if (const size_t at = line.find(kResume); at != std::string::npos) line.erase(at, kResume.size());
+        std::string line = context_.command_line;
+        if (const size_t pos = line.find(kResume); pos != std::string::npos) line.erase(pos, kResume.size());
         if (resume) line.insert(line.find(kCommand) + kCommand.size(), kResume);
         return line;
     }
 
     /// The line as it was typed, for the LSN that the first record would get now.
-    std::string expecting(Lsn next) const {
-        std::string line = context_.typed;
-        for (const char* between : {" ", "="}) {
-            const std::string given = "--expect-lsn" + (between + std::to_string(options_.expect_lsn));
-            if (const size_t at = line.find(given); at != std::string::npos)
-                return line.replace(at, given.size(), "--expect-lsn " + std::to_string(raw(next)));
+    std::string command_with_expected_lsn(Lsn next) const {
+        std::string line = context_.command_line;
+        for (const char* separator : {" ", "="}) {
+            const std::string flag = "--expect-lsn" + (separator + std::to_string(options_.expect_lsn));
+            if (const size_t pos = line.find(flag); pos != std::string::npos)
+                return line.replace(pos, flag.size(), "--expect-lsn " + std::to_string(raw(next)));
         }
         return line;
     }
 
-    void summary_document() {
-        const bool known = first_ != Lsn{};
+    void print_summary_json() {
+        const bool has_lsn = first_ != Lsn{};
         Json document = Json::object()
                             .add("records", committed_)
                             .add("batches", batches_)
-                            .add("first_lsn", if_any(raw(first_)))
-                            .add("last_lsn", known ? std::optional(raw(last_)) : std::nullopt);
-        if (interrupted()) document.add("interrupted", true);
+                            .add("first_lsn", null_if_empty(raw(first_)))
+                            .add("last_lsn", has_lsn ? std::optional(raw(last_)) : std::nullopt);
+        if (is_interrupted()) document.add("interrupted", true);
         if (producer_ != 0) document.add("producer", producer_);
-        output_gone_ |= !print_json(document);
+        output_failed_ |= !print_json(document);
     }
 
     const Context& context_;
     const AppendOptions& options_;
-    Connected& connected_;
+    ClusterConnection& connection_;
     client::Client& client_;
     client::Limits limits_;
-    Splitter splitter_;
+    RecordSplitter splitter_;
     Batcher batcher_;
     std::string output_;
-    bool output_gone_ = false;  // the LSNs can't be written; the records are appended all the same
-    bool unread_ = false;       // nobody reads them
-    bool given_up_ = false;     // nor did more input come: the rest of it isn't read
-    uint64_t input_bytes_, taken_bytes_ = 0;
-    Instant told_at_ = client_.now(), warn_at_ = told_at_ + seconds(1);
+    bool output_failed_ = false;    // the LSNs can't be written; the records are appended all the same
+    bool output_closed_ = false;    // nobody reads them
+    bool input_abandoned_ = false;  // nor did more input come: the rest of it isn't read
+    uint64_t input_bytes_, bytes_read_ = 0;
+    Instant last_progress_at_ = client_.now(), next_warning_at_ = last_progress_at_ + seconds(1);
     uint64_t committed_ = 0, batches_ = 0, producer_ = 0;
-    PassedOver passed_over_;
-    Doubt doubt_;
+    ResumeSkipper skipper_;
+    InDoubtRange in_doubt_;
     Lsn first_{}, last_{}, observed_{};
     std::optional<Error> failure_, input_error_;
 };
 
-Result<void> check_input(const AppendOptions& options) {
-    if (options.input && options.records.size() > 1) {
+Result<void> check_append_input(const AppendOptions& options) {
+    if (options.use_stdin && options.records.size() > 1) {
         std::string records;
-        for (const std::string& record : options.records) records += " " + shell_word(record);
+        for (const std::string& record : options.records) records += " " + shell_quote(record);
         return error(Errc::bad_input, "`-` is standard input, and the other arguments are records",
                      "raftctl append --" + records);
     }
@@ -430,11 +441,11 @@ Result<void> check_input(const AppendOptions& options) {
     return {};
 }
 
-Exit append(const Context& context, const AppendOptions& given) {
-    if (auto input = check_input(given); !input) return fail(context, input.error());
+ExitCode run_append(const Context& context, const AppendOptions& given) {
+    if (auto input = check_append_input(given); !input) return fail(context, input.error());
     AppendOptions options = given;
-    if (options.input) options.records.clear();
-    if (!options.resolve.empty()) return resolve(context, options.resolve);
+    if (options.use_stdin) options.records.clear();
+    if (!options.resolve.empty()) return append_resolve(context, options.resolve);
     if (options.resume && options.producer.empty())
         return fail(context,
                     error(Errc::bad_input, "--resume needs --producer NAME, to know whose records to skip",
@@ -443,52 +454,55 @@ Exit append(const Context& context, const AppendOptions& given) {
         return fail(context, error(Errc::bad_input, "--producer and --no-producer can't be used together",
                                    "leave out one of them"));
     if (options.in_flight == 0) return fail(context, error(Errc::bad_input, "--in-flight needs at least 1"));
-    auto bytes = bytes_of(options.files);
+    auto bytes = total_input_bytes(options.files);
     if (!bytes) return fail(context, bytes.error());
-    client::SessionOptions session;
-    session.stop_at_failure = true;
+    client::ClientOptions session;
+    session.stop_on_failure = true;
     session.window_batches = options.in_flight;
     session.exactly_once = !options.no_producer;
     session.producer = options.producer;
-    auto connected = connect(context, session);
-    if (!connected) return connected.error();
+    auto connection = connect(context, session);
+    if (!connection) return connection.error();
     if (options.records.empty() && options.files.empty() && ::isatty(STDIN_FILENO) == 1)
-        note(context, "each line that you type is a record; Ctrl-D ends");
-    const Exit exit = AppendRun(context, options, *connected, *bytes).run();
-    if (exit == Exit::done) mention_file(context, options.records);
+        print_note(context, "each line that you type is a record; Ctrl-D ends");
+    const ExitCode exit = AppendCommand(context, options, *connection, *bytes).run();
+    if (exit == ExitCode::success) warn_if_record_is_filename(context, options.records);
     return exit;
 }
 
 }  // namespace
 
 void add_append(Command& raftctl) {
-    Command& command = raftctl.add(
+    Command& command = raftctl.add_subcommand(
         {.name = "append",
          .arguments = "[RECORD...]",
          .group = "everyday",
          .summary = "append records; prints their LSNs as they are committed",
          .examples = "raftctl append hello\nraftctl append --producer job --resume --file job.log"});
-    AppendOptions& options = command.runs(append);
-    command.data("RECORD", options.records, options.input,
-                 "records, after `--` if one begins with a dash; default, or `-`: standard input, one per "
-                 "line");
-    command.text("--file F", options.files, "read records from this file");
-    command.choice(
-        "--format", options.framing, framings(),
+    AppendOptions& options = command.set_handler(run_append);
+    command.add_data(
+        "RECORD", options.records, options.use_stdin,
+        "records, after `--` if one begins with a dash; default, or `-`: standard input, one per "
+        "line");
+    command.add_string("--file F", options.files, "read records from this file");
+    command.add_choice(
+        "--format", options.framing, framing_names(),
         "lines (default), nul, raw (all input is one record), length (a big-endian u32 before each)");
-    command.number("--batch N", options.batch,
-                   "most records in a batch; default: as many as one read returns");
-    command.duration("--linger DUR", options.linger, "how long a batch waits for more records; default 0");
-    command.number("--in-flight N", options.in_flight, "most batches awaiting an answer; default 1024",
-                   {1, 65536});
-    command.text("--producer NAME", options.producer,
-                 "append under this name; a later run under it continues there, and shuts this one out");
-    command.flag("--resume", options.resume, "skip the records that this producer has already appended");
-    command.flag("--no-producer", options.no_producer,
-                 "never send again: after a lost connection, outcomes stay unknown");
-    command.number("--expect-lsn LSN", options.expect_lsn,
-                   "append only if the first record gets this LSN (else exit 7)", {1});
-    command.text(
+    command.add_number("--batch N", options.batch,
+                       "most records in a batch; default: as many as one read returns");
+    command.add_duration("--linger DUR", options.linger,
+                         "how long a batch waits for more records; default 0");
+    command.add_number("--in-flight N", options.in_flight, "most batches awaiting an answer; default 1024",
+                       {1, 65536});
+    command.add_string(
+        "--producer NAME", options.producer,
+        "append under this name; a later run under it continues there, and shuts this one out");
+    command.add_flag("--resume", options.resume, "skip the records that this producer has already appended");
+    command.add_flag("--no-producer", options.no_producer,
+                     "never send again: after a lost connection, outcomes stay unknown");
+    command.add_number("--expect-lsn LSN", options.expect_lsn,
+                       "append only if the first record gets this LSN (else exit 7)", {1});
+    command.add_string(
         "--resolve PRODUCER:SEQUENCE", options.resolve,
         "append nothing; say what became of a batch whose outcome was unknown (exit 5); 17:42-45 asks "
         "for several");

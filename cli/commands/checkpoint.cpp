@@ -11,10 +11,10 @@
 #include <memory>
 
 #include "base/checksum.h"
-#include "cli/cluster/loss.h"
 #include "cli/files/files.h"
-#include "cli/files/unfinished.h"
-#include "cli/text/flags.h"
+#include "cli/files/staging_dir.h"
+#include "cli/framework/flags.h"
+#include "cli/records/trim_preview.h"
 #include "snapshot/sha256.h"
 
 namespace raftd::cli {
@@ -23,50 +23,50 @@ namespace {
 struct CheckpointOptions {
     std::string file{};  // `-`: standard input or output
     uint64_t upto = 0;
-    bool trim = false;     // put: then the records up to there go
-    bool force = false;    // get: replaces the file
-    Consent consent = {};  // of that
+    bool trim = false;            // put: then the records up to there go
+    bool force = false;           // get: replaces the file
+    ConfirmOptions confirm = {};  // of that
 };
 
 using snapshot::Sha256;
 
-struct Closer {
+struct FileCloser {
     void operator()(std::FILE* file) const { std::fclose(file); }
 };
-using File = std::unique_ptr<std::FILE, Closer>;
+using UniqueFile = std::unique_ptr<std::FILE, FileCloser>;
 
-Error file_error(const std::string& path, const char* what) {
-    return os_error(errno == ENOENT ? Errc::not_found : Errc::io, path + ": " + what, errno);
+Error checkpoint_file_error(const std::string& path, const char* problem) {
+    return os_error(errno == ENOENT ? Errc::not_found : Errc::io, path + ": " + problem, errno);
 }
 
 Error interrupted_error() { return error(Errc::failed, "interrupted"); }
 
 /// An upload reads its file twice, and standard input gives its bytes once. No name is left of the copy.
-Result<File> copy_of_input() {
-    const char* named = std::getenv("TMPDIR");
-    const std::string folder = named == nullptr || *named == '\0' ? "/tmp" : named;
-    auto no_copy = [&folder] {
+Result<UniqueFile> spool_stdin() {
+    const char* tmpdir = std::getenv("TMPDIR");
+    const std::string dir = tmpdir == nullptr || *tmpdir == '\0' ? "/tmp" : tmpdir;
+    auto copy_error = [&dir] {
         return os_error(
-            Errc::io, "standard input can't be copied to " + folder, errno,
+            Errc::io, "standard input can't be copied to " + dir, errno,
             "TMPDIR names another folder for the copy; a file that is given by its name needs none");
     };
-    std::string name = folder + "/raftctl-XXXXXX";
-    const int descriptor = ::mkostemp(name.data(), O_CLOEXEC);
-    if (descriptor < 0) return no_copy();
+    std::string name = dir + "/raftctl-XXXXXX";
+    const int fd = ::mkostemp(name.data(), O_CLOEXEC);
+    if (fd < 0) return copy_error();
     remove_file(name);
-    File copy(::fdopen(descriptor, "w+b"));
+    UniqueFile copy(::fdopen(fd, "w+b"));
     std::vector<std::byte> block(1u << 20);
     for (;;) {
-        pollfd waiting[] = {{STDIN_FILENO, POLLIN, 0}, {interrupt_fd(), POLLIN, 0}};
-        ::poll(waiting, 2, -1);
-        if (interrupted()) return interrupted_error();
+        pollfd fds[] = {{STDIN_FILENO, POLLIN, 0}, {interrupt_fd(), POLLIN, 0}};
+        ::poll(fds, 2, -1);
+        if (is_interrupted()) return interrupted_error();
         const ssize_t count = ::read(STDIN_FILENO, block.data(), block.size());
         if (count < 0 && (errno == EINTR || errno == EAGAIN)) continue;
-        if (count < 0) return file_error("standard input", "can't be read");
+        if (count < 0) return checkpoint_file_error("standard input", "can't be read");
         const auto bytes = static_cast<size_t>(count);
-        if (std::fwrite(block.data(), 1, bytes, copy.get()) != bytes) return no_copy();
+        if (std::fwrite(block.data(), 1, bytes, copy.get()) != bytes) return copy_error();
         if (count != 0) continue;
-        if (std::fflush(copy.get()) != 0) return no_copy();
+        if (std::fflush(copy.get()) != 0) return copy_error();
         if (std::ftell(copy.get()) == 0)  // and with --trim its records would be gone
             return error(Errc::bad_input,
                          "standard input is empty: what should write the state may have failed",
@@ -76,9 +76,9 @@ Result<File> copy_of_input() {
     }
 }
 
-std::string hex_of(const Sha256& sum) {
+std::string sha256_to_hex(const Sha256& digest) {
     std::string text;
-    for (std::byte byte : sum) {
+    for (std::byte byte : digest) {
         char digits[3];
         std::snprintf(digits, sizeof digits, "%02x", static_cast<unsigned>(byte));
         text += digits;
@@ -93,35 +93,35 @@ public:
     static Result<HashedFile> open(const std::string& path) {
         HashedFile file(path);
         if (path == "-") {
-            TRY(copy, copy_of_input());
+            TRY(copy, spool_stdin());
             file.file_ = std::move(copy);
         } else {
             file.file_.reset(std::fopen(path.c_str(), "rb"));
         }
-        if (!file.file_) return file_error(path, "can't be read");
+        if (!file.file_) return checkpoint_file_error(path, "can't be read");
         snapshot::Sha256Hasher hasher;
         while (file.read_block()) {
-            hasher.add(file.left_);
-            file.size_ += file.left_.size();
-            file.checksums_.push_back(checksum(file.left_));
+            hasher.add(file.unread_);
+            file.size_ += file.unread_.size();
+            file.checksums_.push_back(checksum(file.unread_));
         }
         if (std::ferror(file.file_.get()) != 0 || std::fseek(file.file_.get(), 0, SEEK_SET) != 0)
-            return file_error(path, "can't be read");
-        file.sha256_ = hasher.result();
+            return checkpoint_file_error(path, "can't be read");
+        file.sha256_ = hasher.finish();
         return file;
     }
     uint64_t size() const { return size_; }
     const Sha256& sha256() const { return sha256_; }
 
     /// The next bytes, from the beginning on. Requires: there are so many.
-    Result<void> read(MutableBytes into) {
-        while (!into.empty()) {
-            if (left_.empty() && (!read_block() || checksum(left_) != checksums_[blocks_++]))
+    Result<void> read(MutableBytes buffer) {
+        while (!buffer.empty()) {
+            if (unread_.empty() && (!read_block() || checksum(unread_) != checksums_[next_block_++]))
                 return error(Errc::failed, path_ + " changed while it was read: nothing was stored");
-            const size_t bytes = std::min(into.size(), left_.size());
-            std::memcpy(into.data(), left_.data(), bytes);
-            into = into.subspan(bytes);
-            left_ = left_.subspan(bytes);
+            const size_t bytes = std::min(buffer.size(), unread_.size());
+            std::memcpy(buffer.data(), unread_.data(), bytes);
+            buffer = buffer.subspan(bytes);
+            unread_ = unread_.subspan(bytes);
         }
         return {};
     }
@@ -129,209 +129,218 @@ public:
 private:
     explicit HashedFile(const std::string& path) : path_(path) {}
     bool read_block() {
-        left_ = ByteView(block_).first(std::fread(block_.data(), 1, block_.size(), file_.get()));
-        return !left_.empty();
+        unread_ = ByteView(block_).first(std::fread(block_.data(), 1, block_.size(), file_.get()));
+        return !unread_.empty();
     }
 
     std::string path_;
-    File file_;
+    UniqueFile file_;
     uint64_t size_ = 0;
     Sha256 sha256_{};
     std::vector<uint64_t> checksums_;  // of the blocks
-    size_t blocks_ = 0;                // read since
+    size_t next_block_ = 0;            // read since
     std::vector<std::byte> block_ = std::vector<std::byte>(1u << 20);
-    ByteView left_;  // of it
+    ByteView unread_;  // of it
 };
 
-Json json_of(const client::Checkpoint& checkpoint) {
+Json checkpoint_to_json(const client::Checkpoint& checkpoint) {
     return Json::object()
         .add("upto", raw(checkpoint.upto))
         .add("size", checkpoint.size)
-        .add("sha256", hex_of(checkpoint.sha256))
+        .add("sha256", sha256_to_hex(checkpoint.sha256))
         .add("id", checkpoint.id)
-        .add("received", checkpoint.received)
-        .add("whole", checkpoint.whole)
+        .add("received", checkpoint.received_bytes)
+        .add("whole", checkpoint.is_complete)
         .add("time_ms", checkpoint.time_ms);
 }
 
-const client::Checkpoint* newest_of(const std::vector<client::Checkpoint>& all) {
+const client::Checkpoint* newest_checkpoint(const std::vector<client::Checkpoint>& checkpoints) {
     const client::Checkpoint* newest = nullptr;
-    for (const client::Checkpoint& one : all)
-        if (one.whole && (newest == nullptr || one.upto > newest->upto)) newest = &one;
+    for (const client::Checkpoint& checkpoint : checkpoints)
+        if (checkpoint.is_complete && (newest == nullptr || checkpoint.upto > newest->upto))
+            newest = &checkpoint;
     return newest;
 }
 
 /// After each hundredth of a large one.
-void tell_progress(const Context& context, uint64_t& done, uint64_t more, uint64_t all) {
-    constexpr uint64_t kLarge = 100u << 20;
-    const uint64_t before = std::exchange(done, done + more);
-    if (all >= kLarge && before * 100 / all != done * 100 / all)
-        progress(context, text_of_bytes(done) + " of " + text_of_bytes(all));
+void report_transfer_progress(const Context& context, uint64_t& transferred, uint64_t added, uint64_t total) {
+    constexpr uint64_t kProgressBytesMin = 100u << 20;
+    const uint64_t before = std::exchange(transferred, transferred + added);
+    if (total >= kProgressBytesMin && before * 100 / total != transferred * 100 / total)
+        print_progress(context, format_bytes(transferred) + " of " + format_bytes(total));
 }
 
 /// Passes the stored bytes of a checkpoint to `write`, and fails if they do not match its SHA-256.
 Result<void> download_verified(const Context& context, client::Client& client,
-                               const client::Checkpoint& wanted,
+                               const client::Checkpoint& checkpoint,
                                const std::function<Result<void>(ByteView)>& write) {
     snapshot::Sha256Hasher hasher;
     uint64_t fetched = 0;
-    TRY_VOID(client.get_checkpoint(wanted, [&](ByteView bytes) -> Result<void> {
-        if (interrupted()) return interrupted_error();
-        tell_progress(context, fetched, bytes.size(), wanted.size);
+    TRY_VOID(client.get_checkpoint(checkpoint, [&](ByteView bytes) -> Result<void> {
+        if (is_interrupted()) return interrupted_error();
+        report_transfer_progress(context, fetched, bytes.size(), checkpoint.size);
         hasher.add(bytes);
         return write(bytes);
     }));
-    if (hasher.result() == wanted.sha256) return {};
+    if (hasher.finish() == checkpoint.sha256) return {};
     return error(Errc::damaged,
-                 "the checkpoint for LSN " + std::to_string(raw(wanted.upto)) +
+                 "the checkpoint for LSN " + std::to_string(raw(checkpoint.upto)) +
                      " doesn't match its SHA-256: it was damaged before it was uploaded",
                  "store a checkpoint for a later LSN");
 }
 
 /// Into a temporary file, renamed once it is complete and correct; or to standard output.
-Result<void> fetch(const Context& context, client::Client& client, const client::Checkpoint& wanted,
-                   const std::string& path) {
-    std::optional<NewContent> file;
+Result<void> download_checkpoint(const Context& context, client::Client& client,
+                                 const client::Checkpoint& checkpoint, const std::string& path) {
+    std::optional<AtomicFileWriter> file;
     if (path != "-") {
-        TRY_VOID(check_place(folder_above(path), wanted.size));
-        TRY(begun, NewContent::begin(path));
-        file.emplace(std::move(begun));
+        TRY_VOID(check_writable_dir(parent_dir(path), checkpoint.size));
+        TRY(writer, AtomicFileWriter::open(path));
+        file.emplace(std::move(writer));
     }
-    TRY_VOID(download_verified(context, client, wanted, [&](ByteView bytes) -> Result<void> {
-        if (!file && !write_out(as_text(bytes))) return error(Errc::closed, "the reader has gone");
-        return file ? file->add(bytes) : Result<void>();
+    TRY_VOID(download_verified(context, client, checkpoint, [&](ByteView bytes) -> Result<void> {
+        if (!file && !write_stdout(as_text(bytes))) return error(Errc::closed, "the reader has gone");
+        return file ? file->append(bytes) : Result<void>();
     }));
-    return file ? file->finish() : Result<void>();
+    return file ? file->commit() : Result<void>();
 }
 
-Exit checkpoint_put(const Context& context, const CheckpointOptions& options) {
+ExitCode checkpoint_put(const Context& context, const CheckpointOptions& options) {
     auto file = HashedFile::open(options.file);
-    if (!file && interrupted()) return Exit::interrupted;
+    if (!file && is_interrupted()) return ExitCode::interrupted;
     if (!file) return fail(context, file.error());
-    auto connected = connect(context);
-    if (!connected) return connected.error();
-    client::Client& client = connected->client;
+    auto connection = connect(context);
+    if (!connection) return connection.error();
+    client::Client& client = connection->client;
     // Asked before anything is sent.
     auto loss =
-        options.trim ? loss_by(client, {Lsn{options.upto + 1}, {}, Lsn{options.upto}}) : std::string();
-    if (auto ended = refused(context, *connected, options.consent, loss)) return *ended;
+        options.trim ? preview_trim(client, {Lsn{options.upto + 1}, {}, Lsn{options.upto}}) : std::string();
+    if (auto exit = confirm(context, *connection, options.confirm, loss)) return *exit;
     uint64_t sent = 0;
-    auto done = client.put_checkpoint(Lsn{options.upto}, file->size(), file->sha256(),
-                                      [&](MutableBytes into) -> Result<void> {
-                                          if (interrupted()) return interrupted_error();
-                                          tell_progress(context, sent, into.size(), file->size());
-                                          return file->read(into);
-                                      });
-    if (!done && interrupted()) return Exit::interrupted;
-    if (!done) return fail_with_cluster(context, *connected, done.error());
+    auto result = client.put_checkpoint(
+        Lsn{options.upto}, file->size(), file->sha256(), [&](MutableBytes buffer) -> Result<void> {
+            if (is_interrupted()) return interrupted_error();
+            report_transfer_progress(context, sent, buffer.size(), file->size());
+            return file->read(buffer);
+        });
+    if (!result && is_interrupted()) return ExitCode::interrupted;
+    if (!result) return fail_with_cluster(context, *connection, result.error());
     if (options.trim) {
         // The records cannot be brought back, so first read back the bytes that will replace them.
-        auto verified = download_verified(context, client, *done, [](ByteView) { return Result<void>(); });
+        auto verified = download_verified(context, client, *result, [](ByteView) { return Result<void>(); });
         if (!verified)
-            return fail_with_cluster(context, *connected, verified.error(), "nothing was trimmed: ");
+            return fail_with_cluster(context, *connection, verified.error(), "nothing was trimmed: ");
         auto trimmed = client.trim(Lsn{options.upto + 1});
-        if (!trimmed) return fail_with_cluster(context, *connected, trimmed.error());
-        if (trimmed->first <= Lsn{options.upto})
-            note(context, "warning: cursor " + trimmed->held_by + " still needs the records from LSN " +
-                              std::to_string(raw(trimmed->first)) + " on");
+        if (!trimmed) return fail_with_cluster(context, *connection, trimmed.error());
+        if (trimmed->first_lsn <= Lsn{options.upto})
+            print_note(context, "warning: cursor " + trimmed->held_by + " still needs the records from LSN " +
+                                    std::to_string(raw(trimmed->first_lsn)) + " on");
     }
-    if (context.output != Output::text) print_json(json_of(*done));
-    note(context, "checkpoint for LSN " + std::to_string(options.upto) + ": " + text_of_bytes(file->size()));
-    return finish_output(context, Exit::done);
+    if (context.output != Output::text) print_json(checkpoint_to_json(*result));
+    print_note(context,
+               "checkpoint for LSN " + std::to_string(options.upto) + ": " + format_bytes(file->size()));
+    return finish_output(context, ExitCode::success);
 }
 
-Exit checkpoint_get(const Context& context, const CheckpointOptions& options) {
+ExitCode checkpoint_get(const Context& context, const CheckpointOptions& options) {
     if (context.output != Output::text && options.file == "-")
         return fail(context, error(Errc::bad_input, "standard output can't take both the checkpoint and JSON",
                                    "raftctl checkpoint get state.bin -o json"));
-    std::error_code fault;
+    std::error_code ec;
     if (options.file != "-")  // before anything is fetched
-        if (auto file = file_behind(options.file); !file) return fail(context, file.error());
-    if (options.file != "-" && !options.force && std::filesystem::is_regular_file(options.file, fault))
-        return fail(context,
-                    error(Errc::conflict, options.file + " exists already", typed_with(context, "--force")));
-    auto connected = connect(context);
-    if (!connected) return connected.error();
-    client::Client& client = connected->client;
-    auto all = client.checkpoints();
-    if (!all) return fail_with_cluster(context, *connected, all.error());
-    const client::Checkpoint* newest = newest_of(*all);
+        if (auto file = resolve_output_file(options.file); !file) return fail(context, file.error());
+    if (options.file != "-" && !options.force && std::filesystem::is_regular_file(options.file, ec))
+        return fail(context, error(Errc::conflict, options.file + " exists already",
+                                   command_line_with_flag(context, "--force")));
+    auto connection = connect(context);
+    if (!connection) return connection.error();
+    client::Client& client = connection->client;
+    auto checkpoints = client.checkpoints();
+    if (!checkpoints) return fail_with_cluster(context, *connection, checkpoints.error());
+    const client::Checkpoint* newest = newest_checkpoint(*checkpoints);
     if (newest == nullptr) {
-        auto log = client.retention();
-        if (!log) return fail_with_cluster(context, *connected, log.error());
-        Error none = error(Errc::not_found, "there is no checkpoint", "raftctl tail --from first");
-        if (log->first > Lsn{1}) {  // a copy that begins without a state would lack these records for good
-            none.what += ", and the records before LSN " + std::to_string(raw(log->first)) + " are gone";
-            none.hint =
+        auto retention = client.retention();
+        if (!retention) return fail_with_cluster(context, *connection, retention.error());
+        Error failure = error(Errc::not_found, "there is no checkpoint", "raftctl tail --from first");
+        if (retention->first_lsn >
+            Lsn{1}) {  // a copy that begins without a state would lack these records for good
+            failure.message +=
+                ", and the records before LSN " + std::to_string(raw(retention->first_lsn)) + " are gone";
+            failure.hint =
                 "raftctl checkpoint put FILE --upto LSN, from a copy of the application that has read them";
         }
-        return fail_with_cluster(context, *connected, none);
+        return fail_with_cluster(context, *connection, failure);
     }
-    auto got = fetch(context, client, *newest, options.file);
-    if (!got && interrupted()) return Exit::interrupted;
-    if (!got && got.error().code == Errc::closed) return finish_output(context, Exit::done);
-    if (!got) return fail_with_cluster(context, *connected, got.error());
-    if (context.output != Output::text) print_json(json_of(*newest));
-    note(context, "checkpoint for LSN " + std::to_string(raw(newest->upto)) +
-                      "; continue with: raftctl tail --from " + std::to_string(raw(newest->upto) + 1) +
-                      " -f");
-    return finish_output(context, Exit::done);
+    auto downloaded = download_checkpoint(context, client, *newest, options.file);
+    if (!downloaded && is_interrupted()) return ExitCode::interrupted;
+    if (!downloaded && downloaded.error().code == Errc::closed)
+        return finish_output(context, ExitCode::success);
+    if (!downloaded) return fail_with_cluster(context, *connection, downloaded.error());
+    if (context.output != Output::text) print_json(checkpoint_to_json(*newest));
+    print_note(context, "checkpoint for LSN " + std::to_string(raw(newest->upto)) +
+                            "; continue with: raftctl tail --from " + std::to_string(raw(newest->upto) + 1) +
+                            " -f");
+    return finish_output(context, ExitCode::success);
 }
 
-Exit checkpoint_list(const Context& context) {
-    auto connected = connect(context);
-    if (!connected) return connected.error();
-    auto all = connected->client.checkpoints();
-    if (!all) return fail_with_cluster(context, *connected, all.error());
+ExitCode checkpoint_list(const Context& context) {
+    auto connection = connect(context);
+    if (!connection) return connection.error();
+    auto checkpoints = connection->client.checkpoints();
+    if (!checkpoints) return fail_with_cluster(context, *connection, checkpoints.error());
     std::string text;
     if (context.output == Output::text) {
-        for (const client::Checkpoint& one : *all)
-            text += "LSN " + std::to_string(raw(one.upto)) + "  " + text_of_bytes(one.size) +
-                    (one.whole ? "" : "  (" + text_of_bytes(one.received) + " so far)") + "\n";
-        if (all->empty()) note(context, "there is no checkpoint");
+        for (const client::Checkpoint& checkpoint : *checkpoints)
+            text +=
+                "LSN " + std::to_string(raw(checkpoint.upto)) + "  " + format_bytes(checkpoint.size) +
+                (checkpoint.is_complete ? "" : "  (" + format_bytes(checkpoint.received_bytes) + " so far)") +
+                "\n";
+        if (checkpoints->empty()) print_note(context, "there is no checkpoint");
     } else if (context.output == Output::jsonl) {
-        for (const client::Checkpoint& one : *all) text += json_of(one).line();
+        for (const client::Checkpoint& checkpoint : *checkpoints)
+            text += checkpoint_to_json(checkpoint).to_line();
     } else {
         Json list = Json::array();
-        for (const client::Checkpoint& one : *all) list.add(json_of(one));
-        text = Json::object().add("checkpoints", list).line();
+        for (const client::Checkpoint& checkpoint : *checkpoints) list.add(checkpoint_to_json(checkpoint));
+        text = Json::object().add("checkpoints", list).to_line();
     }
-    write_out(text);
-    return finish_output(context, Exit::done);
+    write_stdout(text);
+    return finish_output(context, ExitCode::success);
 }
 
 }  // namespace
 
 void add_checkpoint(Command& raftctl) {
     Command& checkpoint =
-        raftctl.add({.name = "checkpoint",
-                     .arguments = "put|get|list",
-                     .group = "retention",
-                     .summary = "keep the application's state in place of old records",
-                     .examples = "raftctl checkpoint put state.bin --upto 1042 --trim --yes\n"
-                                 "raftctl checkpoint get state.bin"});
-    Command& put = checkpoint.add({.name = "put",
+        raftctl.add_subcommand({.name = "checkpoint",
+                                .arguments = "put|get|list",
+                                .group = "retention",
+                                .summary = "keep the application's state in place of old records",
+                                .examples = "raftctl checkpoint put state.bin --upto 1042 --trim --yes\n"
+                                            "raftctl checkpoint get state.bin"});
+    Command& put =
+        checkpoint.add_subcommand({.name = "put",
                                    .summary = "store FILE as the application's state after record LSN",
                                    .examples = "raftctl checkpoint put state.bin --upto 1042\n"
                                                "raftctl checkpoint put state.bin --upto 1042 --trim --yes"});
-    CheckpointOptions& options = put.runs(checkpoint_put);
-    put.text("FILE", options.file, "file with the state, or `-` for standard input").required();
-    put.number("--upto LSN", options.upto, "the last record that the state includes", {1}).required();
-    put.flag("--trim", options.trim,
-             "then verify the stored checkpoint and, after confirmation, delete the records up to LSN");
-    put.consent(options.consent);
-    Command& get =
-        checkpoint.add({.name = "get",
-                        .summary = "fetch the newest checkpoint, into FILE or to standard output",
-                        .examples = "raftctl checkpoint get state.bin\nraftctl checkpoint get > state.bin"});
-    CheckpointOptions& got = get.runs(checkpoint_get, {.file = "-"});
-    get.text("FILE", got.file, "a new file; default, or `-`: standard output");
-    get.flag("--force", got.force, "replace FILE if it exists");
+    CheckpointOptions& options = put.set_handler(checkpoint_put);
+    put.add_string("FILE", options.file, "file with the state, or `-` for standard input").required();
+    put.add_number("--upto LSN", options.upto, "the last record that the state includes", {1}).required();
+    put.add_flag("--trim", options.trim,
+                 "then verify the stored checkpoint and, after confirmation, delete the records up to LSN");
+    put.add_confirm_flags(options.confirm);
+    Command& get = checkpoint.add_subcommand(
+        {.name = "get",
+         .summary = "fetch the newest checkpoint, into FILE or to standard output",
+         .examples = "raftctl checkpoint get state.bin\nraftctl checkpoint get > state.bin"});
+    CheckpointOptions& get_options = get.set_handler(checkpoint_get, {.file = "-"});
+    get.add_string("FILE", get_options.file, "a new file; default, or `-`: standard output");
+    get.add_flag("--force", get_options.force, "replace FILE if it exists");
     checkpoint
-        .add({.name = "list",
-              .summary = "list checkpoints, and uploads in progress",
-              .examples = "raftctl checkpoint list\nraftctl checkpoint list -o json"})
-        .runs(checkpoint_list);
+        .add_subcommand({.name = "list",
+                         .summary = "list checkpoints, and uploads in progress",
+                         .examples = "raftctl checkpoint list\nraftctl checkpoint list -o json"})
+        .set_handler(checkpoint_list);
 }
 
 }  // namespace raftd::cli

@@ -3,34 +3,34 @@
 #include <algorithm>
 #include <vector>
 
-#include "cli/text/flags.h"
+#include "cli/framework/flags.h"
 
 namespace raftd::cli {
 namespace {
 
 /// What may stand for a value.
-struct Value {
+struct ValueCompletion {
     enum class Kind : uint8_t { none, words, files, members, other } kind = Kind::none;
     std::string words;  // split by blanks
 };
-struct CompletedFlag {
+struct FlagCompletion {
     std::vector<std::string> spellings;
-    Value value;
-    std::string what;
+    ValueCompletion value;
+    std::string description;
 };
-struct CompletedPart {
-    std::string name, what;
+struct SubcommandCompletion {
+    std::string name, description;
 };
 /// One command, or the program itself (path "").
-struct Completed {
+struct CommandCompletion {
     std::string path;  // "config check"
-    std::vector<CompletedPart> parts;
-    std::vector<CompletedFlag> flags;
-    Value argument;
+    std::vector<SubcommandCompletion> subcommands;
+    std::vector<FlagCompletion> flags;
+    ValueCompletion argument;
 };
 
-Value value_of(std::string type) {
-    using Kind = Value::Kind;
+ValueCompletion completion_for_type(std::string type) {
+    using Kind = ValueCompletion::Kind;
     if (type.empty()) return {Kind::other, {}};
     if (type.find('|') != std::string::npos) {
         std::replace(type.begin(), type.end(), '|', ' ');
@@ -43,43 +43,49 @@ Value value_of(std::string type) {
 }
 
 /// The one loop over the tree; every shell is written from what it gathers.
-void gather(const Command& command, const std::string& path, const std::vector<CompletedFlag>& global,
-            std::vector<Completed>& into) {
-    Completed completed{path, {}, {}, {}};
-    for (const Command::Word& word : command.line()) {
-        if (word.spellings.front().starts_with('-')) {
-            if (!path.empty() && word.spellings.back() == "--help")
+void collect_completions(const Command& command, const std::string& path,
+                         const std::vector<FlagCompletion>& global, std::vector<CommandCompletion>& out) {
+    CommandCompletion entry{path, {}, {}, {}};
+    for (const Command::Parameter& parameter : command.parameters()) {
+        if (parameter.spellings.front().starts_with('-')) {
+            if (!path.empty() && parameter.spellings.back() == "--help")
                 continue;  // it is among those of every command
-            completed.flags.push_back(
-                {word.spellings, word.takes_value ? value_of(word.value) : Value{}, word.what});
-        } else if (completed.argument.kind == Value::Kind::none) {  // the first is what a tab is pressed for
-            completed.argument = value_of(word.value.empty() ? word.spellings.front() : word.value);
+            entry.flags.push_back(
+                {parameter.spellings,
+                 parameter.takes_value ? completion_for_type(parameter.value_name) : ValueCompletion{},
+                 parameter.description});
+        } else if (entry.argument.kind ==
+                   ValueCompletion::Kind::none) {  // the first is what a tab is pressed for
+            entry.argument = completion_for_type(parameter.value_name.empty() ? parameter.spellings.front()
+                                                                              : parameter.value_name);
         }
     }
-    const std::vector<CompletedFlag> everywhere = path.empty() ? completed.flags : global;
-    if (!path.empty()) completed.flags.insert(completed.flags.end(), global.begin(), global.end());
-    for (const auto& part : command.parts())
-        completed.parts.push_back({part->help().name, part->help().summary});
-    into.push_back(std::move(completed));
-    for (const auto& part : command.parts())
-        gather(*part, path.empty() ? part->help().name : path + " " + part->help().name, everywhere, into);
+    const std::vector<FlagCompletion> global_flags = path.empty() ? entry.flags : global;
+    if (!path.empty()) entry.flags.insert(entry.flags.end(), global.begin(), global.end());
+    for (const auto& subcommand : command.subcommands())
+        entry.subcommands.push_back({subcommand->help().name, subcommand->help().summary});
+    out.push_back(std::move(entry));
+    for (const auto& subcommand : command.subcommands())
+        collect_completions(*subcommand,
+                            path.empty() ? subcommand->help().name : path + " " + subcommand->help().name,
+                            global_flags, out);
 }
 
-std::string joined(const std::vector<std::string>& words, const std::string& between) {
+std::string join_words(const std::vector<std::string>& words, const std::string& separator) {
     std::string text;
-    for (const std::string& word : words) text += (text.empty() ? "" : between) + word;
+    for (const std::string& word : words) text += (text.empty() ? "" : separator) + word;
     return text;
 }
 
 /// In single quotes, for any of the shells.
-std::string quoted(std::string text, const std::string& quote = "'\\''") {
-    for (size_t at = 0; (at = text.find('\'', at)) != std::string::npos; at += quote.size())
-        text.replace(at, 1, quote);
+std::string single_quote(std::string text, const std::string& quote = "'\\''") {
+    for (size_t pos = 0; (pos = text.find('\'', pos)) != std::string::npos; pos += quote.size())
+        text.replace(pos, 1, quote);
     return "'" + text + "'";
 }
 
 // The members that the cluster.toml here or above names.
-constexpr const char* kMembers = R"(_raftctl_members() {
+constexpr const char* kListMembersScript = R"(_raftctl_members() {
     local folder=$PWD
     while [[ -n $folder && ! -f $folder/cluster.toml ]]; do folder=${folder%/*}; done
     [[ -f $folder/cluster.toml ]] || return 0
@@ -88,42 +94,44 @@ constexpr const char* kMembers = R"(_raftctl_members() {
 )";
 
 /// Patterns `path|flag` of the flags of `command` that take a value, by what the value is.
-std::string value_patterns(const Completed& command, const CompletedFlag& flag) {
+std::string value_patterns(const CommandCompletion& command, const FlagCompletion& flag) {
     std::vector<std::string> patterns;
     for (const std::string& spelling : flag.spellings)
-        patterns.push_back(quoted(command.path + "|" + spelling));
-    return joined(patterns, "|");
+        patterns.push_back(single_quote(command.path + "|" + spelling));
+    return join_words(patterns, "|");
 }
 
-std::string step_cases(const std::vector<Completed>& commands) {
+std::string subcommand_cases(const std::vector<CommandCompletion>& commands) {
     std::string text;
-    for (const Completed& command : commands) {
-        for (const CompletedPart& part : command.parts)
-            text += "            " + quoted(command.path + "|" + part.name) +
-                    ") at=" + quoted(command.path.empty() ? part.name : command.path + " " + part.name) +
-                    " ;;\n";
+    for (const CommandCompletion& command : commands) {
+        for (const SubcommandCompletion& subcommand : command.subcommands)
+            text +=
+                "            " + single_quote(command.path + "|" + subcommand.name) + ") at=" +
+                single_quote(command.path.empty() ? subcommand.name : command.path + " " + subcommand.name) +
+                " ;;\n";
         std::vector<std::string> skipped;
-        for (const CompletedFlag& flag : command.flags)
-            if (flag.value.kind != Value::Kind::none) skipped.push_back(value_patterns(command, flag));
-        if (!skipped.empty()) text += "            " + joined(skipped, "|") + ") skip=1 ;;\n";
+        for (const FlagCompletion& flag : command.flags)
+            if (flag.value.kind != ValueCompletion::Kind::none)
+                skipped.push_back(value_patterns(command, flag));
+        if (!skipped.empty()) text += "            " + join_words(skipped, "|") + ") skip=1 ;;\n";
     }
     return text;
 }
 
-std::string bash_offer(const Value& value) {
+std::string bash_completer(const ValueCompletion& value) {
     switch (value.kind) {
-        case Value::Kind::words: return "_raftctl_offer " + quoted(value.words);
-        case Value::Kind::files: return "_raftctl_files";
-        case Value::Kind::members: return "_raftctl_offer \"$(_raftctl_members)\"";
-        case Value::Kind::none:
-        case Value::Kind::other: break;
+        case ValueCompletion::Kind::words: return "_raftctl_offer " + single_quote(value.words);
+        case ValueCompletion::Kind::files: return "_raftctl_files";
+        case ValueCompletion::Kind::members: return "_raftctl_offer \"$(_raftctl_members)\"";
+        case ValueCompletion::Kind::none:
+        case ValueCompletion::Kind::other: break;
     }
     return ":";
 }
 
-std::string bash_script(const std::vector<Completed>& commands) {
+std::string bash_script(const std::vector<CommandCompletion>& commands) {
     std::string text = "# Completion of raftctl for bash: source <(raftctl completion bash)\n";
-    text += kMembers;
+    text += kListMembersScript;
     text += R"(_raftctl_offer() {
     local IFS=$' \t\n'
     COMPREPLY+=($(compgen -W "$1" -- "$cur"))
@@ -143,48 +151,50 @@ _raftctl() {
         if [[ $skip == 1 ]]; then skip=0; continue; fi
         case "$at|${COMP_WORDS[i]}" in
 )";
-    text += step_cases(commands) + "        esac\n    done\n    case \"$at|$prev\" in\n";
-    for (const Completed& command : commands)
-        for (const CompletedFlag& flag : command.flags)
-            if (flag.value.kind != Value::Kind::none)
-                text += "        " + value_patterns(command, flag) + ") " + bash_offer(flag.value) +
+    text += subcommand_cases(commands) + "        esac\n    done\n    case \"$at|$prev\" in\n";
+    for (const CommandCompletion& command : commands)
+        for (const FlagCompletion& flag : command.flags)
+            if (flag.value.kind != ValueCompletion::Kind::none)
+                text += "        " + value_patterns(command, flag) + ") " + bash_completer(flag.value) +
                         "; return ;;\n";
     text += "    esac\n    case \"$at\" in\n";
-    for (const Completed& command : commands) {
-        std::vector<std::string> flags, parts;
-        for (const CompletedFlag& flag : command.flags)
+    for (const CommandCompletion& command : commands) {
+        std::vector<std::string> flags, subcommands;
+        for (const FlagCompletion& flag : command.flags)
             for (const std::string& spelling : flag.spellings) flags.push_back(spelling);
-        for (const CompletedPart& part : command.parts) parts.push_back(part.name);
-        text += "        " + quoted(command.path) +
-                ")\n            if [[ $cur == -* ]]; then _raftctl_offer " + quoted(joined(flags, " ")) +
-                "; return; fi\n";
-        if (!parts.empty()) text += "            _raftctl_offer " + quoted(joined(parts, " ")) + "\n";
-        text += "            " + bash_offer(command.argument) + " ;;\n";
+        for (const SubcommandCompletion& subcommand : command.subcommands)
+            subcommands.push_back(subcommand.name);
+        text += "        " + single_quote(command.path) +
+                ")\n            if [[ $cur == -* ]]; then _raftctl_offer " +
+                single_quote(join_words(flags, " ")) + "; return; fi\n";
+        if (!subcommands.empty())
+            text += "            _raftctl_offer " + single_quote(join_words(subcommands, " ")) + "\n";
+        text += "            " + bash_completer(command.argument) + " ;;\n";
     }
     return text + "    esac\n}\ncomplete -F _raftctl raftctl\n";
 }
 
-std::string zsh_offer(const Value& value) {
+std::string zsh_completer(const ValueCompletion& value) {
     switch (value.kind) {
-        case Value::Kind::words: return "compadd -- " + value.words;
-        case Value::Kind::files: return "_files";
-        case Value::Kind::members: return "compadd -- $(_raftctl_members)";
-        case Value::Kind::none:
-        case Value::Kind::other: break;
+        case ValueCompletion::Kind::words: return "compadd -- " + value.words;
+        case ValueCompletion::Kind::files: return "_files";
+        case ValueCompletion::Kind::members: return "compadd -- $(_raftctl_members)";
+        case ValueCompletion::Kind::none:
+        case ValueCompletion::Kind::other: break;
     }
     return ":";
 }
 
 /// `name:what`, as _describe takes it.
-std::string zsh_item(std::string name, const std::string& what) {
-    for (size_t at = 0; (at = name.find(':', at)) != std::string::npos; at += 2) name.insert(at, "\\");
-    return quoted(name + ":" + what);
+std::string zsh_item(std::string name, const std::string& description) {
+    for (size_t pos = 0; (pos = name.find(':', pos)) != std::string::npos; pos += 2) name.insert(pos, "\\");
+    return single_quote(name + ":" + description);
 }
 
-std::string zsh_script(const std::vector<Completed>& commands) {
+std::string zsh_script(const std::vector<CommandCompletion>& commands) {
     std::string text =
         "#compdef raftctl\n# Completion of raftctl for zsh: source <(raftctl completion zsh)\n";
-    text += kMembers;
+    text += kListMembersScript;
     text += R"(_raftctl() {
     local at= skip=0 word
     local -a items
@@ -192,23 +202,26 @@ std::string zsh_script(const std::vector<Completed>& commands) {
         if [[ $skip == 1 ]]; then skip=0; continue; fi
         case "$at|$word" in
 )";
-    text += step_cases(commands) + "        esac\n    done\n    case \"$at|${words[CURRENT-1]}\" in\n";
-    for (const Completed& command : commands)
-        for (const CompletedFlag& flag : command.flags)
-            if (flag.value.kind != Value::Kind::none)
-                text += "        " + value_patterns(command, flag) + ") " + zsh_offer(flag.value) +
+    text += subcommand_cases(commands) + "        esac\n    done\n    case \"$at|${words[CURRENT-1]}\" in\n";
+    for (const CommandCompletion& command : commands)
+        for (const FlagCompletion& flag : command.flags)
+            if (flag.value.kind != ValueCompletion::Kind::none)
+                text += "        " + value_patterns(command, flag) + ") " + zsh_completer(flag.value) +
                         "; return ;;\n";
     text += "    esac\n    case \"$at\" in\n";
-    for (const Completed& command : commands) {
-        std::vector<std::string> flags, parts;
-        for (const CompletedFlag& flag : command.flags)
-            for (const std::string& spelling : flag.spellings) flags.push_back(zsh_item(spelling, flag.what));
-        for (const CompletedPart& part : command.parts) parts.push_back(zsh_item(part.name, part.what));
-        text += "        " + quoted(command.path) + ")\n            if [[ $PREFIX == -* ]]; then items=(" +
-                joined(flags, " ") + "); _describe -o flag items; return; fi\n";
-        if (!parts.empty())
-            text += "            items=(" + joined(parts, " ") + "); _describe command items\n";
-        text += "            " + zsh_offer(command.argument) + " ;;\n";
+    for (const CommandCompletion& command : commands) {
+        std::vector<std::string> flags, subcommands;
+        for (const FlagCompletion& flag : command.flags)
+            for (const std::string& spelling : flag.spellings)
+                flags.push_back(zsh_item(spelling, flag.description));
+        for (const SubcommandCompletion& subcommand : command.subcommands)
+            subcommands.push_back(zsh_item(subcommand.name, subcommand.description));
+        text += "        " + single_quote(command.path) +
+                ")\n            if [[ $PREFIX == -* ]]; then items=(" + join_words(flags, " ") +
+                "); _describe -o flag items; return; fi\n";
+        if (!subcommands.empty())
+            text += "            items=(" + join_words(subcommands, " ") + "); _describe command items\n";
+        text += "            " + zsh_completer(command.argument) + " ;;\n";
     }
     // As a file of $fpath it is the function's first call; sourced, it only says what the function is for.
     return text +
@@ -216,18 +229,18 @@ std::string zsh_script(const std::vector<Completed>& commands) {
            "if [[ $funcstack[1] == _raftctl ]]; then _raftctl \"$@\"; else compdef _raftctl raftctl; fi\n";
 }
 
-std::string fish_offer(const Value& value) {
+std::string fish_completer(const ValueCompletion& value) {
     switch (value.kind) {
-        case Value::Kind::words: return " -x -a " + quoted(value.words, "\\'");
-        case Value::Kind::files: return " -r -F";
-        case Value::Kind::members: return " -x -a '(__raftctl_members)'";
-        case Value::Kind::other: return " -x";
-        case Value::Kind::none: break;
+        case ValueCompletion::Kind::words: return " -x -a " + single_quote(value.words, "\\'");
+        case ValueCompletion::Kind::files: return " -r -F";
+        case ValueCompletion::Kind::members: return " -x -a '(__raftctl_members)'";
+        case ValueCompletion::Kind::other: return " -x";
+        case ValueCompletion::Kind::none: break;
     }
     return "";
 }
 
-std::string fish_script(const std::vector<Completed>& commands) {
+std::string fish_script(const std::vector<CommandCompletion>& commands) {
     std::string text = "# Completion of raftctl for fish: raftctl completion fish | source\n";
     text += R"(function __raftctl_members
     set -l folder $PWD
@@ -242,26 +255,32 @@ function __raftctl_at
     for word in (commandline -opc)[2..-1]
         switch "$at|$word"
 )";
-    for (const Completed& command : commands)
-        for (const CompletedPart& part : command.parts)
-            text += "            case " + quoted(command.path + "|" + part.name, "\\'") + "\n" +
-                    "                set at " +
-                    quoted(command.path.empty() ? part.name : command.path + " " + part.name, "\\'") + "\n";
+    for (const CommandCompletion& command : commands)
+        for (const SubcommandCompletion& subcommand : command.subcommands)
+            text +=
+                "            case " + single_quote(command.path + "|" + subcommand.name, "\\'") + "\n" +
+                "                set at " +
+                single_quote(command.path.empty() ? subcommand.name : command.path + " " + subcommand.name,
+                             "\\'") +
+                "\n";
     text += "        end\n    end\n    test \"$at\" = \"$argv[1]\"\nend\ncomplete -c raftctl -f\n";
-    for (const Completed& command : commands) {
-        std::string head = "complete -c raftctl -n \"__raftctl_at '" + command.path + "'\"";
-        for (const CompletedPart& part : command.parts)
-            text += head + " -a " + part.name + " -d " + quoted(part.what, "\\'") + "\n";
-        for (const CompletedFlag& flag : command.flags) {
-            text += head;
+    for (const CommandCompletion& command : commands) {
+        std::string prefix = "complete -c raftctl -n \"__raftctl_at '" + command.path + "'\"";
+        for (const SubcommandCompletion& subcommand : command.subcommands)
+            text += prefix + " -a " + subcommand.name + " -d " + single_quote(subcommand.description, "\\'") +
+                    "\n";
+        for (const FlagCompletion& flag : command.flags) {
+            text += prefix;
             for (const std::string& name : flag.spellings)
                 text += name.starts_with("--") ? " -l " + name.substr(2) : " -s " + name.substr(1);
-            text += fish_offer(flag.value) + " -d " + quoted(flag.what, "\\'") + "\n";
+            text += fish_completer(flag.value) + " -d " + single_quote(flag.description, "\\'") + "\n";
         }
-        bool useful =
-            command.argument.kind != Value::Kind::none && command.argument.kind != Value::Kind::other;
-        std::string offer = fish_offer(command.argument);
-        if (useful) text += head + (command.argument.kind == Value::Kind::files ? " -F" : offer) + "\n";
+        bool has_completer = command.argument.kind != ValueCompletion::Kind::none &&
+                             command.argument.kind != ValueCompletion::Kind::other;
+        std::string completer = fish_completer(command.argument);
+        if (has_completer)
+            text +=
+                prefix + (command.argument.kind == ValueCompletion::Kind::files ? " -F" : completer) + "\n";
     }
     return text;
 }
@@ -271,33 +290,35 @@ struct CompletionOptions {
     Shell shell = Shell::bash;
 };
 
-Exit completion(const Context& context, const CompletionOptions& options) {
-    std::vector<Completed> commands;
-    gather(*context.raftctl, "", {}, commands);
+ExitCode run_completion(const Context& context, const CompletionOptions& options) {
+    std::vector<CommandCompletion> commands;
+    collect_completions(*context.raftctl, "", {}, commands);
     std::vector<std::string> topics{"all", "exit-codes"};
-    for (const CompletedPart& part : commands.front().parts) topics.push_back(part.name);
-    for (Completed& command : commands)
-        if (command.path == "help") command.argument = {Value::Kind::words, joined(topics, " ")};
+    for (const SubcommandCompletion& subcommand : commands.front().subcommands)
+        topics.push_back(subcommand.name);
+    for (CommandCompletion& command : commands)
+        if (command.path == "help")
+            command.argument = {ValueCompletion::Kind::words, join_words(topics, " ")};
     switch (options.shell) {
-        case Shell::bash: write_out(bash_script(commands)); break;
-        case Shell::zsh: write_out(zsh_script(commands)); break;
-        case Shell::fish: write_out(fish_script(commands)); break;
+        case Shell::bash: write_stdout(bash_script(commands)); break;
+        case Shell::zsh: write_stdout(zsh_script(commands)); break;
+        case Shell::fish: write_stdout(fish_script(commands)); break;
     }
-    return finish_output(context, Exit::done);
+    return finish_output(context, ExitCode::success);
 }
 
 }  // namespace
 
 void add_completion(Command& raftctl) {
-    Command& command =
-        raftctl.add({.name = "completion",
-                     .arguments = "bash|zsh|fish",
-                     .group = "about",
-                     .summary = "print a completion script for your shell",
-                     .examples = "source <(raftctl completion bash)\nraftctl completion fish | source"});
+    Command& command = raftctl.add_subcommand(
+        {.name = "completion",
+         .arguments = "bash|zsh|fish",
+         .group = "about",
+         .summary = "print a completion script for your shell",
+         .examples = "source <(raftctl completion bash)\nraftctl completion fish | source"});
     command
-        .choice("SHELL", command.runs(completion).shell,
-                {{"bash", Shell::bash}, {"fish", Shell::fish}, {"zsh", Shell::zsh}}, "your shell")
+        .add_choice("SHELL", command.set_handler(run_completion).shell,
+                    {{"bash", Shell::bash}, {"fish", Shell::fish}, {"zsh", Shell::zsh}}, "your shell")
         .required();
 }
 

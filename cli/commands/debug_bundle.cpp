@@ -7,11 +7,11 @@
 #include <cerrno>
 #include <cstring>
 
-#include "cli/cluster/bundle.h"
-#include "cli/cluster/gates.h"
-#include "cli/cluster/view.h"
+#include "cli/cluster/gateways.h"
+#include "cli/cluster/observe.h"
 #include "cli/files/files.h"
-#include "cli/text/flags.h"
+#include "cli/framework/flags.h"
+#include "cli/local/bundle.h"
 #include "conf/load.h"
 #include "conf/units.h"
 #include "view/metrics.h"
@@ -24,72 +24,72 @@ struct DebugBundleOptions {
 };
 
 /// For each question: several time out when a member hangs, or when there is no leader.
-constexpr Duration kBundleAskTimeout = seconds(2);
+constexpr Duration kBundleQueryTimeout = seconds(2);
 
 /// The file that is being made; gone unless it is kept.
-class NewFile {
+class BundleFile {
 public:
-    explicit NewFile(const std::string& path) : path_(path) {
-        file_ = files_.open(path, io::OpenMode::create_new, failed_);
+    explicit BundleFile(const std::string& path) : path_(path) {
+        file_ = files_.open(path, io::OpenMode::create_new, open_errno_);
     }
-    ~NewFile() {
+    ~BundleFile() {
         if (file_ == io::kNoFile) return;
         files_.close(file_);
-        if (!kept_) files_.remove(path_);
+        if (!is_committed_) files_.remove(path_);
     }
-    NewFile(const NewFile&) = delete;
-    NewFile& operator=(const NewFile&) = delete;
+    BundleFile(const BundleFile&) = delete;
+    BundleFile& operator=(const BundleFile&) = delete;
 
-    Result<void> made() const {
+    Result<void> check_created() const {
         if (file_ != io::kNoFile) return {};
-        if (failed_ == EEXIST)
+        if (open_errno_ == EEXIST)
             return error(Errc::conflict, path_ + " exists already",
-                         "raftctl debug bundle " + shell_word(folder_in(path_) + "-2.tar"));
-        return os_error(Errc::io, "can't make " + path_, failed_);
+                         "raftctl debug bundle " + shell_quote(bundle_dir_name(path_) + "-2.tar"));
+        return os_error(Errc::io, "can't make " + path_, open_errno_);
     }
-    Result<void> add(ByteView bytes) {
-        const io::FileResult done = files_.write(file_, at_, bytes);
-        at_ += done.bytes;
-        if (done.error == 0 && done.bytes == bytes.size()) return {};
-        return os_error(Errc::io, "can't write " + path_, done.error != 0 ? done.error : ENOSPC);
+    Result<void> append(ByteView bytes) {
+        const io::FileResult result = files_.write(file_, offset_, bytes);
+        offset_ += result.bytes;
+        if (result.error == 0 && result.bytes == bytes.size()) return {};
+        return os_error(Errc::io, "can't write " + path_, result.error != 0 ? result.error : ENOSPC);
     }
-    uint64_t bytes() const { return at_; }
-    void keep() { kept_ = true; }
+    uint64_t bytes() const { return offset_; }
+    void commit() { is_committed_ = true; }
 
 private:
     io::asio::FileTable table_;
-    OwnersFiles files_{table_};
+    OwnerFiles files_{table_};
     std::string path_;
     io::FileId file_ = io::kNoFile;
-    int failed_ = 0;
-    uint64_t at_ = 0;
-    bool kept_ = false;
+    int open_errno_ = 0;
+    uint64_t offset_ = 0;
+    bool is_committed_ = false;
 };
 
 /// When the new file, or the pipe, was made: what the files in it are stamped with.
-uint64_t made_s(const char* path) {
-    struct stat now {};
-    return ::stat(path, &now) == 0 ? static_cast<uint64_t>(now.st_mtim.tv_sec) : 0;
+uint64_t file_mtime_s(const char* path) {
+    struct stat st {};
+    return ::stat(path, &st) == 0 ? static_cast<uint64_t>(st.st_mtim.tv_sec) : 0;
 }
 
-std::string printed_by(const Context& context, const std::vector<std::string>& command) {
-    PrintedText printed;
-    const Exit exit = context.raftctl->run(context, command);
-    if (context.output != Output::text) return printed.text();
-    return printed.text() + "exit code " + std::to_string(static_cast<int>(exit)) + "\n";
+std::string capture_command(const Context& context, const std::vector<std::string>& command) {
+    OutputCapture capture;
+    const ExitCode exit = context.raftctl->run(context, command);
+    if (context.output != Output::text) return capture.text();
+    return capture.text() + "exit code " + std::to_string(static_cast<int>(exit)) + "\n";
 }
 
 /// The events as a page, without a word beside it; empty: there are none.
-std::string drawn_by(Context context) {
+std::string capture_events_page(Context context) {
     context.quiet = true;
-    PrintedText page;
-    return context.raftctl->run(context, {"events", "--html", "-"}) == Exit::done ? page.text() : "";
+    OutputCapture page;
+    return context.raftctl->run(context, {"events", "--html", "-"}) == ExitCode::success ? page.text() : "";
 }
 
-std::string versions_of(const Context& context, const ClusterView& view) {
-    PrintedText own;
+std::string collect_versions(const Context& context, const ClusterView& view) {
+    OutputCapture capture;
     context.raftctl->run(context, {"version"});
-    std::string text = own.text();
+    std::string text = capture.text();
     for (const MemberView& member : view.members)
         text += member.name + " " + (member.status ? "raftd " + member.status->version() : "is down") + "\n";
     utsname system{};
@@ -98,19 +98,19 @@ std::string versions_of(const Context& context, const ClusterView& view) {
     return text;
 }
 
-void add_commands(const Context& context, bool local, Bundle& bundle) {
+void add_command_outputs(const Context& context, bool is_local, Bundle& bundle) {
     Context as_json = context;
     as_json.output = Output::json;
-    bundle.add("status.txt", printed_by(context, {"status"}));
-    bundle.add("status.json", printed_by(as_json, {"status"}));
-    bundle.add("why.txt", printed_by(context, {"why"}));
-    bundle.add("events.txt", printed_by(context, {"events", "-n", "2000"}));
-    if (const std::string page = drawn_by(context); !page.empty()) bundle.add("events.html", page);
-    bundle.add("feature.txt", printed_by(context, {"feature", "show"}));
-    bundle.add("retention.txt", printed_by(context, {"retention", "show"}));
-    if (!local) return;
-    bundle.add("config.txt", printed_by(context, {"config", "show"}));
-    bundle.add("doctor.txt", printed_by(context, {"doctor"}));
+    bundle.add("status.txt", capture_command(context, {"status"}));
+    bundle.add("status.json", capture_command(as_json, {"status"}));
+    bundle.add("why.txt", capture_command(context, {"why"}));
+    bundle.add("events.txt", capture_command(context, {"events", "-n", "2000"}));
+    if (const std::string page = capture_events_page(context); !page.empty()) bundle.add("events.html", page);
+    bundle.add("feature.txt", capture_command(context, {"feature", "show"}));
+    bundle.add("retention.txt", capture_command(context, {"retention", "show"}));
+    if (!is_local) return;
+    bundle.add("config.txt", capture_command(context, {"config", "show"}));
+    bundle.add("doctor.txt", capture_command(context, {"doctor"}));
 }
 
 void add_dumps(const Context& context, const ClusterView& view, Bundle& bundle) {
@@ -119,41 +119,42 @@ void add_dumps(const Context& context, const ClusterView& view, Bundle& bundle) 
         if (member.status) endpoints.push_back(member.client);
     pb::Request request;
     request.mutable_dump();
-    for (const MemberAnswer& answer : ask_each(endpoints, request, context.timeout, view.id)) {
-        if (!answer.answer || !answer.answer->has_dump()) continue;
+    for (const MemberResponse& reply : query_each(endpoints, request, context.timeout, view.id)) {
+        if (!reply.response || !reply.response->has_dump()) continue;
         for (const MemberView& member : view.members)
-            if (member.client == answer.endpoint)
-                bundle.add(
-                    (conf::valid_name(member.name) ? member.name : std::to_string(member.id)) + ".dump.txt",
-                    answer.answer->dump().text());
+            if (member.client == reply.endpoint)
+                bundle.add((conf::is_valid_name(member.name) ? member.name : std::to_string(member.id)) +
+                               ".dump.txt",
+                           reply.response->dump().text());
     }
 }
 
-void gather(const Context& context, const LocatedCluster& found, Bundle& bundle) {
-    const ClusterView view = observe_with_gateways(found, context.timeout);
-    bundle.add("versions.txt", versions_of(context, view));
-    bundle.add("metrics.txt", exposition_of(metrics_of(view, {})));
+void collect_bundle(const Context& context, const LocatedCluster& cluster, Bundle& bundle) {
+    const ClusterView view = observe_with_gateways(cluster, context.timeout);
+    bundle.add("versions.txt", collect_versions(context, view));
+    bundle.add("metrics.txt", format_prometheus(collect_metrics(view, {})));
     add_dumps(context, view, bundle);
-    add_commands(context, found.spec.has_value(), bundle);
-    if (!found.spec) return;
-    if (auto text = conf::read_text(found.file)) bundle.add("cluster.toml", *text);
-    const auto members = local_members(found, {});
+    add_command_outputs(context, cluster.spec.has_value(), bundle);
+    if (!cluster.spec) return;
+    if (auto text = conf::read_text_file(cluster.file)) bundle.add("cluster.toml", *text);
+    const auto members = local_members(cluster, {});
     if (!members) return;
-    for (const LocalMember& member : *members) bundle.add_folder(member);
+    for (const LocalMember& member : *members) bundle.add_member_files(member);
     for (const LocalMember& member : *members) bundle.add_black_boxes(member);  // last: they are large
 }
 
-void print(const Context& context, const std::string& path, uint64_t bytes, const Bundle& bundle) {
-    Json files = Json::array(), left_out = Json::array();
+void print_bundle_summary(const Context& context, const std::string& path, uint64_t bytes,
+                          const Bundle& bundle) {
+    Json files = Json::array(), omitted = Json::array();
     std::vector<std::vector<std::string>> rows;
-    for (const Bundle::Part& part : bundle.parts()) {
+    for (const Bundle::Entry& entry : bundle.entries()) {
         files.add(Json::object()
-                      .add("name", folder_in(path) + "/" + part.name)
-                      .add("bytes", uint64_t{part.text.size()}));
-        rows.push_back({part.name, text_of_bytes(part.text.size())});
+                      .add("name", bundle_dir_name(path) + "/" + entry.name)
+                      .add("bytes", uint64_t{entry.text.size()}));
+        rows.push_back({entry.name, format_bytes(entry.text.size())});
     }
-    for (const std::string& name : bundle.left_out()) {
-        left_out.add(name);
+    for (const std::string& name : bundle.omitted()) {
+        omitted.add(name);
         rows.push_back({name, "left out"});
     }
     if (context.output != Output::text) {
@@ -161,54 +162,57 @@ void print(const Context& context, const std::string& path, uint64_t bytes, cons
                        .add("file", path)
                        .add("bytes", bytes)
                        .add("files", files)
-                       .add("left_out", left_out));
+                       .add("left_out", omitted));
         return;
     }
-    write_summary(context, table_text(rows, "lr") + path + ": " + counted(bundle.parts().size(), "file") +
-                               ", " + text_of_bytes(bytes) + "\n");
-    note_hint(context, "names and addresses are in it, records and keys aren't: tar xOf " + shell_word(path) +
-                           " | less");
+    write_summary(context, format_table(rows, "lr") + path + ": " +
+                               format_count(bundle.entries().size(), "file") + ", " + format_bytes(bytes) +
+                               "\n");
+    print_hint(context, "names and addresses are in it, records and keys aren't: tar xOf " +
+                            shell_quote(path) + " | less");
 }
 
-Exit debug_bundle(const Context& context, const DebugBundleOptions& options) {
-    auto found = find_cluster(context);
-    if (!found) return fail(context, found.error());
-    std::optional<NewFile> file;  // before the work, which would be wasted if the file can't be made
+ExitCode debug_bundle(const Context& context, const DebugBundleOptions& options) {
+    auto cluster = find_cluster(context);
+    if (!cluster) return fail(context, cluster.error());
+    std::optional<BundleFile> file;  // before the work, which would be wasted if the file can't be made
     if (options.file != "-") file.emplace(options.file);
-    if (auto made = file ? file->made() : Result<void>(); !made) return fail(context, made.error());
+    if (auto created = file ? file->check_created() : Result<void>(); !created)
+        return fail(context, created.error());
     Context quiet = context;
     quiet.output = Output::text;
     quiet.quiet = quiet.verbose = false;
-    quiet.timeout = std::min(context.timeout, kBundleAskTimeout);
-    quiet.progress = quiet.color = When::never;
+    quiet.timeout = std::min(context.timeout, kBundleQueryTimeout);
+    quiet.progress = quiet.color = AutoMode::never;
     Bundle bundle;
-    gather(quiet, *found, bundle);
-    if (interrupted()) return Exit::interrupted;
-    auto add = [&file](ByteView bytes) -> Result<void> {
-        if (file) return file->add(bytes);
-        if (write_out(as_text(bytes))) return {};
-        return error(Errc::closed, output_failure());
+    collect_bundle(quiet, *cluster, bundle);
+    if (is_interrupted()) return ExitCode::interrupted;
+    auto sink = [&file](ByteView bytes) -> Result<void> {
+        if (file) return file->append(bytes);
+        if (write_stdout(as_text(bytes))) return {};
+        return error(Errc::closed, output_error_message());
     };
-    auto written =
-        bundle.write(add, made_s(file ? options.file.c_str() : "/dev/stdout"), folder_in(options.file));
+    auto written = bundle.write(sink, file_mtime_s(file ? options.file.c_str() : "/dev/stdout"),
+                                bundle_dir_name(options.file));
     if (!written) return fail(context, written.error());
     if (file) {
-        file->keep();
-        print(context, options.file, file->bytes(), bundle);
+        file->commit();
+        print_bundle_summary(context, options.file, file->bytes(), bundle);
     }
-    return finish_output(context, Exit::done);
+    return finish_output(context, ExitCode::success);
 }
 
 }  // namespace
 
 void add_debug_bundle(Command& debug) {
-    Command& command =
-        debug.add({.name = "bundle",
-                   .summary = "collect what a bug report needs in one tar; no records, no keys",
-                   .examples = "raftctl debug bundle\nraftctl debug bundle report.tar --timeout 1s"});
-    command.text("FILE", command.runs(debug_bundle).file,
-                 "a new file, or `-` for standard output; default: raftd-bundle.tar. In it, all lies in a "
-                 "folder of that name");
+    Command& command = debug.add_subcommand(
+        {.name = "bundle",
+         .summary = "collect what a bug report needs in one tar; no records, no keys",
+         .examples = "raftctl debug bundle\nraftctl debug bundle report.tar --timeout 1s"});
+    command.add_string(
+        "FILE", command.set_handler(debug_bundle).file,
+        "a new file, or `-` for standard output; default: raftd-bundle.tar. In it, all lies in a "
+        "folder of that name");
 }
 
 }  // namespace raftd::cli

@@ -2,11 +2,11 @@
 #include <algorithm>
 
 #include "base/uuid.h"
-#include "cli/cluster/local.h"
 #include "cli/files/files.h"
 #include "cli/files/stored_state.h"
-#include "cli/text/flags.h"
-#include "snapshot/leveldb_store.h"
+#include "cli/framework/flags.h"
+#include "cli/local/local_member.h"
+#include "snapshot/state/leveldb_store.h"
 
 namespace raftd::cli {
 namespace {
@@ -15,39 +15,41 @@ struct DebugStateOptions {
     std::string data_dir;
 };
 
-Result<StoredState> read_state(const std::string& data_dir) {
-    const OwnersRights rights{std::filesystem::path(data_dir)};  // the store writes when it is opened
-    auto lock = lock_data(data_dir);
+Result<StoredState> load_stored_state(const std::string& data_dir) {
+    const ScopedImpersonation as_owner{
+        std::filesystem::path(data_dir)};  // the store writes when it is opened
+    auto lock = lock_data_dir(data_dir);
     if (!lock) {
-        Error why = lock.error();
-        if (why.code == Errc::conflict)
-            why.hint = "raftctl debug dump NODE shows the state of a running member";
-        return why;
+        Error failure = lock.error();
+        if (failure.code == Errc::conflict)
+            failure.hint = "raftctl debug dump NODE shows the state of a running member";
+        return failure;
     }
-    const std::string again = "start the member: it rebuilds its state from the log";
-    auto store = snapshot::LevelDbMaker(data_dir + "/state").open_existing();
+    const std::string rebuild_hint = "start the member: it rebuilds its state from the log";
+    auto store = snapshot::LevelDbFactory(data_dir + "/state").open_existing();
     if (!store) {
         if (store.error().code == Errc::not_found)
-            return error(Errc::not_found, data_dir + " holds no replicated state", again);
-        return wrap_error(store.error(), store.error().code, store.error().what, again);
+            return error(Errc::not_found, data_dir + " holds no replicated state", rebuild_hint);
+        return wrap_error(store.error(), store.error().code, store.error().message, rebuild_hint);
     }
-    auto found = read_stored(**store);
-    if (found) return found;
-    return wrap_error(found.error(), found.error().code, data_dir + "/state: " + found.error().what, again);
+    auto state = read_stored_state(**store);
+    if (state) return state;
+    return wrap_error(state.error(), state.error().code, data_dir + "/state: " + state.error().message,
+                      rebuild_hint);
 }
 
-Json json_of(const StoredState& state) {
-    const LogPoint& at = state.mark.applied;
+Json stored_state_to_json(const StoredState& state) {
+    const LogPoint& applied = state.mark.applied;
     Json producers = Json::array(), used = Json::array(), configs = Json::array();
-    for (const ProducerLine& line : state.producers)
+    for (const StoredProducer& producer : state.producers)
         producers.add(Json::object()
-                          .add("id", line.id)
-                          .add("epoch", uint64_t{line.record.epoch})
-                          .add("last", line.record.last)
-                          .add("records", line.record.records)
-                          .add("opened_index", line.record.opened_index)
-                          .add("used_ms", line.record.used_ms)
-                          .add("name", line.name));
+                          .add("id", producer.id)
+                          .add("epoch", uint64_t{producer.record.epoch})
+                          .add("last", producer.record.last_sequence)
+                          .add("records", producer.record.records)
+                          .add("opened_index", producer.record.opened_index)
+                          .add("used_ms", producer.record.last_used_ms)
+                          .add("name", producer.name));
     for (uint64_t id : state.used_ids) used.add(Json::object().add("id", id));
     for (uint64_t index : state.configs) configs.add(Json::object().add("index", index));
     Json cursors = Json::array(), checkpoints = Json::array();
@@ -64,11 +66,11 @@ Json json_of(const StoredState& state) {
     Json mark = Json::object()
                     .add("cluster_id", to_hex(state.mark.cluster_id))
                     .add("incarnation", to_hex(state.mark.incarnation))
-                    .add("index", raw(at.index))
-                    .add("term", raw(at.term))
-                    .add("chain", to_hex(at.chain))
-                    .add("next_lsn", raw(at.lsn_next))
-                    .add("timestamp_ms", at.timestamp_ms);
+                    .add("index", raw(applied.index))
+                    .add("term", raw(applied.term))
+                    .add("chain", to_hex(applied.chain))
+                    .add("next_lsn", raw(applied.lsn_next))
+                    .add("timestamp_ms", applied.timestamp_ms);
     return Json::object()
         .add("mark", mark)
         .add("feature_level", uint64_t{state.header.feature_level})
@@ -84,11 +86,12 @@ Json json_of(const StoredState& state) {
         .add("producers", producers);
 }
 
-std::string text_of(const StoredState& state) {
-    const LogPoint& at = state.mark.applied;
+std::string format_stored_state(const StoredState& state) {
+    const LogPoint& applied = state.mark.applied;
     auto number = [](uint64_t value) { return std::to_string(value); };
-    std::string text = "applied to entry " + number(raw(at.index)) + ", term " + number(raw(at.term)) +
-                       ", chain " + to_hex(at.chain) + ", next LSN " + number(raw(at.lsn_next)) + "\n";
+    std::string text = "applied to entry " + number(raw(applied.index)) + ", term " +
+                       number(raw(applied.term)) + ", chain " + to_hex(applied.chain) + ", next LSN " +
+                       number(raw(applied.lsn_next)) + "\n";
     text +=
         "cluster " + to_hex(state.mark.cluster_id) + ", incarnation " + to_hex(state.mark.incarnation) + "\n";
     text += "feature level " + number(state.header.feature_level) + "\n";
@@ -99,39 +102,42 @@ std::string text_of(const StoredState& state) {
     text += "\narchives begin at entries:";
     for (const auto& [first, record] : state.marks) text += " " + number(first);
     text += "; entries in the open one: " + number(state.header.archive_entries);
-    text += "\n" + counted(state.cursors.size(), "cursor") + ", " +
-            counted(state.checkpoints.size(), "checkpoint") + "\n";
-    text += counted(state.producers.size(), "producer") + "\n";
+    text += "\n" + format_count(state.cursors.size(), "cursor") + ", " +
+            format_count(state.checkpoints.size(), "checkpoint") + "\n";
+    text += format_count(state.producers.size(), "producer") + "\n";
     if (state.producers.empty()) return text;
     std::vector<std::vector<std::string>> rows{{"ID", "EPOCH", "LAST", "RECORDS", "OPENED", "NAME"}};
-    for (const ProducerLine& line : state.producers) {
-        const auto& record = line.record;
-        rows.push_back({number(line.id), number(record.epoch), number(record.last), number(record.records),
-                        number(record.opened_index), line.name.empty() ? "-" : line.name});
+    for (const StoredProducer& producer : state.producers) {
+        const auto& record = producer.record;
+        rows.push_back({number(producer.id), number(record.epoch), number(record.last_sequence),
+                        number(record.records), number(record.opened_index),
+                        producer.name.empty() ? "-" : producer.name});
     }
-    return text + table_text(rows, "rrrrrl");
+    return text + format_table(rows, "rrrrrl");
 }
 
-Exit debug_state(const Context& context, const DebugStateOptions& options) {
+ExitCode debug_state(const Context& context, const DebugStateOptions& options) {
     if (context.output == Output::jsonl)
         return fail(context, error(Errc::bad_input, "the state is one JSON document, not a stream",
                                    "raftctl debug state DATA_DIR -o json"));
     const auto path = resolve_data_path(context, options.data_dir);
     if (!path) return fail(context, path.error());
-    auto state = read_state(data_dir_of(*path));
+    auto state = load_stored_state(resolve_data_dir(*path));
     if (!state) return fail(context, state.error());
-    write_out(context.output == Output::text ? text_of(*state) : json_of(*state).line());
-    return finish_output(context, Exit::done);
+    write_stdout(context.output == Output::text ? format_stored_state(*state)
+                                                : stored_state_to_json(*state).to_line());
+    return finish_output(context, ExitCode::success);
 }
 
 }  // namespace
 
 void add_debug_state(Command& debug) {
-    Command& command =
-        debug.add({.name = "state",
-                   .summary = "print the replicated state on a stopped member's disk",
-                   .examples = "raftctl debug state n1/data\nraftctl debug state n1/data -o json"});
-    command.text("DATA_DIR", command.runs(debug_state).data_dir, "a member name or data directory")
+    Command& command = debug.add_subcommand(
+        {.name = "state",
+         .summary = "print the replicated state on a stopped member's disk",
+         .examples = "raftctl debug state n1/data\nraftctl debug state n1/data -o json"});
+    command
+        .add_string("DATA_DIR", command.set_handler(debug_state).data_dir, "a member name or data directory")
         .required();
 }
 

@@ -5,35 +5,35 @@
 #include <fstream>
 #include <map>
 
-#include "cli/cluster/member_past.h"
-#include "cli/cluster/membership.h"
-#include "cli/cluster/view.h"
+#include "cli/cluster/observe.h"
 #include "cli/files/files.h"
-#include "cli/text/deadline.h"
-#include "cli/text/flags.h"
+#include "cli/framework/deadline.h"
+#include "cli/framework/flags.h"
+#include "cli/local/member_history.h"
+#include "cli/membership/membership.h"
 #include "client/asio_runner.h"
-#include "view/picture/page.h"
+#include "view/timeline/page.h"
 
 namespace raftd::cli {
 namespace {
 
-constexpr uint64_t kLinesNotGiven = UINT64_MAX, kLinesShown = 20;
-constexpr uint64_t kEventsDrawn = 20'000;  // a page of some megabytes: months, unless links flap
+constexpr uint64_t kEventCountUnset = UINT64_MAX, kDefaultTextEvents = 20;
+constexpr uint64_t kDefaultHtmlEvents = 20'000;  // a page of some megabytes: months, unless links flap
 struct EventsOptions {
     std::vector<std::string> nodes;  // empty: all
     bool follow = false;
-    uint64_t lines = kLinesNotGiven;
+    uint64_t lines = kEventCountUnset;
     std::string html;  // a file, or `-`; empty: text
 };
 
-constexpr Duration kEventsAskTimeout = seconds(1), kEventsInterval = milliseconds(200);
+constexpr Duration kEventsQueryTimeout = seconds(1), kEventsPollInterval = milliseconds(200);
 
 /// How far the events of each process were read; a restarted process counts from the beginning.
-struct EventPlace {
+struct EventPosition {
     uint64_t boot = 0, number = 0;
 };
 
-std::string text_of_time(int64_t time_ms) {
+std::string format_event_time(int64_t time_ms) {
     std::time_t time = time_ms / 1000;
     std::tm parts{};
     ::gmtime_r(&time, &parts);
@@ -45,29 +45,29 @@ std::string text_of_time(int64_t time_ms) {
 
 class EventReader {
 public:
-    EventReader(const LocatedCluster& found, const EventsOptions& options)
-        : found_(found), options_(options) {}
+    EventReader(const LocatedCluster& cluster, const EventsOptions& options)
+        : cluster_(cluster), options_(options) {}
 
     /// What is new since the last call, of each member in the order in which it happened. Errors: unreachable
     /// (nobody answered).
     Result<std::vector<EventEntry>> read() {
-        std::vector<std::string> endpoints = addresses();
+        std::vector<std::string> endpoints = refresh_endpoints();
         std::vector<EventEntry> entries;
-        bool answered = false;
-        for (const std::string& endpoint : endpoints) answered |= read_one(endpoint, entries);
-        if (!answered)
-            return or_denial(error(Errc::unreachable, "no member of the cluster answered", "raftctl start"));
+        bool has_response = false;
+        for (const std::string& endpoint : endpoints) has_response |= read_member(endpoint, entries);
+        if (!has_response)
+            return denial_or(error(Errc::unreachable, "no member of the cluster answered", "raftctl start"));
         return entries;
     }
     Result<void> check_names() const {
         for (const std::string& name : options_.nodes)
-            if (!known_.empty() && !known_.contains(name))
+            if (!known_members_.empty() && !known_members_.contains(name))
                 return error(Errc::not_found, Reason::unknown_member, "no member is called `" + name + "`",
                              "raftctl member list");
         return {};
     }
 
-    bool wants(const std::string& member) const {
+    bool is_selected(const std::string& member) const {
         return options_.nodes.empty() ||
                std::count(options_.nodes.begin(), options_.nodes.end(), member) != 0;
     }
@@ -75,42 +75,42 @@ public:
     const ClusterView& view() const { return view_; }
 
 private:
-    std::vector<std::string> addresses() {
+    std::vector<std::string> refresh_endpoints() {
         std::vector<std::string> endpoints;
-        view_ = observe(found_, kEventsAskTimeout);
+        view_ = observe(cluster_, kEventsQueryTimeout);
         for (const MemberView& member : view_.members) {
-            known_[member.name] = member.client;
-            if (wants(member.name) && member.status) endpoints.push_back(member.client);
+            known_members_[member.name] = member.client;
+            if (is_selected(member.name) && member.status) endpoints.push_back(member.client);
         }
         return endpoints;
     }
 
-    bool read_one(const std::string& endpoint, std::vector<EventEntry>& into) {
-        EventPlace& place = places_[endpoint];
-        for (bool more = true; more;) {
+    bool read_member(const std::string& endpoint, std::vector<EventEntry>& out) {
+        EventPosition& position = positions_[endpoint];
+        for (bool has_more = true; has_more;) {
             pb::Request request;
-            request.mutable_events()->set_after(place.number);
-            request.mutable_events()->set_boot(place.boot);
-            std::optional<ClusterId> id;
-            if (found_.spec) id = found_.spec->id;
-            MemberAnswer told = ask_each({endpoint}, request, kEventsAskTimeout, id).front();
-            if (!told.answer || !told.answer->has_events()) return false;
-            const pb::Events& events = told.answer->events();
-            place.boot = events.boot();
+            request.mutable_events()->set_after(position.number);
+            request.mutable_events()->set_boot(position.boot);
+            std::optional<ClusterId> cluster_id;
+            if (cluster_.spec) cluster_id = cluster_.spec->id;
+            MemberResponse reply = query_each({endpoint}, request, kEventsQueryTimeout, cluster_id).front();
+            if (!reply.response || !reply.response->has_events()) return false;
+            const pb::Events& events = reply.response->events();
+            position.boot = events.boot();
             for (const pb::MemberEvent& event : events.events()) {
-                into.push_back({event.time_ms(), events.name(), event.line()});
-                place.number = event.number();
+                out.push_back({event.time_ms(), events.name(), event.line()});
+                position.number = event.number();
             }
-            more = events.more();
+            has_more = events.more();
         }
         return true;
     }
 
-    const LocatedCluster& found_;
+    const LocatedCluster& cluster_;
     const EventsOptions& options_;
     ClusterView view_;
-    std::map<std::string, EventPlace> places_;
-    std::map<std::string, std::string> known_;  // name to address
+    std::map<std::string, EventPosition> positions_;
+    std::map<std::string, std::string> known_members_;  // name to address
 };
 
 void sort_by_time(std::vector<EventEntry>& entries) {
@@ -118,53 +118,53 @@ void sort_by_time(std::vector<EventEntry>& entries) {
                      [](const EventEntry& a, const EventEntry& b) { return a.time_ms < b.time_ms; });
 }
 
-bool show(const Context& context, const std::vector<EventEntry>& entries, size_t first) {
+bool print_events(const Context& context, const std::vector<EventEntry>& entries, size_t first) {
     std::string text;
     for (size_t i = first; i < entries.size(); ++i) {
         const EventEntry& entry = entries[i];
-        text += context.output == Output::text
-                    ? text_of_time(entry.time_ms) + "  " + entry.member + "  " + printable(entry.line)
-                    : json_of(entry).text();
+        text += context.output == Output::text ? format_event_time(entry.time_ms) + "  " + entry.member +
+                                                     "  " + escape_unprintable(entry.line)
+                                               : to_json(entry).text();
         text += "\n";
     }
-    return text.empty() || write_out(text);
+    return text.empty() || write_stdout(text);
 }
 
 /// Whose words a page rests on, in sentences: those of members in the same situation as one.
-std::vector<std::string> sources(const Context& context, const EventReader& reader,
-                                 const std::map<std::string, MemberPast>& past) {
+std::vector<std::string> describe_sources(const Context& context, const EventReader& reader,
+                                          const std::map<std::string, MemberHistory>& histories) {
     std::map<std::string, std::string> names;
     for (const MemberView& member : reader.view().members) {
-        if (!reader.wants(member.name)) continue;
-        const auto found = past.find(member.name);
-        const bool log = found != past.end() && !found->second.events.empty();
-        std::string how = log ? "answered; the log on this machine was read, too"
-                              : "answered, with what happened since the last start";
+        if (!reader.is_selected(member.name)) continue;
+        const auto match = histories.find(member.name);
+        const bool has_log = match != histories.end() && !match->second.events.empty();
+        std::string source = has_log ? "answered; the log on this machine was read, too"
+                                     : "answered, with what happened since the last start";
         if (!member.status) {
-            how = "no answer (" + member.failure + "); " +
-                  (log ? "the log on this machine was read"
-                       : "only the others speak of it. The same command on its machine shows more");
-            note(context, "warning: " + member.name + ": " + how);
+            source = "no answer (" + member.failure + "); " +
+                     (has_log ? "the log on this machine was read"
+                              : "only the others speak of it. The same command on its machine shows more");
+            print_note(context, "warning: " + member.name + ": " + source);
         }
-        names[how] += (names[how].empty() ? "" : ", ") + member.name;
+        names[source] += (names[source].empty() ? "" : ", ") + member.name;
     }
     std::vector<std::string> sentences;
-    for (const auto& [how, list] : names) sentences.push_back(list + ": " + how + ".");
-    for (const auto& [name, of] : past) {
-        if (!reader.wants(name)) continue;
-        if (reader.view().find(name) == nullptr && !of.events.empty())
+    for (const auto& [source, list] : names) sentences.push_back(list + ": " + source + ".");
+    for (const auto& [name, history] : histories) {
+        if (!reader.is_selected(name)) continue;
+        if (reader.view().find(name) == nullptr && !history.events.empty())
             sentences.push_back(name + ": no longer a member; the log on this machine was read.");
-        if (!of.messages.empty())
+        if (!history.messages.empty())
             sentences.push_back("A check failed in " + name +
                                 ". What the others sent to it until then is in the picture: zoom in there.");
-        if (of.boxes_unread > 0)
+        if (history.unreadable_black_boxes > 0)
             sentences.push_back("A black box of " + name + " is of another version, which can read it.");
     }
     return sentences;
 }
 
 /// The last so many.
-void keep_last(std::vector<EventEntry>& events, uint64_t count) {
+void keep_last_events(std::vector<EventEntry>& events, uint64_t count) {
     if (events.size() <= count) return;
     std::vector<int64_t> times;
     for (const EventEntry& event : events) times.push_back(event.time_ms);
@@ -173,105 +173,108 @@ void keep_last(std::vector<EventEntry>& events, uint64_t count) {
 }
 
 /// Only an older picture gives way: the name may have been a slip.
-Result<void> check_free(const std::string& path) {
-    constexpr std::string_view kPage = "<!doctype html>";
-    std::error_code fault;
-    if (path == "-" || !std::filesystem::is_regular_file(path, fault)) return {};
-    std::string begins(kPage.size(), '\0');
-    std::ifstream(path, std::ios::binary).read(begins.data(), static_cast<std::streamsize>(kPage.size()));
-    if (begins == kPage || std::filesystem::file_size(path, fault) == 0) return {};
+Result<void> check_page_replaceable(const std::string& path) {
+    constexpr std::string_view kHtmlPrefix = "<!doctype html>";
+    std::error_code ec;
+    if (path == "-" || !std::filesystem::is_regular_file(path, ec)) return {};
+    std::string prefix(kHtmlPrefix.size(), '\0');
+    std::ifstream(path, std::ios::binary)
+        .read(prefix.data(), static_cast<std::streamsize>(kHtmlPrefix.size()));
+    if (prefix == kHtmlPrefix || std::filesystem::file_size(path, ec) == 0) return {};
     return error(Errc::conflict, path + " exists already, and isn't such a page",
                  "raftctl events --html FILE with another name");
 }
 
-Exit draw(const Context& context, const EventsOptions& options, const LocatedCluster& found) {
-    if (auto free = check_free(options.html); !free) return fail(context, free.error());
-    EventReader reader(found, options);
+ExitCode write_events_page(const Context& context, const EventsOptions& options,
+                           const LocatedCluster& cluster) {
+    if (auto checked = check_page_replaceable(options.html); !checked) return fail(context, checked.error());
+    EventReader reader(cluster, options);
     auto read = reader.read();
     if (auto names = reader.check_names(); !names) return fail(context, names.error());
-    const std::vector<EventEntry> told = read ? std::move(*read) : std::vector<EventEntry>();
-    const std::map<std::string, MemberPast> past = pasts_of(found, told);
+    const std::vector<EventEntry> reported = read ? std::move(*read) : std::vector<EventEntry>();
+    const std::map<std::string, MemberHistory> histories = read_member_histories(cluster, reported);
     std::vector<EventEntry> events;
     std::vector<ReceivedMessage> messages;
-    for (const auto& [name, its] : past) {
-        if (!reader.wants(name)) continue;
-        events.insert(events.end(), its.events.begin(), its.events.end());
-        messages.insert(messages.end(), its.messages.begin(), its.messages.end());
+    for (const auto& [name, history] : histories) {
+        if (!reader.is_selected(name)) continue;
+        events.insert(events.end(), history.events.begin(), history.events.end());
+        messages.insert(messages.end(), history.messages.begin(), history.messages.end());
     }
     if (!read && events.empty()) return fail(context, read.error());
-    events.insert(events.end(), told.begin(), told.end());
-    keep_last(events, options.lines == kLinesNotGiven ? kEventsDrawn : options.lines);
+    events.insert(events.end(), reported.begin(), reported.end());
+    keep_last_events(events, options.lines == kEventCountUnset ? kDefaultHtmlEvents : options.lines);
     const int64_t now_ms = client::make_asio_runner({})->clock().wall_ms();
-    Incident incident = incident_of(reader.view(), std::move(events), std::move(messages), now_ms);
-    std::vector<std::string> notes = sources(context, reader, past);
+    Incident incident = build_incident(reader.view(), std::move(events), std::move(messages), now_ms);
+    std::vector<std::string> notes = describe_sources(context, reader, histories);
     notes.emplace_back(
         "Times are UTC, by each member's clock. Where one was behind, what it did stands after its cause.");
-    notes.insert(notes.end(), incident.clocks.begin(), incident.clocks.end());
-    const std::string page = page_of(
+    notes.insert(notes.end(), incident.clock_notes.begin(), incident.clock_notes.end());
+    const std::string page = render_timeline_page(
         incident.timeline,
-        {.title = closing_sentence(reader.view()), .command = "raftctl events --html FILE", .notes = notes});
+        {.title = format_summary(reader.view()), .command = "raftctl events --html FILE", .notes = notes});
     if (options.html == "-") {
-        write_out(page);
-        return finish_output(context, Exit::done);
+        write_stdout(page);
+        return finish_output(context, ExitCode::success);
     }
     if (auto written = replace_file(options.html, page); !written) return fail(context, written.error());
-    note(context, options.html + ": " + counted(incident.timeline.moments.size(), "event") +
-                      ", to be opened in a browser");
-    return Exit::done;
+    print_note(context, options.html + ": " + format_count(incident.timeline.events.size(), "event") +
+                            ", to be opened in a browser");
+    return ExitCode::success;
 }
 
-Exit events(const Context& context, const EventsOptions& options) {
+ExitCode run_events(const Context& context, const EventsOptions& options) {
     if (!options.html.empty() && context.output != Output::text)
         return fail(context, error(Errc::bad_input, "a page is no JSON", "raftctl events --html FILE"));
     if (context.output == Output::json && options.follow)
         return fail(context, error(Errc::bad_input, "--follow never ends, but -o json is one document",
                                    "raftctl events -f -o jsonl"));
-    auto found = find_cluster(context);
-    if (!found) return fail(context, found.error());
-    if (!options.html.empty()) return draw(context, options, *found);
-    EventReader reader(*found, options);
-    auto first = reader.read();
+    auto cluster = find_cluster(context);
+    if (!cluster) return fail(context, cluster.error());
+    if (!options.html.empty()) return write_events_page(context, options, *cluster);
+    EventReader reader(*cluster, options);
+    auto initial = reader.read();
     if (auto names = reader.check_names(); !names) return fail(context, names.error());
-    if (!first) return fail(context, first.error());
+    if (!initial) return fail(context, initial.error());
     for (const MemberView& member : reader.view().members)
-        if (!member.status && reader.wants(member.name))
-            note(context, "warning: " + member.name +
-                              " doesn't answer, so its own events are missing; raftctl logs " + member.name +
-                              " has them on its machine");
-    sort_by_time(*first);
-    const uint64_t lines = options.lines == kLinesNotGiven ? kLinesShown : options.lines;
-    size_t skip = first->size() - std::min<size_t>(first->size(), lines);
+        if (!member.status && reader.is_selected(member.name))
+            print_note(context, "warning: " + member.name +
+                                    " doesn't answer, so its own events are missing; raftctl logs " +
+                                    member.name + " has them on its machine");
+    sort_by_time(*initial);
+    const uint64_t lines = options.lines == kEventCountUnset ? kDefaultTextEvents : options.lines;
+    size_t skip = initial->size() - std::min<size_t>(initial->size(), lines);
     if (context.output == Output::json) {
         std::string list;
-        for (size_t i = skip; i < first->size(); ++i)
-            list += (list.empty() ? "" : ",") + json_of((*first)[i]).text();
-        write_out("{\"schema\":1,\"events\":[" + list + "]}\n");
-        return finish_output(context, Exit::done);
+        for (size_t i = skip; i < initial->size(); ++i)
+            list += (list.empty() ? "" : ",") + to_json((*initial)[i]).text();
+        write_stdout("{\"schema\":1,\"events\":[" + list + "]}\n");
+        return finish_output(context, ExitCode::success);
     }
-    bool wanted = show(context, *first, skip);
-    while (options.follow && wanted) {
-        if (!follow_for(kEventsInterval)) break;
-        if (auto more = reader.read()) sort_by_time(*more), wanted = show(context, *more, 0);
+    bool has_reader = print_events(context, *initial, skip);
+    while (options.follow && has_reader) {
+        if (!sleep_while_following(kEventsPollInterval)) break;
+        if (auto more = reader.read()) sort_by_time(*more), has_reader = print_events(context, *more, 0);
     }
-    return finish_output(context, interrupted() ? Exit::interrupted : Exit::done);
+    return finish_output(context, is_interrupted() ? ExitCode::interrupted : ExitCode::success);
 }
 
 }  // namespace
 
 void add_events(Command& raftctl) {
-    Command& command =
-        raftctl.add({.name = "events",
-                     .arguments = "[NODE...]",
-                     .group = "diagnostics",
-                     .summary = "show what happened: leadership, members, links, alarms",
-                     .examples = "raftctl events -f -o jsonl\nraftctl events --html incident.html"});
-    EventsOptions& options = command.runs(events);
-    command.text("NODE", options.nodes, "members; default: all");
-    const Flag follow = command.flag("-f,--follow", options.follow, "keep showing events as they arrive");
-    command.number("-n,--lines N", options.lines,
-                   "how many of the last events; default 20, with --html 20000");
+    Command& command = raftctl.add_subcommand(
+        {.name = "events",
+         .arguments = "[NODE...]",
+         .group = "diagnostics",
+         .summary = "show what happened: leadership, members, links, alarms",
+         .examples = "raftctl events -f -o jsonl\nraftctl events --html incident.html"});
+    EventsOptions& options = command.set_handler(run_events);
+    command.add_string("NODE", options.nodes, "members; default: all");
+    const Flag follow = command.add_flag("-f,--follow", options.follow, "keep showing events as they arrive");
+    command.add_number("-n,--lines N", options.lines,
+                       "how many of the last events; default 20, with --html 20000");
     command
-        .text("--html FILE", options.html, "draw them instead, as a page for a browser; `-`: standard output")
+        .add_string("--html FILE", options.html,
+                    "draw them instead, as a page for a browser; `-`: standard output")
         .excludes(follow);
 }
 

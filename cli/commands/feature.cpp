@@ -1,8 +1,8 @@
 // `raftctl feature`: what the programs of all members support, and switching it on.
-#include "cli/cluster/consent.h"
-#include "cli/cluster/discover.h"
-#include "cli/cluster/membership.h"
-#include "cli/text/flags.h"
+#include "cli/cluster/confirm.h"
+#include "cli/framework/flags.h"
+#include "cli/local/discover.h"
+#include "cli/membership/membership.h"
 #include "proto/errors.h"
 
 namespace raftd::cli {
@@ -13,93 +13,96 @@ struct FeatureOptions {
 };
 
 /// The features as the leader has them.
-Result<pb::Features> ask(const Context& context, const LocatedCluster& found, const pb::Request& request) {
-    TRY(answer, ask_leader(context, found, request));
-    if (answer.has_features()) return answer.features();
-    return error_of(answer.error());
+Result<pb::Features> query_features(const Context& context, const LocatedCluster& cluster,
+                                    const pb::Request& request) {
+    TRY(response, query_leader(context, cluster, request));
+    if (response.has_features()) return response.features();
+    return decode_error(response.error());
 }
 
-std::string sentence_of(const pb::Features& features) {
+std::string format_feature_level(const pb::Features& features) {
     return "feature level " + std::to_string(features.level());
 }
 
 /// The highest level that all members support: a raise goes up to it.
-uint32_t highest_of_all(const pb::Features& features) {
+uint32_t highest_common_level(const pb::Features& features) {
     uint32_t highest = features.level_max();
     for (const pb::MemberFeatures& member : features.members())
         highest = std::min(highest, member.level_max());
     return std::max(highest, features.level());
 }
 
-Json json_of(const pb::Features& features) {
+Json features_to_json(const pb::Features& features) {
     Json members = Json::array();
     for (const pb::MemberFeatures& member : features.members())
         members.add(Json::object()
                         .add("id", member.id())
                         .add("name", member.name())
-                        .add("level_max", if_any(member.level_max())));
+                        .add("level_max", null_if_empty(member.level_max())));
     return Json::object()
         .add("level", features.level())
-        .add("raisable_to", highest_of_all(features))
+        .add("raisable_to", highest_common_level(features))
         .add("raised", features.raised())
         .add("members", members);
 }
 
-Exit feature_show(const Context& context) {
-    auto found = find_cluster(context);
-    if (!found) return fail(context, found.error());
+ExitCode feature_show(const Context& context) {
+    auto cluster = find_cluster(context);
+    if (!cluster) return fail(context, cluster.error());
     pb::Request request;
     request.mutable_features();
-    auto features = ask(context, *found, request);
+    auto features = query_features(context, *cluster, request);
     if (!features) return fail(context, features.error());
     if (context.output != Output::text) {
-        print_json(json_of(*features));
-        return finish_output(context, Exit::done);
+        print_json(features_to_json(*features));
+        return finish_output(context, ExitCode::success);
     }
-    std::string text = sentence_of(*features) + "\n";
+    std::string text = format_feature_level(*features) + "\n";
     for (const pb::MemberFeatures& member : features->members())
         text += member.name() + "  " +
                 (member.level_max() == 0 ? "not connected" : "up to " + std::to_string(member.level_max())) +
                 "\n";
-    write_out(text);
-    if (highest_of_all(*features) > features->level()) note_hint(context, "raftctl feature raise");
-    return finish_output(context, Exit::done);
+    write_stdout(text);
+    if (highest_common_level(*features) > features->level()) print_hint(context, "raftctl feature raise");
+    return finish_output(context, ExitCode::success);
 }
 
-Exit feature_raise(const Context& context, const FeatureOptions& options) {
-    auto found = find_cluster(context);
-    if (!found) return fail(context, found.error());
-    if (auto meant = check_meant(context, *found); !meant) return fail(context, meant.error());
+ExitCode feature_raise(const Context& context, const FeatureOptions& options) {
+    auto cluster = find_cluster(context);
+    if (!cluster) return fail(context, cluster.error());
+    if (auto checked = check_unambiguous_target(context, *cluster); !checked)
+        return fail(context, checked.error());
     pb::Request request;
     request.mutable_raise_feature()->set_to(options.to);
-    auto features = ask(context, *found, request);
+    auto features = query_features(context, *cluster, request);
     if (!features) return fail(context, features.error());
     if (context.output != Output::text)
-        print_json(json_of(*features));
+        print_json(features_to_json(*features));
     else
-        write_summary(context, sentence_of(*features) + "\n");
-    if (!features->raised() && context.output == Output::text) note(context, "nothing to raise");
-    return finish_output(context, Exit::done);
+        write_summary(context, format_feature_level(*features) + "\n");
+    if (!features->raised() && context.output == Output::text) print_note(context, "nothing to raise");
+    return finish_output(context, ExitCode::success);
 }
 
 }  // namespace
 
 void add_feature(Command& raftctl) {
-    Command& command = raftctl.add({.name = "feature",
-                                    .arguments = "show|raise",
-                                    .group = "running",
-                                    .summary = "show and raise the cluster's feature level",
-                                    .examples = "raftctl feature show\nraftctl feature raise"});
+    Command& command = raftctl.add_subcommand({.name = "feature",
+                                               .arguments = "show|raise",
+                                               .group = "running",
+                                               .summary = "show and raise the cluster's feature level",
+                                               .examples = "raftctl feature show\nraftctl feature raise"});
     command
-        .add({.name = "show",
-              .summary = "show the cluster's feature level, and each member's",
-              .examples = "raftctl feature show\nraftctl feature show -o json"})
-        .runs(feature_show);
-    Command& raise = command.add({.name = "raise",
-                                  .summary = "enable what a new version brings, once all members run it",
-                                  .examples = "raftctl feature raise\nraftctl feature raise --to 2"});
-    raise.number("--to N", raise.runs(feature_raise).to,
-                 "default: the highest level that all members support", {1, 1000});
+        .add_subcommand({.name = "show",
+                         .summary = "show the cluster's feature level, and each member's",
+                         .examples = "raftctl feature show\nraftctl feature show -o json"})
+        .set_handler(feature_show);
+    Command& raise =
+        command.add_subcommand({.name = "raise",
+                                .summary = "enable what a new version brings, once all members run it",
+                                .examples = "raftctl feature raise\nraftctl feature raise --to 2"});
+    raise.add_number("--to N", raise.set_handler(feature_raise).to,
+                     "default: the highest level that all members support", {1, 1000});
 }
 
 }  // namespace raftd::cli

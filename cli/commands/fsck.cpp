@@ -1,12 +1,12 @@
 // `raftctl fsck`: the files of stopped members, checked and repaired without the others' help.
 #include <filesystem>
 
-#include "cli/cluster/discover.h"
-#include "cli/cluster/local.h"
 #include "cli/files/files.h"
 #include "cli/files/fsck_check.h"
-#include "cli/text/flags.h"
-#include "snapshot/leveldb_store.h"
+#include "cli/framework/flags.h"
+#include "cli/local/discover.h"
+#include "cli/local/local_member.h"
+#include "snapshot/state/leveldb_store.h"
 #include "view/alarms.h"
 
 namespace raftd::cli {
@@ -18,68 +18,71 @@ struct FsckOptions {
     bool repair = false;
 };
 
-Result<std::vector<std::string>> chosen(const Context& context, const FsckOptions& options) {
+Result<std::vector<std::string>> select_data_dirs(const Context& context, const FsckOptions& options) {
     std::vector<std::string> dirs;
-    for (const std::string& given : options.dirs) {
-        TRY(path, resolve_data_path(context, given));
-        dirs.push_back(data_dir_of(path));
+    for (const std::string& argument : options.dirs) {
+        TRY(path, resolve_data_path(context, argument));
+        dirs.push_back(resolve_data_dir(path));
     }
     if (!options.dirs.empty()) return dirs;
-    TRY(found, find_local_cluster(context));
-    TRY(members, local_members(found, {}));
+    TRY(cluster, find_local_cluster(context));
+    TRY(members, local_members(cluster, {}));
     for (const LocalMember& member : members) dirs.push_back(member.data_dir);
     return dirs;
 }
 
 /// Locks all of them before it reads any: a running member's files would change under the reader.
-Result<std::vector<io::asio::DirectoryLock>> lock_all(const std::vector<std::string>& dirs) {
+Result<std::vector<io::asio::DirectoryLock>> lock_data_dirs(const std::vector<std::string>& dirs) {
     std::vector<io::asio::DirectoryLock> locks;
     for (const std::string& dir : dirs) {
-        auto lock = lock_data(dir);
+        auto lock = lock_data_dir(dir);
         if (lock) {
             locks.push_back(std::move(*lock));
             continue;
         }
-        Error why = lock.error();
-        if (why.code == Errc::conflict)
-            why.hint = "raftctl stop that member; raftctl verify --deep reads back a running one";
-        return why;
+        Error failure = lock.error();
+        if (failure.code == Errc::conflict)
+            failure.hint = "raftctl stop that member; raftctl verify --deep reads back a running one";
+        return failure;
     }
     return locks;
 }
 
-std::string place_of(const Find& find) {
-    std::string place = find.file.empty() ? find.part : find.file;
-    if (find.offset) place += " at byte " + std::to_string(*find.offset);
-    return place;
+std::string finding_location(const FsckFinding& finding) {
+    std::string location = finding.file.empty() ? finding.part : finding.file;
+    if (finding.offset) location += " at byte " + std::to_string(*finding.offset);
+    return location;
 }
 
-std::string text_of(const FsckReport& report) {
+std::string format_fsck_report(const FsckReport& report) {
     std::string text = report.dir + "\n";
-    auto line = [&text](std::string head, const std::string& rest) {
-        head.resize(std::max<size_t>(head.size() + 1, 10), ' ');
-        text += "  " + head + rest + "\n";
+    auto add_line = [&text](std::string label, const std::string& rest) {
+        label.resize(std::max<size_t>(label.size() + 1, 10), ' ');
+        text += "  " + label + rest + "\n";
     };
-    for (const auto& [part, what] : report.facts) line(part, what);
-    for (const Find& find : report.finds)
-        line(text_of(find.weight),
-             place_of(find) + ": " + find.what + (find.done.empty() ? "" : " [" + find.done + "]"));
-    const uint64_t left = report.damages(), repaired = report.repaired();
-    line("result", (left == 0 ? std::string("good") : counted(left, "damage")) +
-                       (repaired == 0 ? "" : ", " + std::to_string(repaired) + " repaired"));
+    for (const auto& [part, summary] : report.facts) add_line(part, summary);
+    for (const FsckFinding& finding : report.finds)
+        add_line(severity_name(finding.weight),
+                 finding_location(finding) + ": " + finding.what +
+                     (finding.repair_action.empty() ? "" : " [" + finding.repair_action + "]"));
+    const uint64_t unrepaired = report.damages(), repaired = report.repaired();
+    add_line("result", (unrepaired == 0 ? std::string("good") : format_count(unrepaired, "damage")) +
+                           (repaired == 0 ? "" : ", " + std::to_string(repaired) + " repaired"));
     return text;
 }
 
-Json json_of(const Find& find) {
+Json fsck_to_json(const FsckFinding& finding) {
     Json json = Json::object();
-    json.add("weight", text_of(find.weight)).add("part", find.part).add("file", find.file);
-    return json.add("offset", find.offset).add("what", find.what).add("repaired", if_any(find.done));
+    json.add("weight", severity_name(finding.weight)).add("part", finding.part).add("file", finding.file);
+    return json.add("offset", finding.offset)
+        .add("what", finding.what)
+        .add("repaired", null_if_empty(finding.repair_action));
 }
 
-Json json_of(const FsckReport& report, bool with_finds) {
-    Json facts = Json::object(), finds = Json::array();
-    for (const auto& [part, what] : report.facts) facts.add(part, what);
-    for (const Find& find : report.finds) finds.add(json_of(find));
+Json fsck_to_json(const FsckReport& report, bool with_findings) {
+    Json facts = Json::object(), findings = Json::array();
+    for (const auto& [part, summary] : report.facts) facts.add(part, summary);
+    for (const FsckFinding& finding : report.finds) findings.add(fsck_to_json(finding));
     Json json = Json::object();
     json.add("dir", report.dir)
         .add("name", report.name)
@@ -88,94 +91,96 @@ Json json_of(const FsckReport& report, bool with_finds) {
         .add("damages", report.damages())
         .add("repaired", report.repaired())
         .add("facts", facts);
-    if (with_finds) json.add("finds", finds);
+    if (with_findings) json.add("finds", findings);
     return json;
 }
 
-void print(const Context& context, const std::vector<FsckReport>& reports) {
+void print_fsck_reports(const Context& context, const std::vector<FsckReport>& reports) {
     if (context.output == Output::text) {
-        for (const FsckReport& report : reports) write_text(text_of(report));
+        for (const FsckReport& report : reports) write_text(format_fsck_report(report));
         return;
     }
     Json dirs = Json::array();
     for (const FsckReport& report : reports) {
         if (context.output == Output::json) {
-            dirs.add(json_of(report, true));
+            dirs.add(fsck_to_json(report, true));
             continue;
         }
-        for (const Find& find : report.finds)
-            print_json(Json::object().add("kind", "find").add("dir", report.dir).add("find", json_of(find)));
-        print_json(Json::object().add("kind", "directory").add("directory", json_of(report, false)));
+        for (const FsckFinding& finding : report.finds)
+            print_json(
+                Json::object().add("kind", "find").add("dir", report.dir).add("find", fsck_to_json(finding)));
+        print_json(Json::object().add("kind", "directory").add("directory", fsck_to_json(report, false)));
     }
     if (context.output == Output::json) print_json(Json::object().add("directories", dirs));
 }
 
 /// What to do next, for people.
-void advise(const Context& context, const std::vector<FsckReport>& reports, bool repair) {
-    bool repairable = false, damaged = false, alone = false;
+void print_fsck_hints(const Context& context, const std::vector<FsckReport>& reports, bool repair) {
+    bool is_repairable = false, is_corrupt = false, is_only_member = false;
     std::string name = "NODE";
     for (const FsckReport& report : reports)
-        for (const Find& find : report.finds) {
-            if (!find.done.empty()) continue;
-            repairable |= find.weight == Weight::repairable;
-            damaged |= find.weight == Weight::damaged;
-            if (find.weight == Weight::damaged && !report.name.empty()) name = report.name;
-            alone |= find.weight == Weight::damaged && report.alone;
+        for (const FsckFinding& finding : report.finds) {
+            if (!finding.repair_action.empty()) continue;
+            is_repairable |= finding.weight == Severity::repairable;
+            is_corrupt |= finding.weight == Severity::damaged;
+            if (finding.weight == Severity::damaged && !report.name.empty()) name = report.name;
+            is_only_member |= finding.weight == Severity::damaged && report.is_only_member;
         }
-    if (damaged && alone)
-        note_hint(context, view::hint_of(view::describe_alarm(AlarmKind::damaged), name, true) +
-                               "; if only the end of the log is lost, raftctl recover --force-new-cluster " +
-                               name + " keeps the rest");
-    else if (damaged)
-        note_hint(context, "only the other members have intact copies: raftctl start " + name +
-                               " fetches them where it can; if it exits with 21, raftctl member replace " +
-                               name);
-    if (repairable && !repair)
-        note_hint(context, "raftctl fsck --repair rebuilds what this directory has the data for");
+    if (is_corrupt && is_only_member)
+        print_hint(context, view::format_alarm_hint(view::describe_alarm(AlarmKind::damaged), name, true) +
+                                "; if only the end of the log is lost, raftctl recover --force-new-cluster " +
+                                name + " keeps the rest");
+    else if (is_corrupt)
+        print_hint(context, "only the other members have intact copies: raftctl start " + name +
+                                " fetches them where it can; if it exits with 21, raftctl member replace " +
+                                name);
+    if (is_repairable && !repair)
+        print_hint(context, "raftctl fsck --repair rebuilds what this directory has the data for");
 }
 
-Exit fsck(const Context& context, const FsckOptions& options) {
-    auto dirs = chosen(context, options);
+ExitCode run_fsck(const Context& context, const FsckOptions& options) {
+    auto dirs = select_data_dirs(context, options);
     if (!dirs) return fail(context, dirs.error());
-    auto locks = lock_all(*dirs);
+    auto locks = lock_data_dirs(*dirs);
     if (!locks) return fail(context, locks.error());
     io::asio::FileTable table;
-    OwnersFiles files(table);
+    OwnerFiles files(table);
     std::vector<FsckReport> reports;
-    uint64_t damages = 0;
+    uint64_t corruptions = 0;
     for (const std::string& dir : *dirs) {
-        const OwnersRights rights{fs::path(dir)};  // also for the state's store, which has files of its own
-        std::error_code fault;
-        snapshot::LevelDbMaker store(dir + "/state");
-        FsckTools tools{files, fs::is_directory(dir + "/state", fault) ? &store : nullptr, options.repair,
-                        [&](const std::string& path) {
-                            if (shows_progress(context)) note(context, "reading " + path);
-                            return !interrupted();
-                        }};
-        reports.push_back(fsck_directory(tools, dir));
-        damages += reports.back().damages();
-        if (interrupted()) return Exit::interrupted;
+        const ScopedImpersonation as_owner{
+            fs::path(dir)};  // also for the state's store, which has files of its own
+        std::error_code ec;
+        snapshot::LevelDbFactory store(dir + "/state");
+        FsckContext fsck_context{files, fs::is_directory(dir + "/state", ec) ? &store : nullptr,
+                                 options.repair, [&](const std::string& path) {
+                                     if (is_progress_enabled(context)) print_note(context, "reading " + path);
+                                     return !is_interrupted();
+                                 }};
+        reports.push_back(fsck_directory(fsck_context, dir));
+        corruptions += reports.back().damages();
+        if (is_interrupted()) return ExitCode::interrupted;
     }
-    print(context, reports);
-    advise(context, reports, options.repair);
-    return finish_output(context, damages == 0 ? Exit::done : Exit::damaged);
+    print_fsck_reports(context, reports);
+    print_fsck_hints(context, reports, options.repair);
+    return finish_output(context, corruptions == 0 ? ExitCode::success : ExitCode::damaged);
 }
 
 }  // namespace
 
 void add_fsck(Command& raftctl) {
-    Command& command = raftctl.add({.name = "fsck",
-                                    .arguments = "[DIR...] [--repair]",
-                                    .group = "diagnostics",
-                                    .summary = "check the files of stopped members",
-                                    .examples = "raftctl fsck\nraftctl fsck n1/data --repair"});
-    FsckOptions& options = command.runs(fsck);
-    command.text(
+    Command& command = raftctl.add_subcommand({.name = "fsck",
+                                               .arguments = "[DIR...] [--repair]",
+                                               .group = "diagnostics",
+                                               .summary = "check the files of stopped members",
+                                               .examples = "raftctl fsck\nraftctl fsck n1/data --repair"});
+    FsckOptions& options = command.set_handler(run_fsck);
+    command.add_string(
         "DIR", options.dirs,
         "member names or data directories, such as n1 or n1/data; default: all members on this machine");
-    command.flag("--repair", options.repair,
-                 "rebuild what this directory has the data for (footers, seals, the state's store), and "
-                 "remove what crashes left behind; the rest comes from the other members");
+    command.add_flag("--repair", options.repair,
+                     "rebuild what this directory has the data for (footers, seals, the state's store), and "
+                     "remove what crashes left behind; the rest comes from the other members");
 }
 
 }  // namespace raftd::cli

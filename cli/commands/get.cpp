@@ -2,99 +2,102 @@
 #include <unistd.h>
 
 #include "cli/cluster/connect.h"
-#include "cli/text/flags.h"
-#include "cli/text/format.h"
-#include "view/place.h"
+#include "cli/framework/flags.h"
+#include "cli/records/read_options.h"
+#include "view/position.h"
 
 namespace raftd::cli {
 namespace {
 
 struct GetOptions {
     std::string lsn;
-    DataAs data = DataAs::automatic;
+    DataEncoding data = DataEncoding::automatic;
     bool local = false;
     Duration max_lag{};
     std::string node;
 };
 
-Exit show(const Context& context, const GetOptions& options, const client::Record& record) {
+ExitCode print_record(const Context& context, const GetOptions& options, const client::Record& record) {
     std::string output;
     if (context.output == Output::text) {
-        bool terminal = ::isatty(STDOUT_FILENO) != 0;
-        write_record(output, terminal ? Framing::lines : Framing::raw, record.data, terminal);
+        bool is_terminal = ::isatty(STDOUT_FILENO) != 0;
+        write_record(output, is_terminal ? Framing::lines : Framing::raw, record.data, is_terminal);
     } else {
         output = "{\"schema\":1,\"lsn\":" + std::to_string(raw(record.lsn)) +
                  ",\"timestamp_ms\":" + std::to_string(record.timestamp_ms) + "," +
-                 data_member(record.data, options.data) + "}\n";
+                 format_data_field(record.data, options.data) + "}\n";
     }
-    write_out(output);
-    return finish_output(context, Exit::done);
+    write_stdout(output);
+    return finish_output(context, ExitCode::success);
 }
 
 /// The nearest record there is, at one end of the log or the other; after a trim there may be none at all.
-Error not_there(client::Client& client, const client::Tail& tail, bool local, Error why) {
-    const uint64_t nearest = raw(tail.nearest());
-    std::optional<client::RetentionFacts> log;
+Error record_not_found_error(client::Client& client, const client::Tail& tail, bool local, Error failure) {
+    const uint64_t nearest = raw(tail.nearest_lsn());
+    std::optional<client::RetentionInfo> log;
     if (!local)  // else nobody leads, perhaps
-        if (auto facts = client.retention()) log = *facts;
-    const bool empty = nearest == 0 || (log && log->last < log->first);
-    if (log && empty && nearest != 0)
-        why.what = "no record is left; the next one gets LSN " + std::to_string(raw(log->first));
-    why.hint = nearest == 0 ? "raftctl append hello"
-               : empty      ? "raftctl retention show"
-                            : "raftctl get " + std::to_string(nearest);
-    return why;
+        if (auto retention = client.retention()) log = *retention;
+    const bool is_empty = nearest == 0 || (log && log->last_lsn < log->first_lsn);
+    if (log && is_empty && nearest != 0)
+        failure.message = "no record is left; the next one gets LSN " + std::to_string(raw(log->first_lsn));
+    failure.hint = nearest == 0 ? "raftctl append hello"
+                   : is_empty   ? "raftctl retention show"
+                                : "raftctl get " + std::to_string(nearest);
+    return failure;
 }
 
-Exit get(const Context& context, const GetOptions& options) {
-    if (auto form = check_data_form(context, options.data, "raftctl get " + shell_word(options.lsn)); !form)
-        return fail(context, form.error());
-    auto place = parse_place(options.lsn, 0);
-    if (!place || place->kind != LogPosition::Kind::lsn)
+ExitCode run_get(const Context& context, const GetOptions& options) {
+    if (auto checked = check_data_flag(context, options.data, "raftctl get " + shell_quote(options.lsn));
+        !checked)
+        return fail(context, checked.error());
+    auto position = parse_position(options.lsn, 0);
+    if (!position || position->kind != LogPosition::Kind::lsn)
         return fail(context,
                     error(Errc::bad_input, "\"" + options.lsn + "\" is not an LSN: LSNs are numbers from 1",
                           "raftctl tail --with-lsn"));
-    auto max_lag = max_lag_ms(options.max_lag, options.local, false);
+    auto max_lag = parse_max_lag_ms(options.max_lag, options.local, false);
     if (!max_lag) return fail(context, max_lag.error());
-    auto connected = connect(context, {}, options.local ? Needs::member : Needs::leader);
-    if (!connected) return connected.error();
+    auto connection = connect(context, {}, options.local ? Requirement::member : Requirement::leader);
+    if (!connection) return connection.error();
     if (!options.node.empty())
-        if (auto there = check_runs(*connected, options.node); !there) return fail(context, there.error());
-    client::TailOptions wanted;
-    wanted.from = client::From::lsn;
-    wanted.value = place->value;
-    wanted.to = Lsn{place->value};
-    wanted.linearizable = !options.local;
-    wanted.max_lag_ms = *max_lag;
-    wanted.node = options.node;
-    client::Tail tail = connected->client.tail(wanted);
+        if (auto running = check_member_running(*connection, options.node); !running)
+            return fail(context, running.error());
+    client::TailOptions tail_options;
+    tail_options.from = client::StartPosition::lsn;
+    tail_options.value = position->value;
+    tail_options.to = Lsn{position->value};
+    tail_options.linearizable = !options.local;
+    tail_options.max_lag_ms = *max_lag;
+    tail_options.member = options.node;
+    client::Tail tail = connection->client.tail(tail_options);
     client::Record record;
     while (tail.next({&record, 1}, milliseconds(100)) == 0) {
-        if (interrupted()) return Exit::interrupted;
-        if (!tail.ended()) continue;
-        Error why = tail.failure().value_or(error(Errc::not_found, "there is no such record"));
-        if (why.code == Errc::not_found)
-            why = not_there(connected->client, tail, options.local, std::move(why));
-        return fail_with_cluster(context, *connected, why, "LSN " + options.lsn + ": ");
+        if (is_interrupted()) return ExitCode::interrupted;
+        if (!tail.has_ended()) continue;
+        Error failure = tail.failure().value_or(error(Errc::not_found, "there is no such record"));
+        if (failure.code == Errc::not_found)
+            failure = record_not_found_error(connection->client, tail, options.local, std::move(failure));
+        return fail_with_cluster(context, *connection, failure, "LSN " + options.lsn + ": ");
     }
-    return show(context, options, record);
+    return print_record(context, options, record);
 }
 
 }  // namespace
 
 void add_get(Command& raftctl) {
-    Command& command = raftctl.add({.name = "get",
-                                    .arguments = "LSN",
-                                    .group = "records",
-                                    .summary = "print one record, byte for byte",
-                                    .examples = "raftctl get 7\nraftctl get 7 -o json"});
-    GetOptions& options = command.runs(get);
-    command.text("LSN", options.lsn, "LSN of the record").required();
-    command.choice("--data", options.data, data_forms(), "how json shows the data: auto, text or base64");
-    command.flag("--local", options.local, "read what the member has, without asking the leader");
-    command.duration("--max-lag DUR", options.max_lag,
-                     "with --local: fail (exit 4) if the member may be further behind than this");
-    command.text("--node NAME", options.node, "read from this member");
+    Command& command = raftctl.add_subcommand({.name = "get",
+                                               .arguments = "LSN",
+                                               .group = "records",
+                                               .summary = "print one record, byte for byte",
+                                               .examples = "raftctl get 7\nraftctl get 7 -o json"});
+    GetOptions& options = command.set_handler(run_get);
+    command.add_string("LSN", options.lsn, "LSN of the record").required();
+    command.add_choice("--data", options.data, encoding_names(),
+                       "how json shows the data: auto, text or base64");
+    command.add_flag("--local", options.local, "read what the member has, without asking the leader");
+    command.add_duration("--max-lag DUR", options.max_lag,
+                         "with --local: fail (exit 4) if the member may be further behind than this");
+    command.add_string("--node NAME", options.node, "read from this member");
 }
 
 }  // namespace raftd::cli

@@ -1,21 +1,21 @@
 // `raftctl help`, which is also what `raftctl` alone says: the commands by their groups, and the exit codes.
 #include <algorithm>
 
-#include "cli/text/flags.h"
+#include "cli/framework/flags.h"
 
 namespace raftd::cli {
 namespace {
 
-constexpr size_t kSummaryAt = 32;
+constexpr size_t kSummaryColumn = 32;
 
-std::string padded(std::string text, size_t width) {
+std::string pad_right(std::string text, size_t width) {
     text.resize(std::max(text.size(), width), ' ');
     return text;
 }
 
-using Commands = std::vector<std::unique_ptr<Command>>;
+using CommandList = std::vector<std::unique_ptr<Command>>;
 
-std::vector<std::string> groups_of(const Commands& commands) {
+std::vector<std::string> command_groups(const CommandList& commands) {
     std::vector<std::string> groups;
     for (const auto& command : commands)
         if (std::find(groups.begin(), groups.end(), command->help().group) == groups.end())
@@ -23,28 +23,31 @@ std::vector<std::string> groups_of(const Commands& commands) {
     return groups;
 }
 
-std::string group_in_full(const Commands& commands, const std::string& group, bool with_parts) {
+std::string format_command_group(const CommandList& commands, const std::string& group,
+                                 bool with_subcommands) {
     std::string text = group + "\n";
     for (const auto& command : commands) {
         const CommandHelp& help = command->help();
         if (help.group != group) continue;
-        const std::string head = "  " + help.name + (help.arguments.empty() ? "" : " " + help.arguments);
-        text += padded(head, kSummaryAt) +
-                (head.size() >= kSummaryAt ? "\n" + std::string(kSummaryAt, ' ') : "") + help.summary + "\n";
-        for (const auto& part : command->parts())
-            if (with_parts)
-                text += padded("    " + part->help().name, kSummaryAt) + part->help().summary + "\n";
+        const std::string usage = "  " + help.name + (help.arguments.empty() ? "" : " " + help.arguments);
+        text += pad_right(usage, kSummaryColumn) +
+                (usage.size() >= kSummaryColumn ? "\n" + std::string(kSummaryColumn, ' ') : "") +
+                help.summary + "\n";
+        for (const auto& subcommand : command->subcommands())
+            if (with_subcommands)
+                text += pad_right("    " + subcommand->help().name, kSummaryColumn) +
+                        subcommand->help().summary + "\n";
     }
-    return wrapped(text, kSummaryAt);
+    return wrap_help_text(text, kSummaryColumn);
 }
 
 /// Everyday verbs with their summaries, then the other groups by name only.
-std::string overview(const Commands& commands) {
+std::string help_overview(const CommandList& commands) {
     std::string text = "raftctl creates, runs and uses a raftd cluster: a replicated, durable log.\n\n";
-    const std::vector<std::string> groups = groups_of(commands);
-    text += group_in_full(commands, groups.front(), false) + "\n";
+    const std::vector<std::string> groups = command_groups(commands);
+    text += format_command_group(commands, groups.front(), false) + "\n";
     for (size_t i = 1; i < groups.size(); ++i) {
-        text += padded(groups[i], 14);
+        text += pad_right(groups[i], 14);
         for (const auto& command : commands)
             if (command->help().group == groups[i]) text += " " + command->help().name;
         text += "\n";
@@ -52,9 +55,10 @@ std::string overview(const Commands& commands) {
     return text + "\nraftctl COMMAND --help, raftctl help all, raftctl help exit-codes\n";
 }
 
-std::string help_all(const Commands& commands) {
+std::string help_all(const CommandList& commands) {
     std::string text;
-    for (const std::string& group : groups_of(commands)) text += group_in_full(commands, group, true) + "\n";
+    for (const std::string& group : command_groups(commands))
+        text += format_command_group(commands, group, true) + "\n";
     return text +
            "flags that work with every command, anywhere on the line\n"
            "  --endpoint HOST:PORT[,...]    members to ask (else --cluster,\n"
@@ -93,43 +97,44 @@ struct HelpOptions {
     std::vector<std::string> topics;
 };
 
-Exit help(const Context& context, const HelpOptions& options) {
+ExitCode run_help(const Context& context, const HelpOptions& options) {
     const Command* command = context.raftctl;
     if (options.topics.empty()) {
-        write_out(overview(command->parts()));
+        write_stdout(help_overview(command->subcommands()));
     } else if (options.topics.front() == "all") {
-        write_out(help_all(command->parts()));
+        write_stdout(help_all(command->subcommands()));
     } else if (options.topics.front() == "exit-codes") {
-        write_out(help_exit_codes());
+        write_stdout(help_exit_codes());
     } else {
-        std::string above = "raftctl help ";
+        std::string prefix = "raftctl help ";
         for (const std::string& topic : options.topics) {
-            const Command* part = command->find(topic);
-            if (part == nullptr) {
-                const std::string meant = command->meant_by(topic, *context.raftctl);
-                const std::string what = "there is no help on `" + topic + "`";
-                if (meant.empty()) return fail(context, error(Errc::bad_input, what, "raftctl help all"));
-                return fail(context, error(Errc::bad_input, what + ": did you mean " + meant + "?",
-                                           above + meant.substr(0, meant.find(" -"))));
+            const Command* subcommand = command->find_subcommand(topic);
+            if (subcommand == nullptr) {
+                const std::string suggestion = command->suggest(topic, *context.raftctl);
+                const std::string message = "there is no help on `" + topic + "`";
+                if (suggestion.empty())
+                    return fail(context, error(Errc::bad_input, message, "raftctl help all"));
+                return fail(context, error(Errc::bad_input, message + ": did you mean " + suggestion + "?",
+                                           prefix + suggestion.substr(0, suggestion.find(" -"))));
             }
-            command = part;
-            above += topic + " ";
+            command = subcommand;
+            prefix += topic + " ";
         }
-        write_out(command->help_text());
+        write_stdout(command->help_text());
     }
-    return finish_output(context, Exit::done);
+    return finish_output(context, ExitCode::success);
 }
 
 }  // namespace
 
 void add_help(Command& raftctl) {
-    raftctl.runs(help);
-    Command& command = raftctl.add({.name = "help",
-                                    .arguments = "[COMMAND|all|exit-codes]",
-                                    .group = "about",
-                                    .summary = "show help",
-                                    .examples = "raftctl help all\nraftctl help exit-codes"});
-    command.text("TOPIC", command.runs(help).topics, "a command, all, exit-codes");
+    raftctl.set_handler(run_help);
+    Command& command = raftctl.add_subcommand({.name = "help",
+                                               .arguments = "[COMMAND|all|exit-codes]",
+                                               .group = "about",
+                                               .summary = "show help",
+                                               .examples = "raftctl help all\nraftctl help exit-codes"});
+    command.add_string("TOPIC", command.set_handler(run_help).topics, "a command, all, exit-codes");
 }
 
 }  // namespace raftd::cli

@@ -1,13 +1,13 @@
 // `raftctl restart`: stops and starts this machine's members.
 #include <optional>
 
-#include "cli/cluster/before_start.h"
-#include "cli/cluster/consent.h"
-#include "cli/cluster/gates.h"
-#include "cli/cluster/stop_members.h"
-#include "cli/cluster/view.h"
-#include "cli/text/deadline.h"
-#include "cli/text/flags.h"
+#include "cli/cluster/confirm.h"
+#include "cli/cluster/gateways.h"
+#include "cli/cluster/observe.h"
+#include "cli/framework/deadline.h"
+#include "cli/framework/flags.h"
+#include "cli/local/preflight.h"
+#include "cli/local/stop_members.h"
 #include "conf/http_address.h"
 
 namespace raftd::cli {
@@ -18,53 +18,53 @@ struct RestartOptions {
     bool rolling = false;  // one at a time; wait until the cluster is healthy before the next
 };
 
-constexpr Duration kRestartAskTimeout = milliseconds(500), kRestartInterval = milliseconds(20);
+constexpr Duration kRestartQueryTimeout = milliseconds(500), kRestartPollInterval = milliseconds(20);
 
 /// Of the members that were stopped, or of all that are named.
-Exit start_again(const Context& context, const std::vector<LocalMember>& members) {
-    std::vector<std::string> words{"start"};
-    for (const LocalMember& member : members) words.push_back(member.spec.name);
-    return context.raftctl->run(context, words);
+ExitCode invoke_start(const Context& context, const std::vector<LocalMember>& members) {
+    std::vector<std::string> args{"start"};
+    for (const LocalMember& member : members) args.push_back(member.spec.name);
+    return context.raftctl->run(context, args);
 }
 
-Exit stop_and_start(const Context& context, const std::vector<LocalMember>& members) {
+ExitCode stop_and_start(const Context& context, const std::vector<LocalMember>& members) {
     auto stopped = stop_members(context, members);
-    if (stopped) stopped = stop_gates(context, members);  // perhaps there is a newer program, too
+    if (stopped) stopped = stop_gateways(context, members);  // perhaps there is a newer program, too
     if (!stopped) {
-        Error why = stopped.error();
+        Error failure = stopped.error();
         std::string names;
         for (const LocalMember& member : members) names += (names.empty() ? "" : " ") + member.spec.name;
-        if (why.hint.empty()) why.hint = "raftctl start";
-        if (why.reason == Reason::stop_timeout)
-            why.hint = "raftctl stop --kill " + names + " && raftctl start " + names;
-        const Exit exit = fail(context, why);
-        return interrupted() ? Exit::interrupted : exit;
+        if (failure.hint.empty()) failure.hint = "raftctl start";
+        if (failure.reason == Reason::stop_timeout)
+            failure.hint = "raftctl stop --kill " + names + " && raftctl start " + names;
+        const ExitCode exit = fail(context, failure);
+        return is_interrupted() ? ExitCode::interrupted : exit;
     }
-    return start_again(context, members);
+    return invoke_start(context, members);
 }
 
-Result<std::vector<LocalMember>> make_sure(const Context& context, const LocatedCluster& found,
-                                           const RestartOptions& options) {
-    TRY_VOID(check_meant(context, found, Meant::folder));
-    TRY_VOID(check_folders(found, options.nodes));
-    TRY(members, local_members(found, options.nodes));
-    TRY_VOID(check_visible(members));
+Result<std::vector<LocalMember>> check_restartable(const Context& context, const LocatedCluster& cluster,
+                                                   const RestartOptions& options) {
+    TRY_VOID(check_unambiguous_target(context, cluster, Scope::directory));
+    TRY_VOID(check_member_dirs(cluster, options.nodes));
+    TRY(members, local_members(cluster, options.nodes));
+    TRY_VOID(check_accessible(members));
     std::vector<pid_t> running;
     for (const LocalMember& member : members)
-        if (const pid_t process = running_process(member); process > 0) running.push_back(process);
-    TRY_VOID(ready_to_start(members, running));
+        if (const pid_t pid = running_pid(member); pid > 0) running.push_back(pid);
+    TRY_VOID(check_ready_to_start(members, running));
     return members;
 }
 
 /// Waits until the other voters can commit appends without `member`. A healthy cluster is not enough, because
 /// the member that was restarted before may still be catching up.
-Result<void> wait_until_dispensable(const Context& context, const LocatedCluster& found,
-                                    const LocalMember& member) {
+Result<void> wait_until_safe_to_stop(const Context& context, const LocatedCluster& cluster,
+                                     const LocalMember& member) {
     for (const Deadline deadline(context.timeout);;) {
         const std::string obstacle =
-            restart_obstacle(observe(found, kRestartAskTimeout), raw(member.spec.id), true);
+            restart_obstacle(observe(cluster, kRestartQueryTimeout), raw(member.spec.id), true);
         if (obstacle.empty()) return {};
-        if (deadline.over() || !pause_for(kRestartInterval))
+        if (deadline.has_expired() || !sleep_interruptibly(kRestartPollInterval))
             return error(Errc::degraded,
                          "not restarting " + member.spec.name + " because appends would stop: " + obstacle,
                          "raftctl status shows the progress; run the same command again when all voters have "
@@ -73,67 +73,67 @@ Result<void> wait_until_dispensable(const Context& context, const LocatedCluster
 }
 
 /// One document for all of them: what is printed of each is shown only if it is an error.
-Exit restart_one(const Context& context, const LocatedCluster& found, const LocalMember& member) {
-    const ClusterView before = observe(found, kRestartAskTimeout);
+ExitCode restart_member(const Context& context, const LocatedCluster& cluster, const LocalMember& member) {
+    const ClusterView before = observe(cluster, kRestartQueryTimeout);
     if (before.state != ClusterState::healthy) {
-        const NextStep step = choose_next_step(before, found);
+        const NextStep step = choose_next_step(before, cluster);
         return fail(context, error(Errc::degraded,
-                                   "not restarting " + member.spec.name + ": " + closing_sentence(before),
-                                   before.up() == 0        ? "raftctl restart"
+                                   "not restarting " + member.spec.name + ": " + format_summary(before),
+                                   before.count_up() == 0  ? "raftctl restart"
                                    : step.is_start_command ? step.hint + " && raftctl wait healthy"
                                                            : step.hint));
     }
-    if (auto ready = wait_until_dispensable(context, found, member); !ready)
-        return interrupted() ? Exit::interrupted : fail(context, ready.error());
-    const bool had_gateway = conf::has_gateway(member.spec) && running_process(gate_beside(member)) != 0;
-    std::string said;
-    Exit exit = Exit::done;
+    if (auto ready = wait_until_safe_to_stop(context, cluster, member); !ready)
+        return is_interrupted() ? ExitCode::interrupted : fail(context, ready.error());
+    const bool had_gateway = conf::has_gateway(member.spec) && running_pid(gateway_process_of(member)) != 0;
+    std::string error_output;
+    ExitCode exit = ExitCode::success;
     {
-        std::optional<PrintedText> hidden;
-        if (context.output != Output::text) hidden.emplace();
+        std::optional<OutputCapture> capture;
+        if (context.output != Output::text) capture.emplace();
         exit = stop_and_start(context, {member});
-        if (hidden && exit != Exit::done) said = hidden->text();
+        if (capture && exit != ExitCode::success) error_output = capture->text();
     }
-    write_out(said);
-    if (exit != Exit::done) return exit;
+    write_stdout(error_output);
+    if (exit != ExitCode::success) return exit;
     const Deadline deadline(context.timeout);
     while (true) {
-        const ClusterView after = observe(found, kRestartAskTimeout);
+        const ClusterView after = observe(cluster, kRestartQueryTimeout);
         // A gateway that does not come back must stop the restart before all gateways are down.
-        const bool has_lost_gateway = had_gateway && !is_gateway_serving(found, member);
-        if (after.state == ClusterState::healthy && !has_lost_gateway) return Exit::done;
-        if (deadline.over()) {
-            const std::string problem = has_lost_gateway ? "its gateway is down" : closing_sentence(after);
+        const bool has_lost_gateway = had_gateway && !is_gateway_serving(cluster, member);
+        if (after.state == ClusterState::healthy && !has_lost_gateway) return ExitCode::success;
+        if (deadline.has_expired()) {
+            const std::string problem = has_lost_gateway ? "its gateway is down" : format_summary(after);
             return fail(context, error(Errc::degraded, member.spec.name + " was restarted, but " + problem,
                                        "raftctl why"));
         }
-        if (!pause_for(kRestartInterval)) return Exit::interrupted;
+        if (!sleep_interruptibly(kRestartPollInterval)) return ExitCode::interrupted;
     }
 }
 
-Exit restart(const Context& context, const RestartOptions& options) {
-    auto found = find_local_cluster(context);
-    if (!found) return fail(context, found.error());
-    auto members = make_sure(context, *found, options);
+ExitCode run_restart(const Context& context, const RestartOptions& options) {
+    auto cluster = find_local_cluster(context);
+    if (!cluster) return fail(context, cluster.error());
+    auto members = check_restartable(context, *cluster, options);
     if (!members) return fail(context, members.error());
     if (!options.rolling) return stop_and_start(context, *members);
     for (const LocalMember& member : *members)
-        if (Exit exit = restart_one(context, *found, member); exit != Exit::done) return exit;
-    return context.output == Output::text ? Exit::done : start_again(context, *members);
+        if (ExitCode exit = restart_member(context, *cluster, member); exit != ExitCode::success) return exit;
+    return context.output == Output::text ? ExitCode::success : invoke_start(context, *members);
 }
 
 }  // namespace
 
 void add_restart(Command& raftctl) {
-    Command& command = raftctl.add({.name = "restart",
-                                    .arguments = "[NODE...]",
-                                    .group = "running",
-                                    .summary = "stop and start this machine's members",
-                                    .examples = "raftctl restart\nraftctl restart --rolling"});
-    RestartOptions& options = command.runs(restart);
-    command.text("NODE", options.nodes, "members; default: all on this machine");
-    command.flag("--rolling", options.rolling,
-                 "one at a time; wait until the cluster is healthy before the next");
+    Command& command = raftctl.add_subcommand({.name = "restart",
+                                               .arguments = "[NODE...]",
+                                               .group = "running",
+                                               .summary = "stop and start this machine's members",
+                                               .examples = "raftctl restart\nraftctl restart --rolling"});
+    RestartOptions& options = command.set_handler(run_restart);
+    command.add_string("NODE", options.nodes, "members; default: all on this machine");
+    command.add_flag("--rolling", options.rolling,
+                     "one at a time; wait until the cluster is healthy before the next");
 }
 
 }  // namespace raftd::cli

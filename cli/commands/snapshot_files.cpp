@@ -6,12 +6,12 @@
 #include <filesystem>
 
 #include "base/uuid.h"
-#include "cli/cluster/discover.h"
-#include "cli/cluster/local.h"
 #include "cli/files/files.h"
-#include "cli/text/flags.h"
+#include "cli/framework/flags.h"
+#include "cli/local/discover.h"
+#include "cli/local/local_member.h"
 #include "snapshot/archive_reader.h"
-#include "snapshot/save_reader.h"
+#include "snapshot/backup/backup_reader.h"
 #include "snapshot/snapshot_dir.h"
 
 namespace raftd::cli {
@@ -23,21 +23,21 @@ struct SnapshotFilesOptions {
 
 using snapshot::ArchiveInfo;
 
-struct Looked {
+struct Inspection {
     std::string path;
     Result<ArchiveInfo> info;
-    std::optional<snapshot::SnapshotManifest> save{};  // of a whole backup; then there is no info
+    std::optional<snapshot::SnapshotManifest> backup{};  // of a whole backup; then there is no info
 };
 
-std::string folder_of(const std::string& path) {
-    const std::string folder = std::filesystem::path(path).parent_path().string();
-    return folder.empty() ? "." : folder;
+std::string archive_dir(const std::string& path) {
+    const std::string dir = std::filesystem::path(path).parent_path().string();
+    return dir.empty() ? "." : dir;
 }
 
 /// One archive: its index alone, or all of it.
-Looked look_at(io::Files& files, const std::string& path, bool whole) {
-    if (whole)
-        return {path, snapshot::verify_archive(files, folder_of(path),
+Inspection inspect_archive(io::Files& files, const std::string& path, bool verify_contents) {
+    if (verify_contents)
+        return {path, snapshot::verify_archive(files, archive_dir(path),
                                                std::filesystem::path(path).filename().string())};
     auto reader = snapshot::ArchiveReader::open(files, path);
     if (!reader) return {path, reader.error()};
@@ -45,148 +45,159 @@ Looked look_at(io::Files& files, const std::string& path, bool whole) {
 }
 
 /// A backup: what it is, then each archive in it.
-std::vector<Looked> look_at_saved(io::Files& files, const std::string& path, bool whole) {
-    auto saved = snapshot::Saved::open(files, path);
-    if (!saved) return {{path, saved.error()}};
-    std::vector<Looked> all{{path, ArchiveInfo{}, saved->snapshot()}};
-    for (size_t i = 0; i < saved->snapshot().archives.size(); ++i) {
-        auto archive = saved->archive(i);
-        Looked looked{path + "/" + saved->snapshot().archives[i].name(), ArchiveInfo{}};
+std::vector<Inspection> inspect_backup(io::Files& files, const std::string& path, bool verify_contents) {
+    auto backup = snapshot::BackupReader::open(files, path);
+    if (!backup) return {{path, backup.error()}};
+    std::vector<Inspection> inspections{{path, ArchiveInfo{}, backup->snapshot()}};
+    for (size_t i = 0; i < backup->snapshot().archives.size(); ++i) {
+        auto archive = backup->open_archive(i);
+        Inspection inspection{path + "/" + backup->snapshot().archives[i].name(), ArchiveInfo{}};
         if (!archive)
-            looked.info = archive.error();
+            inspection.info = archive.error();
         else
-            looked.info = archive->info();
-        all.push_back(std::move(looked));
+            inspection.info = archive->info();
+        inspections.push_back(std::move(inspection));
     }
-    if (!whole) return all;
-    size_t reading = 0;
-    auto done = saved->verify([&](size_t archive) {
-        reading = archive;
-        return !interrupted();
+    if (!verify_contents) return inspections;
+    size_t current_archive = 0;
+    auto result = backup->verify([&](size_t archive) {
+        current_archive = archive;
+        return !is_interrupted();
     });
-    if (!done && all[reading + 1].info) all[reading + 1].info = done.error();
-    return all;
+    if (!result && inspections[current_archive + 1].info)
+        inspections[current_archive + 1].info = result.error();
+    return inspections;
 }
 
 /// All that CURRENT of a data directory leads to, each compared with what the manifest says of it.
-std::vector<Looked> look_at_dir(io::Files& files, const std::string& data_dir, bool whole) {
-    const std::string snapshots = data_dir + "/snapshot";
-    auto current = snapshot::read_current(files, snapshots);
-    if (!current) return {{snapshots + "/CURRENT", current.error()}};
-    std::vector<Looked> all;
-    if (!current->snapshot) return all;
+std::vector<Inspection> inspect_data_dir(io::Files& files, const std::string& data_dir,
+                                         bool verify_contents) {
+    const std::string snapshot_dir = data_dir + "/snapshot";
+    auto current = snapshot::read_current(files, snapshot_dir);
+    if (!current) return {{snapshot_dir + "/CURRENT", current.error()}};
+    std::vector<Inspection> inspections;
+    if (!current->snapshot) return inspections;
     for (const ArchiveInfo& archive : current->snapshot->archives) {
-        all.push_back(look_at(files, snapshots + "/" + archive.name(), whole));
-        Looked& looked = all.back();
-        if (looked.info && *looked.info != archive)
-            looked.info = error(Errc::damaged, looked.path + " at byte 0: not what the manifest names");
+        inspections.push_back(inspect_archive(files, snapshot_dir + "/" + archive.name(), verify_contents));
+        Inspection& inspection = inspections.back();
+        if (inspection.info && *inspection.info != archive)
+            inspection.info =
+                error(Errc::damaged, inspection.path + " at byte 0: not what the manifest names");
     }
-    if (!whole) return all;
-    auto state = snapshot::StateFile::open(files, snapshots, current->snapshot->state);
-    if (!state) all.push_back({snapshots + "/" + current->snapshot->state.name, state.error()});
-    return all;
+    if (!verify_contents) return inspections;
+    auto state = snapshot::StateFile::open(files, snapshot_dir, current->snapshot->state);
+    if (!state) inspections.push_back({snapshot_dir + "/" + current->snapshot->state.name, state.error()});
+    return inspections;
 }
 
-Result<std::vector<Looked>> look_at_all(const Context& context, const SnapshotFilesOptions& options,
-                                        bool whole) {
+Result<std::vector<Inspection>> inspect_all(const Context& context, const SnapshotFilesOptions& options,
+                                            bool verify_contents) {
     io::asio::FileTable table;
-    OwnersFiles files(table);
-    std::vector<Looked> all;
-    auto add = [&all](std::vector<Looked>&& more) {
-        std::move(more.begin(), more.end(), std::back_inserter(all));
+    OwnerFiles files(table);
+    std::vector<Inspection> inspections;
+    auto add = [&inspections](std::vector<Inspection>&& more) {
+        std::move(more.begin(), more.end(), std::back_inserter(inspections));
     };
-    std::error_code fault;  // what can't be looked at is an archive that can't be read
+    std::error_code ec;  // what can't be looked at is an archive that can't be read
     for (const std::string& argument : options.files) {
         TRY(file, resolve_data_path(context, argument));
-        if (std::filesystem::is_directory(file, fault))
-            add(look_at_dir(files, data_dir_of(file), whole));
-        else if (snapshot::looks_saved(files, file))
-            add(look_at_saved(files, file, whole));
+        if (std::filesystem::is_directory(file, ec))
+            add(inspect_data_dir(files, resolve_data_dir(file), verify_contents));
+        else if (snapshot::looks_like_backup(files, file))
+            add(inspect_backup(files, file, verify_contents));
         else if (auto opened = snapshot::ArchiveReader::open(files, file);
                  !opened && opened.error().code == Errc::damaged && !file.ends_with(".zst"))
             return error(Errc::bad_input, file + " is neither an archive nor a backup nor a data directory",
                          "raftctl snapshot verify --help");
         else
-            all.push_back(look_at(files, file, whole));
+            inspections.push_back(inspect_archive(files, file, verify_contents));
     }
-    if (!options.files.empty()) return all;
-    TRY(found, find_local_cluster(context));
-    TRY(members, local_members(found, {}));
-    for (const LocalMember& member : members) add(look_at_dir(files, member.data_dir, whole));
-    return all;
+    if (!options.files.empty()) return inspections;
+    TRY(cluster, find_local_cluster(context));
+    TRY(members, local_members(cluster, {}));
+    for (const LocalMember& member : members) add(inspect_data_dir(files, member.data_dir, verify_contents));
+    return inspections;
 }
 
-Json json_of(const Looked& looked) {
-    Json one = Json::object();
-    one.add("file", looked.path).add("good", looked.info.has_value());
-    if (!looked.info) return one.add("error", looked.info.error().what);
-    if (looked.save)
-        return one.add("cluster", looked.save->cluster_name)
-            .add("cluster_id", to_hex(looked.save->cluster_id))
-            .add("index", raw(looked.save->at.index))
-            .add("lsn", raw(looked.save->at.lsn_next) - 1)
-            .add("feature_level", uint64_t{looked.save->feature_level})
-            .add("archives", uint64_t{looked.save->archives.size()});
-    const ArchiveInfo& info = *looked.info;
-    return one.add("first", raw(info.first()))
+Json inspection_to_json(const Inspection& inspection) {
+    Json json = Json::object();
+    json.add("file", inspection.path).add("good", inspection.info.has_value());
+    if (!inspection.info) return json.add("error", inspection.info.error().message);
+    if (inspection.backup)
+        return json.add("cluster", inspection.backup->cluster_name)
+            .add("cluster_id", to_hex(inspection.backup->cluster_id))
+            .add("index", raw(inspection.backup->at.index))
+            .add("lsn", raw(inspection.backup->at.lsn_next) - 1)
+            .add("feature_level", uint64_t{inspection.backup->feature_level})
+            .add("archives", uint64_t{inspection.backup->archives.size()});
+    const ArchiveInfo& info = *inspection.info;
+    return json.add("first", raw(info.first()))
         .add("last", raw(info.last()))
         .add("lsn_first", raw(info.before.lsn_next))
-        .add("records", info.records())
+        .add("records", info.record_count())
         .add("bytes", info.content_bytes)
         .add("file_bytes", info.file_bytes)
         .add("hash", snapshot::to_hex(info.hash));
 }
 
-std::string text_of(const Looked& looked) {
-    if (looked.save)
-        return looked.path + "\n  cluster  " + looked.save->cluster_name + " (" +
-               to_hex(looked.save->cluster_id) + ")\n  up to    entry " +
-               std::to_string(raw(looked.save->at.index)) + ", LSN " +
-               std::to_string(raw(looked.save->at.lsn_next) - 1) + "\n  archives " +
-               std::to_string(looked.save->archives.size()) + "\n";
-    const ArchiveInfo& info = *looked.info;
-    std::string text = looked.path + "\n  entries  " + std::to_string(raw(info.first())) + "-" +
-                       std::to_string(raw(info.last())) + "\n  records  " + std::to_string(info.records());
-    if (info.records() != 0)
+std::string format_inspection(const Inspection& inspection) {
+    if (inspection.backup)
+        return inspection.path + "\n  cluster  " + inspection.backup->cluster_name + " (" +
+               to_hex(inspection.backup->cluster_id) + ")\n  up to    entry " +
+               std::to_string(raw(inspection.backup->at.index)) + ", LSN " +
+               std::to_string(raw(inspection.backup->at.lsn_next) - 1) + "\n  archives " +
+               std::to_string(inspection.backup->archives.size()) + "\n";
+    const ArchiveInfo& info = *inspection.info;
+    std::string text = inspection.path + "\n  entries  " + std::to_string(raw(info.first())) + "-" +
+                       std::to_string(raw(info.last())) + "\n  records  " +
+                       std::to_string(info.record_count());
+    if (info.record_count() != 0)
         text += " (LSN " + std::to_string(raw(info.before.lsn_next)) + "-" +
                 std::to_string(raw(info.end.lsn_next) - 1) + ")";
-    return text + "\n  bytes    " + text_of_bytes(info.content_bytes) + ", " +
-           text_of_bytes(info.file_bytes) + " in the file\n  sha256   " + snapshot::to_hex(info.hash) + "\n";
+    return text + "\n  bytes    " + format_bytes(info.content_bytes) + ", " + format_bytes(info.file_bytes) +
+           " in the file\n  sha256   " + snapshot::to_hex(info.hash) + "\n";
 }
 
-Exit report(const Context& context, const std::vector<Looked>& all, bool whole) {
-    const Looked* bad = nullptr;
+ExitCode report_inspections(const Context& context, const std::vector<Inspection>& inspections,
+                            bool verify_contents) {
+    const Inspection* first_bad = nullptr;
     Json list = Json::array();
-    for (const Looked& looked : all) {
-        list.add(json_of(looked));
-        if (!looked.info && bad == nullptr) bad = &looked;
+    for (const Inspection& inspection : inspections) {
+        list.add(inspection_to_json(inspection));
+        if (!inspection.info && first_bad == nullptr) first_bad = &inspection;
     }
     if (context.output != Output::text) {
-        print_json(Json::object().add("good", bad == nullptr).add("files", list));
-        return finish_output(context, bad == nullptr ? Exit::done : exit_of(code_of(bad->info.error())));
+        print_json(Json::object().add("good", first_bad == nullptr).add("files", list));
+        return finish_output(context, first_bad == nullptr
+                                          ? ExitCode::success
+                                          : to_exit_code(effective_error_code(first_bad->info.error())));
     }
-    for (const Looked& looked : all)
-        if (looked.info) write_text(whole ? looked.path + "  good\n" : text_of(looked));
-    if (bad != nullptr) return finish_output(context, fail(context, bad->info.error()));
-    const auto archives = static_cast<uint64_t>(
-        std::count_if(all.begin(), all.end(), [](const Looked& looked) { return !looked.save; }));
-    if (all.empty()) note(context, "no snapshot was taken yet");
-    if (all.empty() && whole) return finish_output(context, Exit::degraded);
-    if (whole && !all.empty()) note(context, counted(archives, "archive") + " verified");
-    return finish_output(context, Exit::done);
+    for (const Inspection& inspection : inspections)
+        if (inspection.info)
+            write_text(verify_contents ? inspection.path + "  good\n" : format_inspection(inspection));
+    if (first_bad != nullptr) return finish_output(context, fail(context, first_bad->info.error()));
+    const auto archives =
+        static_cast<uint64_t>(std::count_if(inspections.begin(), inspections.end(),
+                                            [](const Inspection& inspection) { return !inspection.backup; }));
+    if (inspections.empty()) print_note(context, "no snapshot was taken yet");
+    if (inspections.empty() && verify_contents) return finish_output(context, ExitCode::degraded);
+    if (verify_contents && !inspections.empty())
+        print_note(context, format_count(archives, "archive") + " verified");
+    return finish_output(context, ExitCode::success);
 }
 
-Exit run(const Context& context, const SnapshotFilesOptions& options, bool whole) {
-    auto all = look_at_all(context, options, whole);
-    return all ? report(context, *all, whole) : fail(context, all.error());
+ExitCode run_inspection(const Context& context, const SnapshotFilesOptions& options, bool verify_contents) {
+    auto inspections = inspect_all(context, options, verify_contents);
+    return inspections ? report_inspections(context, *inspections, verify_contents)
+                       : fail(context, inspections.error());
 }
 
-Exit snapshot_inspect(const Context& context, const SnapshotFilesOptions& options) {
-    return run(context, options, false);
+ExitCode snapshot_inspect(const Context& context, const SnapshotFilesOptions& options) {
+    return run_inspection(context, options, false);
 }
 
-Exit snapshot_verify(const Context& context, const SnapshotFilesOptions& options) {
-    return run(context, options, true);
+ExitCode snapshot_verify(const Context& context, const SnapshotFilesOptions& options) {
+    return run_inspection(context, options, true);
 }
 
 }  // namespace
@@ -194,15 +205,16 @@ Exit snapshot_verify(const Context& context, const SnapshotFilesOptions& options
 void add_snapshot_files(Command& snapshot) {
     const std::string files =
         "archives, backups, data directories or member names; default: all members on this machine";
-    Command& inspect = snapshot.add(
+    Command& inspect = snapshot.add_subcommand(
         {.name = "inspect",
          .summary = "show what archives contain, from their index",
          .examples = "raftctl snapshot inspect\nraftctl snapshot inspect n1/data/snapshot/*.zst"});
-    inspect.text("FILE", inspect.runs(snapshot_inspect).files, files);
-    Command& verify = snapshot.add({.name = "verify",
-                                    .summary = "read archives back, and check every entry, chain and hash",
-                                    .examples = "raftctl snapshot verify\nraftctl snapshot verify n1/data"});
-    verify.text("FILE", verify.runs(snapshot_verify).files, files);
+    inspect.add_string("FILE", inspect.set_handler(snapshot_inspect).files, files);
+    Command& verify =
+        snapshot.add_subcommand({.name = "verify",
+                                 .summary = "read archives back, and check every entry, chain and hash",
+                                 .examples = "raftctl snapshot verify\nraftctl snapshot verify n1/data"});
+    verify.add_string("FILE", verify.set_handler(snapshot_verify).files, files);
 }
 
 }  // namespace raftd::cli

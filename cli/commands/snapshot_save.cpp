@@ -4,19 +4,19 @@
 #include <filesystem>
 
 #include "base/uuid.h"
-#include "cli/cluster/discover.h"
 #include "cli/cluster/member_call.h"
+#include "cli/cluster/observe.h"
 #include "cli/cluster/snapshots.h"
-#include "cli/cluster/view.h"
+#include "cli/files/backup_file.h"
+#include "cli/files/directory_builder.h"
 #include "cli/files/files.h"
-#include "cli/files/member_folder.h"
-#include "cli/files/save_file.h"
-#include "cli/files/unfinished.h"
-#include "cli/text/deadline.h"
-#include "cli/text/flags.h"
+#include "cli/files/staging_dir.h"
+#include "cli/framework/deadline.h"
+#include "cli/framework/flags.h"
+#include "cli/local/discover.h"
 #include "proto/errors.h"
 #include "snapshot/archive.h"
-#include "snapshot/save_reader.h"
+#include "snapshot/backup/backup_reader.h"
 
 namespace raftd::cli {
 namespace {
@@ -27,192 +27,199 @@ struct SaveOptions {
     bool force = false;
 };
 
-constexpr Duration kSaveInterval = milliseconds(100), kFirstTry = seconds(2);
+constexpr Duration kBackupPollInterval = milliseconds(100), kFirstBackupTimeout = seconds(2);
 
 /// That of the member named, or all.
-Result<std::vector<std::string>> endpoints_for(const Context& context, const LocatedCluster& found,
-                                               const std::string& node) {
-    if (node.empty()) return found.endpoints;
-    TRY(address, address_of(context, found, node));
+Result<std::vector<std::string>> backup_endpoints(const Context& context, const LocatedCluster& cluster,
+                                                  const std::string& node) {
+    if (node.empty()) return cluster.endpoints;
+    TRY(address, find_client_address(context, cluster, node));
     return std::vector{address};
 }
 
 /// Pins the member's snapshot, once that has all that was committed when `index` was asked for.
-Result<pb::SaveBegun> begin_save(const LocatedCluster& found, MemberCall& call, uint64_t index,
-                                 const std::string& node, Duration within) {
+Result<pb::BackupStarted> begin_backup(const LocatedCluster& cluster, MemberCall& call, uint64_t index,
+                                       const std::string& node, Duration timeout) {
     pb::Request request;
-    request.mutable_begin_save()->set_index_min(index);
-    const Deadline patience(within);
+    request.mutable_begin_backup()->set_index_min(index);
+    const Deadline deadline(timeout);
     for (;;) {
-        TRY(answer, call.ask(request));
-        if (answer.has_save_begun()) return std::move(*answer.mutable_save_begun());
-        if (!answer.has_error()) return error(Errc::too_new, "the member doesn't support backups");
-        const bool later = static_cast<Errc>(answer.error().code()) == Errc::unavailable;
-        if (!later || patience.over()) return error_of(answer.error());
-        const auto stuck = node.empty() ? std::map<std::string, std::string>() : who_cant_write(found);
-        if (const auto known = stuck.find(node); known != stuck.end())
-            return error(Errc::unavailable, answer.error().what() + ": " + known->second,
+        TRY(response, call.query(request));
+        if (response.has_backup_started()) return std::move(*response.mutable_backup_started());
+        if (!response.has_error()) return error(Errc::too_new, "the member doesn't support backups");
+        const bool is_retryable = static_cast<Errc>(response.error().code()) == Errc::unavailable;
+        if (!is_retryable || deadline.has_expired()) return decode_error(response.error());
+        const auto unwritable =
+            node.empty() ? std::map<std::string, std::string>() : find_unwritable_members(cluster);
+        if (const auto match = unwritable.find(node); match != unwritable.end())
+            return error(Errc::unavailable, response.error().message() + ": " + match->second,
                          "raftctl snapshot save without --node takes it from another member");
-        if (!pause_for(kSaveInterval)) return error(Errc::failed, "interrupted");
+        if (!sleep_interruptibly(kBackupPollInterval)) return error(Errc::failed, "interrupted");
     }
 }
 
-struct Begun {
+struct BackupSession {
     MemberCall call;
-    pb::SaveBegun save;
+    pb::BackupStarted info;
 };
 
 /// Each member has that snapshot in a moment, unless it is in trouble: then another one will do.
-Result<Begun> begin_at_any(const Context& context, const LocatedCluster& found, uint64_t index,
-                           const std::string& node) {
-    TRY(endpoints, endpoints_for(context, found, node));
-    const std::optional<ClusterId> cluster = found.spec ? std::optional(found.spec->id) : std::nullopt;
-    Error last;
-    for (const Duration within : {std::min(context.timeout, kFirstTry), context.timeout})
+Result<BackupSession> begin_backup_on_any(const Context& context, const LocatedCluster& cluster,
+                                          uint64_t index, const std::string& node) {
+    TRY(endpoints, backup_endpoints(context, cluster, node));
+    const std::optional<ClusterId> cluster_id = cluster.spec ? std::optional(cluster.spec->id) : std::nullopt;
+    Error last_error;
+    for (const Duration timeout : {std::min(context.timeout, kFirstBackupTimeout), context.timeout})
         for (const std::string& endpoint : endpoints) {
-            auto call = MemberCall::open(endpoint, cluster, within);
-            auto save = call ? begin_save(found, *call, index, node, within) : call.error();
-            if (save) return Begun{std::move(*call), std::move(*save)};
-            last = save.error();
-            const bool may_pass = last.code == Errc::unavailable || last.code == Errc::unreachable;
-            if (!may_pass || interrupted()) return last;
+            auto call = MemberCall::open(endpoint, cluster_id, timeout);
+            auto info = call ? begin_backup(cluster, *call, index, node, timeout) : call.error();
+            if (info) return BackupSession{std::move(*call), std::move(*info)};
+            last_error = info.error();
+            const bool is_retryable =
+                last_error.code == Errc::unavailable || last_error.code == Errc::unreachable;
+            if (!is_retryable || is_interrupted()) return last_error;
         }
-    return last;
+    return last_error;
 }
 
 /// Records whether the cluster uses TLS. Queries the member, because a client on the admin socket needs no
 /// certificate even with TLS.
-Result<void> record_tls(MemberCall& call, SaveFile& file) {
+Result<void> record_tls_usage(MemberCall& call, BackupFile& file) {
     pb::Request request;
     request.mutable_status();
-    TRY(response, call.ask(request));
+    TRY(response, call.query(request));
     if (response.has_status()) file.record_tls(response.status().certificates_end_s() != 0);
     return {};
 }
 
-Result<void> fetch(const Context& context, MemberCall& call, client::SaveFetch& fetch, uint64_t bytes_all) {
-    TRY_VOID(fetch.begin());
-    uint64_t told = 0;
-    while (!fetch.done()) {
-        while (auto request = fetch.next()) call.send(*request);
-        TRY(answer, call.receive());
-        TRY_VOID(fetch.take(answer));
-        if (shows_progress(context) && fetch.bytes_taken() - told > bytes_all / 100) {
-            told = fetch.bytes_taken();
-            note(context, text_of_bytes(told) + " of " + text_of_bytes(bytes_all));
+Result<void> download_backup(const Context& context, MemberCall& call, client::BackupFetcher& fetch,
+                             uint64_t total_bytes) {
+    TRY_VOID(fetch.start());
+    uint64_t reported_bytes = 0;
+    while (!fetch.is_done()) {
+        while (auto request = fetch.next_request()) call.send(*request);
+        TRY(response, call.receive());
+        TRY_VOID(fetch.on_response(response));
+        if (is_progress_enabled(context) && fetch.bytes_received() - reported_bytes > total_bytes / 100) {
+            reported_bytes = fetch.bytes_received();
+            print_note(context, format_bytes(reported_bytes) + " of " + format_bytes(total_bytes));
         }
     }
     pb::Request end;
-    end.mutable_end_save()->set_id(fetch.begun().id());
-    (void)call.ask(end);  // all of it is here
+    end.mutable_end_backup()->set_id(fetch.info().id());
+    (void)call.query(end);  // all of it is here
     return {};
 }
 
-void print(const Context& context, const std::string& path, const pb::SaveBegun& begun, SaveFile& file) {
-    const std::string sum = [&] {
+void print_backup_result(const Context& context, const std::string& path, const pb::BackupStarted& info,
+                         BackupFile& file) {
+    const std::string digest = [&] {
         snapshot::ContentHash hash;
         const snapshot::Sha256 bytes = file.sha256();
         std::memcpy(hash.data(), bytes.data(), hash.size());
         return snapshot::to_hex(hash);
     }();
-    const uint64_t archives = std::max(begun.files(), 3u) - 3;  // the others: manifest, genesis, state
+    const uint64_t archives = std::max(info.files(), 3u) - 3;  // the others: manifest, genesis, state
     if (context.output != Output::text && path != "-") {
         Json json = Json::object();
-        json.add("file", path).add("member", begun.member());
-        json.add("index", begun.index()).add("first_lsn", begun.first_lsn()).add("lsn", begun.lsn());
-        json.add("archives", archives).add("bytes", file.bytes()).add("sha256", sum);
+        json.add("file", path).add("member", info.member());
+        json.add("index", info.index()).add("first_lsn", info.first_lsn()).add("lsn", info.lsn());
+        json.add("archives", archives).add("bytes", file.bytes()).add("sha256", digest);
         print_json(json);
         return;
     }
-    const std::string text = path + ": " + text_of_records(begun.first_lsn(), begun.lsn() + 1) + ", index " +
-                             std::to_string(begun.index()) + ", " + counted(archives, "archive") + ", " +
-                             text_of_bytes(file.bytes()) + ", from " + begun.member();
-    for (const std::string& line : {text, "sha256 " + sum})
+    const std::string text = path + ": " + format_record_range(info.first_lsn(), info.lsn() + 1) +
+                             ", index " + std::to_string(info.index()) + ", " +
+                             format_count(archives, "archive") + ", " + format_bytes(file.bytes()) +
+                             ", from " + info.member();
+    for (const std::string& line : {text, "sha256 " + digest})
         if (path == "-")
-            note(context, line);
+            print_note(context, line);
         else
             write_summary(context, line + "\n");
 }
 
-Exit failed(const Context& context, const Error& why) {
-    const Exit exit = fail(context, why);
-    return interrupted() ? Exit::interrupted : exit;
+ExitCode fail_backup(const Context& context, const Error& failure) {
+    const ExitCode exit = fail(context, failure);
+    return is_interrupted() ? ExitCode::interrupted : exit;
 }
 
-Exit snapshot_save(const Context& context, const SaveOptions& options) {
-    auto found = find_cluster(context);
-    if (!found) return fail(context, found.error());
-    const bool out = options.file == "-";
-    if (out && ::isatty(STDOUT_FILENO) != 0)
+ExitCode snapshot_save(const Context& context, const SaveOptions& options) {
+    auto cluster = find_cluster(context);
+    if (!cluster) return fail(context, cluster.error());
+    const bool to_stdout = options.file == "-";
+    if (to_stdout && ::isatty(STDOUT_FILENO) != 0)
         return fail(context, error(Errc::bad_input, "a backup can't be written to a terminal",
                                    "raftctl snapshot save FILE"));
     io::asio::FileTable table;
-    OwnersFiles files(table);
-    auto path = out ? Result<std::filesystem::path>(options.file) : file_behind(options.file);
+    OwnerFiles files(table);
+    auto path = to_stdout ? Result<std::filesystem::path>(options.file) : resolve_output_file(options.file);
     if (!path)
-        return fail(context, wrap_error(path.error(), path.error().code, path.error().what,
+        return fail(context, wrap_error(path.error(), path.error().code, path.error().message,
                                         path.error().code == Errc::bad_input
                                             ? "raftctl snapshot save - writes to standard output"
                                             : path.error().hint));
-    std::error_code fault;
-    if (!out && std::filesystem::exists(*path, fault)) {
+    std::error_code ec;
+    if (!to_stdout && std::filesystem::exists(*path, ec)) {
         if (!options.force)
             return fail(context, error(Errc::conflict, options.file + " exists already",
                                        "--force replaces an older backup once the new one is complete"));
-        if (!std::filesystem::is_empty(*path, fault) && !snapshot::looks_saved(files, path->string()))
+        if (!std::filesystem::is_empty(*path, ec) && !snapshot::looks_like_backup(files, path->string()))
             return fail(context,
                         error(Errc::conflict, options.file + " isn't a backup, so --force doesn't replace it",
                               "raftctl snapshot save FILE with a name that is free"));
     }
     // This gives the clearest error. The connection isn't kept: an idle one may be closed while we wait for
     // the snapshot.
-    auto endpoints = endpoints_for(context, *found, options.node);
-    if (!endpoints) return failed(context, endpoints.error());
-    const std::optional<ClusterId> cluster = found->spec ? std::optional(found->spec->id) : std::nullopt;
-    if (auto there = first_to_answer(*endpoints, cluster, context.timeout); !there)
-        return failed(context, there.error());
-    auto index = begin_snapshot(context, *found);
+    auto endpoints = backup_endpoints(context, *cluster, options.node);
+    if (!endpoints) return fail_backup(context, endpoints.error());
+    const std::optional<ClusterId> cluster_id =
+        cluster->spec ? std::optional(cluster->spec->id) : std::nullopt;
+    if (auto reachable = find_responsive_endpoint(*endpoints, cluster_id, context.timeout); !reachable)
+        return fail_backup(context, reachable.error());
+    auto index = begin_snapshot(context, *cluster);
     if (!index) return fail(context, index.error());
     if (*index == 0)
         return fail(context,
                     error(Errc::not_found, "nothing has been appended yet, so there is nothing to save",
                           "raftctl append"));
-    auto started = begin_at_any(context, *found, *index, options.node);
-    if (!started) return failed(context, started.error());
-    const pb::SaveBegun& begun = started->save;
-    const uint64_t mtime_s = begun.time_ms() / 1000;
-    auto to_output = [](ByteView bytes) -> Result<void> {
-        if (write_out(as_text(bytes))) return {};
-        return error(Errc::closed, output_failure());
+    auto session = begin_backup_on_any(context, *cluster, *index, options.node);
+    if (!session) return fail_backup(context, session.error());
+    const pb::BackupStarted& info = session->info;
+    const uint64_t mtime_s = info.time_ms() / 1000;
+    auto write_to_stdout = [](ByteView bytes) -> Result<void> {
+        if (write_stdout(as_text(bytes))) return {};
+        return error(Errc::closed, output_error_message());
     };
-    auto file = out ? std::make_unique<SaveFile>(to_output, mtime_s)
-                    : std::make_unique<SaveFile>(files, path->string(), to_hex(random_number()), mtime_s);
-    client::SaveFetch fetching(begun, *file);
-    auto done = file->open(options.force);
-    if (done && !out) done = check_place(folder_above(path->string()), begun.bytes());
-    if (done) done = record_tls(started->call, *file);
-    if (done) done = fetch(context, started->call, fetching, begun.bytes());
-    if (done) done = file->finish();
-    if (!done) {
+    auto file = to_stdout
+                    ? std::make_unique<BackupFile>(write_to_stdout, mtime_s)
+                    : std::make_unique<BackupFile>(files, path->string(), to_hex(random_number()), mtime_s);
+    client::BackupFetcher fetcher(info, *file);
+    auto result = file->open(options.force);
+    if (result && !to_stdout) result = check_writable_dir(parent_dir(path->string()), info.bytes());
+    if (result) result = record_tls_usage(session->call, *file);
+    if (result) result = download_backup(context, session->call, fetcher, info.bytes());
+    if (result) result = file->finish();
+    if (!result) {
         file->discard();
-        return failed(context, done.error());
+        return fail_backup(context, result.error());
     }
-    print(context, options.file, begun, *file);
-    return finish_output(context, Exit::done);
+    print_backup_result(context, options.file, info, *file);
+    return finish_output(context, ExitCode::success);
 }
 
 }  // namespace
 
 void add_snapshot_save(Command& snapshot) {
-    Command& save =
-        snapshot.add({.name = "save",
-                      .summary = "save everything committed as one tar, while the cluster runs",
-                      .examples = "raftctl snapshot save backup.tar\n"
-                                  "raftctl snapshot save - --node n2 | ssh vault 'cat > backup.tar'"});
-    SaveOptions& options = save.runs(snapshot_save);
-    save.text("FILE", options.file, "a new file, or `-` for standard output").required();
-    save.text("--node NAME", options.node, "save from this member; default: any that has everything");
-    save.flag("--force", options.force, "replace FILE, an older backup, once the new one is complete");
+    Command& info = snapshot.add_subcommand(
+        {.name = "save",
+         .summary = "save everything committed as one tar, while the cluster runs",
+         .examples = "raftctl snapshot save backup.tar\n"
+                     "raftctl snapshot save - --node n2 | ssh vault 'cat > backup.tar'"});
+    SaveOptions& options = info.set_handler(snapshot_save);
+    info.add_string("FILE", options.file, "a new file, or `-` for standard output").required();
+    info.add_string("--node NAME", options.node, "save from this member; default: any that has everything");
+    info.add_flag("--force", options.force, "replace FILE, an older backup, once the new one is complete");
 }
 
 }  // namespace raftd::cli

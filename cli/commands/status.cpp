@@ -3,12 +3,12 @@
 
 #include <algorithm>
 
-#include "cli/cluster/cluster_file.h"
-#include "cli/cluster/gates.h"
-#include "cli/cluster/view.h"
-#include "cli/text/deadline.h"
-#include "cli/text/flags.h"
-#include "cli/text/terminal.h"
+#include "cli/cluster/gateways.h"
+#include "cli/cluster/observe.h"
+#include "cli/framework/deadline.h"
+#include "cli/framework/flags.h"
+#include "cli/framework/terminal.h"
+#include "cli/membership/cluster_file.h"
 
 namespace raftd::cli {
 namespace {
@@ -18,11 +18,11 @@ struct StatusOptions {
     bool check = false;  // exit by the state: 10 when a member is missing, too
 };
 
-constexpr Duration kStatusAskTimeout = seconds(2), kWatchInterval = seconds(1);
+constexpr Duration kStatusQueryTimeout = seconds(2), kWatchInterval = seconds(1);
 
-using Row = std::vector<Cell>;
+using StatusRow = std::vector<Cell>;
 
-size_t longest_line(std::string_view text) {
+size_t longest_line_length(std::string_view text) {
     size_t longest = 0;
     while (!text.empty()) {
         const size_t end = std::min(text.find('\n'), text.size());
@@ -32,38 +32,38 @@ size_t longest_line(std::string_view text) {
     return longest;
 }
 
-Row row_of(const MemberView& member) {
-    const Tone tone = member.status ? Tone::look : Tone::bad;
+StatusRow member_status_row(const MemberView& member) {
+    const Highlight tone = member.status ? Highlight::warning : Highlight::error;
     std::string notes = member.failure;
     auto add = [&notes](const std::string& note) { notes += (notes.empty() ? "" : "  ") + note; };
     if (!member.status)
-        return {member.name,   "-",          {state_word(member), tone}, "-", "-", "-", "-",
+        return {member.name,   "-",          {member_state_name(member), tone}, "-", "-", "-", "-",
                 member.client, {notes, tone}};
     const pb::Status& status = *member.status;
-    if (status.has_install()) add("snapshot: " + view::text_of(status.install()));
+    if (status.has_install()) add("snapshot: " + view::to_string(status.install()));
     for (const std::string& alarm : status.alarms()) add(alarm);
     return {member.name,
             status.role(),
             "up",
             std::to_string(status.term()),
-            knows_commit(status) ? std::to_string(status.commit_lsn()) : "-",
+            has_known_commit(status) ? std::to_string(status.commit_lsn()) : "-",
             member.lag_records ? std::to_string(*member.lag_records) : "-",
-            text_of_bytes(status.wal_bytes()),
+            format_bytes(status.wal_bytes()),
             member.client,
             {notes, tone}};
 }
 
 /// Returns one line for all gateways that are up, and one line for each other gateway whose member is up.
-std::string gateways_text(const ClusterView& view, bool color) {
+std::string format_gateways(const ClusterView& view, bool color) {
     std::string up, others;
     for (const GatewayView& gateway : view.gateways) {
         if (gateway.state != GatewayView::State::up && !view.find(gateway.member)->status) continue;
-        const std::string subject = printable("gateway of " + gateway.member + " at " + gateway.url);
+        const std::string subject = escape_unprintable("gateway of " + gateway.member + " at " + gateway.url);
         if (gateway.state == GatewayView::State::up)
-            up += " " + printable(gateway.url);
+            up += " " + escape_unprintable(gateway.url);
         else if (gateway.state == GatewayView::State::down)
-            others += subject + ": " + toned("down", color ? Tone::bad : Tone::plain) + ", " +
-                      printable(gateway.failure) + "\n";
+            others += subject + ": " + colorize("down", color ? Highlight::error : Highlight::none) + ", " +
+                      escape_unprintable(gateway.failure) + "\n";
         else
             others += subject + ": can be checked only on its own machine\n";
     }
@@ -71,68 +71,72 @@ std::string gateways_text(const ClusterView& view, bool color) {
 }
 
 /// Lines for people. Where they are too long for the terminal, the notes come below the table.
-std::string text_of(const ClusterView& view, bool color, size_t width) {
-    std::vector<Row> rows = {{"MEMBER", "ROLE", "STATE", "TERM", "COMMIT", "LAG", "WAL", "ADDRESS"}};
-    for (const MemberView& member : view.members) rows.push_back(row_of(member));
-    std::string text = table_text(rows, "lllrrrll", false), below;
-    if (longest_line(text) > width)
-        for (Row& row : rows) {
+std::string format_status(const ClusterView& view, bool color, size_t width) {
+    std::vector<StatusRow> rows = {{"MEMBER", "ROLE", "STATE", "TERM", "COMMIT", "LAG", "WAL", "ADDRESS"}};
+    for (const MemberView& member : view.members) rows.push_back(member_status_row(member));
+    std::string text = format_table(rows, "lllrrrll", false), footnotes;
+    if (longest_line_length(text) > width)
+        for (StatusRow& row : rows) {
             if (row.size() < 9) continue;
             const auto& [notes, tone] = row.back();
             if (!notes.empty())
-                below += row.front().text + ": " + toned(printable(notes), color ? tone : Tone::plain) + "\n";
+                footnotes += row.front().text + ": " +
+                             colorize(escape_unprintable(notes), color ? tone : Highlight::none) + "\n";
             row.pop_back();
         }
-    text = table_text(rows, "lllrrrll", color) + below;
-    for (const MemberView& other : view.others) {
-        const std::string name = printable(other.name);
+    text = format_table(rows, "lllrrrll", color) + footnotes;
+    for (const MemberView& other : view.non_members) {
+        const std::string name = escape_unprintable(other.name);
         text += name + (was_removed(other) ? " was removed, and still runs: raftctl stop " + name + "\n"
                                            : " runs, and hasn't joined yet\n");
     }
-    return text + gateways_text(view, color) + closing_line(view, color) + "\n";
+    return text + format_gateways(view, color) + format_colored_summary(view, color) + "\n";
 }
 
 /// Without --check only what keeps appends from being taken is a failure.
-Exit exit_for(const ClusterView& view, bool check) {
-    return check || !view.refused.empty() ? exit_of(trouble_of(view)) : Exit::done;
+ExitCode status_exit_code(const ClusterView& view, bool check) {
+    return check || !view.refusal_name.empty() ? to_exit_code(cluster_error_code(view)) : ExitCode::success;
 }
 
-Exit show(const Context& context, const LocatedCluster& found, const StatusOptions& options) {
-    ClusterView view = observe_with_gateways(found, std::min(context.timeout, kStatusAskTimeout));
-    if (interrupted()) return Exit::interrupted;
+ExitCode print_status(const Context& context, const LocatedCluster& cluster, const StatusOptions& options) {
+    ClusterView view = observe_with_gateways(cluster, std::min(context.timeout, kStatusQueryTimeout));
+    if (is_interrupted()) return ExitCode::interrupted;
     if (view.members.empty())
         return fail(context,
-                    or_denial(error(Errc::unreachable,
-                                    "no endpoint answered: " + view.tried.front().endpoint + ": " +
-                                        view.tried.front().result,
+                    denial_or(error(Errc::unreachable,
+                                    "no endpoint answered: " + view.failed_endpoints.front().endpoint + ": " +
+                                        view.failed_endpoints.front().result,
                                     "raftctl --cluster PATH status asks all members of a cluster.toml")),
-                    view.tried);
+                    view.failed_endpoints);
     if (context.output != Output::text) {
-        print_json(json_of(view));
-        return exit_for(view, options.check);
+        print_json(to_json(view));
+        return status_exit_code(view, options.check);
     }
     if (options.check && context.quiet && !options.watch) {  // a job that runs this speaks of trouble alone
-        const Errc trouble = trouble_of(view);
-        return trouble == Errc::ok ? Exit::done
-                                   : fail(context, error(trouble, error_reason(view), closing_sentence(view),
-                                                         next_step(view, found)));
+        const Errc code = cluster_error_code(view);
+        return code == Errc::ok ? ExitCode::success
+                                : fail(context, error(code, error_reason(view), format_summary(view),
+                                                      next_step_hint(view, cluster)));
     }
     const size_t width = terminal_columns();
-    if (options.watch && width != 0) write_out("\x1b[H\x1b[2J");
-    write_out(text_of(view, shows_color(context, STDOUT_FILENO), width == 0 ? SIZE_MAX : width));
-    if (std::string hint = next_step(view, found); !hint.empty() && !options.watch) note_hint(context, hint);
-    if (std::string hint = file_hint(found, view); !hint.empty() && !options.watch) note_hint(context, hint);
-    return exit_for(view, options.check);
+    if (options.watch && width != 0) write_stdout("\x1b[H\x1b[2J");
+    write_stdout(
+        format_status(view, is_color_enabled(context, STDOUT_FILENO), width == 0 ? SIZE_MAX : width));
+    if (std::string hint = next_step_hint(view, cluster); !hint.empty() && !options.watch)
+        print_hint(context, hint);
+    if (std::string hint = cluster_file_hint(cluster, view); !hint.empty() && !options.watch)
+        print_hint(context, hint);
+    return status_exit_code(view, options.check);
 }
 
-Exit status(const Context& context, const StatusOptions& options) {
-    auto found = find_cluster(context);
-    if (!found) return fail(context, found.error());
-    Exit exit = show(context, *found, options);
-    while (options.watch && exit != Exit::interrupted && write_out("")) {
-        if (!follow_for(kWatchInterval))
-            return finish_output(context, interrupted() ? Exit::interrupted : Exit::done);
-        exit = show(context, *found, options);
+ExitCode run_status(const Context& context, const StatusOptions& options) {
+    auto cluster = find_cluster(context);
+    if (!cluster) return fail(context, cluster.error());
+    ExitCode exit = print_status(context, *cluster, options);
+    while (options.watch && exit != ExitCode::interrupted && write_stdout("")) {
+        if (!sleep_while_following(kWatchInterval))
+            return finish_output(context, is_interrupted() ? ExitCode::interrupted : ExitCode::success);
+        exit = print_status(context, *cluster, options);
     }
     return finish_output(context, exit);
 }
@@ -140,15 +144,16 @@ Exit status(const Context& context, const StatusOptions& options) {
 }  // namespace
 
 void add_status(Command& raftctl) {
-    Command& command = raftctl.add({.name = "status",
-                                    .group = "everyday",
-                                    .summary = "show who leads, who is up and how far each member is",
-                                    .examples = "raftctl status\n"
-                                                "raftctl status --check && echo all members are up"});
-    StatusOptions& options = command.runs(status);
-    command.flag("--watch", options.watch, "refresh every second");
-    command.flag("--check", options.check,
-                 "exit with 10 also if a member or gateway is down; with -q, print only trouble");
+    Command& command =
+        raftctl.add_subcommand({.name = "status",
+                                .group = "everyday",
+                                .summary = "show who leads, who is up and how far each member is",
+                                .examples = "raftctl status\n"
+                                            "raftctl status --check && echo all members are up"});
+    StatusOptions& options = command.set_handler(run_status);
+    command.add_flag("--watch", options.watch, "refresh every second");
+    command.add_flag("--check", options.check,
+                     "exit with 10 also if a member or gateway is down; with -q, print only trouble");
 }
 
 }  // namespace raftd::cli

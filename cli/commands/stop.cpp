@@ -1,15 +1,15 @@
 // `raftctl stop`: ends the daemons of this machine's members.
-#include "cli/cluster/consent.h"
-#include "cli/cluster/gates.h"
-#include "cli/cluster/stop_members.h"
-#include "cli/cluster/view.h"
-#include "cli/text/flags.h"
+#include "cli/cluster/confirm.h"
+#include "cli/cluster/gateways.h"
+#include "cli/cluster/observe.h"
+#include "cli/framework/flags.h"
+#include "cli/local/stop_members.h"
 #include "conf/load.h"
 
 namespace raftd::cli {
 namespace {
 
-constexpr Duration kStopAskTimeout = milliseconds(500);
+constexpr Duration kStopQueryTimeout = milliseconds(500);
 
 struct StopOptions {
     std::vector<std::string> nodes;
@@ -17,85 +17,90 @@ struct StopOptions {
 };
 
 /// A majority of the voters has to run, or nothing is committed.
-void say_cost(const Context& context, const LocatedCluster& found) {
-    const ClusterView view = observe(found, kStopAskTimeout);
-    const VoterCount up = view.voters_up();
-    if (up.counted == 0) return;  // the whole cluster was stopped
-    if (up.decide()) {
-        if (view.voters([](const MemberView& one) { return one.status && !cant_write(one); }).decide())
+void warn_if_quorum_lost(const Context& context, const LocatedCluster& cluster) {
+    const ClusterView view = observe(cluster, kStopQueryTimeout);
+    const VoterCount up = view.count_voters_up();
+    if (up.matching == 0) return;  // the whole cluster was stopped
+    if (up.has_quorum()) {
+        if (view.count_voters(
+                    [](const MemberView& member) { return member.status && !find_write_alarm(member); })
+                .has_quorum())
             return;
-        note(context, "warning: too few of the running voters can accept appends: " + cant_write_text(view));
-        return note_hint(context, "raftctl why");
+        print_note(context, "warning: too few of the running voters can accept appends: " +
+                                describe_write_failures(view));
+        return print_hint(context, "raftctl why");
     }
-    const size_t needed = up.needed() - up.counted;
-    note(context, std::to_string(up.counted) + " of " + std::to_string(up.all) +
-                      (up.counted == 1 ? " voters runs" : " voters run") + ": appends wait until " +
-                      (needed == 1 ? "another one is" : std::to_string(needed) + " more are") + " started");
-    if (const std::string step = next_step(view, found); !step.empty()) note_hint(context, step);
+    const size_t needed = up.quorum() - up.matching;
+    print_note(context, std::to_string(up.matching) + " of " + std::to_string(up.total) +
+                            (up.matching == 1 ? " voters runs" : " voters run") + ": appends wait until " +
+                            (needed == 1 ? "another one is" : std::to_string(needed) + " more are") +
+                            " started");
+    if (const std::string step = next_step_hint(view, cluster); !step.empty()) print_hint(context, step);
 }
 
 /// Those named may have left the cluster, and cluster.toml; or that has their folder wrong.
-Result<std::vector<LocalMember>> members_to_stop(const LocatedCluster& found,
+Result<std::vector<LocalMember>> members_to_stop(const LocatedCluster& cluster,
                                                  std::vector<std::string> names) {
-    const std::vector<LocalMember> made = members_made_here(found);
-    const auto by_file = [&](const std::string& name) {
-        const conf::MemberSpec* listed = conf::find_member(*found.spec, name);
-        return listed != nullptr && std::ranges::any_of(made, [&](const LocalMember& one) {
-                   return one.spec.data == listed->data;
+    const std::vector<LocalMember> on_disk = scan_member_dirs(cluster);
+    const auto is_listed_correctly = [&](const std::string& name) {
+        const conf::MemberSpec* listed = conf::find_member(*cluster.spec, name);
+        return listed != nullptr && std::ranges::any_of(on_disk, [&](const LocalMember& member) {
+                   return member.spec.data == listed->data;
                });
     };
-    const bool all = names.empty();
+    const bool stop_all = names.empty();
     std::vector<LocalMember> others;
-    for (const LocalMember& one : made) {
-        const auto named = std::ranges::find(names, one.spec.name);
-        const bool listed = conf::find_member(*found.spec, one.spec.name) != nullptr;
-        if ((all ? !listed : named == names.end()) || by_file(one.spec.name)) continue;
-        if (!all) names.erase(named);
-        others.push_back(one);
+    for (const LocalMember& member : on_disk) {
+        const auto match = std::ranges::find(names, member.spec.name);
+        const bool listed = conf::find_member(*cluster.spec, member.spec.name) != nullptr;
+        if ((stop_all ? !listed : match == names.end()) || is_listed_correctly(member.spec.name)) continue;
+        if (!stop_all) names.erase(match);
+        others.push_back(member);
     }
-    if (!all && names.empty()) return others;
-    auto members = local_members(found, names);
-    if (!members && (!all || others.empty())) return members.error();
+    if (!stop_all && names.empty()) return others;
+    auto members = local_members(cluster, names);
+    if (!members && (!stop_all || others.empty())) return members.error();
     if (members) std::ranges::move(*members, std::back_inserter(others));
     return others;
 }
 
-Exit stop(const Context& context, const StopOptions& options) {
-    auto found = find_local_cluster(context);
-    if (!found) return fail(context, found.error());
-    if (auto meant = check_meant(context, *found, Meant::folder); !meant) return fail(context, meant.error());
-    auto members = members_to_stop(*found, options.nodes);
+ExitCode run_stop(const Context& context, const StopOptions& options) {
+    auto cluster = find_local_cluster(context);
+    if (!cluster) return fail(context, cluster.error());
+    if (auto checked = check_unambiguous_target(context, *cluster, Scope::directory); !checked)
+        return fail(context, checked.error());
+    auto members = members_to_stop(*cluster, options.nodes);
     if (!members) return fail(context, members.error());
     const auto stopped = stop_members(context, *members, options.kill);
-    const auto gates = stopped ? stop_gates(context, *members, options.kill) : stopped;
-    if (!gates) {
-        Exit exit = fail(context, gates.error());
-        return interrupted() ? Exit::interrupted : exit;
+    const auto stopped_gateways = stopped ? stop_gateways(context, *members, options.kill) : stopped;
+    if (!stopped_gateways) {
+        ExitCode exit = fail(context, stopped_gateways.error());
+        return is_interrupted() ? ExitCode::interrupted : exit;
     }
     if (context.output == Output::text) {
-        for (const auto* names : {&*stopped, &*gates})
-            for (const std::string& name : *names) detail(context, name + " stopped");
-        if (stopped->empty() && gates->empty())
-            note(context, "nothing runs here");
+        for (const auto* names : {&*stopped, &*stopped_gateways})
+            for (const std::string& name : *names) print_verbose(context, name + " stopped");
+        if (stopped->empty() && stopped_gateways->empty())
+            print_note(context, "nothing runs here");
         else if (!stopped->empty())
-            say_cost(context, *found);
-        return Exit::done;
+            warn_if_quorum_lost(context, *cluster);
+        return ExitCode::success;
     }
-    print_json(Json::object().add("stopped", Json::list(*stopped)));
-    return finish_output(context, Exit::done);
+    print_json(Json::object().add("stopped", Json::string_array(*stopped)));
+    return finish_output(context, ExitCode::success);
 }
 
 }  // namespace
 
 void add_stop(Command& raftctl) {
-    Command& command = raftctl.add({.name = "stop",
-                                    .arguments = "[NODE...]",
-                                    .group = "everyday",
-                                    .summary = "stop this machine's members",
-                                    .examples = "raftctl stop\nraftctl stop n2 --kill"});
-    StopOptions& options = command.runs(stop);
-    command.text("NODE", options.nodes, "members; default: all on this machine");
-    command.flag("--kill", options.kill, "stop at once, like a crash; acknowledged records are safe");
+    Command& command = raftctl.add_subcommand({.name = "stop",
+                                               .arguments = "[NODE...]",
+                                               .group = "everyday",
+                                               .summary = "stop this machine's members",
+                                               .examples = "raftctl stop\nraftctl stop n2 --kill"});
+    StopOptions& options = command.set_handler(run_stop);
+    command.add_string("NODE", options.nodes, "members; default: all on this machine");
+    command.add_flag("--kill", options.kill, "stop at once, like a crash; acknowledged records are safe");
 }
 
 }  // namespace raftd::cli

@@ -4,23 +4,23 @@
 #include <algorithm>
 
 #include "cli/cluster/connect.h"
-#include "cli/cluster/cursor_keeper.h"
-#include "cli/text/deadline.h"
-#include "cli/text/flags.h"
-#include "cli/text/format.h"
+#include "cli/framework/deadline.h"
+#include "cli/framework/flags.h"
+#include "cli/records/cursor_committer.h"
+#include "cli/records/read_options.h"
 #include "client/asio_runner.h"
-#include "view/place.h"
+#include "view/position.h"
 
 namespace raftd::cli {
 namespace {
 
 struct TailOptions {
-    std::string number;                // -n: a count, or "all"; empty: 10, or all with --from
+    std::string lines;                 // -n: a count, or "all"; empty: 10, or all with --from
     bool follow = false;               // -f
     std::string from, to;              // an LSN, `first`, `end`, `@TIME`, `-2h`; both ends included
     uint64_t count = UINT64_MAX;       // --count: ends after so many
     Framing framing = Framing::lines;  // --format
-    DataAs data = DataAs::automatic;   // --data, of json and jsonl
+    DataEncoding data = DataEncoding::automatic;  // --data, of json and jsonl
     bool with_lsn = false;
     bool local = false;   // --local: what this member has, without asking the leader
     Duration max_lag{};   // --max-lag, with --local: only if it lacks nothing older; 0: not given
@@ -30,52 +30,52 @@ struct TailOptions {
     bool commit = false;  // --commit: move it past what was shown
 };
 
-constexpr uint64_t kLastByDefault = 10;
-constexpr size_t kOutputBytes = 128u << 10;
+constexpr uint64_t kDefaultTailRecords = 10;
+constexpr size_t kOutputBufferBytes = 128u << 10;
 
 /// What --from, --to, -n and --count come to.
-struct Range {
+struct TailRange {
     client::TailOptions tail;
     uint64_t to_ms = UINT64_MAX;  // --to names a time: the last stamp wanted
     uint64_t count = UINT64_MAX;
-    bool last_up_to = false;  // -n with --to: `tail.value` records, of which the last one is there
+    bool counts_back_from_to = false;  // -n with --to: `tail.value` records, of which the last one is there
 };
 
-Result<void> set_start(const TailOptions& options, int64_t now_ms, Range& range) {
+Result<void> set_range_start(const TailOptions& options, int64_t now_ms, TailRange& range) {
     using Kind = LogPosition::Kind;
     if (!options.from.empty()) {
-        if (!options.number.empty() && options.number != "all")
+        if (!options.lines.empty() && options.lines != "all")
             return error(Errc::bad_input, "-n and --from can't be used together",
                          "use --count to limit what --from shows");
-        TRY(from, parse_place(options.from, now_ms));
+        TRY(from, parse_position(options.from, now_ms));
         range.tail.value = from.value;
-        range.tail.from = from.kind == Kind::lsn     ? client::From::lsn
-                          : from.kind == Kind::first ? client::From::first
-                          : from.kind == Kind::end   ? client::From::end
-                                                     : client::From::time_ms;
+        range.tail.from = from.kind == Kind::lsn     ? client::StartPosition::lsn
+                          : from.kind == Kind::first ? client::StartPosition::first
+                          : from.kind == Kind::end   ? client::StartPosition::end
+                                                     : client::StartPosition::time_ms;
         return {};
     }
-    range.tail.from = client::From::last_n;
-    range.tail.value = kLastByDefault;
-    if (options.number == "all") {
-        range.tail.from = client::From::first;
-    } else if (!options.number.empty()) {
-        bool digits =
-            options.number.size() < 19 && options.number.find_first_not_of("0123456789") == std::string::npos;
-        if (!digits)
-            return error(Errc::bad_input, "-n needs a number or all, not \"" + options.number + "\"");
-        range.tail.value = std::stoull(options.number);
-        range.last_up_to = !options.to.empty() && options.to != "end" && range.tail.value != 0;
-        if (range.tail.value == 0) range.tail.from = client::From::end;
+    range.tail.from = client::StartPosition::last_n;
+    range.tail.value = kDefaultTailRecords;
+    if (options.lines == "all") {
+        range.tail.from = client::StartPosition::first;
+    } else if (!options.lines.empty()) {
+        bool is_numeric =
+            options.lines.size() < 19 && options.lines.find_first_not_of("0123456789") == std::string::npos;
+        if (!is_numeric)
+            return error(Errc::bad_input, "-n needs a number or all, not \"" + options.lines + "\"");
+        range.tail.value = std::stoull(options.lines);
+        range.counts_back_from_to = !options.to.empty() && options.to != "end" && range.tail.value != 0;
+        if (range.tail.value == 0) range.tail.from = client::StartPosition::end;
     } else if (!options.to.empty()) {
-        range.tail.from = client::From::first;
+        range.tail.from = client::StartPosition::first;
     }
     return {};
 }
 
 /// What would be ignored, or spoil what a program reads.
-Result<void> check_form(const Context& context, const TailOptions& options) {
-    TRY_VOID(check_data_form(context, options.data, "raftctl tail"));
+Result<void> check_output_flags(const Context& context, const TailOptions& options) {
+    TRY_VOID(check_data_flag(context, options.data, "raftctl tail"));
     if (context.output != Output::text && options.framing != Framing::lines)
         return error(Errc::bad_input, "--format is about text, not about JSON", "leave out one of them");
     if (context.output == Output::text && options.with_lsn && options.framing == Framing::length)
@@ -83,309 +83,325 @@ Result<void> check_form(const Context& context, const TailOptions& options) {
     return {};
 }
 
-Result<Range> range_of(const Context& context, const TailOptions& options, int64_t now_ms) {
-    Range range;
+Result<TailRange> parse_tail_range(const Context& context, const TailOptions& options, int64_t now_ms) {
+    TailRange range;
     range.count = options.count;
-    TRY_VOID(check_form(context, options));
+    TRY_VOID(check_output_flags(context, options));
     if (options.follow && context.output == Output::json)
         return error(Errc::bad_input, "-o json is one document, but following never ends",
                      "raftctl tail -f -o jsonl");
-    if (!options.cursor.empty() && (!options.from.empty() || !options.number.empty()))
+    if (!options.cursor.empty() && (!options.from.empty() || !options.lines.empty()))
         return error(Errc::bad_input, "--cursor says where to begin: leave out --from and -n",
-                     "raftctl tail --cursor " + shell_word(options.cursor));
-    TRY_VOID(set_start(options, now_ms, range));
+                     "raftctl tail --cursor " + shell_quote(options.cursor));
+    TRY_VOID(set_range_start(options, now_ms, range));
     range.tail.follow = options.follow;
     range.tail.linearizable = !options.local && !options.follow;
-    TRY(max_lag, max_lag_ms(options.max_lag, options.local, options.follow));
+    TRY(max_lag, parse_max_lag_ms(options.max_lag, options.local, options.follow));
     range.tail.max_lag_ms = max_lag;
-    range.tail.node = options.node;
+    range.tail.member = options.node;
     if (options.follow && options.to == "end")
         return error(Errc::bad_input, "--to end stops at the last record, and -f goes on",
                      "leave out one of them");
     if (options.to.empty() || options.to == "end") return range;
-    TRY(to, parse_place(options.to, now_ms));
+    TRY(to, parse_position(options.to, now_ms));
     if (to.kind == LogPosition::Kind::first)
         return error(Errc::bad_input, "--to needs an LSN, end, or a time");
     if (to.kind == LogPosition::Kind::time)
         range.to_ms = to.value;
     else
         range.tail.to = Lsn{to.value};
-    if (range.tail.from == client::From::lsn && range.tail.to && raw(*range.tail.to) < range.tail.value)
+    if (range.tail.from == client::StartPosition::lsn && range.tail.to &&
+        raw(*range.tail.to) < range.tail.value)
         return error(Errc::bad_input, "--to is before --from");
-    if (range.tail.from == client::From::time_ms && range.to_ms < range.tail.value)
+    if (range.tail.from == client::StartPosition::time_ms && range.to_ms < range.tail.value)
         return error(Errc::bad_input, "--to is before --from");
     return range;
 }
 
 /// The first record after the one or the time that --to names; nothing: the log ends before it.
-Result<std::optional<Lsn>> first_after(client::Client& client, const Range& range, bool local) {
-    client::TailOptions wanted = range.tail;
-    wanted.follow = false;
-    wanted.linearizable = !local;
-    wanted.from = wanted.to ? client::From::lsn : client::From::time_ms;
-    wanted.value = (wanted.to ? raw(*wanted.to) : range.to_ms) + 1;
-    wanted.to = {};
-    client::Tail tail = client.tail(wanted);
+Result<std::optional<Lsn>> first_lsn_after(client::Client& client, const TailRange& range, bool local) {
+    client::TailOptions tail_options = range.tail;
+    tail_options.follow = false;
+    tail_options.linearizable = !local;
+    tail_options.from = tail_options.to ? client::StartPosition::lsn : client::StartPosition::time_ms;
+    tail_options.value = (tail_options.to ? raw(*tail_options.to) : range.to_ms) + 1;
+    tail_options.to = {};
+    client::Tail tail = client.tail(tail_options);
     client::Record record;
     while (tail.next({&record, 1}, milliseconds(100)) == 0) {
-        if (interrupted()) return error(Errc::failed, "interrupted");
-        if (!tail.ended()) continue;
+        if (is_interrupted()) return error(Errc::failed, "interrupted");
+        if (!tail.has_ended()) continue;
         const auto failure = tail.failure();
         if (failure && failure->code != Errc::not_found) return *failure;
-        const bool trimmed = failure && raw(tail.nearest()) > wanted.value;
-        return trimmed ? std::optional(Lsn{wanted.value}) : std::nullopt;
+        const bool is_trimmed = failure && raw(tail.nearest_lsn()) > tail_options.value;
+        return is_trimmed ? std::optional(Lsn{tail_options.value}) : std::nullopt;
     }
     return std::optional(record.lsn);
 }
 
 /// If the log goes on after --to, -n counts back from there, and -f has nothing to wait for.
-Result<void> settle_end(client::Client& client, Range& range, bool local) {
-    TRY(after, first_after(client, range, local));
+Result<void> resolve_range_end(client::Client& client, TailRange& range, bool local) {
+    TRY(after, first_lsn_after(client, range, local));
     if (!after) return {};
     range.tail.to = Lsn{raw(*after) - 1};
     if (*range.tail.to == Lsn{}) range.count = 0;
-    if (!range.last_up_to) return {};
-    range.tail.from = client::From::lsn;
+    if (!range.counts_back_from_to) return {};
+    range.tail.from = client::StartPosition::lsn;
     range.tail.value = raw(*after) > range.tail.value ? raw(*after) - range.tail.value : 1;
     return {};
 }
 
-class TailRun {
+class TailCommand {
 public:
     /// `keeper`: of the cursor that is read from; nothing, there is none.
-    TailRun(const Context& context, const TailOptions& options, Connected& connected, Range range,
-            CursorKeeper* keeper)
+    TailCommand(const Context& context, const TailOptions& options, ClusterConnection& connection,
+                TailRange range, CursorCommitter* committer)
         : context_(context),
           options_(options),
-          connected_(connected),
-          client_(connected.client),
+          connection_(connection),
+          client_(connection.client),
           range_(std::move(range)),
-          keeper_(keeper),
+          committer_(committer),
           escape_(::isatty(STDOUT_FILENO) != 0) {}
 
-    Exit run() {
+    ExitCode run() {
         if (context_.output == Output::json) output_ = "{\"schema\":1,\"records\":[";
         std::optional<client::Tail> tail(client_.tail(range_.tail));
-        over_ = range_.count == 0;
-        while (!over_) {
-            client::Record some[512];
-            size_t count = tail->next(some, Duration{});
-            take({some, count});
-            if (over_) break;
+        is_done_ = range_.count == 0;
+        while (!is_done_) {
+            client::Record records[512];
+            size_t count = tail->next(records, Duration{});
+            on_records({records, count});
+            if (is_done_) break;
             if (count > 0) continue;
-            if (!flush()) return finish_cursor(finish_output(context_, Exit::done));
-            if (auto kept = keep(false); !kept) return fail_run(kept.error());
-            say_what_it_waits_for(*tail);
-            if (tail->ended()) {
+            if (!flush()) return finish_cursor(finish_output(context_, ExitCode::success));
+            if (auto committed = commit_cursor(false); !committed) return fail_run(committed.error());
+            note_if_waiting(*tail);
+            if (tail->has_ended()) {
                 auto failure = tail->failure();
-                if (!failure || at_the_end(*failure, *tail)) break;
-                if (!begin_behind_the_trimmed(*failure, tail->nearest())) return fail_tail(*failure, *tail);
+                if (!failure || is_at_end(*failure, *tail)) break;
+                if (!skip_trimmed_records(*failure, tail->nearest_lsn())) return fail_tail(*failure, *tail);
                 tail.reset();
                 tail.emplace(client_.tail(range_.tail));
             }
-            bool unused = false, unread = false;
-            if (wait_ready(client_, -1, unused, unread) == Ready::interrupted) return end_interrupted();
-            if (unread) return finish_cursor(finish_output(context_, Exit::done));
+            bool unused = false, output_closed = false;
+            if (wait_for_activity(client_, -1, unused, output_closed) == WaitResult::interrupted)
+                return finish_on_interrupt();
+            if (output_closed) return finish_cursor(finish_output(context_, ExitCode::success));
         }
-        over_ = true;
+        is_done_ = true;
         if (context_.output == Output::json) output_ += "]}\n";
         flush();
-        return finish_cursor(finish_output(context_, Exit::done));
+        return finish_cursor(finish_output(context_, ExitCode::success));
     }
 
 private:
     /// Who follows from a number that isn't there yet would see nothing, perhaps for days.
-    void say_what_it_waits_for(const client::Tail& tail) {
-        if (said_ || !range_.tail.follow || !tail.caught_up()) return;
-        said_ = true;
-        if (shown_ == 0 && range_.tail.from == client::From::lsn && range_.tail.value > tail.commit_lsn() + 1)
-            note(context_, "waiting for record " + std::to_string(range_.tail.value) + ": the last one is " +
-                               std::to_string(tail.commit_lsn()));
+    void note_if_waiting(const client::Tail& tail) {
+        if (has_noted_wait_ || !range_.tail.follow || !tail.is_caught_up()) return;
+        has_noted_wait_ = true;
+        if (printed_ == 0 && range_.tail.from == client::StartPosition::lsn &&
+            range_.tail.value > tail.commit_lsn() + 1)
+            print_note(context_, "waiting for record " + std::to_string(range_.tail.value) +
+                                     ": the last one is " + std::to_string(tail.commit_lsn()));
     }
 
-    void take(std::span<const client::Record> records) {
+    void on_records(std::span<const client::Record> records) {
         for (const client::Record& record : records) {
-            if (shown_ >= range_.count || record.timestamp_ms > range_.to_ms) {
-                over_ = true;
+            if (printed_ >= range_.count || record.timestamp_ms > range_.to_ms) {
+                is_done_ = true;
                 return;
             }
-            show(record);
-            ++shown_;
-            shown_last_ = record.lsn;
-            if (output_.size() >= kOutputBytes && !flush()) {
-                over_ = true;
+            format_record(record);
+            ++printed_;
+            last_printed_ = record.lsn;
+            if (output_.size() >= kOutputBufferBytes && !flush()) {
+                is_done_ = true;
                 return;
             }
         }
-        if (shown_ >= range_.count) over_ = true;
+        if (printed_ >= range_.count) is_done_ = true;
     }
 
-    void show(const client::Record& record) {
+    void format_record(const client::Record& record) {
         if (context_.output == Output::text) {
             if (options_.with_lsn) output_ += std::to_string(raw(record.lsn)) + "\t";
             write_record(output_, options_.framing, record.data, escape_);
             return;
         }
-        if (context_.output == Output::json && shown_ > 0) output_ += ",";
+        if (context_.output == Output::json && printed_ > 0) output_ += ",";
         output_ += context_.output == Output::jsonl ? "{\"schema\":1,\"lsn\":" : "{\"lsn\":";
         output_ += std::to_string(raw(record.lsn)) +
                    ",\"timestamp_ms\":" + std::to_string(record.timestamp_ms) + ",";
-        output_ += data_member(record.data, options_.data) + "}";
+        output_ += format_data_field(record.data, options_.data) + "}";
         if (context_.output == Output::jsonl) output_ += "\n";
     }
 
     bool flush() {
         // As long as nothing of the document is written, a failure can be a document of its own.
-        const bool held = context_.output == Output::json && !over_ && output_.size() < kOutputBytes;
-        if (held || output_.empty()) return !gone_;
-        begun_ = true;
-        if (!gone_ && !write_out(output_)) gone_ = true;
-        if (!gone_ && keeper_ != nullptr && shown_ > 0) keeper_->written(shown_last_, output_.size());
+        const bool is_deferred =
+            context_.output == Output::json && !is_done_ && output_.size() < kOutputBufferBytes;
+        if (is_deferred || output_.empty()) return !output_closed_;
+        has_written_ = true;
+        if (!output_closed_ && !write_stdout(output_)) output_closed_ = true;
+        if (!output_closed_ && committer_ != nullptr && printed_ > 0)
+            committer_->on_written(last_printed_, output_.size());
         output_.clear();
-        return !gone_;
+        return !output_closed_;
     }
 
     /// The error is the last part of a document that has begun.
-    Exit end_interrupted() {
-        if (context_.output == Output::json && begun_) {
-            const std::string document = interrupted_document().line();
-            write_out(output_ + "]," + document.substr(document.find("\"error\"")));
+    ExitCode finish_on_interrupt() {
+        if (context_.output == Output::json && has_written_) {
+            const std::string document = interrupted_json().to_line();
+            write_stdout(output_ + "]," + document.substr(document.find("\"error\"")));
         }
-        return finish_cursor(Exit::interrupted);
+        return finish_cursor(ExitCode::interrupted);
     }
 
-    Result<void> keep(bool now) { return keeper_ != nullptr ? keeper_->keep(now) : Result<void>(); }
+    Result<void> commit_cursor(bool force) {
+        return committer_ != nullptr ? committer_->commit(force) : Result<void>();
+    }
 
-    Exit finish_cursor(Exit exit) {
-        while (keeper_ != nullptr && keeper_->waits() && pause_for(milliseconds(10))) {
+    ExitCode finish_cursor(ExitCode exit) {
+        while (committer_ != nullptr && committer_->has_unconsumed_output() &&
+               sleep_interruptibly(milliseconds(10))) {
         }
-        auto kept = keep(true);
-        return kept ? exit : fail_run(kept.error());
+        auto committed = commit_cursor(true);
+        return committed ? exit : fail_run(committed.error());
     }
 
     /// With -o json there is one document: once it has begun, the error is its last part; behind its end, a
     /// text.
-    Exit fail_run(const Error& failure) {
-        if (context_.output != Output::json || !begun_)
-            return fail_with_cluster(context_, connected_, failure);
-        if (over_) {
-            Context text = context_;
-            text.output = Output::text;
-            return fail_with_cluster(text, connected_, failure);
+    ExitCode fail_run(const Error& failure) {
+        if (context_.output != Output::json || !has_written_)
+            return fail_with_cluster(context_, connection_, failure);
+        if (is_done_) {
+            Context text_context = context_;
+            text_context.output = Output::text;
+            return fail_with_cluster(text_context, connection_, failure);
         }
-        Exit exit{};
+        ExitCode exit{};
         {
-            const PrintedText printed;
-            exit = fail_with_cluster(context_, connected_, failure);
-            const size_t part = printed.text().find("\"error\"");
-            if (part == std::string::npos) return exit;  // interrupted
-            output_ += "]," + printed.text().substr(part);
+            const OutputCapture capture;
+            exit = fail_with_cluster(context_, connection_, failure);
+            const size_t error_pos = capture.text().find("\"error\"");
+            if (error_pos == std::string::npos) return exit;  // interrupted
+            output_ += "]," + capture.text().substr(error_pos);
         }
-        write_out(output_);
+        write_stdout(output_);
         return exit;
     }
 
     /// A cursor that stands after the last record has nothing more to read: that is no failure.
-    bool at_the_end(const Error& failure, const client::Tail& tail) const {
+    bool is_at_end(const Error& failure, const client::Tail& tail) const {
         // Of the records up to a time, none is left.
-        if (range_.last_up_to && range_.to_ms != UINT64_MAX && failure.code == Errc::not_found) return true;
-        return keeper_ != nullptr && failure.code == Errc::not_found &&
-               range_.tail.from == client::From::lsn && raw(tail.nearest()) + 1 == range_.tail.value;
+        if (range_.counts_back_from_to && range_.to_ms != UINT64_MAX && failure.code == Errc::not_found)
+            return true;
+        return committer_ != nullptr && failure.code == Errc::not_found &&
+               range_.tail.from == client::StartPosition::lsn &&
+               raw(tail.nearest_lsn()) + 1 == range_.tail.value;
     }
 
     /// Without --strict, a tail that asks for trimmed records begins with the first one that is left.
-    bool begin_behind_the_trimmed(const Error& failure, Lsn first) {
-        bool trimmed = failure.code == Errc::not_found && raw(first) > 0 &&
-                       range_.tail.from != client::From::first &&
-                       !(range_.tail.from == client::From::lsn && range_.tail.value > raw(first));
-        if (!trimmed || (options_.strict && !range_.last_up_to) || shown_ > 0) return false;
+    bool skip_trimmed_records(const Error& failure, Lsn first) {
+        bool is_trimmed = failure.code == Errc::not_found && raw(first) > 0 &&
+                          range_.tail.from != client::StartPosition::first &&
+                          !(range_.tail.from == client::StartPosition::lsn && range_.tail.value > raw(first));
+        if (!is_trimmed || (options_.strict && !range_.counts_back_from_to) || printed_ > 0) return false;
         if (range_.tail.to && *range_.tail.to < first) return false;
-        if (!range_.last_up_to) note(context_, "warning: " + failure.what + "; beginning there");
-        range_.tail.from = client::From::lsn;
+        if (!range_.counts_back_from_to)
+            print_note(context_, "warning: " + failure.message + "; beginning there");
+        range_.tail.from = client::StartPosition::lsn;
         range_.tail.value = raw(first);
         return true;
     }
 
-    Exit fail_tail(Error failure, const client::Tail& tail) {
-        if (shown_ > 0 && context_.output == Output::text)
-            failure.what += " (after " + std::to_string(shown_) + " records)";
-        if (failure.code == Errc::not_found && range_.tail.from == client::From::lsn) {
-            bool beyond = raw(tail.nearest()) < range_.tail.value;
-            if (beyond) failure.hint = "raftctl tail --from " + std::to_string(range_.tail.value) + " -f";
+    ExitCode fail_tail(Error failure, const client::Tail& tail) {
+        if (printed_ > 0 && context_.output == Output::text)
+            failure.message += " (after " + std::to_string(printed_) + " records)";
+        if (failure.code == Errc::not_found && range_.tail.from == client::StartPosition::lsn) {
+            bool is_past_end = raw(tail.nearest_lsn()) < range_.tail.value;
+            if (is_past_end)
+                failure.hint = "raftctl tail --from " + std::to_string(range_.tail.value) + " -f";
         }
         return fail_run(failure);
     }
 
     const Context& context_;
     const TailOptions& options_;
-    Connected& connected_;
+    ClusterConnection& connection_;
     client::Client& client_;
-    Range range_;
-    CursorKeeper* keeper_;
+    TailRange range_;
+    CursorCommitter* committer_;
     bool escape_;
     std::string output_;
-    uint64_t shown_ = 0;
-    Lsn shown_last_{};
-    bool over_ = false;   // all that was asked for has been shown
-    bool begun_ = false;  // some of it was written
-    bool gone_ = false;   // nobody reads the output
-    bool said_ = false;   // what it waits for
+    uint64_t printed_ = 0;
+    Lsn last_printed_{};
+    bool is_done_ = false;         // all that was asked for has been shown
+    bool has_written_ = false;     // some of it was written
+    bool output_closed_ = false;   // nobody reads the output
+    bool has_noted_wait_ = false;  // what it waits for
 };
 
-Exit tail(const Context& context, const TailOptions& options) {
+ExitCode run_tail(const Context& context, const TailOptions& options) {
     // A clock of its own: what is wrong with the line is said before anybody is asked.
-    auto range = range_of(context, options, client::make_asio_runner({})->clock().wall_ms());
+    auto range = parse_tail_range(context, options, client::make_asio_runner({})->clock().wall_ms());
     if (!range) return fail(context, range.error());
-    client::SessionOptions session;
-    session.give_up = [] { return false; };  // Ctrl-C ends the tail; then its cursor is moved
-    auto connected = connect(context, session, range->tail.linearizable ? Needs::leader : Needs::member);
-    if (!connected) return connected.error();
+    client::ClientOptions session;
+    session.should_cancel = [] { return false; };  // Ctrl-C ends the tail; then its cursor is moved
+    auto connection =
+        connect(context, session, range->tail.linearizable ? Requirement::leader : Requirement::member);
+    if (!connection) return connection.error();
     if (!options.node.empty())
-        if (auto there = check_runs(*connected, options.node); !there) return fail(context, there.error());
-    if (range->last_up_to || (options.follow && !options.to.empty())) {
-        auto settled = settle_end(connected->client, *range, options.local);
-        if (!settled) return fail_with_cluster(context, *connected, settled.error());
+        if (auto running = check_member_running(*connection, options.node); !running)
+            return fail(context, running.error());
+    if (range->counts_back_from_to || (options.follow && !options.to.empty())) {
+        auto resolved = resolve_range_end(connection->client, *range, options.local);
+        if (!resolved) return fail_with_cluster(context, *connection, resolved.error());
     }
-    std::optional<CursorKeeper> keeper;
+    std::optional<CursorCommitter> committer;
     if (!options.cursor.empty()) {
-        keeper.emplace(connected->client, options.cursor, options.commit);
-        auto start = keeper->start();
-        if (!start) return fail_with_cluster(context, *connected, start.error());
+        committer.emplace(connection->client, options.cursor, options.commit);
+        auto start = committer->load_position();
+        if (!start) return fail_with_cluster(context, *connection, start.error());
         // It may have been deleted, or the cluster restored up to a record: then all comes a second time.
         if (*start == Lsn{})
-            note(context, "cursor " + printable(options.cursor) +
-                              " doesn't exist yet: creating it at the first record");
-        range->tail.from = *start == Lsn{} ? client::From::first : client::From::lsn;
+            print_note(context, "cursor " + escape_unprintable(options.cursor) +
+                                    " doesn't exist yet: creating it at the first record");
+        range->tail.from = *start == Lsn{} ? client::StartPosition::first : client::StartPosition::lsn;
         range->tail.value = raw(*start);
     }
-    return TailRun(context, options, *connected, *range, keeper ? &*keeper : nullptr).run();
+    return TailCommand(context, options, *connection, *range, committer ? &*committer : nullptr).run();
 }
 
 }  // namespace
 
 void add_tail(Command& raftctl) {
-    Command& command = raftctl.add({.name = "tail",
-                                    .group = "everyday",
-                                    .summary = "show the last records, or follow the log",
-                                    .examples = "raftctl tail -f\nraftctl tail -n all --with-lsn"});
-    TailOptions& options = command.runs(tail);
-    command.text("-n,--lines N", options.number, "how many, or all; default 10");
-    command.flag("-f,--follow", options.follow, "keep showing records as they arrive");
-    command.text("--from P", options.from, "where to begin: an LSN, first, end, @TIME or -2h");
-    command.text("--to P", options.to, "where to end, inclusive");
-    command.number("--count N", options.count, "stop after this many records");
-    command.choice("--format", options.framing, framings(), "output format, as for append; default lines");
-    command.choice("--data", options.data, data_forms(),
-                   "how json and jsonl show the data: auto, text or base64");
-    command.flag("--with-lsn", options.with_lsn, "show the LSN before each record");
-    command.flag("--local", options.local, "read what the member has, without asking the leader");
-    command.duration("--max-lag DUR", options.max_lag,
-                     "with --local: fail (exit 4) if the member may be further behind than this");
-    command.flag("--strict", options.strict, "fail if the first records asked for were trimmed");
-    Flag cursor = command.text("--cursor CURSOR", options.cursor, "begin at this cursor");
-    command.flag("--commit", options.commit, "move the cursor past what was shown; create it if needed")
+    Command& command =
+        raftctl.add_subcommand({.name = "tail",
+                                .group = "everyday",
+                                .summary = "show the last records, or follow the log",
+                                .examples = "raftctl tail -f\nraftctl tail -n all --with-lsn"});
+    TailOptions& options = command.set_handler(run_tail);
+    command.add_string("-n,--lines N", options.lines, "how many, or all; default 10");
+    command.add_flag("-f,--follow", options.follow, "keep showing records as they arrive");
+    command.add_string("--from P", options.from, "where to begin: an LSN, first, end, @TIME or -2h");
+    command.add_string("--to P", options.to, "where to end, inclusive");
+    command.add_number("--count N", options.count, "stop after this many records");
+    command.add_choice("--format", options.framing, framing_names(),
+                       "output format, as for append; default lines");
+    command.add_choice("--data", options.data, encoding_names(),
+                       "how json and jsonl show the data: auto, text or base64");
+    command.add_flag("--with-lsn", options.with_lsn, "show the LSN before each record");
+    command.add_flag("--local", options.local, "read what the member has, without asking the leader");
+    command.add_duration("--max-lag DUR", options.max_lag,
+                         "with --local: fail (exit 4) if the member may be further behind than this");
+    command.add_flag("--strict", options.strict, "fail if the first records asked for were trimmed");
+    Flag cursor = command.add_string("--cursor CURSOR", options.cursor, "begin at this cursor");
+    command.add_flag("--commit", options.commit, "move the cursor past what was shown; create it if needed")
         .needs(cursor);
-    command.text("--node NAME", options.node, "read from this member");
+    command.add_string("--node NAME", options.node, "read from this member");
 }
 
 }  // namespace raftd::cli

@@ -2,10 +2,10 @@
 // alone: no member is asked.
 #include <algorithm>
 
-#include "cli/cluster/consent.h"
-#include "cli/cluster/local.h"
+#include "cli/cluster/confirm.h"
 #include "cli/files/tls_files.h"
-#include "cli/text/flags.h"
+#include "cli/framework/flags.h"
+#include "cli/local/local_member.h"
 #include "conf/load.h"
 
 namespace raftd::cli {
@@ -15,291 +15,319 @@ namespace fs = std::filesystem;
 namespace {
 
 struct TlsOptions {
-    int days = kCertificateDays;
+    int days = kCertificateValidityDays;
     std::vector<std::string> nodes;  // to be renewed; none: all of this machine, and raftctl's own
     std::string into;                // folder to be handed on
 };
 
-std::string beside(const LocatedCluster& found, const std::string& file) {
-    return fs::path(file).lexically_proximate(found.folder).string();
+std::string relative_to_cluster(const LocatedCluster& cluster, const std::string& file) {
+    return fs::path(file).lexically_proximate(cluster.dir).string();
 }
 
-std::string joined(const std::vector<std::string>& words, const char* between = ", ") {
+std::string join_names(const std::vector<std::string>& words, const char* separator = ", ") {
     std::string text;
-    for (const std::string& word : words) text += (text.empty() ? "" : between) + word;
+    for (const std::string& word : words) text += (text.empty() ? "" : separator) + word;
     return text;
 }
 
 /// `tls/authority, tls, n1/tls`: a member has four files, and nobody wants to read them all.
-std::string folders_of(const LocatedCluster& found, const Written& written) {
-    std::vector<std::string> folders;
+std::string format_written_dirs(const LocatedCluster& cluster, const WrittenPaths& written) {
+    std::vector<std::string> dirs;
     for (const std::string& file : written) {
-        std::string folder = beside(found, fs::path(file).parent_path().string());
-        if (std::find(folders.begin(), folders.end(), folder) == folders.end()) folders.push_back(folder);
+        std::string dir = relative_to_cluster(cluster, fs::path(file).parent_path().string());
+        if (std::find(dirs.begin(), dirs.end(), dir) == dirs.end()) dirs.push_back(dir);
     }
-    return joined(folders);
+    return join_names(dirs);
 }
 
 /// Processes of members that still use their old certificates: they read the new ones on SIGHUP.
-std::vector<std::string> to_be_told(const LocatedCluster& found, const Written& written) {
-    std::vector<std::string> processes;
-    auto members = local_members(found, {});
-    if (!members) return processes;  // all are elsewhere
+std::vector<std::string> pids_to_reload(const LocatedCluster& cluster, const WrittenPaths& written) {
+    std::vector<std::string> pids;
+    auto members = local_members(cluster, {});
+    if (!members) return pids;  // all are elsewhere
     for (const LocalMember& member : *members) {
-        auto its = [&](const std::string& file) { return file.starts_with(member.folder + "/"); };
-        const pid_t process = running_process(member);
-        if (process > 0 && std::any_of(written.begin(), written.end(), its))
-            processes.push_back(std::to_string(process));
+        auto is_member_file = [&](const std::string& file) { return file.starts_with(member.dir + "/"); };
+        const pid_t pid = running_pid(member);
+        if (pid > 0 && std::any_of(written.begin(), written.end(), is_member_file))
+            pids.push_back(std::to_string(pid));
     }
-    return processes;
+    return pids;
 }
 
-void say_reload(const Context& context, const std::vector<std::string>& processes) {
-    if (processes.empty()) return;
-    note(context, "running members keep the old ones until SIGHUP makes them read the new ones");
-    note_hint(context, "kill -HUP " + joined(processes, " "));
+void print_reload_hint(const Context& context, const std::vector<std::string>& pids) {
+    if (pids.empty()) return;
+    print_note(context, "running members keep the old ones until SIGHUP makes them read the new ones");
+    print_hint(context, "kill -HUP " + join_names(pids, " "));
 }
 
-std::vector<std::string> members_elsewhere(const LocatedCluster& found) {
+std::vector<std::string> remote_member_names(const LocatedCluster& cluster) {
     std::vector<std::string> names;
-    std::error_code fault;
-    for (const conf::MemberSpec& member : found.spec->members)
-        if (member.data.empty() || !fs::is_directory(fs::path(found.folder) / member.data, fault))
+    std::error_code ec;
+    for (const conf::MemberSpec& member : cluster.spec->members)
+        if (member.data.empty() || !fs::is_directory(fs::path(cluster.dir) / member.data, ec))
             names.push_back(member.name);
     return names;
 }
 
-void say_elsewhere(const Context& context, const std::vector<std::string>& names) {
+void print_remote_members_note(const Context& context, const std::vector<std::string>& names) {
     if (names.empty()) return;
-    note(context, joined(names) + (names.size() == 1 ? " isn't" : " aren't") +
-                      " on this machine; for each, here: raftctl tls renew " + names.front() +
-                      " --into for-" + names.front());
+    print_note(context, join_names(names) + (names.size() == 1 ? " isn't" : " aren't") +
+                            " on this machine; for each, here: raftctl tls renew " + names.front() +
+                            " --into for-" + names.front());
 }
 
-void report_init(const Context& context, const LocatedCluster& found, const Secured& done) {
-    std::vector<std::string> files, set;
-    for (const std::string& file : done.written) files.push_back(beside(found, file));
-    for (const auto& [own, text] : done.settings) set.push_back(beside(found, own.string()));
-    const bool made = std::find(files.begin(), files.end(), "tls/authority/members-ca.pem") != files.end();
-    const bool restart = !set.empty() || made || done.new_trust;
-    const std::vector<std::string> elsewhere = members_elsewhere(found);
+void report_tls_init(const Context& context, const LocatedCluster& cluster, const TlsSetup& setup) {
+    std::vector<std::string> files, changed_settings;
+    for (const std::string& file : setup.written) files.push_back(relative_to_cluster(cluster, file));
+    for (const auto& [member_dir, text] : setup.settings)
+        changed_settings.push_back(relative_to_cluster(cluster, member_dir.string()));
+    const bool has_created_ca =
+        std::find(files.begin(), files.end(), "tls/authority/members-ca.pem") != files.end();
+    const bool needs_restart = !changed_settings.empty() || has_created_ca || setup.has_new_ca;
+    const std::vector<std::string> remote = remote_member_names(cluster);
     if (context.output != Output::text) {
         print_json(Json::object()
-                       .add("folder", found.folder)
-                       .add("written", Json::list(files))
-                       .add("settings_changed", Json::list(set))
-                       .add("restart_all", restart)
-                       .add("elsewhere", Json::list(elsewhere)));
+                       .add("folder", cluster.dir)
+                       .add("written", Json::string_array(files))
+                       .add("settings_changed", Json::string_array(changed_settings))
+                       .add("restart_all", needs_restart)
+                       .add("elsewhere", Json::string_array(remote)));
         return;
     }
-    if (!files.empty()) note(context, "created what was missing in " + folders_of(found, done.written));
-    if (!set.empty()) note(context, "set folder = \"tls\" under [tls] in the raftd.toml of " + joined(set));
-    if (files.empty() && set.empty())
-        note(context, "nothing is missing; raftctl tls show lists what there is");
-    if (!files.empty()) say_elsewhere(context, elsewhere);
-    if (!restart) return say_reload(context, to_be_told(found, done.written));
-    note(context,
-         "members with and without certificates can't talk to each other: restart all of them at once");
-    note_hint(context, "raftctl stop && raftctl start");
+    if (!files.empty())
+        print_note(context, "created what was missing in " + format_written_dirs(cluster, setup.written));
+    if (!changed_settings.empty())
+        print_note(context,
+                   "set folder = \"tls\" under [tls] in the raftd.toml of " + join_names(changed_settings));
+    if (files.empty() && changed_settings.empty())
+        print_note(context, "nothing is missing; raftctl tls show lists what there is");
+    if (!files.empty()) print_remote_members_note(context, remote);
+    if (!needs_restart) return print_reload_hint(context, pids_to_reload(cluster, setup.written));
+    print_note(context,
+               "members with and without certificates can't talk to each other: restart all of them at once");
+    print_hint(context, "raftctl stop && raftctl start");
 }
 
 /// For a member of another machine.
-Result<Written> renew_into(const LocatedCluster& found, const Authorities& by, const TlsOptions& options) {
+Result<WrittenPaths> renew_remote_member(const LocatedCluster& cluster, const ClusterCas& cas,
+                                         const TlsOptions& options) {
     if (options.nodes.size() != 1)
         return error(Errc::bad_input, "--into takes one member at a time",
                      "raftctl tls renew n2 --into for-n2");
-    const conf::MemberSpec* member = conf::find_member(*found.spec, options.nodes.front());
+    const conf::MemberSpec* member = conf::find_member(*cluster.spec, options.nodes.front());
     if (member == nullptr)
-        return error(Errc::bad_input, found.spec->name + " has no member `" + options.nodes.front() + "`",
+        return error(Errc::bad_input, cluster.spec->name + " has no member `" + options.nodes.front() + "`",
                      "raftctl status lists the members");
-    TRY_VOID(check_new(options.into));
-    FolderMaker maker;
-    Written written;
-    const Certified who{found.spec->id, member->id};
-    TRY_VOID(certify(maker, by, {options.into, who, member->name}, {options.days, true}, written));
-    TRY_VOID(certify_gateway(maker, by, options.into, *found.spec, *member, {options.days, true}, written));
-    maker.keep();
+    TRY_VOID(check_new_tls_dir(options.into));
+    DirectoryBuilder builder;
+    WrittenPaths written;
+    const Principal principal{cluster.spec->id, member->id};
+    TRY_VOID(ensure_certificate(builder, cas, {options.into, principal, member->name}, {options.days, true},
+                                written));
+    TRY_VOID(ensure_gateway_certificate(builder, cas, options.into, *cluster.spec, *member,
+                                        {options.days, true}, written));
+    builder.commit();
     return written;
 }
 
-Result<Written> renew_here(const LocatedCluster& found, const Authorities& by, const TlsOptions& options) {
-    auto members = local_members(found, options.nodes);
+Result<WrittenPaths> renew_local_members(const LocatedCluster& cluster, const ClusterCas& cas,
+                                         const TlsOptions& options) {
+    auto members = local_members(cluster, options.nodes);
     if (!members && !options.nodes.empty()) {
-        Error why = members.error();
-        if (why.code == Errc::not_found)
-            why.hint = "raftctl tls renew NODE --into DIR makes its files, to be moved there";
-        return why;
+        Error failure = members.error();
+        if (failure.code == Errc::not_found)
+            failure.hint = "raftctl tls renew NODE --into DIR makes its files, to be moved there";
+        return failure;
     }
-    Written written;
-    FolderMaker maker;  // replaces file by file: what was renewed before an error stays renewed
-    const Terms terms{options.days, true};
+    WrittenPaths written;
+    DirectoryBuilder builder;  // replaces file by file: what was renewed before an error stays renewed
+    const IssueOptions issue_options{options.days, true};
     if (options.nodes.empty())
-        TRY_VOID(certify(maker, by, own_holder(found.folder, *found.spec), terms, written));
+        TRY_VOID(ensure_certificate(builder, cas, admin_holder(cluster.dir, *cluster.spec), issue_options,
+                                    written));
     for (const LocalMember& member : members ? *members : std::vector<LocalMember>{}) {
-        TRY_VOID(certify(maker, by, member_holder(member.folder, *found.spec, member.spec), terms, written));
-        TRY_VOID(
-            certify_gateway(maker, by, member.folder + "/tls", *found.spec, member.spec, terms, written));
+        TRY_VOID(ensure_certificate(builder, cas, member_holder(member.dir, *cluster.spec, member.spec),
+                                    issue_options, written));
+        TRY_VOID(ensure_gateway_certificate(builder, cas, member.dir + "/tls", *cluster.spec, member.spec,
+                                            issue_options, written));
     }
-    maker.keep();
+    builder.commit();
     return written;
 }
 
-std::string left_text(const CertificateFacts& facts) {
-    if (facts.left_s <= 0) return "has expired";
-    return std::to_string(facts.days_left()) + (facts.days_left() == 1 ? " day" : " days");
+std::string format_validity_left(const CertificateInfo& info) {
+    if (info.remaining_s <= 0) return "has expired";
+    return std::to_string(info.days_left()) + (info.days_left() == 1 ? " day" : " days");
 }
 
-Json json_of(const LocatedCluster& found, const FoundCertificate& one) {
+Json certificate_to_json(const LocatedCluster& cluster, const CertificateFile& certificate) {
     Json json = Json::object();
-    json.add("file", beside(found, one.file));
-    if (!one.facts) return json.add("error", one.facts.error().what);
-    if (!one.fault.empty()) json.add("error", one.fault);
-    return json.add("subject", one.facts->subject)
-        .add("uri", if_any(one.facts->uri))
-        .add("hosts", Json::list(one.facts->hosts))
-        .add("ends", text_of_end(*one.facts))
-        .add("days_left", one.facts->days_left())
-        .add("ends_soon", one.facts->ends_soon());
+    json.add("file", relative_to_cluster(cluster, certificate.file));
+    if (!certificate.info) return json.add("error", certificate.info.error().message);
+    if (!certificate.problem.empty()) json.add("error", certificate.problem);
+    return json.add("subject", certificate.info->subject)
+        .add("uri", null_if_empty(certificate.info->uri))
+        .add("hosts", Json::string_array(certificate.info->hosts))
+        .add("ends", format_expiry(*certificate.info))
+        .add("days_left", certificate.info->days_left())
+        .add("ends_soon", certificate.info->ends_soon());
 }
 
-void show_table(const Context& context, const LocatedCluster& found,
-                const std::vector<FoundCertificate>& all) {
+void print_certificates(const Context& context, const LocatedCluster& cluster,
+                        const std::vector<CertificateFile>& certificates) {
     std::vector<std::vector<std::string>> rows{{"CERTIFICATE", "SUBJECT", "EXPIRES", "LEFT", "URI"}};
-    for (const FoundCertificate& one : all) {
-        if (one.facts && !one.fault.empty())
-            rows.push_back({beside(found, one.file), one.facts->subject, "-", "-", one.fault});
-        else if (one.facts)
-            rows.push_back({beside(found, one.file), one.facts->subject,
-                            text_of_end(*one.facts).substr(0, 10), left_text(*one.facts),
-                            one.facts->uri.empty() ? "signs others" : one.facts->uri});
+    for (const CertificateFile& certificate : certificates) {
+        if (certificate.info && !certificate.problem.empty())
+            rows.push_back({relative_to_cluster(cluster, certificate.file), certificate.info->subject, "-",
+                            "-", certificate.problem});
+        else if (certificate.info)
+            rows.push_back({relative_to_cluster(cluster, certificate.file), certificate.info->subject,
+                            format_expiry(*certificate.info).substr(0, 10),
+                            format_validity_left(*certificate.info),
+                            certificate.info->uri.empty() ? "signs others" : certificate.info->uri});
         else
-            rows.push_back({beside(found, one.file), "-", "-", "-", one.facts.error().what});
+            rows.push_back({relative_to_cluster(cluster, certificate.file), "-", "-", "-",
+                            certificate.info.error().message});
     }
-    write_out(table_text(rows, "lllrl"));
-    std::vector<std::string> said;
-    for (const FoundCertificate& one : all) {
-        if (one.facts && one.fault.empty() && !one.facts->ends_soon()) continue;
-        note(context, "warning: " + beside(found, one.file) +
-                          (!one.facts              ? ": " + one.facts.error().what
-                           : !one.fault.empty()    ? ": " + one.fault
-                           : one.facts->left_s > 0 ? " expires in " + left_text(*one.facts)
-                                                   : " has expired"));
-        if (std::string advice = advice_for(one); std::find(said.begin(), said.end(), advice) == said.end())
-            said.push_back(std::move(advice));
+    write_stdout(format_table(rows, "lllrl"));
+    std::vector<std::string> hints;
+    for (const CertificateFile& certificate : certificates) {
+        if (certificate.info && certificate.problem.empty() && !certificate.info->ends_soon()) continue;
+        print_note(context, "warning: " + relative_to_cluster(cluster, certificate.file) +
+                                (!certificate.info              ? ": " + certificate.info.error().message
+                                 : !certificate.problem.empty() ? ": " + certificate.problem
+                                 : certificate.info->remaining_s > 0
+                                     ? " expires in " + format_validity_left(*certificate.info)
+                                     : " has expired"));
+        if (std::string hint = renewal_hint(certificate);
+            std::find(hints.begin(), hints.end(), hint) == hints.end())
+            hints.push_back(std::move(hint));
     }
-    for (const std::string& advice : said) note_hint(context, advice);
+    for (const std::string& hint : hints) print_hint(context, hint);
 }
 
-Exit tls_init(const Context& context, const TlsOptions& options) {
-    auto found = find_by_file(context);
-    if (!found) return fail(context, found.error());
-    if (auto meant = check_meant(context, *found); !meant) return fail(context, meant.error());
-    auto lock = lock_cluster(context, *found);
+ExitCode tls_init(const Context& context, const TlsOptions& options) {
+    auto cluster = load_cluster_file(context);
+    if (!cluster) return fail(context, cluster.error());
+    if (auto checked = check_unambiguous_target(context, *cluster); !checked)
+        return fail(context, checked.error());
+    auto lock = lock_cluster(context, *cluster);
     if (!lock) return fail(context, lock.error());
-    if (signing_of(found->folder, *found->spec) == Signing::elsewhere)
+    if (locate_ca(cluster->dir, *cluster->spec) == CaLocation::remote)
         return fail(context,
-                    signs_elsewhere(found->folder,
+                    remote_ca_error(cluster->dir,
                                     "raftctl tls init there; if that machine is lost, remove tls/ here "
                                     "and in each member's folder, and start over"));
-    FolderMaker maker;
-    auto done = secure_cluster(maker, found->folder, *found->spec, {options.days});
-    if (!done) return fail(context, done.error());
-    maker.keep();
-    if (auto wrote = write_settings(maker, *done); !wrote) return fail(context, wrote.error());
-    report_init(context, *found, *done);
-    return finish_output(context, Exit::done);
+    DirectoryBuilder builder;
+    auto setup = set_up_cluster_tls(builder, cluster->dir, *cluster->spec, {options.days});
+    if (!setup) return fail(context, setup.error());
+    builder.commit();
+    if (auto saved = write_tls_settings(builder, *setup); !saved) return fail(context, saved.error());
+    report_tls_init(context, *cluster, *setup);
+    return finish_output(context, ExitCode::success);
 }
 
-Exit tls_renew(const Context& context, const TlsOptions& options) {
-    auto found = find_by_file(context);
-    if (!found) return fail(context, found.error());
-    auto lock = lock_cluster(context, *found);
+ExitCode tls_renew(const Context& context, const TlsOptions& options) {
+    auto cluster = load_cluster_file(context);
+    if (!cluster) return fail(context, cluster.error());
+    auto lock = lock_cluster(context, *cluster);
     if (!lock) return fail(context, lock.error());
-    auto by = signer_of(found->folder, *found->spec,
-                        "there: raftctl tls renew NODE --into DIR; move what is in DIR into NODE/tls here");
-    if (!by) return fail(context, by.error());
-    const bool moves = !options.into.empty();
-    auto written = moves ? renew_into(*found, *by, options) : renew_here(*found, *by, options);
+    auto cas =
+        require_local_cas(cluster->dir, *cluster->spec,
+                          "there: raftctl tls renew NODE --into DIR; move what is in DIR into NODE/tls here");
+    if (!cas) return fail(context, cas.error());
+    const bool is_remote = !options.into.empty();
+    auto written = is_remote ? renew_remote_member(*cluster, *cas, options)
+                             : renew_local_members(*cluster, *cas, options);
     if (!written) return fail(context, written.error());
-    const std::vector<std::string> processes = to_be_told(*found, *written);
+    const std::vector<std::string> pids = pids_to_reload(*cluster, *written);
     if (context.output != Output::text) {
         std::vector<std::string> files;
-        for (const std::string& file : *written) files.push_back(moves ? file : beside(*found, file));
-        print_json(Json::object().add("written", Json::list(files)).add("to_be_told", Json::list(processes)));
-        return finish_output(context, Exit::done);
+        for (const std::string& file : *written)
+            files.push_back(is_remote ? file : relative_to_cluster(*cluster, file));
+        print_json(Json::object()
+                       .add("written", Json::string_array(files))
+                       .add("to_be_told", Json::string_array(pids)));
+        return finish_output(context, ExitCode::success);
     }
-    if (moves) {
-        note(context,
-             "made " + options.into + ": move its files into tls/ of " + options.nodes.front() +
-                 "'s folder on its machine; with folder = \"tls\" under [tls] in its raftd.toml they count "
-                 "from its next start or SIGHUP");
-        return Exit::done;
+    if (is_remote) {
+        print_note(
+            context,
+            "made " + options.into + ": move its files into tls/ of " + options.nodes.front() +
+                "'s folder on its machine; with folder = \"tls\" under [tls] in its raftd.toml they count "
+                "from its next start or SIGHUP");
+        return ExitCode::success;
     }
-    note(context, "renewed the certificates in " + folders_of(*found, *written));
-    say_reload(context, processes);
-    return Exit::done;
+    print_note(context, "renewed the certificates in " + format_written_dirs(*cluster, *written));
+    print_reload_hint(context, pids);
+    return ExitCode::success;
 }
 
-void show_tokens(const conf::Tokens& tokens) {
+void print_tokens(const conf::Tokens& tokens) {
     if (tokens.empty()) return;
     std::vector<std::vector<std::string>> rows{{"TOKEN", "RIGHTS"}};
-    for (const conf::Token& one : tokens) rows.push_back({one.name, text_of(one.rights)});
-    write_out("\n" + table_text(rows, "ll"));
+    for (const conf::Token& token : tokens) rows.push_back({token.name, text_of(token.permissions)});
+    write_stdout("\n" + format_table(rows, "ll"));
 }
 
-Exit tls_show(const Context& context) {
-    auto found = find_by_file(context);
-    if (!found) return fail(context, found.error());
-    const auto all = certificates_in(tls_folders(found->folder, *found->spec));
-    if (all.empty())
-        return fail(context, error(Errc::not_found, found->spec->name + " has no certificates here",
+ExitCode tls_show(const Context& context) {
+    auto cluster = load_cluster_file(context);
+    if (!cluster) return fail(context, cluster.error());
+    const auto certificates = list_certificates(all_tls_dirs(cluster->dir, *cluster->spec));
+    if (certificates.empty())
+        return fail(context, error(Errc::not_found, cluster->spec->name + " has no certificates here",
                                    "raftctl tls init"));
-    const auto tokens = load_tokens(found->folder);
+    const auto tokens = load_tokens(cluster->dir);
     if (context.output == Output::text) {
-        show_table(context, *found, all);
+        print_certificates(context, *cluster, certificates);
         if (!tokens) return fail(context, tokens.error());
-        show_tokens(*tokens);
-        return finish_output(context, Exit::done);
+        print_tokens(*tokens);
+        return finish_output(context, ExitCode::success);
     }
     if (!tokens) return fail(context, tokens.error());
-    Json list = Json::array(), allowed = Json::array();
-    for (const FoundCertificate& one : all) list.add(json_of(*found, one));
-    for (const conf::Token& one : *tokens)
-        allowed.add(Json::object().add("name", one.name).add("rights", text_of(one.rights)));
-    print_json(Json::object().add("certificates", list).add("tokens", allowed));
-    return finish_output(context, Exit::done);
+    Json list = Json::array(), token_list = Json::array();
+    for (const CertificateFile& certificate : certificates)
+        list.add(certificate_to_json(*cluster, certificate));
+    for (const conf::Token& token : *tokens)
+        token_list.add(Json::object().add("name", token.name).add("rights", text_of(token.permissions)));
+    print_json(Json::object().add("certificates", list).add("tokens", token_list));
+    return finish_output(context, ExitCode::success);
 }
 
-void add_days(Command& command, TlsOptions& options) {
-    command.number("--days N", options.days, "how long the new certificates are valid; default 365",
-                   {1, kAuthorityDays});
+void add_days_flag(Command& command, TlsOptions& options) {
+    command.add_number("--days N", options.days, "how long the new certificates are valid; default 365",
+                       {1, kCaValidityDays});
 }
 
 }  // namespace
 
 void add_tls(Command& raftctl) {
-    Command& tls = raftctl.add({.name = "tls",
+    Command& tls =
+        raftctl.add_subcommand({.name = "tls",
                                 .arguments = "init|renew|client|gate|token|show",
                                 .group = "running",
                                 .summary = "create and renew the cluster's certificates",
                                 .examples = "raftctl tls init\nraftctl tls client ingest --rights append"});
-    Command& init = tls.add({.name = "init",
-                             .summary = "create what is missing: authorities, certificates, settings",
-                             .examples = "raftctl tls init\nraftctl tls init --days 90"});
-    add_days(init, init.runs(tls_init));
-    Command& renew = tls.add({.name = "renew",
-                              .summary = "issue new certificates to members and raftctl itself",
-                              .examples = "raftctl tls renew\nraftctl tls renew n2 --into for-n2"});
-    TlsOptions& renewed = renew.runs(tls_renew);
-    renew.text("NODE", renewed.nodes, "members; default: all on this machine, and raftctl itself");
-    renew.text("--into DIR", renewed.into,
-               "for one member on another machine: write its files here, to be moved there");
-    add_days(renew, renewed);
+    Command& init =
+        tls.add_subcommand({.name = "init",
+                            .summary = "create what is missing: authorities, certificates, settings",
+                            .examples = "raftctl tls init\nraftctl tls init --days 90"});
+    add_days_flag(init, init.set_handler(tls_init));
+    Command& renew =
+        tls.add_subcommand({.name = "renew",
+                            .summary = "issue new certificates to members and raftctl itself",
+                            .examples = "raftctl tls renew\nraftctl tls renew n2 --into for-n2"});
+    TlsOptions& renew_options = renew.set_handler(tls_renew);
+    renew.add_string("NODE", renew_options.nodes,
+                     "members; default: all on this machine, and raftctl itself");
+    renew.add_string("--into DIR", renew_options.into,
+                     "for one member on another machine: write its files here, to be moved there");
+    add_days_flag(renew, renew_options);
     add_tls_users(tls);
-    tls.add({.name = "show",
-             .summary = "list the cluster's certificates, when they expire, and who has a token",
-             .examples = "raftctl tls show\nraftctl tls show -o json"})
-        .runs(tls_show);
+    tls.add_subcommand({.name = "show",
+                        .summary = "list the cluster's certificates, when they expire, and who has a token",
+                        .examples = "raftctl tls show\nraftctl tls show -o json"})
+        .set_handler(tls_show);
 }
 
 }  // namespace raftd::cli

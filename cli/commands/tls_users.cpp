@@ -1,7 +1,7 @@
 // `raftctl tls client`, `gate` and `token`: who else gets in, and with which rights.
-#include "cli/cluster/local.h"
 #include "cli/files/tls_files.h"
-#include "cli/text/flags.h"
+#include "cli/framework/flags.h"
+#include "cli/local/local_member.h"
 #include "conf/http_address.h"
 #include "conf/load.h"
 #include "conf/units.h"
@@ -9,146 +9,149 @@
 namespace raftd::cli {
 namespace {
 
-constexpr const char* kDaysOfUser = "how long the certificate is valid; default 365";
+constexpr const char* kUserDaysHelp = "how long the certificate is valid; default 365";
 
 struct TlsUserOptions {
-    int days = kCertificateDays;
+    int days = kCertificateValidityDays;
     std::string user = {};  // a client's name, or the member beside which a gate runs
-    Rights rights = {};
+    Permissions rights = {};
     std::string into = {};                // folder to be handed on; empty: ./USER-tls
     std::vector<std::string> hosts = {};  // of a gate
     bool revoke = false;                  // a token
 };
 
-Exit tls_client(const Context& context, const TlsUserOptions& options) {
-    auto found = find_by_file(context);
-    if (!found) return fail(context, found.error());
-    const Certified who{found->spec->id, {}, options.rights, options.user};
-    auto uri = certifiable(who);
+ExitCode tls_client(const Context& context, const TlsUserOptions& options) {
+    auto cluster = load_cluster_file(context);
+    if (!cluster) return fail(context, cluster.error());
+    const Principal principal{cluster->spec->id, {}, options.rights, options.user};
+    auto uri = make_principal_uri(principal);
     if (!uri) return fail(context, uri.error());
-    auto lock = lock_cluster(context, *found);
+    auto lock = lock_cluster(context, *cluster);
     if (!lock) return fail(context, lock.error());
-    auto by = signer_of(found->folder, *found->spec, "run this command there");
-    if (!by) return fail(context, by.error());
-    const std::string into = options.into.empty() ? options.user + "-tls" : options.into;
-    if (auto fresh = check_new(into); !fresh) return fail(context, fresh.error());
-    FolderMaker maker;
-    Written written;
-    auto made = certify(maker, *by, {into, who, options.user}, {options.days}, written);
-    if (!made) return fail(context, made.error());
-    maker.keep();
+    auto cas = require_local_cas(cluster->dir, *cluster->spec, "run this command there");
+    if (!cas) return fail(context, cas.error());
+    const std::string dir = options.into.empty() ? options.user + "-tls" : options.into;
+    if (auto checked = check_new_tls_dir(dir); !checked) return fail(context, checked.error());
+    DirectoryBuilder builder;
+    WrittenPaths written;
+    auto issued = ensure_certificate(builder, *cas, {dir, principal, options.user}, {options.days}, written);
+    if (!issued) return fail(context, issued.error());
+    builder.commit();
     if (context.output != Output::text) {
-        print_json(Json::object().add("folder", into).add("uri", *uri));
-        return finish_output(context, Exit::done);
+        print_json(Json::object().add("folder", dir).add("uri", *uri));
+        return finish_output(context, ExitCode::success);
     }
-    note(context, "made " + into + ": anyone with these files can act as " + options.user +
-                      ", with the rights: " + text_of(options.rights));
-    note_hint(context, "raftctl --credentials " + shell_word(into) +
-                           (options.rights.read ? " status" : " append RECORD"));
-    return Exit::done;
+    print_note(context, "made " + dir + ": anyone with these files can act as " + options.user +
+                            ", with the rights: " + text_of(options.rights));
+    print_hint(context, "raftctl --credentials " + shell_quote(dir) +
+                            (options.rights.read ? " status" : " append RECORD"));
+    return ExitCode::success;
 }
 
 /// The member of that name, if it is on this machine.
-std::optional<LocalMember> member_here(const LocatedCluster& found, const std::string& name) {
-    auto members = local_members(found, {name});
+std::optional<LocalMember> local_member_named(const LocatedCluster& cluster, const std::string& name) {
+    auto members = local_members(cluster, {name});
     if (!members || members->empty()) return std::nullopt;
     return std::move(members->front());
 }
 
-Exit tls_gate(const Context& context, const TlsUserOptions& options) {
-    auto found = find_by_file(context);
-    if (!found) return fail(context, found.error());
-    const bool has_rights = options.rights != Rights{};
-    const Certified who{found->spec->id, {}, has_rights ? options.rights : kRightsOfGate, options.user};
-    if (auto uri = certifiable(who); !uri) return fail(context, uri.error());
-    auto lock = lock_cluster(context, *found);
+ExitCode tls_gateway(const Context& context, const TlsUserOptions& options) {
+    auto cluster = load_cluster_file(context);
+    if (!cluster) return fail(context, cluster.error());
+    const bool has_permissions = options.rights != Permissions{};
+    const Principal principal{
+        cluster->spec->id, {}, has_permissions ? options.rights : kDefaultGatewayPermissions, options.user};
+    if (auto uri = make_principal_uri(principal); !uri) return fail(context, uri.error());
+    auto lock = lock_cluster(context, *cluster);
     if (!lock) return fail(context, lock.error());
-    auto by = signer_of(found->folder, *found->spec,
-                        "run this command there, with --into DIR; move what is in DIR into NODE/tls here");
-    if (!by) return fail(context, by.error());
-    const auto member = options.into.empty() ? member_here(*found, options.user) : std::nullopt;
-    const std::string into = member                 ? member->folder + "/tls"
-                             : options.into.empty() ? options.user + "-tls"
-                                                    : options.into;
+    auto cas =
+        require_local_cas(cluster->dir, *cluster->spec,
+                          "run this command there, with --into DIR; move what is in DIR into NODE/tls here");
+    if (!cas) return fail(context, cas.error());
+    const auto member = options.into.empty() ? local_member_named(*cluster, options.user) : std::nullopt;
+    const std::string dir = member                 ? member->dir + "/tls"
+                            : options.into.empty() ? options.user + "-tls"
+                                                   : options.into;
     if (!member)
-        if (auto fresh = check_new(into); !fresh) return fail(context, fresh.error());
-    const conf::MemberSpec* listed = conf::find_member(*found->spec, options.user);
-    Holder gate{into, who, options.user, options.hosts};
+        if (auto checked = check_new_tls_dir(dir); !checked) return fail(context, checked.error());
+    const conf::MemberSpec* listed = conf::find_member(*cluster->spec, options.user);
+    CertificateHolder holder{dir, principal, options.user, options.hosts};
     if (listed != nullptr) {
-        const Holder current = gate_holder(found->folder, into, *found->spec, *listed);
-        if (gate.hosts.empty()) gate.hosts = current.hosts;
-        if (!has_rights) gate.who.rights = current.who.rights;
+        const CertificateHolder current = gateway_holder(cluster->dir, dir, *cluster->spec, *listed);
+        if (holder.hosts.empty()) holder.hosts = current.hosts;
+        if (!has_permissions) holder.principal.permissions = current.principal.permissions;
     }
-    if (gate.hosts.empty())
+    if (holder.hosts.empty())
         return fail(context,
                     error(Errc::bad_input, "--host is required because " + options.user + " is not a member",
                           "raftctl tls gate " + options.user + " --host HOST"));
-    FolderMaker maker;
-    Written written;
-    auto made = certify(maker, *by, gate, {options.days, true}, written);
-    if (made && listed != nullptr && !member) made = save_gateway_certificate(maker, found->folder, gate);
-    if (!made) return fail(context, made.error());
-    maker.keep();
+    DirectoryBuilder builder;
+    WrittenPaths written;
+    auto issued = ensure_certificate(builder, *cas, holder, {options.days, true}, written);
+    if (issued && listed != nullptr && !member)
+        issued = save_gateway_certificate(builder, cluster->dir, holder);
+    if (!issued) return fail(context, issued.error());
+    builder.commit();
     if (context.output != Output::text) {
-        print_json(Json::object().add("folder", into).add("hosts", Json::list(gate.hosts)));
-        return finish_output(context, Exit::done);
+        print_json(Json::object().add("folder", dir).add("hosts", Json::string_array(holder.hosts)));
+        return finish_output(context, ExitCode::success);
     }
     std::string hosts;
-    for (const std::string& host : gate.hosts) hosts += (hosts.empty() ? "" : ", ") + host;
-    note(context, "made the certificate of a gate at " + hosts + " in " +
-                      (member ? options.user + "/tls" : into) +
-                      ", with the rights: " + text_of(gate.who.rights));
+    for (const std::string& host : holder.hosts) hosts += (hosts.empty() ? "" : ", ") + host;
+    print_note(context, "made the certificate of a gate at " + hosts + " in " +
+                            (member ? options.user + "/tls" : dir) +
+                            ", with the rights: " + text_of(holder.principal.permissions));
     if (member && (!conf::has_gateway(member->spec) ||
                    (conf::is_loopback(member->spec.http) && !options.hosts.empty())))
-        note_hint(context, "raftctl member set " + options.user + " --http 0.0.0.0:7301");
+        print_hint(context, "raftctl member set " + options.user + " --http 0.0.0.0:7301");
     else if (member)
-        note(context, "a running gateway loads the certificate within a few seconds");
+        print_note(context, "a running gateway loads the certificate within a few seconds");
     else if (listed != nullptr)
-        note(context, "move its files into tls/ of " + options.user + "'s folder on its machine");
+        print_note(context, "move its files into tls/ of " + options.user + "'s folder on its machine");
     else
-        note_hint(context,
-                  "raftgate --credentials " + shell_word(into) + " --cluster PATH --listen 0.0.0.0:7301");
-    return Exit::done;
+        print_hint(context,
+                   "raftgate --credentials " + shell_quote(dir) + " --cluster PATH --listen 0.0.0.0:7301");
+    return ExitCode::success;
 }
 
 /// The token is shown this once.
-Result<std::string> add_token(const LocatedCluster& found, conf::Tokens& tokens,
+Result<std::string> add_token(const LocatedCluster& cluster, conf::Tokens& tokens,
                               const TlsUserOptions& options) {
-    if (options.rights == Rights{})
+    if (options.rights == Permissions{})
         return error(Errc::bad_input, "--rights is missing",
                      "raftctl tls token " + options.user + " --rights read");
-    TRY_VOID(certifiable({found.spec->id, {}, options.rights, options.user}));
-    if (signing_of(found.folder, *found.spec) == Signing::nowhere)
-        return error(Errc::not_found, found.spec->name + " has no certificates, and without them no tokens",
+    TRY_VOID(make_principal_uri({cluster.spec->id, {}, options.rights, options.user}));
+    if (locate_ca(cluster.dir, *cluster.spec) == CaLocation::none)
+        return error(Errc::not_found, cluster.spec->name + " has no certificates, and without them no tokens",
                      "raftctl tls init");
     std::string token = "raftd_";
     for (int i = 0; i < 4; ++i) token += to_hex(random_number());
-    tokens.push_back({options.user, options.rights, conf::hash_of_token(token)});
+    tokens.push_back({options.user, options.rights, conf::hash_token(token)});
     return token;
 }
 
-Exit tls_token(const Context& context, const TlsUserOptions& options) {
-    auto found = find_by_file(context);
-    if (!found) return fail(context, found.error());
-    auto lock = FolderLock::take(found->folder, context.timeout);
+ExitCode tls_token(const Context& context, const TlsUserOptions& options) {
+    auto cluster = load_cluster_file(context);
+    if (!cluster) return fail(context, cluster.error());
+    auto lock = ClusterDirLock::acquire(cluster->dir, context.timeout);
     if (!lock) return fail(context, lock.error());
-    auto tokens = load_tokens(found->folder);
+    auto tokens = load_tokens(cluster->dir);
     if (!tokens) return fail(context, tokens.error());
-    const bool known =
-        std::erase_if(*tokens, [&](const conf::Token& one) { return one.name == options.user; });
-    if (known && !options.revoke)
+    const bool had_token =
+        std::erase_if(*tokens, [&](const conf::Token& existing) { return existing.name == options.user; });
+    if (had_token && !options.revoke)
         return fail(context, error(Errc::conflict, options.user + " has a token already",
                                    "raftctl tls token " + options.user + " --revoke ends it"));
-    if (!known && options.revoke)
+    if (!had_token && options.revoke)
         return fail(context, error(Errc::not_found, "there is no token of " + options.user,
                                    "raftctl tls show lists them"));
-    auto token = options.revoke ? std::string() : add_token(*found, *tokens, options);
+    auto token = options.revoke ? std::string() : add_token(*cluster, *tokens, options);
     if (!token) return fail(context, token.error());
-    if (auto saved = save_tokens(found->folder, *tokens); !saved) return fail(context, saved.error());
+    if (auto saved = save_tokens(cluster->dir, *tokens); !saved) return fail(context, saved.error());
     if (options.revoke) {
-        note(context,
-             "revoked the token of " + options.user + ": the gates of this machine end what it began");
-        return Exit::done;
+        print_note(context,
+                   "revoked the token of " + options.user + ": the gates of this machine end what it began");
+        return ExitCode::success;
     }
     if (context.output != Output::text)
         print_json(Json::object()
@@ -156,58 +159,62 @@ Exit tls_token(const Context& context, const TlsUserOptions& options) {
                        .add("rights", text_of(options.rights))
                        .add("token", *token));
     else
-        write_out(*token + "\n");
-    note(context, "shown only this once: anyone with it can act as " + options.user +
-                      ", with the rights: " + text_of(options.rights));
-    return finish_output(context, Exit::done);
+        write_stdout(*token + "\n");
+    print_note(context, "shown only this once: anyone with it can act as " + options.user +
+                            ", with the rights: " + text_of(options.rights));
+    return finish_output(context, ExitCode::success);
 }
 
-Flag add_rights(Command& command, TlsUserOptions& options) {
-    return command.value("--rights read|append|append+read|admin",
-                         "admin includes the others, and may change the cluster",
-                         [&options](const std::string& text) {
-                             const auto rights = parse_rights(text);
-                             if (!rights)
-                                 return "`" + text + "` is not one of: read, append, append+read, admin";
-                             options.rights = *rights;
-                             return std::string();
-                         });
+Flag add_rights_flag(Command& command, TlsUserOptions& options) {
+    return command.add_custom("--rights read|append|append+read|admin",
+                              "admin includes the others, and may change the cluster",
+                              [&options](const std::string& text) {
+                                  const auto permissions = parse_permissions(text);
+                                  if (!permissions)
+                                      return "`" + text + "` is not one of: read, append, append+read, admin";
+                                  options.rights = *permissions;
+                                  return std::string();
+                              });
 }
 
 }  // namespace
 
 void add_tls_users(Command& tls) {
-    Command& client = tls.add({.name = "client",
-                               .summary = "create a certificate for a user, with these rights",
-                               .examples = "raftctl tls client ingest --rights append\n"
-                                           "raftctl tls client alice --rights append+read --days 90"});
-    TlsUserOptions& options = client.runs(tls_client);
-    client.text("USER", options.user, "name: letters, digits, - _ .").required();
-    add_rights(client, options).required();
-    client.text("--into DIR", options.into, "folder to create; default: USER-tls");
-    client.number("--days N", options.days, kDaysOfUser, {1, kAuthorityDays});
-    Command& gate =
-        tls.add({.name = "gate",
-                 .summary = "create the certificate with which a gate serves HTTPS to other machines",
-                 .examples = "raftctl tls gate n1 --host log.example.org --host 10.0.0.1\n"
-                             "raftctl tls gate n1 --rights admin\n"
-                             "raftctl tls gate n2 --host log2.example.org --into for-n2"});
-    TlsUserOptions& served = gate.runs(tls_gate);
-    gate.text("NAME", served.user, "the member beside which it runs, or any name").required();
-    gate.text("--host HOST", served.hosts,
-              "host name or address; may be repeated; replaces the current hosts (default for a member: keep "
-              "them)");
-    add_rights(gate, served);
-    gate.text("--into DIR", served.into, "folder to create; default: tls/ of the member, or NAME-tls");
-    gate.number("--days N", served.days, kDaysOfUser, {1, kAuthorityDays});
-    Command& token = tls.add({.name = "token",
-                              .summary = "let a user of the gates in by a token, or end it",
-                              .examples = "raftctl tls token alice --rights read\n"
-                                          "raftctl tls token alice --revoke"});
-    TlsUserOptions& allowed = token.runs(tls_token);
-    token.text("USER", allowed.user, "name: letters, digits, - _ .").required();
-    add_rights(token, allowed);
-    token.flag("--revoke", allowed.revoke, "it is let in no more, and what it reads now ends");
+    Command& client =
+        tls.add_subcommand({.name = "client",
+                            .summary = "create a certificate for a user, with these rights",
+                            .examples = "raftctl tls client ingest --rights append\n"
+                                        "raftctl tls client alice --rights append+read --days 90"});
+    TlsUserOptions& options = client.set_handler(tls_client);
+    client.add_string("USER", options.user, "name: letters, digits, - _ .").required();
+    add_rights_flag(client, options).required();
+    client.add_string("--into DIR", options.into, "folder to create; default: USER-tls");
+    client.add_number("--days N", options.days, kUserDaysHelp, {1, kCaValidityDays});
+    Command& gateway = tls.add_subcommand(
+        {.name = "gate",
+         .summary = "create the certificate with which a gate serves HTTPS to other machines",
+         .examples = "raftctl tls gate n1 --host log.example.org --host 10.0.0.1\n"
+                     "raftctl tls gate n1 --rights admin\n"
+                     "raftctl tls gate n2 --host log2.example.org --into for-n2"});
+    TlsUserOptions& gateway_options = gateway.set_handler(tls_gateway);
+    gateway.add_string("NAME", gateway_options.user, "the member beside which it runs, or any name")
+        .required();
+    gateway.add_string(
+        "--host HOST", gateway_options.hosts,
+        "host name or address; may be repeated; replaces the current hosts (default for a member: keep "
+        "them)");
+    add_rights_flag(gateway, gateway_options);
+    gateway.add_string("--into DIR", gateway_options.into,
+                       "folder to create; default: tls/ of the member, or NAME-tls");
+    gateway.add_number("--days N", gateway_options.days, kUserDaysHelp, {1, kCaValidityDays});
+    Command& token = tls.add_subcommand({.name = "token",
+                                         .summary = "let a user of the gates in by a token, or end it",
+                                         .examples = "raftctl tls token alice --rights read\n"
+                                                     "raftctl tls token alice --revoke"});
+    TlsUserOptions& token_options = token.set_handler(tls_token);
+    token.add_string("USER", token_options.user, "name: letters, digits, - _ .").required();
+    add_rights_flag(token, token_options);
+    token.add_flag("--revoke", token_options.revoke, "it is let in no more, and what it reads now ends");
 }
 
 }  // namespace raftd::cli

@@ -1,8 +1,8 @@
 // `raftctl transfer-leader`: hands leadership over, to a member that is named, or the most up-to-date voter.
-#include "cli/cluster/membership.h"
-#include "cli/cluster/view.h"
-#include "cli/text/deadline.h"
-#include "cli/text/flags.h"
+#include "cli/cluster/observe.h"
+#include "cli/framework/deadline.h"
+#include "cli/framework/flags.h"
+#include "cli/membership/membership.h"
 #include "proto/errors.h"
 
 namespace raftd::cli {
@@ -12,40 +12,42 @@ struct TransferOptions {
     std::string to;  // empty: the most up-to-date voter
 };
 
-constexpr Duration kTransferAskTimeout = seconds(3), kTransferInterval = milliseconds(50);
+constexpr Duration kTransferQueryTimeout = seconds(3), kTransferPollInterval = milliseconds(50);
 
-Error not_moved(const ClusterView& view, uint64_t to) {
-    std::string why = "the member isn't caught up, or its disk is full or slow";
+Error transfer_failed_error(const ClusterView& view, uint64_t to) {
+    std::string reason = "the member isn't caught up, or its disk is full or slow";
     for (const MemberView& member : view.members) {
         if (member.id != to) continue;
-        if (const Alarm* alarm = cant_write(member)) why = member.name + " " + alarm->what;
-        if ((!member.status || !member.linked) && !member.failure.empty())
-            why = member.name + ": " + member.failure;
+        if (const AlarmInfo* alarm = find_write_alarm(member))
+            reason = member.name + " " + alarm->description;
+        if ((!member.status || !member.is_connected) && !member.failure.empty())
+            reason = member.name + ": " + member.failure;
     }
-    return error(Errc::unavailable, "leadership didn't move: " + why, "raftctl why");
+    return error(Errc::unavailable, "leadership didn't move: " + reason, "raftctl why");
 }
 
-Exit transfer_leader(const Context& context, const TransferOptions& options) {
-    auto found = find_cluster(context);
-    if (!found) return fail(context, found.error());
-    auto list = settled_members(context, *found);
+ExitCode run_transfer_leader(const Context& context, const TransferOptions& options) {
+    auto cluster = find_cluster(context);
+    if (!cluster) return fail(context, cluster.error());
+    auto list = wait_for_stable_members(context, *cluster);
     if (!list) return fail_change(context, list.error());
-    ClusterView view = observe(*found, kTransferAskTimeout);
+    ClusterView view = observe(*cluster, kTransferQueryTimeout);
     uint64_t from = view.leader == nullptr ? 0 : view.leader->id, to = 0;
-    const auto is_fit = [&](uint64_t id) {
+    const auto is_eligible = [&](uint64_t id) {
         const auto member = std::ranges::find(view.members, id, &MemberView::id);
-        return member != view.members.end() && member->status && member->linked && !cant_write(*member);
+        return member != view.members.end() && member->status && member->is_connected &&
+               !find_write_alarm(*member);
     };
     if (!options.to.empty()) {
-        const pb::MemberInfo* target = find_name(*list, options.to);
-        if (target == nullptr) return fail(context, no_such_member(*list, options.to));
+        const pb::MemberInfo* target = find_by_name(*list, options.to);
+        if (target == nullptr) return fail(context, no_such_member_error(*list, options.to));
         to = target->id();
     } else if (view.leader != nullptr) {
         std::pair<bool, uint64_t> best;
         for (const auto& follower : view.leader->status->followers())
             for (const pb::MemberInfo& member : list->members())
                 if (member.id() == follower.id() && member.voter() && follower.connected())
-                    if (const std::pair rank(is_fit(member.id()), follower.match_index()); rank >= best)
+                    if (const std::pair rank(is_eligible(member.id()), follower.match_index()); rank >= best)
                         to = follower.id(), best = rank;
     }
     if (to == 0)
@@ -54,43 +56,44 @@ Exit transfer_leader(const Context& context, const TransferOptions& options) {
         if (member.id == to && is_stopped(member))
             return fail(context, error(Errc::unavailable, member.name + " isn't running: " + member.failure,
                                        "raftctl start " + member.name));
-    const auto can_lead = [to](const ClusterView& now, const IsDown&) {
-        const auto target = std::ranges::find(now.members, to, &MemberView::id);
-        return target == now.members.end() ||
-               (target->status && target->linked && cant_write(*target) == nullptr);
+    const auto can_lead = [to](const ClusterView& current, const DownPredicate&) {
+        const auto target = std::ranges::find(current.members, to, &MemberView::id);
+        return target == current.members.end() ||
+               (target->status && target->is_connected && find_write_alarm(*target) == nullptr);
     };
-    if (!can_lead(view, {}) && !happens_soon(*found, can_lead))
-        return interrupted() ? Exit::interrupted : fail(context, not_moved(view, to));
+    if (!can_lead(view, {}) && !poll_briefly_until(*cluster, can_lead))
+        return is_interrupted() ? ExitCode::interrupted : fail(context, transfer_failed_error(view, to));
     Deadline deadline(context.timeout);
-    for (bool asked = false;; asked = true) {
+    for (bool has_requested = false;; has_requested = true) {
         if (view.leader != nullptr && view.leader->id == to) break;
-        if (!asked || (view.leader != nullptr && view.leader->id == from)) {
+        if (!has_requested || (view.leader != nullptr && view.leader->id == from)) {
             pb::Request request;
             request.mutable_transfer_leader()->set_to(to);
-            auto answer = ask_leader(context, *found, request);
-            if (!answer) return fail_change(context, answer.error());
-            if (answer->has_error()) return fail(context, error_of(answer->error()));
+            auto response = query_leader(context, *cluster, request);
+            if (!response) return fail_change(context, response.error());
+            if (response->has_error()) return fail(context, decode_error(response->error()));
         }
-        if (deadline.over()) return fail(context, not_moved(view, to));
-        if (!pause_for(kTransferInterval)) return Exit::interrupted;
-        view = observe(*found, kTransferAskTimeout);
+        if (deadline.has_expired()) return fail(context, transfer_failed_error(view, to));
+        if (!sleep_interruptibly(kTransferPollInterval)) return ExitCode::interrupted;
+        view = observe(*cluster, kTransferQueryTimeout);
     }
-    note(context, closing_sentence(view));
+    print_note(context, format_summary(view));
     if (context.output != Output::text)
         print_json(Json::object().add("leader", view.leader->name).add("term", view.leader->status->term()));
-    return finish_output(context, Exit::done);
+    return finish_output(context, ExitCode::success);
 }
 
 }  // namespace
 
 void add_transfer_leader(Command& raftctl) {
-    Command& command = raftctl.add({.name = "transfer-leader",
-                                    .arguments = "[NODE]",
-                                    .group = "members",
-                                    .summary = "hand leadership to another member",
-                                    .examples = "raftctl transfer-leader\nraftctl transfer-leader n2"});
-    command.text("NODE", command.runs(transfer_leader).to,
-                 "the new leader; default: the most up-to-date voter");
+    Command& command =
+        raftctl.add_subcommand({.name = "transfer-leader",
+                                .arguments = "[NODE]",
+                                .group = "members",
+                                .summary = "hand leadership to another member",
+                                .examples = "raftctl transfer-leader\nraftctl transfer-leader n2"});
+    command.add_string("NODE", command.set_handler(run_transfer_leader).to,
+                       "the new leader; default: the most up-to-date voter");
 }
 
 }  // namespace raftd::cli

@@ -1,57 +1,57 @@
 // `raftctl trim`: drops the records below an LSN.
-#include "cli/cluster/loss.h"
-#include "cli/text/flags.h"
+#include "cli/framework/flags.h"
+#include "cli/records/trim_preview.h"
 
 namespace raftd::cli {
 namespace {
 
 struct TrimOptions {
     uint64_t before = 0;  // --before LSN
-    Consent consent;
+    ConfirmOptions confirm;
 };
 
-Result<std::string> loss_below(client::Client& client, Lsn before) {
-    TRY(facts, client.retention());
-    if (before > facts.last + 1)
-        return error(Errc::not_found, "the last record is LSN " + std::to_string(raw(facts.last)));
-    return loss_by(client, Trim{before});
+Result<std::string> preview_trim_before(client::Client& client, Lsn before) {
+    TRY(retention, client.retention());
+    if (before > retention.last_lsn + 1)
+        return error(Errc::not_found, "the last record is LSN " + std::to_string(raw(retention.last_lsn)));
+    return preview_trim(client, ProposedTrim{before});
 }
 
-Exit trim(const Context& context, const TrimOptions& options) {
-    auto connected = connect(context);
-    if (!connected) return connected.error();
-    client::Client& client = connected->client;
-    auto loss = loss_below(client, Lsn{options.before});
-    if (auto ended = refused(context, *connected, options.consent, loss)) return *ended;
-    auto done = client.trim(Lsn{options.before});
-    if (!done) return fail_with_cluster(context, *connected, done.error());
-    if (done->held_at && raw(*done->held_at) < options.before)
+ExitCode run_trim(const Context& context, const TrimOptions& options) {
+    auto connection = connect(context);
+    if (!connection) return connection.error();
+    client::Client& client = connection->client;
+    auto loss = preview_trim_before(client, Lsn{options.before});
+    if (auto exit = confirm(context, *connection, options.confirm, loss)) return *exit;
+    auto result = client.trim(Lsn{options.before});
+    if (!result) return fail_with_cluster(context, *connection, result.error());
+    if (result->held_at && raw(*result->held_at) < options.before)
         return fail_with_cluster(
-            context, *connected,
+            context, *connection,
             error(Errc::conflict,
-                  "trimmed only the records before LSN " + std::to_string(raw(done->first)) + ": cursor " +
-                      done->held_by + " still needs the rest",
-                  "raftctl cursor set " + shell_word(done->held_by) +
+                  "trimmed only the records before LSN " + std::to_string(raw(result->first_lsn)) +
+                      ": cursor " + result->held_by + " still needs the rest",
+                  "raftctl cursor set " + shell_quote(result->held_by) +
                       " LSN moves it; without --hold it keeps nothing"));
     if (context.output == Output::text)
-        write_summary(context, "the first record is " + std::to_string(raw(done->first)) + "\n");
+        write_summary(context, "the first record is " + std::to_string(raw(result->first_lsn)) + "\n");
     else
-        print_json(Json::object().add("first_lsn", raw(done->first)));
-    return finish_output(context, Exit::done);
+        print_json(Json::object().add("first_lsn", raw(result->first_lsn)));
+    return finish_output(context, ExitCode::success);
 }
 
 }  // namespace
 
 void add_trim(Command& raftctl) {
-    Command& command = raftctl.add({.name = "trim",
-                                    .arguments = "--before LSN",
-                                    .group = "retention",
-                                    .summary = "delete the records before an LSN",
-                                    .examples = "raftctl trim --before 1042 --dry-run\n"
-                                                "raftctl trim --before 1042 --yes"});
-    TrimOptions& options = command.runs(trim);
-    command.number("--before LSN", options.before, "the first record to keep", {1}).required();
-    command.consent(options.consent);
+    Command& command = raftctl.add_subcommand({.name = "trim",
+                                               .arguments = "--before LSN",
+                                               .group = "retention",
+                                               .summary = "delete the records before an LSN",
+                                               .examples = "raftctl trim --before 1042 --dry-run\n"
+                                                           "raftctl trim --before 1042 --yes"});
+    TrimOptions& options = command.set_handler(run_trim);
+    command.add_number("--before LSN", options.before, "the first record to keep", {1}).required();
+    command.add_confirm_flags(options.confirm);
 }
 
 }  // namespace raftd::cli

@@ -3,14 +3,14 @@
 #include <map>
 #include <set>
 
-#include "cli/cluster/ask.h"
-#include "cli/cluster/comparison.h"
-#include "cli/cluster/discover.h"
+#include "cli/cluster/divergence.h"
+#include "cli/cluster/observe.h"
+#include "cli/cluster/query.h"
 #include "cli/cluster/snapshots.h"
-#include "cli/cluster/view.h"
-#include "cli/files/member_folder.h"
-#include "cli/text/deadline.h"
-#include "cli/text/flags.h"
+#include "cli/files/directory_builder.h"
+#include "cli/framework/deadline.h"
+#include "cli/framework/flags.h"
+#include "cli/local/discover.h"
 
 namespace raftd::cli {
 namespace {
@@ -20,65 +20,68 @@ struct VerifyOptions {
     bool deep = false;
 };
 
-constexpr Duration kVerifyAskTimeout = seconds(2), kVerifyInterval = milliseconds(100);
-constexpr Duration kBehindMax = seconds(2);  // a member that is behind, and gets no further
+constexpr Duration kVerifyQueryTimeout = seconds(2), kVerifyPollInterval = milliseconds(100);
+constexpr Duration kLagStallTimeout = seconds(2);  // a member that is behind, and gets no further
 constexpr size_t kDifferencesShown = 20;
 
-std::string failure_of(const MemberAnswer& answer, const char* lacks) {
-    if (!answer.answer) return answer.failure;
-    return answer.answer->has_error() ? answer.answer->error().what() : lacks;
+std::string describe_query_failure(const MemberResponse& reply, const char* fallback) {
+    if (!reply.response) return reply.failure;
+    return reply.response->has_error() ? reply.response->error().message() : fallback;
 }
 
 class Verification {
 public:
-    Verification(const Context& context, const VerifyOptions& options, const LocatedCluster& found)
+    Verification(const Context& context, const VerifyOptions& options, const LocatedCluster& cluster)
         : context_(context), options_(options) {
-        if (found.spec) cluster_ = found.spec->id;
-        const ClusterView view = observe(found, std::min(context.timeout, kVerifyAskTimeout));
+        if (cluster.spec) cluster_id_ = cluster.spec->id;
+        const ClusterView view = observe(cluster, std::min(context.timeout, kVerifyQueryTimeout));
         for (const MemberView& member : view.members) {
             members_.push_back({member.name, member.client, member.status ? "" : member.failure, {}, {}, {}});
-            if (member.status) comparison_.end = std::max(comparison_.end, member.status->last_index());
+            if (member.status)
+                comparison_.target_index = std::max(comparison_.target_index, member.status->last_index());
             // It still has its files open, and would read them back.
-            if (const Alarm* alarm = cant_write(member);
+            if (const AlarmInfo* alarm = find_write_alarm(member);
                 alarm != nullptr && alarm->kind == AlarmKind::log_removed)
                 comparison_.differences.push_back(
                     {"damage", member.name, "", 0, 0, "", "its data directory is gone"});
         }
-        const bool led = view.leader != nullptr && view.leader->status->end_known();
-        if (led) comparison_.end = view.leader->status->commit_index();
+        const bool has_leader = view.leader != nullptr && view.leader->status->has_committed_in_term();
+        if (has_leader) comparison_.target_index = view.leader->status->commit_index();
     }
 
-    const std::vector<VerifyMember>& members() const { return members_; }
+    const std::vector<MemberReport>& members() const { return members_; }
     const Comparison& comparison() const { return comparison_; }
-    bool alone() const { return members_.size() == 1; }
+    bool is_single_member() const { return members_.size() == 1; }
     bool all_refused() const { return refused_.size() == members_.size(); }
     uint64_t last_lsn() const {
         uint64_t last = 0;
-        for (const VerifyMember& member : members_)
+        for (const MemberReport& member : members_)
             if (member.chain) last = std::max(last, member.chain->commit_lsn());
         return last;
     }
     /// Nothing is left out that matters.
-    bool whole() const {
-        return (alone() || !comparison_.nothing()) &&
+    bool is_complete() const {
+        return (is_single_member() || !comparison_.compared_nothing()) &&
                std::none_of(comparison_.not_compared.begin(), comparison_.not_compared.end(),
-                            [](const NotCompared& one) { return one.matters; });
+                            [](const NotCompared& skipped) { return skipped.is_required; });
     }
 
     /// What the members have: logs, archives.
     void compare() {
-        ask_how_far();
-        take_all(ask_snapshots(endpoints(), 0, context_.timeout, cluster_),
-                 [](VerifyMember& member, const pb::Answer& answer) {
-                     if (answer.has_snapshots()) member.snapshots = answer.snapshots();
-                     return answer.has_snapshots();
-                 });
-        for (const VerifyMember& member : members_)
+        wait_for_commit_indexes();
+        apply_replies(query_snapshots(endpoints(), 0, context_.timeout, cluster_id_),
+                      [](MemberReport& member, const pb::Response& response) {
+                          if (response.has_snapshots()) member.snapshots = response.snapshots();
+                          return response.has_snapshots();
+                      });
+        for (const MemberReport& member : members_)
             if (!member.failure.empty())
                 comparison_.not_compared.push_back({member.name, "log", member.failure});
         compare_chains(
             members_, options_.from,
-            [this](const VerifyMember& of, const pb::ChainRequest& asked) { return ask(of, asked); },
+            [this](const MemberReport& source, const pb::ChainRequest& chain_request) {
+                return query_chain(source, chain_request);
+            },
             comparison_);
         compare_archives(members_, options_.from, comparison_);
     }
@@ -88,19 +91,20 @@ public:
         pb::Request request;
         request.mutable_verify()->set_run(random_number() | 1);
         request.mutable_verify()->set_from_lsn(options_.from);
-        auto patience = std::make_unique<Deadline>(context_.timeout);
-        uint64_t before = 0;
+        auto deadline = std::make_unique<Deadline>(context_.timeout);
+        uint64_t last_progress = 0;
         while (true) {
-            const uint64_t now = look(request);
-            if (now == kAllDone) break;
-            if (now != before) before = now, patience = std::make_unique<Deadline>(context_.timeout);
-            if (interrupted() || !pause_for(kVerifyInterval)) return false;
-            if (patience->over()) break;
+            const uint64_t progress = poll_read_back(request);
+            if (progress == kAllDone) break;
+            if (progress != last_progress)
+                last_progress = progress, deadline = std::make_unique<Deadline>(context_.timeout);
+            if (is_interrupted() || !sleep_interruptibly(kVerifyPollInterval)) return false;
+            if (deadline->has_expired()) break;
         }
-        for (const VerifyMember& member : members_)
-            if (member.chain && (!member.read || !member.read->done()))
-                comparison_.not_compared.push_back({member.name, "files", unread_[member.name]});
-        compare_read(members_, comparison_);
+        for (const MemberReport& member : members_)
+            if (member.chain && (!member.read_back || !member.read_back->done()))
+                comparison_.not_compared.push_back({member.name, "files", read_failures_[member.name]});
+        compare_read_back(members_, comparison_);
         return true;
     }
 
@@ -109,143 +113,150 @@ private:
 
     /// Until all that answer know what was committed when this began: after a start a member knows of nothing
     /// before the leader tells it.
-    void ask_how_far() {
+    void wait_for_commit_indexes() {
         pb::Request request;
         request.mutable_chain();
-        uint64_t before = 0;
-        for (auto patience = std::make_unique<Deadline>(kBehindMax);;) {
-            ask_all(request, [](VerifyMember& member, const pb::Answer& answer) {
-                if (answer.has_chain()) member.chain = answer.chain();
-                return answer.has_chain();
+        uint64_t last_progress = 0;
+        for (auto deadline = std::make_unique<Deadline>(kLagStallTimeout);;) {
+            query_all(request, [](MemberReport& member, const pb::Response& response) {
+                if (response.has_chain()) member.chain = response.chain();
+                return response.has_chain();
             });
-            uint64_t now = 0, behind = 0;
-            for (const VerifyMember& member : members_) {
+            uint64_t progress = 0, lagging = 0;
+            for (const MemberReport& member : members_) {
                 if (!member.chain || !member.failure.empty()) continue;
-                now += member.chain->commit_index();
-                behind += member.chain->commit_index() < comparison_.end;
+                progress += member.chain->commit_index();
+                lagging += member.chain->commit_index() < comparison_.target_index;
             }
-            if (now != before) before = now, patience = std::make_unique<Deadline>(kBehindMax);
-            if (behind == 0 || patience->over() || !pause_for(kVerifyInterval)) return;
+            if (progress != last_progress)
+                last_progress = progress, deadline = std::make_unique<Deadline>(kLagStallTimeout);
+            if (lagging == 0 || deadline->has_expired() || !sleep_interruptibly(kVerifyPollInterval)) return;
         }
     }
 
-    template <class Take>
-    void ask_all(const pb::Request& request, Take take) {
-        take_all(ask_each(endpoints(), request, context_.timeout, cluster_), take);
+    template <class Apply>
+    void query_all(const pb::Request& request, Apply apply) {
+        apply_replies(query_each(endpoints(), request, context_.timeout, cluster_id_), apply);
     }
     std::vector<std::string> endpoints() const {
         std::vector<std::string> endpoints;
-        for (const VerifyMember& member : members_) endpoints.push_back(member.client);
+        for (const MemberReport& member : members_) endpoints.push_back(member.client);
         return endpoints;
     }
-    template <class Take>
-    void take_all(const std::vector<MemberAnswer>& answers, Take take) {
+    template <class Apply>
+    void apply_replies(const std::vector<MemberResponse>& replies, Apply apply) {
         for (size_t i = 0; i < members_.size(); ++i) {
-            VerifyMember& member = members_[i];
-            if (answers[i].answer && take(member, *answers[i].answer))
+            MemberReport& member = members_[i];
+            if (replies[i].response && apply(member, *replies[i].response))
                 member.failure.clear();
             else if (member.failure.empty())
-                member.failure = failure_of(answers[i], "doesn't support this request");
+                member.failure = describe_query_failure(replies[i], "doesn't support this request");
         }
     }
-    Result<pb::Chain> ask(const VerifyMember& of, const pb::ChainRequest& asked) const {
+    Result<pb::Chain> query_chain(const MemberReport& source, const pb::ChainRequest& chain_request) const {
         pb::Request request;
-        *request.mutable_chain() = asked;
-        MemberAnswer answer = ask_each({of.client}, request, context_.timeout, cluster_).front();
-        if (answer.answer && answer.answer->has_chain()) return answer.answer->chain();
-        return error(Errc::unavailable, failure_of(answer, "doesn't support this request"));
+        *request.mutable_chain() = chain_request;
+        MemberResponse reply = query_each({source.client}, request, context_.timeout, cluster_id_).front();
+        if (reply.response && reply.response->has_chain()) return reply.response->chain();
+        return error(Errc::unavailable, describe_query_failure(reply, "doesn't support this request"));
     }
     /// How many entries all members together have read back; kAllDone: they have finished.
-    uint64_t look(const pb::Request& request) {
+    uint64_t poll_read_back(const pb::Request& request) {
         std::vector<std::string> endpoints;
-        std::vector<VerifyMember*> asked;
-        for (VerifyMember& member : members_)
-            if (member.chain && !(member.read && member.read->done()) && !refused_.contains(member.name)) {
+        std::vector<MemberReport*> pending;
+        for (MemberReport& member : members_)
+            if (member.chain && !(member.read_back && member.read_back->done()) &&
+                !refused_.contains(member.name)) {
                 endpoints.push_back(member.client);
-                asked.push_back(&member);
+                pending.push_back(&member);
             }
-        const auto answers =
-            ask_each(endpoints, request, std::min(context_.timeout, kVerifyAskTimeout), cluster_);
+        const auto replies =
+            query_each(endpoints, request, std::min(context_.timeout, kVerifyQueryTimeout), cluster_id_);
         uint64_t entries = 0, total = 0;
-        bool all = true;
-        for (size_t i = 0; i < asked.size(); ++i) {
-            if (answers[i].answer && answers[i].answer->has_verified())
-                asked[i]->read = answers[i].answer->verified();
-            unread_[asked[i]->name] = asked[i]->read ? "it didn't finish" : "";
-            if (!answers[i].answer || !answers[i].answer->has_verified())
-                unread_[asked[i]->name] = failure_of(answers[i], "doesn't support this request");
-            if (answers[i].answer && answers[i].answer->has_error() &&
-                static_cast<Errc>(answers[i].answer->error().code()) == Errc::denied)
-                refused_.insert(asked[i]->name);
-            all &= refused_.contains(asked[i]->name) || (asked[i]->read && asked[i]->read->done());
+        bool all_done = true;
+        for (size_t i = 0; i < pending.size(); ++i) {
+            if (replies[i].response && replies[i].response->has_verify_progress())
+                pending[i]->read_back = replies[i].response->verify_progress();
+            read_failures_[pending[i]->name] = pending[i]->read_back ? "it didn't finish" : "";
+            if (!replies[i].response || !replies[i].response->has_verify_progress())
+                read_failures_[pending[i]->name] =
+                    describe_query_failure(replies[i], "doesn't support this request");
+            if (replies[i].response && replies[i].response->has_error() &&
+                static_cast<Errc>(replies[i].response->error().code()) == Errc::denied)
+                refused_.insert(pending[i]->name);
+            all_done &= refused_.contains(pending[i]->name) ||
+                        (pending[i]->read_back && pending[i]->read_back->done());
         }
-        for (const VerifyMember& member : members_)
-            if (member.read) entries += member.read->entries(), total += member.read->entries_total();
-        if (shows_progress(context_) && total != 0 && entries * 20 / total != shown_) {
-            shown_ = entries * 20 / total;
-            note(context_, "read back: " + std::to_string(entries * 100 / total) + " %");
+        for (const MemberReport& member : members_)
+            if (member.read_back)
+                entries += member.read_back->entries(), total += member.read_back->entries_total();
+        if (is_progress_enabled(context_) && total != 0 && entries * 20 / total != last_progress_step_) {
+            last_progress_step_ = entries * 20 / total;
+            print_note(context_, "read back: " + std::to_string(entries * 100 / total) + " %");
         }
-        return all ? kAllDone : entries;
+        return all_done ? kAllDone : entries;
     }
 
     const Context& context_;
     const VerifyOptions& options_;
-    std::optional<ClusterId> cluster_;
-    std::vector<VerifyMember> members_;
+    std::optional<ClusterId> cluster_id_;
+    std::vector<MemberReport> members_;
     Comparison comparison_;
-    std::map<std::string, std::string> unread_;  // why
-    std::set<std::string> refused_;              // they won't, however often they are asked
-    uint64_t shown_ = 0;
+    std::map<std::string, std::string> read_failures_;  // why
+    std::set<std::string> refused_;                     // they won't, however often they are asked
+    uint64_t last_progress_step_ = 0;
 };
 
-Json json_of(const VerifyMember& member) {
-    Json one = Json::object();
-    one.add("name", member.name).add("reachable", member.chain.has_value());
+Json verification_to_json(const MemberReport& member) {
+    Json json = Json::object();
+    json.add("name", member.name).add("reachable", member.chain.has_value());
     if (member.chain)
-        one.add("first_index", member.chain->base_index() + 1)
+        json.add("first_index", member.chain->base_index() + 1)
             .add("commit_index", member.chain->commit_index())
             .add("commit_lsn", member.chain->commit_lsn());
     else
-        one.null("first_index").null("commit_index").null("commit_lsn");
+        json.add_null("first_index").add_null("commit_index").add_null("commit_lsn");
     if (member.snapshots)
-        one.add("archives", member.snapshots->archives_size())
+        json.add("archives", member.snapshots->archives_size())
             .add("snapshot_index", member.snapshots->index());
     else
-        one.null("archives").null("snapshot_index");
-    const bool read = member.read && member.read->done();
-    return one.add("bytes_read", read ? std::optional(member.read->bytes()) : std::nullopt)
-        .add("error", if_any(member.failure));
+        json.add_null("archives").add_null("snapshot_index");
+    const bool is_read_back = member.read_back && member.read_back->done();
+    return json.add("bytes_read", is_read_back ? std::optional(member.read_back->bytes()) : std::nullopt)
+        .add("error", null_if_empty(member.failure));
 }
 
-Json json_of(const Difference& difference) {
+Json verification_to_json(const Difference& difference) {
     return Json::object()
         .add("kind", difference.kind)
         .add("member", difference.member)
-        .add("other", if_any(difference.other))
-        .add("index", if_any(difference.index))
-        .add("lsn", if_any(difference.lsn))
-        .add("file", if_any(difference.file))
+        .add("other", null_if_empty(difference.other))
+        .add("index", null_if_empty(difference.index))
+        .add("lsn", null_if_empty(difference.lsn))
+        .add("file", null_if_empty(difference.file))
         .add("what", difference.what);
 }
 
-Json json_of(const Verification& done, bool deep) {
-    const Comparison& found = done.comparison();
+Json verification_to_json(const Verification& verification, bool deep) {
+    const Comparison& comparison = verification.comparison();
     Json members = Json::array(), differences = Json::array(), missing = Json::array();
-    for (const VerifyMember& member : done.members()) members.add(json_of(member));
-    for (const Difference& difference : found.differences) differences.add(json_of(difference));
-    for (const NotCompared& one : found.not_compared)
-        missing.add(Json::object().add("member", one.member).add("what", one.what).add("why", one.why));
+    for (const MemberReport& member : verification.members()) members.add(verification_to_json(member));
+    for (const Difference& difference : comparison.differences)
+        differences.add(verification_to_json(difference));
+    for (const NotCompared& skipped : comparison.not_compared)
+        missing.add(
+            Json::object().add("member", skipped.member).add("what", skipped.what).add("why", skipped.why));
     return Json::object()
-        .add("identical", found.differences.empty() && done.whole())
+        .add("identical", comparison.differences.empty() && verification.is_complete())
         .add("deep", deep)
-        .add("index", found.index)
-        .add("lsn", found.lsn)
+        .add("index", comparison.index)
+        .add("lsn", comparison.lsn)
         .add("members", members)
         .add("differences", differences)
         .add("not_compared", missing);
 }
 
-std::string place_of(const Difference& difference) {
+std::string difference_location(const Difference& difference) {
     std::string text = difference.member;
     if (!difference.file.empty()) text += ", " + difference.file;
     if (difference.index != 0) text += ", entry " + std::to_string(difference.index);
@@ -253,102 +264,106 @@ std::string place_of(const Difference& difference) {
     return text;
 }
 
-void print_text(const Context& context, const Verification& done, bool deep) {
-    for (const VerifyMember& member : done.members()) {
+void print_verification(const Context& context, const Verification& verification, bool deep) {
+    for (const MemberReport& member : verification.members()) {
         if (!member.chain) continue;
         std::string line = member.name + "  entries " + std::to_string(member.chain->base_index() + 1) + "-" +
                            std::to_string(member.chain->commit_index()) + "  LSN up to " +
                            std::to_string(member.chain->commit_lsn());
         if (member.snapshots)
-            line += "  " + counted(static_cast<uint64_t>(member.snapshots->archives_size()), "archive");
-        if (deep && member.read) line += "  " + text_of_bytes(member.read->bytes()) + " read back";
+            line += "  " + format_count(static_cast<uint64_t>(member.snapshots->archives_size()), "archive");
+        if (deep && member.read_back) line += "  " + format_bytes(member.read_back->bytes()) + " read back";
         write_text(line + "\n");
     }
-    const auto& differences = done.comparison().differences;
+    const auto& differences = verification.comparison().differences;
     for (size_t i = 0; i < std::min(differences.size(), kDifferencesShown); ++i)
-        write_text(std::string(differences[i].kind) + "  " + place_of(differences[i]) + ": " +
+        write_text(std::string(differences[i].kind) + "  " + difference_location(differences[i]) + ": " +
                    differences[i].what + "\n");
     if (differences.size() > kDifferencesShown)
-        write_out("and " + std::to_string(differences.size() - kDifferencesShown) + " more\n");
-    for (const NotCompared& one : done.comparison().not_compared)
-        note(context, "not compared: " + one.member + ", " + one.what + ": " + one.why);
+        write_stdout("and " + std::to_string(differences.size() - kDifferencesShown) + " more\n");
+    for (const NotCompared& skipped : verification.comparison().not_compared)
+        print_note(context, "not compared: " + skipped.member + ", " + skipped.what + ": " + skipped.why);
 }
 
-Error failure_for(const Difference& first, bool alone) {
-    const bool damage = std::string(first.kind) == "damage";
+Error difference_error(const Difference& first, bool is_single_member) {
+    const bool is_corruption = std::string(first.kind) == "damage";
     return error(Errc::damaged,
-                 (damage ? "damage in " : "members differ, first at ") + place_of(first) + ": " + first.what,
-                 damage ? hint_of(describe_alarm(AlarmKind::damaged), first.member, alone)
-                        : "nothing is trimmed while members differ; compare the data directories before "
-                          "anything else");
+                 (is_corruption ? "damage in " : "members differ, first at ") + difference_location(first) +
+                     ": " + first.what,
+                 is_corruption
+                     ? format_alarm_hint(describe_alarm(AlarmKind::damaged), first.member, is_single_member)
+                     : "nothing is trimmed while members differ; compare the data directories before "
+                       "anything else");
 }
 
-Exit report(const Context& context, const Verification& done, bool deep) {
-    const Comparison& found = done.comparison();
+ExitCode report_verification(const Context& context, const Verification& verification, bool deep) {
+    const Comparison& comparison = verification.comparison();
     if (context.output != Output::text) {
-        print_json(json_of(done, deep));
-        return finish_output(context, !found.differences.empty() ? Exit::damaged
-                                      : done.whole()             ? Exit::done
-                                                                 : Exit::degraded);
+        print_json(verification_to_json(verification, deep));
+        return finish_output(context, !comparison.differences.empty() ? ExitCode::damaged
+                                      : verification.is_complete()    ? ExitCode::success
+                                                                      : ExitCode::degraded);
     }
-    print_text(context, done, deep);
-    if (!found.differences.empty())
-        return finish_output(context, fail(context, failure_for(found.differences.front(), done.alone())));
+    print_verification(context, verification, deep);
+    if (!comparison.differences.empty())
+        return finish_output(context, fail(context, difference_error(comparison.differences.front(),
+                                                                     verification.is_single_member())));
     const std::string upto =
-        " up to entry " + std::to_string(found.index) + ", LSN " + std::to_string(found.lsn);
-    if (done.alone())
+        " up to entry " + std::to_string(comparison.index) + ", LSN " + std::to_string(comparison.lsn);
+    if (verification.is_single_member())
         write_text("one member: there is nothing to compare it with" + upto + "\n");
-    else if (found.nothing())
+    else if (comparison.compared_nothing())
         write_text("nothing was compared\n");
-    else if (found.end == 0)
+    else if (comparison.target_index == 0)
         write_text("the log is empty: there is nothing to compare yet\n");
     else
-        write_text("identical on " + std::to_string(found.members) + " of " +
-                   counted(done.members().size(), "member") + upto + "\n");
-    return finish_output(context, done.whole() ? Exit::done : Exit::degraded);
+        write_text("identical on " + std::to_string(comparison.member_count) + " of " +
+                   format_count(verification.members().size(), "member") + upto + "\n");
+    return finish_output(context, verification.is_complete() ? ExitCode::success : ExitCode::degraded);
 }
 
-Exit verify(const Context& context, const VerifyOptions& options) {
-    auto found = find_cluster(context);
-    if (!found) return fail(context, found.error());
-    Verification verification(context, options, *found);
+ExitCode run_verify(const Context& context, const VerifyOptions& options) {
+    auto cluster = find_cluster(context);
+    if (!cluster) return fail(context, cluster.error());
+    Verification verification(context, options, *cluster);
     if (verification.members().empty())
-        return fail(context, or_denial(error(Errc::unreachable, "no member of the cluster answered",
+        return fail(context, denial_or(error(Errc::unreachable, "no member of the cluster answered",
                                              "raftctl start")));
     verification.compare();
-    if (interrupted()) return Exit::interrupted;
-    const bool any = std::any_of(verification.members().begin(), verification.members().end(),
-                                 [](const VerifyMember& member) { return member.chain.has_value(); });
-    if (!any) {
-        std::vector<Tried> tried;
-        for (const VerifyMember& member : verification.members())
+    if (is_interrupted()) return ExitCode::interrupted;
+    const bool has_response =
+        std::any_of(verification.members().begin(), verification.members().end(),
+                    [](const MemberReport& member) { return member.chain.has_value(); });
+    if (!has_response) {
+        std::vector<EndpointAttempt> tried;
+        for (const MemberReport& member : verification.members())
             tried.push_back({member.client, member.failure});
         return fail(context,
-                    or_denial(error(Errc::unreachable, "no member of the cluster answered", "raftctl start")),
+                    denial_or(error(Errc::unreachable, "no member of the cluster answered", "raftctl start")),
                     tried);
     }
     if (const uint64_t last = verification.last_lsn(); last != 0 && options.from > last)
         return fail(context, error(Errc::not_found,
                                    "nothing was compared: the last record is LSN " + std::to_string(last),
                                    "raftctl verify"));
-    if (options.deep && !verification.read_back()) return Exit::interrupted;
+    if (options.deep && !verification.read_back()) return ExitCode::interrupted;
     if (verification.all_refused())
-        return fail(context, or_denial(error(Errc::denied, "the members refuse")));
-    return report(context, verification, options.deep);
+        return fail(context, denial_or(error(Errc::denied, "the members refuse")));
+    return report_verification(context, verification, options.deep);
 }
 
 }  // namespace
 
 void add_verify(Command& raftctl) {
-    Command& command = raftctl.add({.name = "verify",
-                                    .arguments = "[--from LSN] [--deep]",
-                                    .group = "running",
-                                    .summary = "compare the members' logs, archives and states",
-                                    .examples = "raftctl verify\nraftctl verify --deep -o json"});
-    VerifyOptions& options = command.runs(verify);
-    command.number("--from LSN", options.from, "skip what comes before this record", {1});
-    command.flag("--deep", options.deep,
-                 "also have each member read back all its files, at 64 MiB/s, and compare the states");
+    Command& command = raftctl.add_subcommand({.name = "verify",
+                                               .arguments = "[--from LSN] [--deep]",
+                                               .group = "running",
+                                               .summary = "compare the members' logs, archives and states",
+                                               .examples = "raftctl verify\nraftctl verify --deep -o json"});
+    VerifyOptions& options = command.set_handler(run_verify);
+    command.add_number("--from LSN", options.from, "skip what comes before this record", {1});
+    command.add_flag("--deep", options.deep,
+                     "also have each member read back all its files, at 64 MiB/s, and compare the states");
 }
 
 }  // namespace raftd::cli

@@ -1,26 +1,26 @@
 // `raftctl version`.
-#include "cli/text/flags.h"
+#include "cli/framework/flags.h"
 
 namespace raftd::cli {
 namespace {
 
-Exit version(const Context& context) {
+ExitCode run_version(const Context& context) {
     if (context.output == Output::text)
-        write_out("raftctl " RAFTD_VERSION "\n");
+        write_stdout("raftctl " RAFTD_VERSION "\n");
     else
         print_json(Json::object().add("version", RAFTD_VERSION));
-    return finish_output(context, Exit::done);
+    return finish_output(context, ExitCode::success);
 }
 
 }  // namespace
 
 void add_version(Command& raftctl) {
     raftctl
-        .add({.name = "version",
-              .group = "about",
-              .summary = "print the version of this program",
-              .examples = "raftctl version\nraftctl version -o json"})
-        .runs(version);
+        .add_subcommand({.name = "version",
+                         .group = "about",
+                         .summary = "print the version of this program",
+                         .examples = "raftctl version\nraftctl version -o json"})
+        .set_handler(run_version);
 }
 
 }  // namespace raftd::cli

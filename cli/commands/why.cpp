@@ -5,12 +5,12 @@
 #include <filesystem>
 #include <set>
 
-#include "cli/cluster/address_check.h"
-#include "cli/cluster/ending.h"
-#include "cli/cluster/gates.h"
-#include "cli/cluster/services.h"
-#include "cli/cluster/view.h"
-#include "cli/text/flags.h"
+#include "cli/cluster/gateways.h"
+#include "cli/cluster/observe.h"
+#include "cli/framework/flags.h"
+#include "cli/local/address_check.h"
+#include "cli/local/exit_reason.h"
+#include "cli/local/systemd.h"
 #include "conf/load.h"
 #include "view/diagnosis.h"
 
@@ -21,124 +21,130 @@ struct WhyOptions {
     uint64_t lsn = 0;  // 0: in general
 };
 
-constexpr Duration kWhyAskTimeout = seconds(2);
-constexpr size_t kLinesLookedAt = 50;
+constexpr Duration kWhyQueryTimeout = seconds(2);
+constexpr size_t kWhyLogLines = 50;
 
 /// Of a member that runs here and doesn't answer where it should: its socket in the data directory leads to
 /// it whatever its address is. Empty: it doesn't answer there, either.
-std::string own_address(const LocalMember& member, const LocatedCluster& found) {
+std::string query_own_address(const LocalMember& member, const LocatedCluster& cluster) {
     pb::Request request;
     request.mutable_status();
     const std::string socket = "unix:" + member.data_dir + "/admin.sock";
-    const MemberAnswer told = ask_each({socket}, request, kWhyAskTimeout, found.spec->id).front();
-    if (told.has_status())
-        for (const pb::MemberInfo& info : told.answer->status().members())
-            if (info.id() == told.answer->status().node_id()) return info.client();
+    const MemberResponse reply = query_each({socket}, request, kWhyQueryTimeout, cluster.spec->id).front();
+    if (reply.has_status())
+        for (const pb::MemberInfo& info : reply.response->status().members())
+            if (info.id() == reply.response->status().node_id()) return info.client();
     return {};
 }
 
 /// What this user can't look at may be there: only what is surely missing is lost.
-bool is_or_may_be(const std::string& path) {
-    std::error_code fault;
-    return std::filesystem::exists(path, fault) || fault;
+bool is_possibly_present(const std::string& path) {
+    std::error_code ec;
+    return std::filesystem::exists(path, ec) || ec;
 }
 
-std::map<std::string, LastWords> words_of(const LocatedCluster& found, const ClusterView& view) {
-    std::map<std::string, LastWords> words;
-    if (!found.spec) return words;
-    for (const conf::MemberSpec& member : found.spec->members)
+std::map<std::string, LocalProcessInfo> collect_local_state(const LocatedCluster& cluster,
+                                                            const ClusterView& view) {
+    std::map<std::string, LocalProcessInfo> states;
+    if (!cluster.spec) return states;
+    for (const conf::MemberSpec& member : cluster.spec->members)
         if (!member.data.empty() && member.id != NodeId{}) {  // its whole folder may be gone
-            LastWords& one = words[member.name];
-            one.here = true;
-            one.data_dir = conf::resolve_beside(found.file, member.data);
-            one.has_data = is_or_may_be(one.data_dir);
+            LocalProcessInfo& state = states[member.name];
+            state.is_local = true;
+            state.data_dir = conf::resolve_relative_to_file(cluster.file, member.data);
+            state.has_data = is_possibly_present(state.data_dir);
         }
-    auto local = local_members(found, {});
+    auto local = local_members(cluster, {});
     for (const LocalMember& member : local ? *local : std::vector<LocalMember>{}) {
-        LastWords& one = words[member.spec.name];
-        one.here = true;
-        one.runs = running_process(member) != 0;
-        one.data_dir = member.data_dir;
-        one.has_data = is_or_may_be(member.data_dir + "/identity.toml");
-        if (!one.runs) one.ending = ending_of(last_words(member, kLinesLookedAt));
-        const MemberView* seen = view.find(member.spec.name);
-        if (one.runs && (seen == nullptr || !seen->status)) one.client = own_address(member, found);
+        LocalProcessInfo& state = states[member.spec.name];
+        state.is_local = true;
+        state.is_running = running_pid(member) != 0;
+        state.data_dir = member.data_dir;
+        state.has_data = is_possibly_present(member.data_dir + "/identity.toml");
+        if (!state.is_running) state.exit_reason = find_exit_reason(read_log_tail(member, kWhyLogLines));
+        const MemberView* observed = view.find(member.spec.name);
+        if (state.is_running && (observed == nullptr || !observed->status))
+            state.client_address = query_own_address(member, cluster);
     }
-    return words;
+    return states;
 }
 
 /// Puts problems with the listen addresses of local members first, in place of the findings and hints that
 /// would blame a slow startup or suggest a restart.
-void add_address_findings(const LocatedCluster& found, const ClusterView& view,
+void add_address_findings(const LocatedCluster& cluster, const ClusterView& view,
                           std::vector<Finding>& findings) {
-    if (!found.spec || view.state == ClusterState::healthy) return;
-    const auto local = local_members(found, {});
+    if (!cluster.spec || view.state == ClusterState::healthy) return;
+    const auto local = local_members(cluster, {});
     if (!local) return;
     std::vector<Finding> causes;
-    for (const AddressProblem& problem : find_address_problems(found, *local)) {
+    for (const AddressProblem& problem : find_address_problems(cluster, *local)) {
         const bool is_loopback = problem.kind == AddressProblem::Kind::loopback;
-        const MemberView* seen = view.find(problem.member);
-        if (problem.is_harmless || (!is_loopback && seen != nullptr && seen->status)) continue;
-        std::erase_if(findings, [&](const Finding& one) {
-            return one.member == problem.member && one.cause == "member_silent";
+        const MemberView* observed = view.find(problem.member);
+        if (problem.is_harmless || (!is_loopback && observed != nullptr && observed->status)) continue;
+        std::erase_if(findings, [&](const Finding& finding) {
+            return finding.member == problem.member && finding.cause == "member_silent";
         });
-        for (Finding& one : findings) {
-            const bool is_about_member = std::ranges::count(one.restarts, problem.member) != 0;
-            if (!one.restarts.empty() && (is_loopback || is_about_member)) {
-                one.restarts.clear();
-                one.hint = problem.hint;
+        for (Finding& finding : findings) {
+            const bool is_about_member = std::ranges::count(finding.members_to_restart, problem.member) != 0;
+            if (!finding.members_to_restart.empty() && (is_loopback || is_about_member)) {
+                finding.members_to_restart.clear();
+                finding.hint = problem.hint;
             }
         }
         causes.push_back({is_loopback ? "listens_on_loopback" : "address_unavailable", problem.member,
-                          problem.what, problem.hint});
+                          problem.message, problem.hint});
     }
     findings.insert(findings.begin(), causes.begin(), causes.end());
 }
 
-Exit exit_of(const ClusterView& view, const std::vector<Finding>& findings) {
-    if (view.state == ClusterState::unknown) return cli::exit_of(trouble_of(view));
-    bool blocked =
-        std::any_of(findings.begin(), findings.end(), [](const Finding& one) { return one.blocks; });
-    if (blocked) return Exit::unavailable;
-    bool absent = std::any_of(findings.begin(), findings.end(), [](const Finding& one) {
-        return one.cause == "lsn_trimmed" || one.cause == "lsn_beyond_end";
+ExitCode diagnosis_exit_code(const ClusterView& view, const std::vector<Finding>& findings) {
+    if (view.state == ClusterState::unknown) return cli::to_exit_code(cluster_error_code(view));
+    bool is_blocked = std::any_of(findings.begin(), findings.end(),
+                                  [](const Finding& finding) { return finding.blocks_commits; });
+    if (is_blocked) return ExitCode::unavailable;
+    bool is_absent = std::any_of(findings.begin(), findings.end(), [](const Finding& finding) {
+        return finding.cause == "lsn_trimmed" || finding.cause == "lsn_beyond_end";
     });
-    if (absent) return Exit::not_found;
-    return view.state == ClusterState::healthy ? Exit::done : Exit::degraded;
+    if (is_absent) return ExitCode::not_found;
+    return view.state == ClusterState::healthy ? ExitCode::success : ExitCode::degraded;
 }
 
-Exit why(const Context& context, const WhyOptions& options) {
-    auto found = find_cluster(context);
-    if (!found) return fail(context, found.error());
-    ClusterView view = observe_with_gateways(*found, std::min(context.timeout, kWhyAskTimeout));
-    if (interrupted()) return Exit::interrupted;
-    std::vector<Finding> findings = diagnose(view, words_of(*found, view), options.lsn);
-    add_address_findings(*found, view, findings);
+ExitCode run_why(const Context& context, const WhyOptions& options) {
+    auto cluster = find_cluster(context);
+    if (!cluster) return fail(context, cluster.error());
+    ClusterView view = observe_with_gateways(*cluster, std::min(context.timeout, kWhyQueryTimeout));
+    if (is_interrupted()) return ExitCode::interrupted;
+    std::vector<Finding> findings = diagnose(view, collect_local_state(*cluster, view), options.lsn);
+    add_address_findings(*cluster, view, findings);
     if (context.output != Output::text) {
-        print_json(json_of(view, findings));
+        print_json(to_json(view, findings));
     } else {
-        const bool color = shows_color(context, STDOUT_FILENO);
-        for (const Finding& one : findings) {
-            const Tone tone = !color ? Tone::plain : one.blocks ? Tone::bad : Tone::look;
-            write_out(toned(printable(one.cause), tone) + ": " + printable(one.what) + "\n");
+        const bool color = is_color_enabled(context, STDOUT_FILENO);
+        for (const Finding& finding : findings) {
+            const Highlight tone = !color                   ? Highlight::none
+                                   : finding.blocks_commits ? Highlight::error
+                                                            : Highlight::warning;
+            write_stdout(colorize(escape_unprintable(finding.cause), tone) + ": " +
+                         escape_unprintable(finding.message) + "\n");
         }
-        write_out(closing_line(view, color) + "\n");
+        write_stdout(format_colored_summary(view, color) + "\n");
         std::set<std::string> hints;
-        for (const Finding& one : findings)
-            if (!one.hint.empty() && hints.insert(one.hint).second) note_hint(context, one.hint);
+        for (const Finding& finding : findings)
+            if (!finding.hint.empty() && hints.insert(finding.hint).second) print_hint(context, finding.hint);
     }
-    return finish_output(context, exit_of(view, findings));
+    return finish_output(context, diagnosis_exit_code(view, findings));
 }
 
 }  // namespace
 
 void add_why(Command& raftctl) {
-    Command& command = raftctl.add({.name = "why",
-                                    .arguments = "[LSN]",
-                                    .group = "diagnostics",
-                                    .summary = "explain why appends aren't committed, and what helps",
-                                    .examples = "raftctl why\nraftctl why 1042"});
-    command.number("LSN", command.runs(why).lsn, "explain it for this record", {1});
+    Command& command =
+        raftctl.add_subcommand({.name = "why",
+                                .arguments = "[LSN]",
+                                .group = "diagnostics",
+                                .summary = "explain why appends aren't committed, and what helps",
+                                .examples = "raftctl why\nraftctl why 1042"});
+    command.add_number("LSN", command.set_handler(run_why).lsn, "explain it for this record", {1});
 }
 
 }  // namespace raftd::cli

@@ -15,7 +15,7 @@
 namespace raftd::cli {
 namespace {
 
-struct FreeOpenssl {
+struct OpensslDeleter {
     void operator()(ASN1_TIME* time) const { ASN1_TIME_free(time); }
     void operator()(BIGNUM* number) const { BN_free(number); }
     void operator()(BIO* text) const { BIO_free(text); }
@@ -27,51 +27,51 @@ struct FreeOpenssl {
     void operator()(X509_STORE_CTX* chain) const { X509_STORE_CTX_free(chain); }
 };
 template <class T>
-using Owned = std::unique_ptr<T, FreeOpenssl>;
+using OpensslPtr = std::unique_ptr<T, OpensslDeleter>;
 
 constexpr int kSerialBits = 128;
 /// Seconds. A machine whose clock is slow by hours trusts a new certificate at once, too.
-constexpr long kClockLeeway = 24 * 3600;
+constexpr long kClockSkewSeconds = 24 * 3600;
 
 std::string openssl_reason() {
     const char* text = ERR_reason_error_string(ERR_peek_last_error());
     return text == nullptr ? "no reason given" : text;
 }
-Error openssl_failed(const char* doing) {
-    return error(Errc::failed, std::string("can't ") + doing + ": OpenSSL: " + openssl_reason());
+Error openssl_error(const char* action) {
+    return error(Errc::failed, std::string("can't ") + action + ": OpenSSL: " + openssl_reason());
 }
 
 /// Of a BIO that was written to.
-std::string text_of(BIO* written) {
+std::string openssl_to_string(BIO* bio) {
     char* text = nullptr;
-    const long bytes = BIO_get_mem_data(written, &text);
+    const long bytes = BIO_get_mem_data(bio, &text);
     return {text, static_cast<size_t>(bytes)};
 }
 
-Result<KeyPair> pem_of(X509* certificate, EVP_PKEY* key) {
-    Owned<BIO> first(BIO_new(BIO_s_mem())), second(BIO_new(BIO_s_mem()));
-    if (PEM_write_bio_X509(first.get(), certificate) != 1 ||
-        PEM_write_bio_PrivateKey(second.get(), key, nullptr, nullptr, 0, nullptr, nullptr) != 1)
-        return openssl_failed("write a certificate");
-    return KeyPair{text_of(first.get()), text_of(second.get())};
+Result<KeyPair> encode_pem(X509* certificate, EVP_PKEY* key) {
+    OpensslPtr<BIO> certificate_bio(BIO_new(BIO_s_mem())), key_bio(BIO_new(BIO_s_mem()));
+    if (PEM_write_bio_X509(certificate_bio.get(), certificate) != 1 ||
+        PEM_write_bio_PrivateKey(key_bio.get(), key, nullptr, nullptr, 0, nullptr, nullptr) != 1)
+        return openssl_error("write a certificate");
+    return KeyPair{openssl_to_string(certificate_bio.get()), openssl_to_string(key_bio.get())};
 }
 
-Owned<X509> certificate_in(const std::string& pem) {
+OpensslPtr<X509> parse_pem_certificate(const std::string& pem) {
     ERR_clear_error();
-    Owned<BIO> text(BIO_new_mem_buf(pem.data(), static_cast<int>(pem.size())));
-    return Owned<X509>(PEM_read_bio_X509(text.get(), nullptr, nullptr, nullptr));
+    OpensslPtr<BIO> text(BIO_new_mem_buf(pem.data(), static_cast<int>(pem.size())));
+    return OpensslPtr<X509>(PEM_read_bio_X509(text.get(), nullptr, nullptr, nullptr));
 }
-Owned<EVP_PKEY> key_in(const std::string& pem) {
+OpensslPtr<EVP_PKEY> parse_pem_key(const std::string& pem) {
     // Doesn't ask for the password of an encrypted key: there may be no terminal.
     auto no_password = [](char*, int, int, void*) { return -1; };
-    Owned<BIO> text(BIO_new_mem_buf(pem.data(), static_cast<int>(pem.size())));
-    return Owned<EVP_PKEY>(PEM_read_bio_PrivateKey(text.get(), nullptr, no_password, nullptr));
+    OpensslPtr<BIO> text(BIO_new_mem_buf(pem.data(), static_cast<int>(pem.size())));
+    return OpensslPtr<EVP_PKEY>(PEM_read_bio_PrivateKey(text.get(), nullptr, no_password, nullptr));
 }
 
 bool set_serial(X509* certificate) {
-    Owned<BIGNUM> number(BN_new());
-    return BN_rand(number.get(), kSerialBits, BN_RAND_TOP_ANY, BN_RAND_BOTTOM_ANY) == 1 &&
-           BN_to_ASN1_INTEGER(number.get(), X509_get_serialNumber(certificate)) != nullptr;
+    OpensslPtr<BIGNUM> serial(BN_new());
+    return BN_rand(serial.get(), kSerialBits, BN_RAND_TOP_ANY, BN_RAND_BOTTOM_ANY) == 1 &&
+           BN_to_ASN1_INTEGER(serial.get(), X509_get_serialNumber(certificate)) != nullptr;
 }
 
 bool set_subject(X509* certificate, const std::string& subject) {
@@ -81,60 +81,61 @@ bool set_subject(X509* certificate, const std::string& subject) {
 }
 
 /// All that every certificate has: version, serial, subject, times and the key.
-bool fill(X509* certificate, EVP_PKEY* key, const std::string& subject, int days) {
+bool set_common_fields(X509* certificate, EVP_PKEY* key, const std::string& subject, int days) {
     return X509_set_version(certificate, X509_VERSION_3) == 1 && set_serial(certificate) &&
            set_subject(certificate, subject) &&
-           X509_gmtime_adj(X509_getm_notBefore(certificate), -kClockLeeway) != nullptr &&
+           X509_gmtime_adj(X509_getm_notBefore(certificate), -kClockSkewSeconds) != nullptr &&
            X509_time_adj_ex(X509_getm_notAfter(certificate), days, 0, nullptr) != nullptr &&
            X509_set_pubkey(certificate, key) == 1;
 }
 
 /// As in OpenSSL's configuration files. The key's identifier must come before the authority's, which a
 /// self-signed certificate copies from it.
-bool extend(X509* certificate, X509* issuer, std::initializer_list<std::pair<int, std::string>> extensions) {
+bool add_extensions(X509* certificate, X509* issuer,
+                    std::initializer_list<std::pair<int, std::string>> extensions) {
     X509V3_CTX context{};
     X509V3_set_ctx(&context, issuer, certificate, nullptr, nullptr, 0);
-    for (const auto& [kind, value] : extensions) {
-        Owned<X509_EXTENSION> one(X509V3_EXT_conf_nid(nullptr, &context, kind, value.c_str()));
-        if (one == nullptr || X509_add_ext(certificate, one.get(), -1) != 1) return false;
+    for (const auto& [nid, value] : extensions) {
+        OpensslPtr<X509_EXTENSION> extension(X509V3_EXT_conf_nid(nullptr, &context, nid, value.c_str()));
+        if (extension == nullptr || X509_add_ext(certificate, extension.get(), -1) != 1) return false;
     }
     return true;
 }
 
-bool end_with(X509* certificate, const X509* issuer) {
+bool limit_expiry_to_issuer(X509* certificate, const X509* issuer) {
     const ASN1_TIME* end = X509_get0_notAfter(issuer);
     return ASN1_TIME_compare(X509_get0_notAfter(certificate), end) <= 0 ||
            X509_set1_notAfter(certificate, end) == 1;
 }
 
-bool is_address(const std::string& host) {
+bool is_ip_address(const std::string& host) {
     in6_addr bytes{};
     return ::inet_pton(AF_INET, host.c_str(), &bytes) == 1 ||
            ::inet_pton(AF_INET6, host.c_str(), &bytes) == 1;
 }
 
-std::string text_of(const ASN1_STRING* text) {
+std::string openssl_to_string(const ASN1_STRING* text) {
     return {reinterpret_cast<const char*>(ASN1_STRING_get0_data(text)),
             static_cast<size_t>(ASN1_STRING_length(text))};
 }
 
 /// Whom it is for. No URI when there is none, or more than one.
-void take_names(const X509* certificate, CertificateFacts& facts) {
-    Owned<GENERAL_NAMES> names(
+void read_alt_names(const X509* certificate, CertificateInfo& info) {
+    OpensslPtr<GENERAL_NAMES> names(
         static_cast<GENERAL_NAMES*>(X509_get_ext_d2i(certificate, NID_subject_alt_name, nullptr, nullptr)));
     int uris = 0;
     for (int i = 0; i < sk_GENERAL_NAME_num(names.get()); ++i) {
         const GENERAL_NAME* name = sk_GENERAL_NAME_value(names.get(), i);
         if (name->type == GEN_URI) {
-            facts.uri = ++uris == 1 ? text_of(name->d.uniformResourceIdentifier) : "";
+            info.uri = ++uris == 1 ? openssl_to_string(name->d.uniformResourceIdentifier) : "";
         } else if (name->type == GEN_DNS) {
-            facts.hosts.push_back(text_of(name->d.dNSName));
+            info.hosts.push_back(openssl_to_string(name->d.dNSName));
         } else if (name->type == GEN_IPADD) {
             char text[INET6_ADDRSTRLEN] = {};
             const ASN1_STRING* bytes = name->d.iPAddress;
             ::inet_ntop(ASN1_STRING_length(bytes) == 4 ? AF_INET : AF_INET6, ASN1_STRING_get0_data(bytes),
                         text, sizeof text);
-            facts.hosts.emplace_back(text);
+            info.hosts.emplace_back(text);
         }
     }
 }
@@ -147,76 +148,78 @@ int64_t seconds_between(const ASN1_TIME* from, const ASN1_TIME* to) {
 
 }  // namespace
 
-std::string subject_of(const std::string& cluster, const std::string& role, const std::string& name) {
-    constexpr size_t kClusterMax = 24, kHolderMax = 30;  // X.509 allows 64 in all
-    return cluster.substr(0, kClusterMax) + " " + role + " " + name.substr(0, kHolderMax);
+std::string make_subject(const std::string& cluster, const std::string& role, const std::string& name) {
+    constexpr size_t kClusterMax = 24, kNameMax = 30;  // X.509 allows 64 in all
+    return cluster.substr(0, kClusterMax) + " " + role + " " + name.substr(0, kNameMax);
 }
 
-Result<std::string> certifiable(const Certified& who) {
-    std::string uri = uri_of(who);
-    if (parse_certified(uri) == who) return uri;
-    return error(Errc::bad_input, "`" + who.name + "` can't be the name of a client",
+Result<std::string> make_principal_uri(const Principal& principal) {
+    std::string uri = uri_of(principal);
+    if (parse_principal(uri) == principal) return uri;
+    return error(Errc::bad_input, "`" + principal.name + "` can't be the name of a client",
                  "it has 1 to 64 letters, digits, - _ and .");
 }
 
-Result<KeyPair> make_authority(const std::string& subject, int days) {
-    Owned<X509> certificate(X509_new());
-    Owned<EVP_PKEY> key(EVP_EC_gen("P-256"));
-    const bool made =
-        key != nullptr && fill(certificate.get(), key.get(), subject, days) &&
-        X509_set_issuer_name(certificate.get(), X509_get_subject_name(certificate.get())) == 1 &&
-        extend(certificate.get(), certificate.get(),
-               {{NID_basic_constraints, "critical,CA:TRUE,pathlen:0"},
-                {NID_key_usage, "critical,keyCertSign,cRLSign"},
-                {NID_subject_key_identifier, "hash"},
-                {NID_authority_key_identifier, "keyid:always"}}) &&
-        X509_sign(certificate.get(), key.get(), EVP_sha256()) != 0;
-    if (!made) return openssl_failed("make an authority");
-    return pem_of(certificate.get(), key.get());
+Result<KeyPair> create_ca(const std::string& subject, int days) {
+    OpensslPtr<X509> certificate(X509_new());
+    OpensslPtr<EVP_PKEY> key(EVP_EC_gen("P-256"));
+    const bool ok = key != nullptr && set_common_fields(certificate.get(), key.get(), subject, days) &&
+                    X509_set_issuer_name(certificate.get(), X509_get_subject_name(certificate.get())) == 1 &&
+                    add_extensions(certificate.get(), certificate.get(),
+                                   {{NID_basic_constraints, "critical,CA:TRUE,pathlen:0"},
+                                    {NID_key_usage, "critical,keyCertSign,cRLSign"},
+                                    {NID_subject_key_identifier, "hash"},
+                                    {NID_authority_key_identifier, "keyid:always"}}) &&
+                    X509_sign(certificate.get(), key.get(), EVP_sha256()) != 0;
+    if (!ok) return openssl_error("make an authority");
+    return encode_pem(certificate.get(), key.get());
 }
 
 Result<void> check_hosts(const std::vector<std::string>& hosts) {
     constexpr std::string_view kAllowed = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-.";
     for (const std::string& host : hosts)
-        if (!is_address(host) && (host.empty() || host.size() > 253 || host.front() == '.' ||
-                                  host.find_first_not_of(kAllowed) != std::string::npos))
+        if (!is_ip_address(host) && (host.empty() || host.size() > 253 || host.front() == '.' ||
+                                     host.find_first_not_of(kAllowed) != std::string::npos))
             return error(Errc::bad_input, "`" + host + "` is neither the name nor the address of a host",
                          "--host log.example.org --host 10.0.0.1, without a port");
     return {};
 }
 
-Result<KeyPair> issue(const KeyPair& authority, const Certified& who, const std::string& subject, int days,
-                      const std::vector<std::string>& hosts, const std::string& old_key) {
-    TRY(uri, certifiable(who));
+Result<KeyPair> issue_certificate(const KeyPair& ca, const Principal& principal, const std::string& subject,
+                                  int days, const std::vector<std::string>& hosts,
+                                  const std::string& old_key) {
+    TRY(uri, make_principal_uri(principal));
     TRY_VOID(check_hosts(hosts));
     std::string names = "URI:" + uri;
-    for (const std::string& host : hosts) names += (is_address(host) ? ",IP:" : ",DNS:") + host;
-    const Owned<X509> issuer = certificate_in(authority.certificate);
-    const Owned<EVP_PKEY> signing = key_in(authority.key);
-    if (issuer == nullptr || signing == nullptr || X509_check_private_key(issuer.get(), signing.get()) != 1)
+    for (const std::string& host : hosts) names += (is_ip_address(host) ? ",IP:" : ",DNS:") + host;
+    const OpensslPtr<X509> issuer = parse_pem_certificate(ca.certificate);
+    const OpensslPtr<EVP_PKEY> signing_key = parse_pem_key(ca.key);
+    if (issuer == nullptr || signing_key == nullptr ||
+        X509_check_private_key(issuer.get(), signing_key.get()) != 1)
         return error(Errc::bad_input,
                      "the authority's certificate and key don't fit each other, or can't be read");
-    Owned<X509> certificate(X509_new());
-    Owned<EVP_PKEY> key(old_key.empty() ? Owned<EVP_PKEY>(EVP_EC_gen("P-256")) : key_in(old_key));
-    const bool serves = who.member != NodeId{} || !hosts.empty();
-    const bool made = key != nullptr && fill(certificate.get(), key.get(), subject, days) &&
-                      end_with(certificate.get(), issuer.get()) &&
-                      X509_set_issuer_name(certificate.get(), X509_get_subject_name(issuer.get())) == 1 &&
-                      extend(certificate.get(), issuer.get(),
-                             {{NID_basic_constraints, "critical,CA:FALSE"},
-                              {NID_key_usage, "critical,digitalSignature"},
-                              {NID_ext_key_usage, serves ? "serverAuth,clientAuth" : "clientAuth"},
-                              {NID_subject_key_identifier, "hash"},
-                              {NID_authority_key_identifier, "keyid:always"},
-                              {NID_subject_alt_name, names}}) &&
-                      X509_sign(certificate.get(), signing.get(), EVP_sha256()) != 0;
-    if (!made) return openssl_failed("make a certificate");
-    return pem_of(certificate.get(), key.get());
+    OpensslPtr<X509> certificate(X509_new());
+    OpensslPtr<EVP_PKEY> key(old_key.empty() ? OpensslPtr<EVP_PKEY>(EVP_EC_gen("P-256"))
+                                             : parse_pem_key(old_key));
+    const bool is_server = principal.member != NodeId{} || !hosts.empty();
+    const bool ok = key != nullptr && set_common_fields(certificate.get(), key.get(), subject, days) &&
+                    limit_expiry_to_issuer(certificate.get(), issuer.get()) &&
+                    X509_set_issuer_name(certificate.get(), X509_get_subject_name(issuer.get())) == 1 &&
+                    add_extensions(certificate.get(), issuer.get(),
+                                   {{NID_basic_constraints, "critical,CA:FALSE"},
+                                    {NID_key_usage, "critical,digitalSignature"},
+                                    {NID_ext_key_usage, is_server ? "serverAuth,clientAuth" : "clientAuth"},
+                                    {NID_subject_key_identifier, "hash"},
+                                    {NID_authority_key_identifier, "keyid:always"},
+                                    {NID_subject_alt_name, names}}) &&
+                    X509_sign(certificate.get(), signing_key.get(), EVP_sha256()) != 0;
+    if (!ok) return openssl_error("make a certificate");
+    return encode_pem(certificate.get(), key.get());
 }
 
-Result<void> check_pair(const KeyPair& pair) {
-    const Owned<X509> certificate = certificate_in(pair.certificate);
-    const Owned<EVP_PKEY> key = key_in(pair.key);
+Result<void> check_key_pair(const KeyPair& pair) {
+    const OpensslPtr<X509> certificate = parse_pem_certificate(pair.certificate);
+    const OpensslPtr<EVP_PKEY> key = parse_pem_key(pair.key);
     if (certificate == nullptr || key == nullptr)
         return error(Errc::bad_input, "certificate or key can't be read");
     if (X509_check_private_key(certificate.get(), key.get()) != 1)
@@ -224,45 +227,46 @@ Result<void> check_pair(const KeyPair& pair) {
     return {};
 }
 
-Result<void> check_issued(const KeyPair& pair, const std::string& authority, const Certified& who) {
-    TRY_VOID(check_pair(pair));
-    const Owned<X509> certificate = certificate_in(pair.certificate), issuer = certificate_in(authority);
+Result<void> verify_certificate(const KeyPair& pair, const std::string& ca, const Principal& principal) {
+    TRY_VOID(check_key_pair(pair));
+    const OpensslPtr<X509> certificate = parse_pem_certificate(pair.certificate),
+                           issuer = parse_pem_certificate(ca);
     if (issuer == nullptr) return error(Errc::bad_input, "the authority can't be read");
-    CertificateFacts found;
-    take_names(certificate.get(), found);
-    if (found.uri != uri_of(who))
+    CertificateInfo info;
+    read_alt_names(certificate.get(), info);
+    if (info.uri != uri_of(principal))
         return error(Errc::bad_input,
-                     "it is for " + (found.uri.empty() ? "nobody" : found.uri) + ", not " + uri_of(who));
-    const Owned<X509_STORE> trusted(X509_STORE_new());
-    const Owned<X509_STORE_CTX> chain(X509_STORE_CTX_new());
+                     "it is for " + (info.uri.empty() ? "nobody" : info.uri) + ", not " + uri_of(principal));
+    const OpensslPtr<X509_STORE> trusted(X509_STORE_new());
+    const OpensslPtr<X509_STORE_CTX> chain(X509_STORE_CTX_new());
     if (X509_STORE_add_cert(trusted.get(), issuer.get()) != 1 ||
         X509_STORE_CTX_init(chain.get(), trusted.get(), certificate.get(), nullptr) != 1)
-        return openssl_failed("verify a certificate");
-    X509_STORE_CTX_set_purpose(chain.get(),
-                               who.member != NodeId{} ? X509_PURPOSE_SSL_SERVER : X509_PURPOSE_SSL_CLIENT);
+        return openssl_error("verify a certificate");
+    X509_STORE_CTX_set_purpose(
+        chain.get(), principal.member != NodeId{} ? X509_PURPOSE_SSL_SERVER : X509_PURPOSE_SSL_CLIENT);
     if (X509_verify_cert(chain.get()) != 1)
         return error(Errc::bad_input, X509_verify_cert_error_string(X509_STORE_CTX_get_error(chain.get())));
     return {};
 }
 
-Result<CertificateFacts> facts_of(const std::string& certificate) {
-    const Owned<X509> found = certificate_in(certificate);
-    if (found == nullptr) return error(Errc::bad_input, "no certificate: " + openssl_reason());
-    CertificateFacts facts;
+Result<CertificateInfo> parse_certificate_info(const std::string& certificate) {
+    const OpensslPtr<X509> x509 = parse_pem_certificate(certificate);
+    if (x509 == nullptr) return error(Errc::bad_input, "no certificate: " + openssl_reason());
+    CertificateInfo info;
     std::string subject(256, '\0');
-    const int length = X509_NAME_get_text_by_NID(X509_get_subject_name(found.get()), NID_commonName,
+    const int length = X509_NAME_get_text_by_NID(X509_get_subject_name(x509.get()), NID_commonName,
                                                  subject.data(), static_cast<int>(subject.size()));
-    facts.subject = subject.substr(0, static_cast<size_t>(std::max(length, 0)));
-    take_names(found.get(), facts);
-    const Owned<ASN1_TIME> epoch(ASN1_TIME_set(nullptr, 0));
-    facts.ends_s = seconds_between(epoch.get(), X509_get0_notAfter(found.get()));
-    facts.left_s = seconds_between(nullptr, X509_get0_notAfter(found.get()));
-    facts.begun = seconds_between(nullptr, X509_get0_notBefore(found.get())) <= 0;
-    return facts;
+    info.subject = subject.substr(0, static_cast<size_t>(std::max(length, 0)));
+    read_alt_names(x509.get(), info);
+    const OpensslPtr<ASN1_TIME> epoch(ASN1_TIME_set(nullptr, 0));
+    info.expires_at_s = seconds_between(epoch.get(), X509_get0_notAfter(x509.get()));
+    info.remaining_s = seconds_between(nullptr, X509_get0_notAfter(x509.get()));
+    info.has_started = seconds_between(nullptr, X509_get0_notBefore(x509.get())) <= 0;
+    return info;
 }
 
-std::string text_of_end(const CertificateFacts& facts) {
-    const std::time_t time = facts.ends_s;
+std::string format_expiry(const CertificateInfo& info) {
+    const std::time_t time = info.expires_at_s;
     std::tm parts{};
     ::gmtime_r(&time, &parts);
     char text[40];

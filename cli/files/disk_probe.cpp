@@ -12,42 +12,43 @@
 #include <sstream>
 
 #include "cli/files/files.h"
-#include "cli/text/command.h"
-#include "cli/text/deadline.h"
+#include "cli/framework/command.h"
+#include "cli/framework/deadline.h"
 
 namespace raftd::cli {
 namespace {
 
-constexpr size_t kBlockBytes = 4096, kBlocks = 256;
+constexpr size_t kProbeBlockBytes = 4096, kProbeBlocks = 256;
 
 /// What the measuring process says, one at a time: a sync's time in ns, or -errno.
-void measure(const std::string& path, size_t count_max, Duration time_max, int to) {
-    auto report = [to](int64_t value) {
-        if (::write(to, &value, sizeof value) != sizeof value) ::_exit(1);
+void run_sync_probe(const std::string& path, size_t count_max, Duration time_max, int report_fd) {
+    auto report = [report_fd](int64_t value) {
+        if (::write(report_fd, &value, sizeof value) != sizeof value) ::_exit(1);
     };
     errno = EINVAL;  // of what is no regular file
-    const auto made = open_to_write(path, WriteFrom::beginning);
-    if (!made) return report(-errno);
-    const int file = *made;
+    const auto opened = open_for_writing(path, WriteMode::truncate);
+    if (!opened) return report(-errno);
+    const int file = *opened;
     remove_file(path);  // nothing stays, however this ends
     // Over zeros written before, so that a sync has no metadata to commit.
-    const std::vector<char> zeros(kBlocks * kBlockBytes);
+    const std::vector<char> zeros(kProbeBlocks * kProbeBlockBytes);
     if (::pwrite(file, zeros.data(), zeros.size(), 0) != static_cast<ssize_t>(zeros.size()))
         return report(errno != 0 ? -errno : -ENOSPC);
     if (::fsync(file) != 0) return report(-errno);
-    Deadline all(time_max);
-    for (size_t i = 0; i < count_max && all.passed() < time_max; ++i) {
-        Deadline one(seconds(3600));
-        const auto at = static_cast<off_t>(i % kBlocks * kBlockBytes);
-        if (::pwrite(file, zeros.data(), kBlockBytes, at) != static_cast<ssize_t>(kBlockBytes) ||
+    Deadline total_timer(time_max);
+    for (size_t i = 0; i < count_max && total_timer.elapsed() < time_max; ++i) {
+        Deadline sync_timer(seconds(3600));
+        const auto offset = static_cast<off_t>(i % kProbeBlocks * kProbeBlockBytes);
+        if (::pwrite(file, zeros.data(), kProbeBlockBytes, offset) !=
+                static_cast<ssize_t>(kProbeBlockBytes) ||
             ::fdatasync(file) != 0)
             return report(-errno);
-        report(std::max<int64_t>(one.passed().ns, 1));
+        report(std::max<int64_t>(sync_timer.elapsed().ns, 1));
     }
 }
 
 /// `\040` and the like stand for bytes that would end a field.
-std::string unescaped(const std::string& field) {
+std::string unescape_mount_field(const std::string& field) {
     std::string text;
     for (size_t i = 0; i < field.size(); ++i) {
         if (field[i] == '\\' && i + 3 < field.size()) {
@@ -61,57 +62,57 @@ std::string unescaped(const std::string& field) {
     return text;
 }
 
-bool has_option(const Mount& mount, std::string_view wanted) {
-    const std::string all = "," + mount.options + ",";
-    return all.find("," + std::string(wanted) + ",") != std::string::npos;
+bool has_mount_option(const Mount& mount, std::string_view option) {
+    const std::string options = "," + mount.options + ",";
+    return options.find("," + std::string(option) + ",") != std::string::npos;
 }
 
 }  // namespace
 
-Duration SyncTimes::at(uint64_t per_mille) const {
+Duration SyncTimes::quantile(uint64_t per_mille) const {
     return sorted[std::min<size_t>(sorted.size() * per_mille / 1000, sorted.size() - 1)];
 }
 
-SyncTimes time_syncs(const std::string& folder, size_t count_max, Duration time_max, Duration patience) {
+SyncTimes measure_syncs(const std::string& dir, size_t count_max, Duration time_max, Duration hang_timeout) {
     SyncTimes times;
-    int ends[2];
-    if (::pipe2(ends, O_CLOEXEC) != 0) {
+    int pipe_fds[2];
+    if (::pipe2(pipe_fds, O_CLOEXEC) != 0) {
         times.failure = std::strerror(errno);
         return times;
     }
-    const std::string path = folder + "/doctor.tmp";
+    const std::string path = dir + "/doctor.tmp";
     const pid_t child = ::fork();
     if (child == 0) {
-        ::close(ends[0]);
-        measure(path, count_max, time_max, ends[1]);
+        ::close(pipe_fds[0]);
+        run_sync_probe(path, count_max, time_max, pipe_fds[1]);
         ::_exit(0);
     }
-    ::close(ends[1]);
+    ::close(pipe_fds[1]);
     if (child < 0) times.failure = std::strerror(errno);
-    const int wait_ms = static_cast<int>(patience.ns / 1'000'000);
-    while (child > 0 && !interrupted()) {
-        pollfd waiting{ends[0], POLLIN, 0};
-        const int ready = ::poll(&waiting, 1, wait_ms);
+    const int wait_ms = static_cast<int>(hang_timeout.ns / 1'000'000);
+    while (child > 0 && !is_interrupted()) {
+        pollfd fds{pipe_fds[0], POLLIN, 0};
+        const int ready = ::poll(&fds, 1, wait_ms);
         if (ready < 0 && errno == EINTR) continue;
         int64_t value = 0;
-        if (ready == 0) times.hangs = true;
-        if (ready <= 0 || ::read(ends[0], &value, sizeof value) != sizeof value) break;
+        if (ready == 0) times.is_hung = true;
+        if (ready <= 0 || ::read(pipe_fds[0], &value, sizeof value) != sizeof value) break;
         if (value < 0)
             times.failure = std::strerror(static_cast<int>(-value));
         else
             times.sorted.push_back(Duration{value});
     }
-    ::close(ends[0]);
+    ::close(pipe_fds[0]);
     if (child > 0) {
         ::kill(child, SIGKILL);
         // A process that hangs in a disk call can't end now, so we don't wait for it.
-        ::waitpid(child, nullptr, times.hangs ? WNOHANG : 0);
+        ::waitpid(child, nullptr, times.is_hung ? WNOHANG : 0);
     }
     std::sort(times.sorted.begin(), times.sorted.end());
     return times;
 }
 
-std::optional<Mount> mount_of(std::string_view mountinfo, std::string_view real_path) {
+std::optional<Mount> find_mount(std::string_view mountinfo, std::string_view real_path) {
     std::optional<Mount> best;
     std::istringstream lines{std::string(mountinfo)};
     for (std::string line; std::getline(lines, line);) {
@@ -119,23 +120,23 @@ std::optional<Mount> mount_of(std::string_view mountinfo, std::string_view real_
         std::string id, parent, device, root, point, options, field;
         fields >> id >> parent >> device >> root >> point >> options;
         while (fields >> field && field != "-") continue;
-        std::string type, source, more;
+        std::string type, source, super_options;
         if (!(fields >> type >> source)) continue;
-        fields >> more;
-        point = unescaped(point);
-        const bool within = real_path == point || point == "/" ||
-                            (real_path.starts_with(point) && real_path.size() > point.size() &&
-                             real_path[point.size()] == '/');
+        fields >> super_options;
+        point = unescape_mount_field(point);
+        const bool contains_path = real_path == point || point == "/" ||
+                                   (real_path.starts_with(point) && real_path.size() > point.size() &&
+                                    real_path[point.size()] == '/');
         // Of several at one place the last one counts.
-        if (within && (!best || point.size() >= best->point.size()))
-            best = Mount{point, type, options + (more.empty() ? "" : "," + more)};
+        if (contains_path && (!best || point.size() >= best->point.size()))
+            best = Mount{point, type, options + (super_options.empty() ? "" : "," + super_options)};
     }
     return best;
 }
 
-std::optional<std::string> distrust(const Mount& mount) {
+std::optional<std::string> durability_risk(const Mount& mount) {
     struct Kind {
-        std::string_view type, why;
+        std::string_view type, reason;
     };
     static constexpr Kind kKinds[] = {
         {"tmpfs", "is in memory: a power cut loses all of it, synced or not"},
@@ -154,21 +155,21 @@ std::optional<std::string> distrust(const Mount& mount) {
         {"vboxsf", "belongs to a host: its syncs may end in the host's memory"},
     };
     for (const Kind& kind : kKinds)
-        if (mount.type == kind.type) return std::string(kind.why);
+        if (mount.type == kind.type) return std::string(kind.reason);
     if (mount.type.starts_with("fuse") && mount.type != "fuseblk")
         return "is a FUSE file system: make sure that it passes syncs on to a disk";
     if (mount.type == "overlay")
-        return has_option(mount, "volatile")
+        return has_mount_option(mount, "volatile")
                    ? "is mounted with `volatile`: syncs do nothing"
                    : "is a container's own layer: it goes with the container; put the data on a volume";
     for (const char* option : {"nobarrier", "barrier=0"})
-        if (has_option(mount, option))
+        if (has_mount_option(mount, option))
             return "is mounted with `" + std::string(option) +
                    "`: a sync doesn't make the disk empty its cache, so a power cut loses what was synced";
     return std::nullopt;
 }
 
-Duration election_timeout_for(Duration p999) {
+Duration recommend_election_timeout(Duration p999) {
     constexpr int64_t kSteps[] = {50,  100,  150,  200,  250,  300,  400, 500,
                                   750, 1000, 1500, 2000, 3000, 4000, 5000};
     for (int64_t step : kSteps)

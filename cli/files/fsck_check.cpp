@@ -5,10 +5,10 @@
 #include <cstring>
 
 #include "base/uuid.h"
-#include "cli/files/fsck_parts.h"
-#include "cli/text/command.h"
-#include "snapshot/boots.h"
-#include "snapshot/identity.h"
+#include "cli/files/fsck_run.h"
+#include "cli/framework/command.h"
+#include "snapshot/datadir/boots.h"
+#include "snapshot/datadir/identity.h"
 
 namespace raftd::cli {
 namespace {
@@ -16,102 +16,112 @@ namespace {
 constexpr uint64_t kSmallFileBytesMax = 16u << 20;
 
 /// What a data directory holds; nothing else belongs there.
-constexpr std::string_view kNames[] = {"LOCK", "identity.toml", "boots",     "snapshot",
-                                       "wal",  "state",         "admin.sock"};
+constexpr std::string_view kDataDirEntries[] = {"LOCK", "identity.toml", "boots",     "snapshot",
+                                                "wal",  "state",         "admin.sock"};
 
 /// A small file that must be there and that `parse` takes.
 template <class T>
-std::optional<T> look_at(FsckRun& run, const char* part, const std::string& name,
-                         Result<T> (*parse)(std::string_view)) {
+std::optional<T> parse_small_file(FsckRun& run, const char* part, const std::string& name,
+                                  Result<T> (*parse)(std::string_view)) {
     std::string content;
-    const io::FileResult got = io::read_file(run.tools.files, run.path(name), kSmallFileBytesMax, content);
-    if (got.error != 0) {
-        run.add(Weight::damaged, part, name,
-                got.error == ENOENT ? std::string("is missing") : std::string(std::strerror(got.error)));
+    const io::FileResult result =
+        io::read_file(run.context.files, run.path(name), kSmallFileBytesMax, content);
+    if (result.error != 0) {
+        run.add_finding(
+            Severity::damaged, part, name,
+            result.error == ENOENT ? std::string("is missing") : std::string(std::strerror(result.error)));
         return std::nullopt;
     }
     Result<T> parsed = parse(content);
     if (parsed) return std::move(*parsed);
-    run.add(Weight::damaged, part, name, parsed.error().what, 0);
+    run.add_finding(Severity::damaged, part, name, parsed.error().message, 0);
     return std::nullopt;
 }
 
-Result<snapshot::BootsFile> boots_in(std::string_view text) { return snapshot::parse_boots(as_bytes(text)); }
+Result<snapshot::BootsFile> parse_boots_text(std::string_view text) {
+    return snapshot::parse_boots(as_bytes(text));
+}
 
-void fsck_names(FsckRun& run) {
-    int failed = 0;
+void fsck_unknown_files(FsckRun& run) {
+    int err = 0;
     const size_t first = run.report.finds.size();
-    for (const std::string& name : run.tools.files.list(run.report.dir, failed)) {
-        if (std::find(std::begin(kNames), std::end(kNames), name) != std::end(kNames)) continue;
+    for (const std::string& name : run.context.files.list(run.report.dir, err)) {
+        if (std::find(std::begin(kDataDirEntries), std::end(kDataDirEntries), name) !=
+            std::end(kDataDirEntries))
+            continue;
         if (name.ends_with(".tmp"))
             run.add_removable("files", name, "was being written when the process ended");
         else
-            run.add(Weight::leftover, "files", name, "isn't a file of a data directory; it is left alone");
+            run.add_finding(Severity::leftover, "files", name,
+                            "isn't a file of a data directory; it is left alone");
     }
-    run.remove(first, run.report.dir);
+    run.remove_leftovers(first, run.report.dir);
 }
 
 }  // namespace
 
-const char* text_of(Weight weight) {
+const char* severity_name(Severity weight) {
     switch (weight) {
-        case Weight::leftover: return "leftover";
-        case Weight::harmless: return "harmless";
-        case Weight::repairable: return "repairable";
-        case Weight::damaged: return "damaged";
+        case Severity::leftover: return "leftover";
+        case Severity::harmless: return "harmless";
+        case Severity::repairable: return "repairable";
+        case Severity::damaged: return "damaged";
     }
     return "damaged";
 }
 
 uint64_t FsckReport::damages() const {
-    return static_cast<uint64_t>(std::count_if(finds.begin(), finds.end(), [](const Find& find) {
-        return find.weight != Weight::leftover && find.done.empty();
+    return static_cast<uint64_t>(std::count_if(finds.begin(), finds.end(), [](const FsckFinding& finding) {
+        return finding.weight != Severity::leftover && finding.repair_action.empty();
     }));
 }
 
 uint64_t FsckReport::repaired() const {
-    return static_cast<uint64_t>(
-        std::count_if(finds.begin(), finds.end(), [](const Find& find) { return !find.done.empty(); }));
+    return static_cast<uint64_t>(std::count_if(finds.begin(), finds.end(), [](const FsckFinding& finding) {
+        return !finding.repair_action.empty();
+    }));
 }
 
-Find& FsckRun::add(Weight weight, const char* part, std::string file, std::string what,
-                   std::optional<uint64_t> offset) {
-    return report.finds.emplace_back(Find{weight, part, std::move(file), offset, std::move(what), {}});
+FsckFinding& FsckRun::add_finding(Severity weight, const char* part, std::string file, std::string message,
+                                  std::optional<uint64_t> offset) {
+    return report.finds.emplace_back(
+        FsckFinding{weight, part, std::move(file), offset, std::move(message), {}});
 }
 
-Find& FsckRun::add(Weight weight, const char* part, const Error& error) {
-    if (!error.file) return add(weight, part, std::string(), error.what);
+FsckFinding& FsckRun::add_finding(Severity weight, const char* part, const Error& error) {
+    if (!error.file) return add_finding(weight, part, std::string(), error.message);
     std::string file = error.file->path;
     if (file.starts_with(report.dir + "/")) file.erase(0, report.dir.size() + 1);
-    return add(weight, part, std::move(file), error.file->description, error.file->offset);
+    return add_finding(weight, part, std::move(file), error.file->description, error.file->offset);
 }
 
-void FsckRun::add_removable(const char* part, std::string file, std::string what) {
-    add(Weight::leftover, part, std::move(file), std::move(what)).is_removable = true;
+void FsckRun::add_removable(const char* part, std::string file, std::string message) {
+    add_finding(Severity::leftover, part, std::move(file), std::move(message)).is_removable = true;
 }
 
-void FsckRun::remove(size_t first_find, const std::string& folder) {
-    if (!repairs()) return;
+void FsckRun::remove_leftovers(size_t first_finding, const std::string& dir) {
+    if (!can_repair()) return;
     // A killed daemon may have left an unsynced rename. If a power loss undid it, the leftovers were needed.
-    if (first_find < report.finds.size() && tools.files.sync_dir(folder).error != 0) return;
+    if (first_finding < report.finds.size() && context.files.sync_dir(dir).error != 0) return;
     bool removed = false;
-    for (size_t i = first_find; i < report.finds.size(); ++i) {
-        Find& find = report.finds[i];
-        if (!find.is_removable) continue;
-        const int failed = tools.files.remove(path(find.file)).error;
-        if (failed != 0) {
-            find.what += std::string("; can't be removed: ") + std::strerror(failed);
+    for (size_t i = first_finding; i < report.finds.size(); ++i) {
+        FsckFinding& finding = report.finds[i];
+        if (!finding.is_removable) continue;
+        const int err = context.files.remove(path(finding.file)).error;
+        if (err != 0) {
+            finding.what += std::string("; can't be removed: ") + std::strerror(err);
             continue;
         }
-        find.done = "removed";
+        finding.repair_action = "removed";
         removed = true;
     }
-    if (removed) tools.files.sync_dir(folder);
+    if (removed) context.files.sync_dir(dir);
 }
 
 void fsck_identity(FsckRun& run) {
     FsckReport& report = run.report;
-    run.identity = look_at<snapshot::Identity>(run, "identity", "identity.toml", snapshot::parse_identity);
+    run.identity =
+        parse_small_file<snapshot::Identity>(run, "identity", "identity.toml", snapshot::parse_identity);
     if (run.identity) {
         report.name = run.identity->name;
         report.cluster = run.identity->cluster_name;
@@ -119,46 +129,47 @@ void fsck_identity(FsckRun& run) {
                                                   std::to_string(raw(run.identity->id)) + ", cluster " +
                                                   to_hex(run.identity->cluster_id));
     }
-    if (auto found = look_at<snapshot::BootsFile>(run, "boots", "boots", boots_in)) {
-        report.facts.emplace_back("boots", counted(found->boots.mine.number, "start"));
-        run.durable_end = found->boots.durable_end;
-        if (found->version != 0 && found->is_copy_corrupt)
-            run.add(Weight::repairable, "boots", "boots", "one of its two copies isn't whole");
+    if (auto boots = parse_small_file<snapshot::BootsFile>(run, "boots", "boots", parse_boots_text)) {
+        report.facts.emplace_back("boots", format_count(boots->boots.own.number, "start"));
+        run.durable_end = boots->boots.durable_end;
+        if (boots->version != 0 && boots->is_copy_corrupt)
+            run.add_finding(Severity::repairable, "boots", "boots", "one of its two copies isn't whole");
     }
 }
 
-FsckReport fsck_directory(const FsckTools& tools, const std::string& dir) {
+FsckReport fsck_directory(const FsckContext& context, const std::string& dir) {
     FsckReport report;
     report.dir = dir;
-    FsckRun run{tools, report, {}, {}, false, {}};
+    FsckRun run{context, report, {}, {}, false, {}};
     fsck_identity(run);
-    auto current = snapshot::read_current_as_meant(tools.files, dir + "/snapshot");
+    auto current = snapshot::read_and_correct_current(context.files, dir + "/snapshot");
     if (current)
         run.current = std::move(*current);
     else
-        run.add(Weight::damaged, "snapshot", current.error());
-    if (current && !run.current->meant.empty())
-        run.add(Weight::repairable, "snapshot", "snapshot/CURRENT",
-                "a byte of it is damaged; the manifest that it names says which");
-    const bool bad = std::any_of(report.finds.begin(), report.finds.end(),
-                                 [](const Find& find) { return find.weight == Weight::damaged; });
-    if (!bad) {
-        auto all = snapshot::inspect(tools.files, dir);
-        run.whole = all.has_value();
-        if (!all) run.add(Weight::damaged, "identity", all.error());
-        for (Find& find : report.finds) {
-            if (!all || !run.repairs()) break;
-            if (find.part == "boots" && snapshot::write_boots(tools.files, dir, all->boots))
-                find.done = "written again from the other";
-            if (find.file == "snapshot/CURRENT" &&
-                snapshot::repair_current(tools.files, dir + "/snapshot", *run.current))
-                find.done = "written again from the manifest";
+        run.add_finding(Severity::damaged, "snapshot", current.error());
+    if (current && !run.current->corrected_line.empty())
+        run.add_finding(Severity::repairable, "snapshot", "snapshot/CURRENT",
+                        "a byte of it is damaged; the manifest that it names says which");
+    const bool is_corrupt =
+        std::any_of(report.finds.begin(), report.finds.end(),
+                    [](const FsckFinding& finding) { return finding.weight == Severity::damaged; });
+    if (!is_corrupt) {
+        auto inspected = snapshot::inspect_data_dir(context.files, dir);
+        run.is_metadata_valid = inspected.has_value();
+        if (!inspected) run.add_finding(Severity::damaged, "identity", inspected.error());
+        for (FsckFinding& finding : report.finds) {
+            if (!inspected || !run.can_repair()) break;
+            if (finding.part == "boots" && snapshot::write_boots(context.files, dir, inspected->boots))
+                finding.repair_action = "written again from the other";
+            if (finding.file == "snapshot/CURRENT" &&
+                snapshot::repair_current(context.files, dir + "/snapshot", *run.current))
+                finding.repair_action = "written again from the manifest";
         }
     }
     fsck_log(run);
     fsck_snapshot(run);
     fsck_state(run);
-    fsck_names(run);
+    fsck_unknown_files(run);
     return report;
 }
 

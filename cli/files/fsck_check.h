@@ -9,26 +9,26 @@
 #include <vector>
 
 #include "io/files.h"
-#include "snapshot/store.h"
+#include "snapshot/state/store.h"
 
 namespace raftd::cli {
 
 /// What a find costs.
-enum class Weight : uint8_t {
+enum class Severity : uint8_t {
     leftover,    // what a crash left, or a foreign file: the next start removes or ignores it
     harmless,    // damage to what is never read again, or what is written again elsewhere
     repairable,  // damage to what can be made again from other files of this directory
     damaged,     // only the other members have it
 };
-const char* text_of(Weight weight);
+const char* severity_name(Severity weight);
 
-struct Find {
-    Weight weight = Weight::damaged;
+struct FsckFinding {
+    Severity weight = Severity::damaged;
     std::string part;                // identity, boots, addresses, log, snapshot, state, files
     std::string file;                // in the data directory
     std::optional<uint64_t> offset;  // in bytes
     std::string what;
-    std::string done;           // what --repair did about it; empty: nothing
+    std::string repair_action;  // what --repair did about it; empty: nothing
     bool is_removable = false;  // raftd wrote the file and no longer needs it, so --repair may delete it
 };
 
@@ -36,22 +36,22 @@ struct FsckReport {
     std::string dir;
     std::string name, cluster;                               // of the member; empty: not known
     std::vector<std::pair<std::string, std::string>> facts;  // part, what it holds
-    std::vector<Find> finds;
-    bool alone = false;  // its cluster has no other member, as far as the snapshot tells
+    std::vector<FsckFinding> finds;
+    bool is_only_member = false;  // its cluster has no other member, as far as the snapshot tells
 
     /// Damage that is still there.
     uint64_t damages() const;
     uint64_t repaired() const;
 };
 
-struct FsckTools {
+struct FsckContext {
     io::Files& files;
-    snapshot::StoreMaker* store = nullptr;  // nothing: there is no state/
+    snapshot::StoreFactory* store = nullptr;  // nothing: there is no state/
     bool repair = false;
     /// Asked before each file that may be large; false: to end early.
-    std::function<bool(const std::string& path)> go_on = [](const std::string&) { return true; };
+    std::function<bool(const std::string& path)> should_continue = [](const std::string&) { return true; };
 };
 /// Changes nothing without `repair`, except for state/, which LevelDB opens as at a start.
-FsckReport fsck_directory(const FsckTools& tools, const std::string& dir);
+FsckReport fsck_directory(const FsckContext& context, const std::string& dir);
 
 }  // namespace raftd::cli

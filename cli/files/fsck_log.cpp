@@ -5,9 +5,9 @@
 #include <cstring>
 #include <set>
 
-#include "cli/files/fsck_parts.h"
+#include "cli/files/fsck_run.h"
 #include "cli/files/stored_state.h"
-#include "cli/text/command.h"
+#include "cli/framework/command.h"
 #include "io/disk.h"
 #include "snapshot/incoming.h"
 #include "wal/dump.h"
@@ -18,189 +18,207 @@ namespace {
 
 constexpr uint64_t kSegmentBytesMin = 64u << 10;
 
-struct SegmentLooked {
+struct ScannedSegment {
     uint64_t id = 0;
     std::string file;  // in the data directory
-    wal::Dumped dumped;
+    wal::SegmentDump dumped;
 };
 
-std::vector<SegmentLooked> look_at_segments(FsckRun& run) {
-    std::vector<SegmentLooked> looked;
-    int failed = 0;
-    const std::string folder = run.path("wal");
-    const std::vector<std::string> names = run.tools.files.list(folder, failed);
-    if (failed != 0) run.add(Weight::damaged, "log", "wal", std::strerror(failed));
+std::vector<ScannedSegment> scan_segments(FsckRun& run) {
+    std::vector<ScannedSegment> segments;
+    int err = 0;
+    const std::string dir = run.path("wal");
+    const std::vector<std::string> names = run.context.files.list(dir, err);
+    if (err != 0) run.add_finding(Severity::damaged, "log", "wal", std::strerror(err));
     const size_t first = run.report.finds.size();
     for (const std::string& name : names) {
         const std::string file = "wal/" + name;
-        const auto id = wal::segment_id_of(name);
-        if (!id && (name.ends_with(".tmp") || name.ends_with(".repair") || name.ends_with(io::kUnfinished)))
+        const auto id = wal::parse_segment_name(name);
+        if (!id &&
+            (name.ends_with(".tmp") || name.ends_with(".repair") || name.ends_with(io::kUnfinishedSuffix)))
             run.add_removable("log", file, "was being written when the process ended");
         else if (!id)
-            run.add(Weight::leftover, "log", file, "isn't a segment; it is left alone");
-        if (!id || !run.tools.go_on(run.path(file))) continue;
-        auto dumped = wal::dump_segment(run.tools.files, run.path(file), wal::DumpForm::none);
+            run.add_finding(Severity::leftover, "log", file, "isn't a segment; it is left alone");
+        if (!id || !run.context.should_continue(run.path(file))) continue;
+        auto dumped = wal::dump_segment(run.context.files, run.path(file), wal::DumpFormat::none);
         if (dumped)
-            looked.push_back({*id, file, std::move(*dumped)});
+            segments.push_back({*id, file, std::move(*dumped)});
         else
-            run.add(Weight::damaged, "log", file, dumped.error().what);
+            run.add_finding(Severity::damaged, "log", file, dumped.error().message);
     }
-    run.remove(first, folder);
-    return looked;
+    run.remove_leftovers(first, dir);
+    return segments;
 }
 
-wal::Options options_of(const FsckRun& run) {
+wal::Options fsck_wal_options(const FsckRun& run) {
     wal::Options options;
     options.dir = run.path("wal");
     options.cluster_id = run.identity->cluster_id;
     options.incarnation = run.identity->incarnation;
     options.base = run.current->base();
     options.segment_bytes = options.first_segment_bytes = kSegmentBytesMin;
-    options.holes = true;  // as a start does
+    options.allow_holes = true;  // as a start does
     options.durable_end = run.durable_end;
-    options.was_installing = snapshot::is_installing(run.tools.files, run.report.dir);
+    options.was_installing = snapshot::is_installing(run.context.files, run.report.dir);
     return options;
 }
 
 /// What the log as a whole says of its files; nothing: it can't be put together.
-struct Whole {
-    wal::Recovered recovered;
-    wal::RecoveredFiles found;
-    bool torn(const std::string& path) const {
-        return std::find(found.torn.begin(), found.torn.end(), path) != found.torn.end();
+struct AssembledLog {
+    wal::RecoveryResult recovered;
+    wal::RecoveredFiles files;
+    bool is_torn(const std::string& path) const {
+        return std::find(files.leftover_paths.begin(), files.leftover_paths.end(), path) !=
+               files.leftover_paths.end();
     }
-    const wal::Segment* segment(uint64_t id) const {
-        for (const wal::Segment& segment : found.segments)
+    const wal::Segment* find_segment(uint64_t id) const {
+        for (const wal::Segment& segment : files.segments)
             if (segment.key.id == id) return &segment;
         return nullptr;
     }
 };
 
-std::optional<Whole> put_together(FsckRun& run, const std::vector<SegmentLooked>& looked) {
+std::optional<AssembledLog> assemble_log(FsckRun& run, const std::vector<ScannedSegment>& segments) {
     if (!run.identity || !run.current) return std::nullopt;
-    Whole whole;
-    const wal::Options options = options_of(run);
-    auto found = wal::recover(run.tools.files, options, whole.recovered, wal::Repair::no);
-    if (found) {
-        whole.found = std::move(*found);
-        run.log = options;
-        return whole;
+    AssembledLog log;
+    const wal::Options options = fsck_wal_options(run);
+    auto recovery = wal::recover(run.context.files, options, log.recovered, wal::RecoveryMode::read_only);
+    if (recovery) {
+        log.files = std::move(*recovery);
+        run.log_options = options;
+        return log;
     }
-    if (whole.recovered.report.began_again) {
+    if (log.recovered.stats.finished_reset) {
         run.report.facts.emplace_back("log",
                                       "a snapshot was being installed over it: the next start finishes that");
         return std::nullopt;
     }
     // Damage that one file alone has shown isn't reported twice.
-    Find find = run.add(Weight::damaged, "log", found.error());
+    FsckFinding finding = run.add_finding(Severity::damaged, "log", recovery.error());
     run.report.finds.pop_back();
-    for (const SegmentLooked& one : looked)
-        for (const wal::Damage& damage : one.dumped.found)
-            if (one.file == find.file && damage.part != wal::Part::footer) return std::nullopt;
-    run.report.finds.push_back(std::move(find));
+    for (const ScannedSegment& scanned : segments)
+        for (const wal::Corruption& corruption : scanned.dumped.corruptions)
+            if (scanned.file == finding.file && corruption.part != wal::SegmentPart::footer)
+                return std::nullopt;
+    run.report.finds.push_back(std::move(finding));
     return std::nullopt;
 }
 
-Weight weigh(const SegmentLooked& looked, const wal::Damage& damage, const std::optional<Whole>& whole) {
-    switch (damage.part) {
-        case wal::Part::footer: return Weight::repairable;
-        case wal::Part::seal: return whole ? Weight::repairable : Weight::damaged;
-        case wal::Part::marker: return whole ? Weight::harmless : Weight::damaged;
-        case wal::Part::file:
-        case wal::Part::header:
-        case wal::Part::group: break;
+Severity classify_corruption(const ScannedSegment& scanned, const wal::Corruption& corruption,
+                             const std::optional<AssembledLog>& log) {
+    switch (corruption.part) {
+        case wal::SegmentPart::footer: return Severity::repairable;
+        case wal::SegmentPart::seal: return log ? Severity::repairable : Severity::damaged;
+        case wal::SegmentPart::marker: return log ? Severity::harmless : Severity::damaged;
+        case wal::SegmentPart::file:
+        case wal::SegmentPart::header:
+        case wal::SegmentPart::group: break;
     }
-    const wal::Segment* segment = whole ? whole->segment(looked.id) : nullptr;
+    const wal::Segment* segment = log ? log->find_segment(scanned.id) : nullptr;
     // A later segment has replaced these entries: they are never read again.
-    const bool cut = segment != nullptr && damage.part == wal::Part::group && segment->sealed &&
-                     damage.behind >= segment->logical_end.index;
-    return cut ? Weight::harmless : Weight::damaged;
+    const bool is_superseded = segment != nullptr && corruption.part == wal::SegmentPart::group &&
+                               segment->is_sealed &&
+                               corruption.last_valid_index >= segment->logical_end.index;
+    return is_superseded ? Severity::harmless : Severity::damaged;
 }
 
-void report_segments(FsckRun& run, const std::vector<SegmentLooked>& looked,
-                     const std::optional<Whole>& whole) {
-    for (const SegmentLooked& one : looked) {
-        if (whole && whole->torn(run.path(one.file))) {
-            if (one.id > whole->found.segments.front().key.id) {
-                run.add(Weight::leftover, "log", one.file, "a segment whose creation a crash cut short");
+void report_segments(FsckRun& run, const std::vector<ScannedSegment>& segments,
+                     const std::optional<AssembledLog>& log) {
+    for (const ScannedSegment& scanned : segments) {
+        if (log && log->is_torn(run.path(scanned.file))) {
+            if (scanned.id > log->files.segments.front().key.id) {
+                run.add_finding(Severity::leftover, "log", scanned.file,
+                                "a segment whose creation a crash cut short");
                 continue;
             }
             // The snapshot replaces this segment, so removing the file repairs its corruption.
-            for (const wal::Damage& damage : one.dumped.found)
-                run.add(Weight::repairable, "log", one.file, damage.what, damage.offset);
+            for (const wal::Corruption& corruption : scanned.dumped.corruptions)
+                run.add_finding(Severity::repairable, "log", scanned.file, corruption.message,
+                                corruption.offset);
             continue;
         }
-        if (whole && !one.dumped.unused && whole->segment(one.id) == nullptr) {
-            run.add(Weight::leftover, "log", one.file, "a segment of a log that a snapshot has replaced");
+        if (log && !scanned.dumped.is_unused && log->find_segment(scanned.id) == nullptr) {
+            run.add_finding(Severity::leftover, "log", scanned.file,
+                            "a segment of a log that a snapshot has replaced");
             continue;
         }
-        for (const wal::Damage& damage : one.dumped.found)
-            run.add(weigh(one, damage, whole), "log", one.file, damage.what, damage.offset);
+        for (const wal::Corruption& corruption : scanned.dumped.corruptions)
+            run.add_finding(classify_corruption(scanned, corruption, log), "log", scanned.file,
+                            corruption.message, corruption.offset);
         // What comes after an unreadable seal is a footer, not a torn write.
-        const bool sealed = std::any_of(one.dumped.found.begin(), one.dumped.found.end(),
-                                        [](const wal::Damage& d) { return d.part == wal::Part::seal; });
-        if (one.dumped.torn_at && !sealed)
-            run.add(Weight::leftover, "log", one.file,
-                    "the last write was under way when the process ended: the next start cuts it off",
-                    one.dumped.torn_at);
+        const bool has_corrupt_seal =
+            std::any_of(scanned.dumped.corruptions.begin(), scanned.dumped.corruptions.end(),
+                        [](const wal::Corruption& d) { return d.part == wal::SegmentPart::seal; });
+        if (scanned.dumped.torn_offset && !has_corrupt_seal)
+            run.add_finding(Severity::leftover, "log", scanned.file,
+                            "the last write was under way when the process ended: the next start cuts it off",
+                            scanned.dumped.torn_offset);
     }
-    if (!whole) return;
-    const wal::Recovered& found = whole->recovered;
+    if (!log) return;
+    const wal::RecoveryResult& recovered = log->recovered;
     run.report.facts.emplace_back(
-        "log", counted(whole->found.segments.size(), "segment") + ", entries " +
-                   std::to_string(raw(found.base.index) + 1) + "-" + std::to_string(raw(found.last.index)) +
-                   ", term " + std::to_string(raw(found.hard.term)) + ", vote " +
-                   std::to_string(raw(found.hard.vote)) +
-                   (whole->found.holes.empty() ? "" : ", " + counted(whole->found.holes.size(), "hole")));
+        "log", format_count(log->files.segments.size(), "segment") + ", entries " +
+                   std::to_string(raw(recovered.base.index) + 1) + "-" +
+                   std::to_string(raw(recovered.last.index)) + ", term " +
+                   std::to_string(raw(recovered.hard_state.term)) + ", vote " +
+                   std::to_string(raw(recovered.hard_state.vote)) +
+                   (log->files.holes.empty() ? "" : ", " + format_count(log->files.holes.size(), "hole")));
 }
 
 /// The parts of a segment that are still not as written.
-bool still_bad(FsckRun& run, const std::string& file, wal::Part part) {
-    auto dumped = wal::dump_segment(run.tools.files, run.path(file), wal::DumpForm::none);
+bool is_still_corrupt(FsckRun& run, const std::string& file, wal::SegmentPart part) {
+    auto dumped = wal::dump_segment(run.context.files, run.path(file), wal::DumpFormat::none);
     if (!dumped) return true;
-    return std::any_of(dumped->found.begin(), dumped->found.end(),
-                       [&](const wal::Damage& damage) { return damage.part == part; });
+    return std::any_of(dumped->corruptions.begin(), dumped->corruptions.end(),
+                       [&](const wal::Corruption& corruption) { return corruption.part == part; });
 }
 
 /// Does what a start would do first: seals that a successor vouches for, torn creations, a torn end.
-bool finish_as_a_start(FsckRun& run, const Whole& whole) {
-    wal::Options options = *run.log;
-    if (whole.found.spare_id != 0) options.segment_bytes = whole.found.spare_bytes;  // it stays
-    wal::Recovered again;
-    auto done = wal::recover(run.tools.files, options, again, wal::Repair::yes);
-    if (!done) run.add(Weight::damaged, "log", done.error());
-    return done.has_value();
+bool run_wal_recovery(FsckRun& run, const AssembledLog& log) {
+    wal::Options options = *run.log_options;
+    if (log.files.spare_id != 0) options.segment_bytes = log.files.spare_bytes;  // it stays
+    wal::RecoveryResult recovered;
+    auto result = wal::recover(run.context.files, options, recovered, wal::RecoveryMode::repair);
+    if (!result) run.add_finding(Severity::damaged, "log", result.error());
+    return result.has_value();
 }
 
-void repair(FsckRun& run, const std::vector<SegmentLooked>& looked, const std::optional<Whole>& whole) {
-    if (!run.repairs()) return;
-    const bool finished = whole && finish_as_a_start(run, *whole);
-    std::set<std::string> unwritten;  // what can be read there may be in memory only
-    for (const SegmentLooked& one : looked)
-        for (const wal::Damage& damage : one.dumped.found)
-            if (damage.part == wal::Part::footer && still_bad(run, one.file, wal::Part::footer) &&
-                !wal::rebuild_footer(run.tools.files, run.path(one.file)))
-                unwritten.insert(one.file);
-    int failed = 0;
-    const std::vector<std::string> left = run.tools.files.list(run.path("wal"), failed);
-    for (Find& find : run.report.finds) {
-        if (find.part != "log" || !find.done.empty() || !find.file.starts_with("wal/")) continue;
-        const bool seal = find.offset == wal::kSealAt;
-        if (find.weight == Weight::repairable && (seal ? finished : !unwritten.contains(find.file)) &&
-            !still_bad(run, find.file, seal ? wal::Part::seal : wal::Part::footer))
-            find.done = seal ? "written again from its successor's header" : "made again from the groups";
-        const bool gone = std::find(left.begin(), left.end(), find.file.substr(4)) == left.end();
-        if (find.weight != Weight::damaged && gone) find.done = "removed";
-        if (find.weight == Weight::leftover && finished && find.offset) find.done = "cut off and zeroed";
+void repair_log(FsckRun& run, const std::vector<ScannedSegment>& segments,
+                const std::optional<AssembledLog>& log) {
+    if (!run.can_repair()) return;
+    const bool is_recovered = log && run_wal_recovery(run, *log);
+    std::set<std::string> not_rebuilt;  // what can be read there may be in memory only
+    for (const ScannedSegment& scanned : segments)
+        for (const wal::Corruption& corruption : scanned.dumped.corruptions)
+            if (corruption.part == wal::SegmentPart::footer &&
+                is_still_corrupt(run, scanned.file, wal::SegmentPart::footer) &&
+                !wal::rebuild_footer(run.context.files, run.path(scanned.file)))
+                not_rebuilt.insert(scanned.file);
+    int err = 0;
+    const std::vector<std::string> remaining = run.context.files.list(run.path("wal"), err);
+    for (FsckFinding& finding : run.report.finds) {
+        if (finding.part != "log" || !finding.repair_action.empty() || !finding.file.starts_with("wal/"))
+            continue;
+        const bool is_seal = finding.offset == wal::kSealOffset;
+        if (finding.weight == Severity::repairable &&
+            (is_seal ? is_recovered : !not_rebuilt.contains(finding.file)) &&
+            !is_still_corrupt(run, finding.file, is_seal ? wal::SegmentPart::seal : wal::SegmentPart::footer))
+            finding.repair_action =
+                is_seal ? "written again from its successor's header" : "made again from the groups";
+        const bool is_removed =
+            std::find(remaining.begin(), remaining.end(), finding.file.substr(4)) == remaining.end();
+        if (finding.weight != Severity::damaged && is_removed) finding.repair_action = "removed";
+        if (finding.weight == Severity::leftover && is_recovered && finding.offset)
+            finding.repair_action = "cut off and zeroed";
     }
 }
 
 /// The log's end after entry `index`; nothing: it can't be read.
-std::optional<LogPoint> log_at(const FsckRun& run, Index index) {
-    auto walk = wal::LogWalk::open(run.tools.files, *run.log);
+std::optional<LogPoint> log_point_at(const FsckRun& run, Index index) {
+    auto walk = wal::OfflineReader::open(run.context.files, *run.log_options);
     if (!walk) return std::nullopt;
-    if (index == walk->found().base.index) return walk->found().base;
-    walk->seek(index - 1);
+    if (index == walk->recovery_result().base.index) return walk->recovery_result().base;
+    walk->seek_after(index - 1);
     auto entry = walk->next(1);
     if (!entry || entry->empty()) return std::nullopt;
     EntryCursor cursor(entry->view());
@@ -209,61 +227,67 @@ std::optional<LogPoint> log_at(const FsckRun& run, Index index) {
 
 /// Compares the state store with the log. Returns the reason if a start would discard the store. If the store
 /// proves that the log has lost entries, reports the log as damaged instead.
-std::optional<std::string> compare_with_log(FsckRun& run, const snapshot::StoreMark& mark, LogPoint first,
+std::optional<std::string> compare_with_log(FsckRun& run, const snapshot::AppliedMarker& mark, LogPoint first,
                                             LogPoint last) {
     if (mark.cluster_id != run.identity->cluster_id || mark.incarnation != run.identity->incarnation)
         return "it is of another data directory";
-    const Index at = mark.applied.index;
-    const std::string entry = "entry " + std::to_string(raw(at));
-    if (at < first.index) return "it stands at " + entry + ", before the log begins";
-    if (at > last.index)
-        run.add(
-            Weight::damaged, "log", "wal",
+    const Index applied = mark.applied.index;
+    const std::string entry = "entry " + std::to_string(raw(applied));
+    if (applied < first.index) return "it stands at " + entry + ", before the log begins";
+    if (applied > last.index)
+        run.add_finding(
+            Severity::damaged, "log", "wal",
             "the log ends at entry " + std::to_string(raw(last.index)) + ", but state/ has applied " + entry);
-    else if (const std::optional<LogPoint> point = log_at(run, at); point && *point != mark.applied)
-        run.add(Weight::damaged, "log", "wal", entry + " differs from the entry that state/ has applied");
+    else if (const std::optional<LogPoint> point = log_point_at(run, applied);
+             point && *point != mark.applied)
+        run.add_finding(Severity::damaged, "log", "wal",
+                        entry + " differs from the entry that state/ has applied");
     return std::nullopt;
 }
 
 }  // namespace
 
 void fsck_log(FsckRun& run) {
-    const std::vector<SegmentLooked> looked = look_at_segments(run);
-    const std::optional<Whole> whole = put_together(run, looked);
-    report_segments(run, looked, whole);
-    repair(run, looked, whole);
+    const std::vector<ScannedSegment> segments = scan_segments(run);
+    const std::optional<AssembledLog> log = assemble_log(run, segments);
+    report_segments(run, segments, log);
+    repair_log(run, segments, log);
 }
 
 void fsck_state(FsckRun& run) {
-    if (run.tools.store == nullptr) return;
-    std::optional<std::string> why;
+    if (run.context.store == nullptr) return;
+    std::optional<std::string> reason;
     {
-        auto store = run.tools.store->open();
+        auto store = run.context.store->open();
         if (!store && store.error().code != Errc::damaged)  // a full disk, say: nothing is known of it
-            return void(run.add(Weight::leftover, "state", "state",
-                                "can't be opened: " + store.error().what + "; it is left alone"));
+            return void(run.add_finding(Severity::leftover, "state", "state",
+                                        "can't be opened: " + store.error().message + "; it is left alone"));
         if (!store) {
-            why = store.error().what;
-        } else if (auto state = read_stored(**store); state) {
-            auto walk = run.log ? wal::LogWalk::open(run.tools.files, *run.log)
-                                : Result<wal::LogWalk>(error(Errc::damaged, "the log is damaged"));
-            if (walk) why = compare_with_log(run, state->mark, walk->found().base, walk->found().last);
-            if (!why)
+            reason = store.error().message;
+        } else if (auto state = read_stored_state(**store); state) {
+            auto walk = run.log_options
+                            ? wal::OfflineReader::open(run.context.files, *run.log_options)
+                            : Result<wal::OfflineReader>(error(Errc::damaged, "the log is damaged"));
+            if (walk)
+                reason = compare_with_log(run, state->mark, walk->recovery_result().base,
+                                          walk->recovery_result().last);
+            if (!reason)
                 run.report.facts.emplace_back(
                     "state", "applied up to entry " + std::to_string(raw(state->mark.applied.index)));
         } else if (state.error().code != Errc::not_found) {
-            why = state.error().what;
+            reason = state.error().message;
         }
     }
-    if (!why) return;
-    Find& find = run.add(Weight::repairable, "state", "state",
-                         *why + "; a start makes it again from the snapshot and the log");
-    if (!run.repairs()) return;
-    auto removed = run.tools.store->remove();
+    if (!reason) return;
+    FsckFinding& finding =
+        run.add_finding(Severity::repairable, "state", "state",
+                        *reason + "; a start makes it again from the snapshot and the log");
+    if (!run.can_repair()) return;
+    auto removed = run.context.store->remove();
     if (removed)
-        find.done = "removed";
+        finding.repair_action = "removed";
     else
-        find.what += "; can't be removed: " + removed.error().what;
+        finding.what += "; can't be removed: " + removed.error().message;
 }
 
 }  // namespace raftd::cli

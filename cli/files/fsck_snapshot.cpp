@@ -1,7 +1,7 @@
 // The snapshot folder: what CURRENT leads to, archive by archive, and what it doesn't lead to.
-#include "cli/files/fsck_parts.h"
+#include "cli/files/fsck_run.h"
 #include "cli/files/stored_state.h"
-#include "cli/text/command.h"
+#include "cli/framework/command.h"
 #include "snapshot/archive_reader.h"
 #include "snapshot/incoming.h"
 
@@ -10,63 +10,64 @@ namespace {
 
 using snapshot::ArchiveInfo;
 
-void check_archive(FsckRun& run, const std::string& folder, const ArchiveInfo& archive) {
+void check_archive(FsckRun& run, const std::string& dir, const ArchiveInfo& archive) {
     const std::string file = "snapshot/" + archive.name();
-    if (!run.tools.go_on(run.path(file))) return;
-    auto found = snapshot::verify_archive(run.tools.files, folder, archive.name());
-    if (!found && found.error().code == Errc::not_found)
-        run.add(Weight::damaged, "snapshot", file, "is missing; the manifest names it");
-    else if (!found)
-        run.add(Weight::damaged, "snapshot", found.error());
-    else if (*found != archive)
-        run.add(Weight::damaged, "snapshot", file, "isn't the archive that the manifest names", 0);
+    if (!run.context.should_continue(run.path(file))) return;
+    auto verified = snapshot::verify_archive(run.context.files, dir, archive.name());
+    if (!verified && verified.error().code == Errc::not_found)
+        run.add_finding(Severity::damaged, "snapshot", file, "is missing; the manifest names it");
+    else if (!verified)
+        run.add_finding(Severity::damaged, "snapshot", verified.error());
+    else if (*verified != archive)
+        run.add_finding(Severity::damaged, "snapshot", file, "isn't the archive that the manifest names", 0);
 }
 
-void check_state_file(FsckRun& run, const std::string& folder) {
+void check_state_file(FsckRun& run, const std::string& dir) {
     const snapshot::SnapshotManifest& manifest = *run.current->snapshot;
     const std::string file = "snapshot/" + manifest.state.name;
-    if (!run.tools.go_on(run.path(file))) return;
-    auto state = snapshot::StateFile::open(run.tools.files, folder, manifest.state);
+    if (!run.context.should_continue(run.path(file))) return;
+    auto state = snapshot::StateFile::open(run.context.files, dir, manifest.state);
     if (!state) {
-        Find& find = run.add(Weight::damaged, "snapshot", state.error());
-        if (find.file.empty()) find.file = file;
+        FsckFinding& finding = run.add_finding(Severity::damaged, "snapshot", state.error());
+        if (finding.file.empty()) finding.file = file;
         return;
     }
     if (state->at() != manifest.at)
-        run.add(Weight::damaged, "snapshot", file, "is the state at another entry than the manifest's", 0);
-    else if (auto read = read_stored(*state); !read)
-        run.add(Weight::damaged, "snapshot", file, read.error().what);
+        run.add_finding(Severity::damaged, "snapshot", file,
+                        "is the state at another entry than the manifest's", 0);
+    else if (auto read = read_stored_state(*state); !read)
+        run.add_finding(Severity::damaged, "snapshot", file, read.error().message);
 }
 
-void check_leftovers(FsckRun& run, const std::string& folder) {
-    const auto incoming = snapshot::incoming_files(run.tools.files, folder);
-    auto names = snapshot::find_leftovers(run.tools.files, folder, *run.current, incoming);
+void check_leftovers(FsckRun& run, const std::string& dir) {
+    const auto incoming = snapshot::list_incoming_files(run.context.files, dir);
+    auto names = snapshot::find_leftovers(run.context.files, dir, *run.current, incoming);
     const size_t first = run.report.finds.size();
-    if (!names) return void(run.add(Weight::damaged, "snapshot", names.error()));
+    if (!names) return void(run.add_finding(Severity::damaged, "snapshot", names.error()));
     for (const std::string& name : *names)
         run.add_removable("snapshot", "snapshot/" + name, "CURRENT doesn't lead to it");
-    run.remove(first, folder);
+    run.remove_leftovers(first, dir);
     if (!incoming.empty())
-        run.report.facts.emplace_back(
-            "incoming", "a snapshot is being fetched: " + counted(incoming.size() - 1, "file") + " of it");
+        run.report.facts.emplace_back("incoming", "a snapshot is being fetched: " +
+                                                      format_count(incoming.size() - 1, "file") + " of it");
 }
 
 }  // namespace
 
 void fsck_snapshot(FsckRun& run) {
     if (!run.current) return;
-    const std::string folder = run.path("snapshot");
-    std::string fact = "the genesis";
-    run.report.alone = run.current->genesis.members.size() == 1;
+    const std::string dir = run.path("snapshot");
+    std::string summary = "the genesis";
+    run.report.is_only_member = run.current->genesis.members.size() == 1;
     if (const auto& manifest = run.current->snapshot) {
-        run.report.alone = manifest->configs.back().infos.size() == 1;
-        for (const ArchiveInfo& archive : manifest->archives) check_archive(run, folder, archive);
-        check_state_file(run, folder);
-        fact = "at entry " + std::to_string(raw(manifest->at.index)) + ", " +
-               counted(manifest->archives.size(), "archive");
+        run.report.is_only_member = manifest->configs.back().infos.size() == 1;
+        for (const ArchiveInfo& archive : manifest->archives) check_archive(run, dir, archive);
+        check_state_file(run, dir);
+        summary = "at entry " + std::to_string(raw(manifest->at.index)) + ", " +
+                  format_count(manifest->archives.size(), "archive");
     }
-    run.report.facts.emplace_back("snapshot", fact);
-    check_leftovers(run, folder);
+    run.report.facts.emplace_back("snapshot", summary);
+    check_leftovers(run, dir);
 }
 
 }  // namespace raftd::cli

@@ -16,26 +16,26 @@ namespace raftd::cli {
 namespace fs = std::filesystem;
 namespace {
 
-constexpr int kLinksMax = 40;      // as the kernel
+constexpr int kSymlinksMax = 40;   // as the kernel
 constexpr gid_t kNoGroup = 65534;  // `nogroup`: has no files
-constexpr uid_t kRoot = 0;
-bool rights_taken = false;  // by an OwnersRights that lives
-std::optional<User> last_lender;
+constexpr uid_t kRootUid = 0;
+bool is_impersonating = false;  // by an ScopedImpersonation that lives
+std::optional<User> last_impersonated;
 
-struct Owner {
-    uid_t id = kRoot;
+struct FileOwner {
+    uid_t id = kRootUid;
     gid_t group = 0;
 };
 
 /// The user with all groups, as after a login; one that the system doesn't know gets the folder's group.
-User user_of(const Owner& owner) {
+User look_up_user(const FileOwner& owner) {
     User user;
     user.id = owner.id;
     user.group = owner.group == 0 ? kNoGroup : owner.group;
     user.name = "user " + std::to_string(owner.id);
     std::vector<char> buffer(16384);
-    passwd entry{}, *found = nullptr;
-    if (::getpwuid_r(owner.id, &entry, buffer.data(), buffer.size(), &found) == 0 && found != nullptr) {
+    passwd entry{}, *match = nullptr;
+    if (::getpwuid_r(owner.id, &entry, buffer.data(), buffer.size(), &match) == 0 && match != nullptr) {
         user.group = entry.pw_gid;
         user.name = entry.pw_name;
         int count = 256;
@@ -48,29 +48,29 @@ User user_of(const Owner& owner) {
 }
 
 /// For this thread alone, unlike the C library's function.
-bool set_groups(const std::vector<gid_t>& groups) {
+bool set_thread_groups(const std::vector<gid_t>& groups) {
     return ::syscall(SYS_setgroups, groups.size(), groups.data()) == 0;
 }
-std::vector<gid_t> own_groups() {
+std::vector<gid_t> current_groups() {
     std::vector<gid_t> groups(static_cast<size_t>(std::max(::getgroups(0, nullptr), 0)));
     const int count = ::getgroups(static_cast<int>(groups.size()), groups.data());
     groups.resize(static_cast<size_t>(std::max(count, 0)));
     return groups;
 }
 
-const std::vector<gid_t>& groups_of_root() {
-    static const std::vector<gid_t> groups = own_groups();
+const std::vector<gid_t>& original_groups() {
+    static const std::vector<gid_t> groups = current_groups();
     return groups;
 }
 
-void give_back() {
+void end_impersonation() {
     ::setfsuid(::geteuid());
     ::setfsgid(::getegid());
-    set_groups(groups_of_root());
+    set_thread_groups(original_groups());
 }
 
 /// To search folders and read, wherever it is; not to write.
-void see_everything() {
+void enable_read_capability() {
     __user_cap_header_struct version{_LINUX_CAPABILITY_VERSION_3, 0};
     __user_cap_data_struct sets[_LINUX_CAPABILITY_U32S_3]{};
     if (::syscall(SYS_capget, &version, sets) != 0) return;
@@ -80,110 +80,111 @@ void see_everything() {
 
 /// False where the system doesn't let root do this (a container without that right). There root can do little
 /// more than others, and goes on as itself.
-bool take_rights(const User& user) {
-    groups_of_root();
-    if (!set_groups(user.groups)) return false;
+bool begin_impersonation(const User& user) {
+    original_groups();
+    if (!set_thread_groups(user.groups)) return false;
     ::setfsgid(user.group);
     ::setfsuid(user.id);
     if (::setfsuid(static_cast<uid_t>(-1)) != static_cast<int>(user.id)) {  // which only tells
-        give_back();
+        end_impersonation();
         return false;
     }
-    if (!user.reaches) see_everything();
+    if (!user.can_reach_root) enable_read_capability();
     return true;
 }
 
-void push_front(std::deque<fs::path>& parts, const fs::path& path) {
-    parts.insert(parts.begin(), path.begin(), path.end());
+void prepend_components(std::deque<fs::path>& components, const fs::path& path) {
+    components.insert(components.begin(), path.begin(), path.end());
 }
 
-struct Way {
-    Owner first, last;  // of those on it that aren't root
-    fs::path begins;    // what the first one owns
+struct PathOwners {
+    FileOwner first, last;  // of those on it that aren't root
+    fs::path owned_root;    // what the first one owns
 };
 
-Way follow(const fs::path& path) {
-    Way way;
-    std::error_code fault;
-    std::deque<fs::path> left;
-    push_front(left, fs::absolute(path, fault));
-    fs::path at = "/";
-    bool led = false;  // by a link that might be theirs: it can lead into anybody's folder
-    for (int links = 0; !left.empty() && links <= kLinksMax;) {
-        const fs::path part = std::move(left.front());
-        left.pop_front();
-        if (part.empty() || part == "." || part == "/") continue;
-        const fs::path next = part == ".." ? at.parent_path() : at / part;
-        struct stat found {};
-        if (::lstat(next.c_str(), &found) != 0) break;
-        const bool link = S_ISLNK(found.st_mode);
-        if (!link && !S_ISDIR(found.st_mode)) break;
-        if (found.st_uid != kRoot) {
-            const Owner owner{found.st_uid, found.st_gid};
-            if (way.begins.empty())
-                way = {owner, owner, next};
-            else if (!led && !link)
-                way.last = owner;
+PathOwners trace_path_owners(const fs::path& path) {
+    PathOwners owners;
+    std::error_code ec;
+    std::deque<fs::path> remaining;
+    prepend_components(remaining, fs::absolute(path, ec));
+    fs::path current = "/";
+    bool via_user_link = false;  // by a link that might be theirs: it can lead into anybody's folder
+    for (int links = 0; !remaining.empty() && links <= kSymlinksMax;) {
+        const fs::path component = std::move(remaining.front());
+        remaining.pop_front();
+        if (component.empty() || component == "." || component == "/") continue;
+        const fs::path next = component == ".." ? current.parent_path() : current / component;
+        struct stat st {};
+        if (::lstat(next.c_str(), &st) != 0) break;
+        const bool is_link = S_ISLNK(st.st_mode);
+        if (!is_link && !S_ISDIR(st.st_mode)) break;
+        if (st.st_uid != kRootUid) {
+            const FileOwner owner{st.st_uid, st.st_gid};
+            if (owners.owned_root.empty())
+                owners = {owner, owner, next};
+            else if (!via_user_link && !is_link)
+                owners.last = owner;
         }
-        if (!link) {
-            at = next;
+        if (!is_link) {
+            current = next;
             continue;
         }
         ++links;
-        led |= !way.begins.empty();
-        const fs::path target = fs::read_symlink(next, fault);
-        if (target.is_absolute()) at = "/";
-        push_front(left, target);
+        via_user_link |= !owners.owned_root.empty();
+        const fs::path target = fs::read_symlink(next, ec);
+        if (target.is_absolute()) current = "/";
+        prepend_components(remaining, target);
     }
-    return way;
+    return owners;
 }
 
 }  // namespace
 
-std::optional<User> owner_of_way(const fs::path& path) {
+std::optional<User> find_path_owner(const fs::path& path) {
     // A held folder can't be turned elsewhere.
-    if (::geteuid() != 0 || rights_taken || path.string().starts_with("/proc/self/fd/")) return {};
-    const Way way = follow(path);
-    if (way.begins.empty() || !take_rights(user_of(way.first))) return {};
+    if (::geteuid() != 0 || is_impersonating || path.string().starts_with("/proc/self/fd/")) return {};
+    const PathOwners owners = trace_path_owners(path);
+    if (owners.owned_root.empty() || !begin_impersonation(look_up_user(owners.first))) return {};
     // They may be somewhere else altogether, in a container that has the folder as a volume.
-    struct stat found {};
-    const bool reaches = ::lstat(way.begins.c_str(), &found) == 0 || errno != EACCES;
-    give_back();
-    User user = user_of(way.last);
-    user.from = way.begins;
-    user.reaches = reaches;
+    struct stat st {};
+    const bool can_reach = ::lstat(owners.owned_root.c_str(), &st) == 0 || errno != EACCES;
+    end_impersonation();
+    User user = look_up_user(owners.last);
+    user.owned_root = owners.owned_root;
+    user.can_reach_root = can_reach;
     return user;
 }
 
-bool may_name(const fs::path& folder, const fs::path& path) {
-    const std::optional<User> theirs = owner_of_way(folder);
-    if (!theirs) return true;
-    std::error_code fault;
-    const fs::path real = fs::weakly_canonical(path, fault);
-    const std::optional<User> beyond = owner_of_way(real);
-    const fs::path inside = real.lexically_relative(fs::weakly_canonical(folder, fault));
-    return beyond && (beyond->id == theirs->id || (!inside.empty() && *inside.begin() != ".."));
+bool can_redirect_to(const fs::path& dir, const fs::path& path) {
+    const std::optional<User> dir_owner = find_path_owner(dir);
+    if (!dir_owner) return true;
+    std::error_code ec;
+    const fs::path real = fs::weakly_canonical(path, ec);
+    const std::optional<User> target_owner = find_path_owner(real);
+    const fs::path relative = real.lexically_relative(fs::weakly_canonical(dir, ec));
+    return target_owner &&
+           (target_owner->id == dir_owner->id || (!relative.empty() && *relative.begin() != ".."));
 }
 
-OwnersRights::OwnersRights(const fs::path& path) {
-    const std::optional<User> user = owner_of_way(path);
-    if (!user || !take_rights(*user)) return;
-    taken_ = rights_taken = true;
-    last_lender = user;
+ScopedImpersonation::ScopedImpersonation(const fs::path& path) {
+    const std::optional<User> user = find_path_owner(path);
+    if (!user || !begin_impersonation(*user)) return;
+    is_active_ = is_impersonating = true;
+    last_impersonated = user;
 }
 
-OwnersRights::~OwnersRights() {
-    if (!taken_) return;
-    const int before = errno;
-    give_back();
-    rights_taken = false;
-    errno = before;
+ScopedImpersonation::~ScopedImpersonation() {
+    if (!is_active_) return;
+    const int saved_errno = errno;
+    end_impersonation();
+    is_impersonating = false;
+    errno = saved_errno;
 }
 
-std::string lent_rights() {
-    if (!last_lender) return {};
-    return "raftctl acts as " + last_lender->name + " here, who owns " + last_lender->from.string() +
-           ": chown the denied file to " + last_lender->name;
+std::string impersonation_hint() {
+    if (!last_impersonated) return {};
+    return "raftctl acts as " + last_impersonated->name + " here, who owns " +
+           last_impersonated->owned_root.string() + ": chown the denied file to " + last_impersonated->name;
 }
 
 bool become_user(const User& user) {

@@ -42,18 +42,19 @@ io::asio::SocketAddress parse_proc_address(const std::string& hex) {
 
 /// Returns the sockets that listen on `port` in the network namespace of `process` (a process ID or "self").
 /// Port 0 matches all ports. The keys are the targets of the links in /proc/PROCESS/fd.
-std::map<std::string, io::asio::SocketAddress> sockets_listening(const std::string& process, uint16_t port) {
+std::map<std::string, io::asio::SocketAddress> list_listening_sockets(const std::string& process,
+                                                                      uint16_t port) {
     std::map<std::string, io::asio::SocketAddress> sockets;
     for (const char* list : {"/net/tcp", "/net/tcp6"}) {
         std::ifstream file("/proc/" + process + list);
         // `0: 0100007F:1BBD 00000000:0000 0A 00000000:00000000 00:00000000 00000000 0 0 4711 ...`
         for (std::string line; std::getline(file, line);) {
-            std::istringstream words(line);
-            std::string number, local, remote, state, queues, timer, retries, user, timeout, inode;
-            words >> number >> local >> remote >> state >> queues >> timer >> retries >> user >> timeout >>
+            std::istringstream fields(line);
+            std::string slot, local, remote, state, queues, timer, retries, user, timeout, inode;
+            fields >> slot >> local >> remote >> state >> queues >> timer >> retries >> user >> timeout >>
                 inode;
-            constexpr const char* kListens = "0A";
-            if (state != kListens) continue;
+            constexpr const char* kListenState = "0A";
+            if (state != kListenState) continue;
             const auto bound =
                 static_cast<uint16_t>(std::stoul(local.substr(local.rfind(':') + 1), nullptr, 16));
             if (port != 0 && bound != port) continue;
@@ -65,96 +66,95 @@ std::map<std::string, io::asio::SocketAddress> sockets_listening(const std::stri
     return sockets;
 }
 
-std::optional<io::asio::SocketAddress> find_listening_socket(pid_t process, uint16_t port) {
-    const auto sockets = sockets_listening(std::to_string(process), port);
-    std::error_code fault;
-    for (const auto& entry : fs::directory_iterator("/proc/" + std::to_string(process) + "/fd", fault))
-        if (const auto own = sockets.find(fs::read_symlink(entry.path(), fault).string());
-            own != sockets.end())
-            return own->second;
+std::optional<io::asio::SocketAddress> find_listening_socket(pid_t pid, uint16_t port) {
+    const auto sockets = list_listening_sockets(std::to_string(pid), port);
+    std::error_code ec;
+    for (const auto& entry : fs::directory_iterator("/proc/" + std::to_string(pid) + "/fd", ec))
+        if (const auto match = sockets.find(fs::read_symlink(entry.path(), ec).string());
+            match != sockets.end())
+            return match->second;
     return std::nullopt;
 }
 
 }  // namespace
 
-int listen_fault(const std::string& address) {
+int probe_listen_errno(const std::string& address) {
     auto parsed = conf::parse_host_port(address);
     if (!parsed) return EINVAL;
-    const auto found = io::asio::resolve_blocking({false, parsed->host, std::to_string(parsed->port)},
-                                                  io::asio::kBlockingLookupWait);
-    const auto own = std::ranges::find_if(found.addresses, io::asio::is_own_address);
-    if (own == found.addresses.end()) return EADDRNOTAVAIL;
-    int probe = ::socket(own->storage.ss_family, SOCK_STREAM | SOCK_CLOEXEC, 0);
+    const auto resolution = io::asio::resolve_blocking({false, parsed->host, std::to_string(parsed->port)},
+                                                       io::asio::kBlockingLookupWait);
+    const auto local_address = std::ranges::find_if(resolution.addresses, io::asio::is_own_address);
+    if (local_address == resolution.addresses.end()) return EADDRNOTAVAIL;
+    int probe = ::socket(local_address->storage.ss_family, SOCK_STREAM | SOCK_CLOEXEC, 0);
     int on = 1;
     ::setsockopt(probe, SOL_SOCKET, SO_REUSEADDR, &on,
                  sizeof on);  // as the daemon does: TIME_WAIT is no hindrance
-    bool free = ::bind(probe, own->get(), own->bytes) == 0 && ::listen(probe, 1) == 0;
-    int number = errno;
+    bool is_free = ::bind(probe, local_address->get(), local_address->bytes) == 0 && ::listen(probe, 1) == 0;
+    int err = errno;
     ::close(probe);
-    return free ? 0 : number;
+    return is_free ? 0 : err;
 }
 
 bool can_listen(const std::string& address) {
-    const int fault = listen_fault(address);
-    return fault == 0 || fault == EADDRNOTAVAIL;
+    const int err = probe_listen_errno(address);
+    return err == 0 || err == EADDRNOTAVAIL;
 }
 
-pid_t listener_among(std::span<const pid_t> processes, const std::string& address) {
+pid_t find_listener(std::span<const pid_t> processes, const std::string& address) {
     const auto parsed = conf::parse_host_port(address);
     if (!parsed) return 0;
-    const auto sockets = sockets_listening("self", parsed->port);
-    std::error_code fault;
-    for (pid_t process : processes)
-        for (const auto& entry : fs::directory_iterator("/proc/" + std::to_string(process) + "/fd", fault))
-            if (sockets.contains(fs::read_symlink(entry.path(), fault).string())) return process;
+    const auto sockets = list_listening_sockets("self", parsed->port);
+    std::error_code ec;
+    for (pid_t pid : processes)
+        for (const auto& entry : fs::directory_iterator("/proc/" + std::to_string(pid) + "/fd", ec))
+            if (sockets.contains(fs::read_symlink(entry.path(), ec).string())) return pid;
     return 0;
 }
 
-std::optional<io::asio::SocketAddress> bound_address(pid_t process, const std::string& address) {
+std::optional<io::asio::SocketAddress> bound_address(pid_t pid, const std::string& address) {
     const auto parsed = conf::parse_host_port(address);
-    return parsed ? find_listening_socket(process, parsed->port) : std::nullopt;
+    return parsed ? find_listening_socket(pid, parsed->port) : std::nullopt;
 }
 
-std::string listening_address(pid_t process) {
-    const auto socket = find_listening_socket(process, 0);
+std::string listening_address(pid_t pid) {
+    const auto socket = find_listening_socket(pid, 0);
     return socket ? io::asio::text_of(*socket) : std::string();
 }
 
 std::string lookup_error(const std::string& address, Duration timeout) {
     io::asio::Address parsed;
-    if (!io::asio::parse_address(address, parsed) || parsed.local) return {};
-    const io::asio::Resolution found = io::asio::resolve_blocking(parsed, timeout);
-    return found.addresses.empty() ? found.error : std::string();
+    if (!io::asio::parse_address(address, parsed) || parsed.is_unix) return {};
+    const io::asio::Resolution resolution = io::asio::resolve_blocking(parsed, timeout);
+    return resolution.addresses.empty() ? resolution.error : std::string();
 }
 
-std::vector<pid_t> all_processes() {
+std::vector<pid_t> list_processes() {
     std::vector<pid_t> processes;
-    std::error_code fault;
-    for (const auto& entry : fs::directory_iterator("/proc", fault)) {
+    std::error_code ec;
+    for (const auto& entry : fs::directory_iterator("/proc", ec)) {
         const std::string name = entry.path().filename();
-        pid_t process = 0;
-        const auto [end, failed] = std::from_chars(name.data(), name.data() + name.size(), process);
-        if (failed == std::errc{} && end == name.data() + name.size()) processes.push_back(process);
+        pid_t pid = 0;
+        const auto [end, parse_ec] = std::from_chars(name.data(), name.data() + name.size(), pid);
+        if (parse_ec == std::errc{} && end == name.data() + name.size()) processes.push_back(pid);
     }
     return processes;
 }
 
-PortAllocator::PortAllocator(std::string host, fs::path directory, ClusterId replaced)
+PortAllocator::PortAllocator(std::string host, fs::path directory, ClusterId replaced_cluster)
     : host_(std::move(host)) {
-    std::error_code failure;
-    while (!fs::exists(directory, failure) && directory.has_relative_path())
-        directory = directory.parent_path();
-    reserve_cluster(directory, replaced);
-    for (fs::directory_iterator entry(directory, failure), end; entry != end; entry.increment(failure))
-        reserve_cluster(entry->path(), replaced);
+    std::error_code ec;
+    while (!fs::exists(directory, ec) && directory.has_relative_path()) directory = directory.parent_path();
+    reserve_cluster(directory, replaced_cluster);
+    for (fs::directory_iterator entry(directory, ec), end; entry != end; entry.increment(ec))
+        reserve_cluster(entry->path(), replaced_cluster);
 }
 
-void PortAllocator::reserve_cluster(const fs::path& directory, ClusterId replaced) {
+void PortAllocator::reserve_cluster(const fs::path& directory, ClusterId replaced_cluster) {
     const fs::path file = directory / "cluster.toml";
-    if (std::error_code failure; !fs::is_regular_file(file, failure)) return;
+    if (std::error_code ec; !fs::is_regular_file(file, ec)) return;
     const auto spec = conf::load_cluster_spec(file.string());
-    if (!spec || spec->id == replaced) return;
-    const bool is_loopback = conf::is_loopback(conf::text_of(conf::HostPort{host_, 1}));
+    if (!spec || spec->id == replaced_cluster) return;
+    const bool is_loopback = conf::is_loopback(conf::format_host_port(conf::HostPort{host_, 1}));
     for (const conf::MemberSpec& member : spec->members)
         for (const std::string& text : {member.peer, member.client, member.http}) {
             const auto address = conf::parse_host_port(text);
@@ -167,11 +167,11 @@ void PortAllocator::reserve_cluster(const fs::path& directory, ClusterId replace
 
 Result<uint16_t> PortAllocator::allocate(uint32_t first) {
     // Of what is no host nothing is free, and another port wouldn't help.
-    if (!conf::parse_host_port(conf::text_of(conf::HostPort{host_, 1})))
+    if (!conf::parse_host_port(conf::format_host_port(conf::HostPort{host_, 1})))
         return error(Errc::bad_input, "`" + host_ + "` is no host name",
                      "a name or an address without a port, such as 127.0.0.1, ::1 or db1.example.org");
     for (uint32_t port = first; port < 32768; ++port)
-        if (can_listen(conf::text_of(conf::HostPort{host_, static_cast<uint16_t>(port)})) &&
+        if (can_listen(conf::format_host_port(conf::HostPort{host_, static_cast<uint16_t>(port)})) &&
             reserved_.insert(port).second)
             return static_cast<uint16_t>(port);
     return error(Errc::conflict,

@@ -18,23 +18,23 @@ namespace raftd::cli {
 
 /// Why no daemon could listen there now, as errno; 0: one could. EADDRNOTAVAIL: the address isn't this
 /// machine's, or its host isn't known here.
-int listen_fault(const std::string& address);
+int probe_listen_errno(const std::string& address);
 /// True when a daemon could listen there now; also when the address isn't this machine's (it can't be known
 /// then).
 bool can_listen(const std::string& address);
 /// The process, one of these, that listens on the port of `address`; 0: none of them, as far as we can see.
-pid_t listener_among(std::span<const pid_t> processes, const std::string& address);
+pid_t find_listener(std::span<const pid_t> processes, const std::string& address);
 /// Returns the IP address to which `process` has bound the port of `address`, or std::nullopt if the process
 /// does not listen on that port or cannot be inspected.
-std::optional<io::asio::SocketAddress> bound_address(pid_t process, const std::string& address);
+std::optional<io::asio::SocketAddress> bound_address(pid_t pid, const std::string& address);
 /// Returns the address (HOST:PORT) on which `process` listens, or an empty string if it does not listen or
 /// cannot be inspected.
-std::string listening_address(pid_t process);
+std::string listening_address(pid_t pid);
 /// Returns why the host name of `address` does not resolve, or an empty string if it does. Blocks for up to
 /// `timeout`.
 std::string lookup_error(const std::string& address, Duration timeout);
 /// All processes of this machine that we can see.
-std::vector<pid_t> all_processes();
+std::vector<pid_t> list_processes();
 
 /// Chooses ports for new members. Skips ports that are in use, that it has already returned, or that a
 /// neighboring cluster needs, even if that cluster is stopped.
@@ -42,14 +42,14 @@ class PortAllocator {
 public:
     /// Reserves the ports in the cluster.toml files of `directory` and its immediate subdirectories, except
     /// those of the cluster `replaced`. If `directory` does not exist, its nearest existing ancestor is used.
-    PortAllocator(std::string host, std::filesystem::path directory, ClusterId replaced = {});
+    PortAllocator(std::string host, std::filesystem::path directory, ClusterId replaced_cluster = {});
 
     /// Returns the first free port at or above `first` and below 32768, where the ephemeral ports begin.
     /// Errors: bad_input if the host name is invalid, conflict if no port is free.
     Result<uint16_t> allocate(uint32_t first);
 
 private:
-    void reserve_cluster(const std::filesystem::path& directory, ClusterId replaced);
+    void reserve_cluster(const std::filesystem::path& directory, ClusterId replaced_cluster);
 
     std::string host_;
     std::set<uint32_t> reserved_;

@@ -4,7 +4,7 @@
 #include <cstring>
 
 #include "base/checksum.h"
-#include "cli/files/unfinished.h"
+#include "cli/files/staging_dir.h"
 #include "conf/edit.h"
 #include "conf/load.h"
 #include "conf/units.h"
@@ -13,30 +13,30 @@
 namespace raftd::cli {
 namespace {
 
-constexpr const char* kNeverOver = "choose another folder: a restore never overwrites anything";
+constexpr const char* kNoOverwriteHint = "choose another folder: a restore never overwrites anything";
 
-Result<void> check_folders(const RestoredCluster& cluster) {
-    bool any = false;
+Result<void> check_restore_dirs(const RestoredCluster& cluster) {
+    bool has_local_member = false;
     for (const conf::MemberSpec& member : cluster.spec.members) {
         if (member.data.empty()) continue;
-        any = true;
-        if (!conf::valid_name(member.data))
+        has_local_member = true;
+        if (!conf::is_valid_name(member.data))
             return error(Errc::bad_input, "member " + member.name + ": data = \"" + member.data +
                                               "\" isn't the plain name of a folder, so it can't be made in " +
-                                              cluster.folder);
+                                              cluster.dir);
     }
-    if (any) return {};
+    if (has_local_member) return {};
     return error(Errc::bad_input, "no member of the new cluster has `data`, so none is on this machine",
                  "give the members of this machine data = \"NAME\" in cluster.toml");
 }
 
-snapshot::RestorePlan plan_of(const Source& source, const RestoredCluster& cluster) {
+snapshot::RestorePlan make_restore_plan(const RestoreSource& source, const RestoredCluster& cluster) {
     snapshot::RestorePlan plan;
     plan.cluster_id = cluster.spec.id;
     plan.cluster_name = cluster.spec.name;
-    plan.cut = source.cut;
-    plan.level = cluster.level;
-    plan.go_on = cluster.go_on;
+    plan.restore_point = source.truncation;
+    plan.compression_level = cluster.compression_level;
+    plan.should_continue = cluster.should_continue;
     // The incarnations, and with them the genesis, also tell where the log ends: machines that began with
     // different logs refuse each other.
     const ClusterId id{cluster.spec.id.high, cluster.spec.id.low ^ source.last.chain};
@@ -50,31 +50,32 @@ snapshot::RestorePlan plan_of(const Source& source, const RestoredCluster& clust
 }
 
 /// The data directory but for its log, which begins at the genesis.
-Result<snapshot::Manifest> make_beginning(io::Files& files, const std::string& data_dir, const Source& source,
-                                          const snapshot::RestorePlan& plan, NodeId self) {
-    if (source.saved) {
-        TRY(made, snapshot::make_restored(files, data_dir, *source.saved, plan, self));
-        return std::move(made.genesis);
+Result<snapshot::Genesis> create_restored_data_dir(io::Files& files, const std::string& data_dir,
+                                                   const RestoreSource& source,
+                                                   const snapshot::RestorePlan& plan, NodeId self) {
+    if (source.backup) {
+        TRY(restored, snapshot::restore_data_dir(files, data_dir, *source.backup, plan, self));
+        return std::move(restored.genesis);
     }
-    snapshot::Manifest genesis = source.dir.manifest;
+    snapshot::Genesis genesis = source.dir.genesis;
     genesis.cluster_id = plan.cluster_id;
     genesis.cluster_name = plan.cluster_name;
     genesis.chain_before = source.dir.base.chain;
     genesis.min_members = 0;  // a rule of the former membership
     genesis.members = plan.members;
-    TRY_VOID(snapshot::create(files, data_dir, genesis, self));
+    TRY_VOID(snapshot::create_data_dir(files, data_dir, genesis, self));
     return genesis;
 }
 
 /// The entry that ends all the old configurations.
-std::vector<std::byte> configuration_entry(const snapshot::Manifest& genesis, const LogPoint& before) {
-    const snapshot::Configuration config = snapshot::genesis_configuration(genesis);
-    const std::vector<std::byte> body = snapshot::encode_configuration(config.membership, config.infos);
+std::vector<std::byte> make_configuration_entry(const snapshot::Genesis& genesis, const LogPoint& before) {
+    const snapshot::ClusterConfig config = snapshot::genesis_config(genesis);
+    const std::vector<std::byte> body = snapshot::encode_cluster_config(config.membership, config.infos);
     EntryHeader header{};
     header.kind = EntryKind::membership;
     header.body_bytes = static_cast<uint32_t>(body.size());
     header.body_checksum = checksum(body);
-    finish_header(header, before, before.term, before.timestamp_ms);
+    finalize_header(header, before, before.term, before.timestamp_ms);
     std::vector<std::byte> entry(sizeof header);
     std::memcpy(entry.data(), &header, sizeof header);
     entry.insert(entry.end(), body.begin(), body.end());
@@ -82,30 +83,31 @@ std::vector<std::byte> configuration_entry(const snapshot::Manifest& genesis, co
 }
 
 /// Returns the index of the configuration in force.
-Result<Index> make_log(io::Files& files, const std::string& data_dir, const Source& source,
-                       const snapshot::Manifest& genesis, const RestoredCluster& cluster, NodeId self) {
+Result<Index> write_restored_log(io::Files& files, const std::string& data_dir, const RestoreSource& source,
+                                 const snapshot::Genesis& genesis, const RestoredCluster& cluster,
+                                 NodeId self) {
     auto member = std::find_if(genesis.members.begin(), genesis.members.end(),
-                               [self](const auto& some) { return some.id == self; });
+                               [self](const auto& candidate) { return candidate.id == self; });
     wal::Options options;
     options.dir = data_dir + "/wal";
     options.cluster_id = genesis.cluster_id;
     options.incarnation = member->incarnation;
     options.base = snapshot::genesis_point(genesis);
     options.salt_seed = cluster.salt_seed + raw(self);
-    wal::LogMaker maker(files, options, {source.last.term, NodeId{}});
-    TRY_VOID(for_each_part(files, source, [&](ByteView entries) -> Result<void> {
-        if (!cluster.go_on()) return error(Errc::failed, "interrupted; nothing was made");
-        return maker.append(entries);
+    wal::OfflineWriter writer(files, options, {source.last.term, NodeId{}});
+    TRY_VOID(for_each_log_chunk(files, source, [&](ByteView entries) -> Result<void> {
+        if (!cluster.should_continue()) return error(Errc::failed, "interrupted; nothing was made");
+        return writer.append(entries);
     }));
-    if (maker.end().index != source.last.index)
+    if (writer.end().index != source.last.index)
         return error(Errc::conflict, source.dir.path + " changed while it was read");
     if (source.last.index != options.base.index)
-        TRY_VOID(maker.append(configuration_entry(genesis, maker.end())));
-    TRY_VOID(maker.finish());
-    return maker.end().index;
+        TRY_VOID(writer.append(make_configuration_entry(genesis, writer.end())));
+    TRY_VOID(writer.finish());
+    return writer.end().index;
 }
 
-std::string settings_of(const conf::MemberSpec& member, conf::NodeSettings settings) {
+std::string render_member_settings(const conf::MemberSpec& member, conf::NodeSettings settings) {
     settings.cluster = "../cluster.toml";
     settings.name = member.name;
     settings.data_dir = "data";
@@ -114,32 +116,34 @@ std::string settings_of(const conf::MemberSpec& member, conf::NodeSettings setti
 
 }  // namespace
 
-bool raise_ids(conf::ClusterSpec& spec, NodeId next_id) {
-    auto used = [next_id](const conf::MemberSpec& member) { return member.id < next_id; };
-    if (std::none_of(spec.members.begin(), spec.members.end(), used)) return false;
+bool renumber_members(conf::ClusterSpec& spec, NodeId next_id) {
+    auto is_used = [next_id](const conf::MemberSpec& member) { return member.id < next_id; };
+    if (std::none_of(spec.members.begin(), spec.members.end(), is_used)) return false;
     for (conf::MemberSpec& member : spec.members) member.id = member.id + (raw(next_id) - 1);
     return true;
 }
 
-Result<snapshot::Manifest> make_restored_cluster(io::Files& files, const Source& source,
-                                                 const RestoredCluster& cluster) {
-    TRY_VOID(check_folders(cluster));
-    const snapshot::RestorePlan plan = plan_of(source, cluster);
-    TRY_VOID(begin_unfinished(files, cluster.folder, "restore", kNeverOver));
-    cluster.begun();
-    const std::string temporary = unfinished_name(cluster.folder);
-    snapshot::Manifest genesis;
+Result<snapshot::Genesis> create_restored_cluster(io::Files& files, const RestoreSource& source,
+                                                  const RestoredCluster& cluster) {
+    TRY_VOID(check_restore_dirs(cluster));
+    const snapshot::RestorePlan plan = make_restore_plan(source, cluster);
+    TRY_VOID(create_staging_dir(files, cluster.dir, "restore", kNoOverwriteHint));
+    cluster.on_staging_created();
+    const std::string staging = staging_dir_path(cluster.dir);
+    snapshot::Genesis genesis;
     conf::ClusterSpec spec = cluster.spec;
-    std::vector<std::string> folders;
+    std::vector<std::string> dirs;
     for (const conf::MemberSpec& member : spec.members) {
         if (member.data.empty()) continue;
-        const std::string own = folders.emplace_back(temporary + "/" + member.data), data = own + "/data";
-        TRY_VOID(make_dir(files, own));
-        TRY_VOID(write_text(files, own, "raftd.toml", settings_of(member, cluster.settings)));
-        TRY(made, make_beginning(files, data, source, plan, member.id));
-        TRY(configured, make_log(files, data, source, made, cluster, member.id));
-        genesis = std::move(made);
-        spec.config_index = raw(configured);
+        const std::string member_dir = dirs.emplace_back(staging + "/" + member.data),
+                          data = member_dir + "/data";
+        TRY_VOID(create_dir(files, member_dir));
+        TRY_VOID(write_text_file(files, member_dir, "raftd.toml",
+                                 render_member_settings(member, cluster.settings)));
+        TRY(member_genesis, create_restored_data_dir(files, data, source, plan, member.id));
+        TRY(config_index, write_restored_log(files, data, source, member_genesis, cluster, member.id));
+        genesis = std::move(member_genesis);
+        spec.config_index = raw(config_index);
     }
     // `member apply` refuses a file that names an older configuration.
     std::string text = conf::render_cluster_toml(spec);
@@ -147,8 +151,8 @@ Result<snapshot::Manifest> make_restored_cluster(io::Files& files, const Source&
         TRY(edited, conf::edit_cluster_toml(cluster.cluster_toml, spec));
         text = std::move(edited);
     }
-    TRY_VOID(write_text(files, temporary, "cluster.toml", text));
-    TRY_VOID(finish_unfinished(files, cluster.folder, folders, kNeverOver));
+    TRY_VOID(write_text_file(files, staging, "cluster.toml", text));
+    TRY_VOID(commit_staging_dir(files, cluster.dir, dirs, kNoOverwriteHint));
     return genesis;
 }
 

@@ -1,47 +1,47 @@
 #include "cli/files/stored_state.h"
 
-#include "cli/text/command.h"
+#include "cli/framework/command.h"
 
 namespace raftd::cli {
 namespace {
 
 /// False: the key or its value can't be read.
-bool take(StoredState& into, std::string_view key, std::string_view value) {
+bool decode_state_entry(StoredState& state, std::string_view key, std::string_view value) {
     if (key == snapshot::kStateHeaderKey) {
-        if (auto header = snapshot::decode_header(value)) {
-            into.header = *header;
+        if (auto header = snapshot::decode_state_header(value)) {
+            state.header = *header;
             return true;
         }
-    } else if (auto id = snapshot::number_in(key, snapshot::kProducerKeys)) {
-        if (auto found = snapshot::decode_producer_record(value)) {
-            into.producers.push_back({*id, found->record, std::string(found->name)});
+    } else if (auto id = snapshot::parse_state_key(key, snapshot::kProducerKeys)) {
+        if (auto producer = snapshot::decode_producer_record(value)) {
+            state.producers.push_back({*id, producer->record, std::string(producer->name)});
             return true;
         }
-    } else if (snapshot::number_in(key, snapshot::kFormerNameKeys)) {
-        if (snapshot::decode_former_name(value)) return true;
-    } else if (snapshot::answers_in(key)) {
-        if (snapshot::decode_answers(value)) return true;
-    } else if (auto used = snapshot::number_in(key, snapshot::kUsedIdKeys)) {
-        into.used_ids.push_back(*used);
+    } else if (snapshot::parse_state_key(key, snapshot::kEvictedProducerKeys)) {
+        if (snapshot::decode_evicted_producer(value)) return true;
+    } else if (snapshot::parse_results_key(key)) {
+        if (snapshot::decode_results(value)) return true;
+    } else if (auto used = snapshot::parse_state_key(key, snapshot::kUsedIdKeys)) {
+        state.used_ids.push_back(*used);
         return true;
-    } else if (auto index = snapshot::number_in(key, snapshot::kConfigKeys)) {
-        into.configs.push_back(*index);
+    } else if (auto index = snapshot::parse_state_key(key, snapshot::kConfigKeys)) {
+        state.configs.push_back(*index);
         return true;
-    } else if (auto first = snapshot::number_in(key, snapshot::kArchiveMarkKeys)) {
+    } else if (auto first = snapshot::parse_state_key(key, snapshot::kArchiveMarkKeys)) {
         if (auto mark = snapshot::decode_archive_mark(value)) {
-            into.marks.emplace_back(*first, *mark);
+            state.marks.emplace_back(*first, *mark);
             return true;
         }
     } else if (key == snapshot::kRetentionKey) {
         if (snapshot::decode_retention_record(value)) return true;
-    } else if (auto cursor = snapshot::cursor_in(key)) {
+    } else if (auto cursor = snapshot::parse_cursor_key(key)) {
         if (snapshot::decode_cursor_record(value)) {
-            into.cursors.emplace_back(*cursor);
+            state.cursors.emplace_back(*cursor);
             return true;
         }
-    } else if (auto begun = snapshot::number_in(key, snapshot::kCheckpointKeys)) {
+    } else if (auto checkpoint_id = snapshot::parse_state_key(key, snapshot::kCheckpointKeys)) {
         if (snapshot::decode_checkpoint_record(value)) {
-            into.checkpoints.push_back(*begun);
+            state.checkpoints.push_back(*checkpoint_id);
             return true;
         }
     }
@@ -50,18 +50,18 @@ bool take(StoredState& into, std::string_view key, std::string_view value) {
 
 }  // namespace
 
-Result<StoredState> read_stored(const snapshot::Store& store) {
-    TRY(mark, store.mark());
+Result<StoredState> read_stored_state(const snapshot::Store& store) {
+    TRY(mark, store.marker());
     if (!mark) return error(Errc::not_found, "the store is empty");
-    StoredState found;
-    found.mark = *mark;
-    std::string unknown;
+    StoredState state;
+    state.mark = *mark;
+    std::string bad_key;
     TRY_VOID(store.for_each([&](std::string_view key, std::string_view value) {
-        if (unknown.empty() && !take(found, key, value)) unknown = key;
+        if (bad_key.empty() && !decode_state_entry(state, key, value)) bad_key = key;
     }));
-    if (!unknown.empty())
-        return error(Errc::damaged, "the key " + printable(unknown) + " or its value can't be read");
-    return found;
+    if (!bad_key.empty())
+        return error(Errc::damaged, "the key " + escape_unprintable(bad_key) + " or its value can't be read");
+    return state;
 }
 
 }  // namespace raftd::cli

@@ -6,21 +6,21 @@
 #include <utility>
 #include <vector>
 
-#include "snapshot/state_format.h"
-#include "snapshot/store.h"
+#include "snapshot/state/state_format.h"
+#include "snapshot/state/store.h"
 
 namespace raftd::cli {
 
-struct ProducerLine {
+struct StoredProducer {
     uint64_t id;
     snapshot::ProducerRecord record;
     std::string name;
 };
 
 struct StoredState {
-    snapshot::StoreMark mark;
+    snapshot::AppliedMarker mark;
     snapshot::StateHeader header{};
-    std::vector<ProducerLine> producers;
+    std::vector<StoredProducer> producers;
     std::vector<uint64_t> used_ids, configs;
     std::vector<std::pair<uint64_t, snapshot::ArchiveMarkRecord>> marks;
     std::vector<std::string> cursors;
@@ -28,6 +28,6 @@ struct StoredState {
 };
 
 /// Errors: not_found (an empty store), damaged (names the key that can't be read), io.
-Result<StoredState> read_stored(const snapshot::Store& store);
+Result<StoredState> read_stored_state(const snapshot::Store& store);
 
 }  // namespace raftd::cli

@@ -5,7 +5,7 @@
 
 #include <algorithm>
 
-#include "cli/text/command.h"
+#include "cli/framework/command.h"
 #include "conf/edit.h"
 #include "conf/gateway.h"
 #include "conf/http_address.h"
@@ -16,387 +16,406 @@ namespace raftd::cli {
 namespace fs = std::filesystem;
 namespace {
 
-constexpr const char* kOfUser = "-tls";  // how the folder of a user's certificate ends
-constexpr const char *kTls = "tls", *kAuthority = "authority";
-constexpr const char *kMembersCa = "members-ca", *kClientsCa = "clients-ca", *kMember = "member",
-                     *kClient = "client", *kGate = "gate";
-constexpr const char *kTokens = "tokens", *kGatewayCopies = "gateways";
-constexpr const char* kOwnName = "admin";  // of raftctl's certificate here
+constexpr const char* kUserTlsDirSuffix = "-tls";  // how the folder of a user's certificate ends
+constexpr const char *kTlsDir = "tls", *kCaDir = "authority";
+constexpr const char *kMembersCaStem = "members-ca", *kClientsCaStem = "clients-ca", *kMemberStem = "member",
+                     *kClientStem = "client", *kGatewayStem = "gate";
+constexpr const char *kTokensFile = "tokens", *kGatewayCopiesDir = "gateways";
+constexpr const char* kAdminName = "admin";  // of raftctl's certificate here
 
-std::string text_or_empty(const fs::path& file) {
-    auto text = conf::read_text(file.string());
+std::string read_text_or_empty(const fs::path& file) {
+    auto text = conf::read_text_file(file.string());
     return text ? std::move(*text) : std::string();
 }
 
-KeyPair pair_in(const fs::path& folder, const std::string& name) {
-    return {text_or_empty(folder / (name + ".pem")), text_or_empty(folder / (name + ".key"))};
+KeyPair read_key_pair(const fs::path& dir, const std::string& name) {
+    return {read_text_or_empty(dir / (name + ".pem")), read_text_or_empty(dir / (name + ".key"))};
 }
 
 /// Writes the key first: so a certificate without a key means that somebody keeps the key elsewhere, and a
 /// key without a certificate means a crash. After a crash while the key was replaced, too, the two don't
-/// match, which certify() repairs.
-Result<void> write_pair(FolderMaker& maker, const fs::path& folder, const std::string& name,
-                        const KeyPair& pair, Written& written) {
-    TRY_VOID(maker.write(folder, name + ".key", pair.key));
-    TRY_VOID(maker.write(folder, name + ".pem", pair.certificate));
-    written.push_back((folder / (name + ".key")).string());
-    written.push_back((folder / (name + ".pem")).string());
+/// match, which ensure_certificate() repairs.
+Result<void> write_key_pair(DirectoryBuilder& builder, const fs::path& dir, const std::string& name,
+                            const KeyPair& pair, WrittenPaths& written) {
+    TRY_VOID(builder.write_file(dir, name + ".key", pair.key));
+    TRY_VOID(builder.write_file(dir, name + ".pem", pair.certificate));
+    written.push_back((dir / (name + ".key")).string());
+    written.push_back((dir / (name + ".pem")).string());
     return {};
 }
 
 /// tls/authority under its name for people, and held open: all machines trust what it signs.
-struct AuthorityFolder {
-    fs::path folder, held;
+struct CaDirectory {
+    fs::path path, pinned_path;
 };
 
-Result<KeyPair> load_authority(const AuthorityFolder& from, const std::string& name) {
-    const KeyPair pair = pair_in(from.held, name);
-    const std::string file = (from.folder / name).string();
+Result<KeyPair> load_ca(const CaDirectory& ca_dir, const std::string& name) {
+    const KeyPair pair = read_key_pair(ca_dir.pinned_path, name);
+    const std::string file = (ca_dir.path / name).string();
     for (const auto& [text, suffix] : {std::pair{&pair.certificate, ".pem"}, std::pair{&pair.key, ".key"}})
-        if (::access((from.held / (name + suffix)).c_str(), R_OK) != 0 && errno == EACCES)
+        if (::access((ca_dir.pinned_path / (name + suffix)).c_str(), R_OK) != 0 && errno == EACCES)
             return error(Errc::denied, "can't sign: " + file + suffix + " isn't readable for this user",
-                         "run the command as the owner of " + from.folder.string());
+                         "run the command as the owner of " + ca_dir.path.string());
         else if (text->empty())
             return error(Errc::not_found, "can't sign: " + file + suffix + " is missing, or can't be read",
-                         "put it back; if it is lost: rm -f " + shell_word(file) + ".* && raftctl tls init");
-    TRY(facts, facts_of(pair.certificate));
-    if (!facts.begun)
+                         "put it back; if it is lost: rm -f " + shell_quote(file) + ".* && raftctl tls init");
+    TRY(info, parse_certificate_info(pair.certificate));
+    if (!info.has_started)
         return error(Errc::failed, "can't sign: " + file + ".pem isn't valid yet",
                      "this machine's clock is behind: set it, then give the same command again");
-    if (facts.left_s <= 0)
+    if (info.remaining_s <= 0)
         return error(Errc::failed, "can't sign: " + file + ".pem has expired",
-                     "rm " + shell_word(file) + ".* && raftctl tls init makes a new one");
+                     "rm " + shell_quote(file) + ".* && raftctl tls init makes a new one");
     return pair;
 }
 
 /// Only if nothing of it is left: an authority whose key is kept elsewhere isn't replaced.
-Result<void> make_if_missing(FolderMaker& maker, const AuthorityFolder& in, const std::string& name,
-                             const std::string& subject, Written& written) {
-    std::error_code fault;
-    if (fs::exists(in.held / (name + ".pem"), fault)) return {};
-    TRY(made, make_authority(subject));
-    Written by_held_name;
-    TRY_VOID(write_pair(maker, in.held, name, made, by_held_name));
-    for (const fs::path file : by_held_name) written.push_back((in.folder / file.filename()).string());
+Result<void> create_ca_if_missing(DirectoryBuilder& builder, const CaDirectory& ca_dir,
+                                  const std::string& name, const std::string& subject,
+                                  WrittenPaths& written) {
+    std::error_code ec;
+    if (fs::exists(ca_dir.pinned_path / (name + ".pem"), ec)) return {};
+    TRY(ca, create_ca(subject));
+    WrittenPaths pinned_paths;
+    TRY_VOID(write_key_pair(builder, ca_dir.pinned_path, name, ca, pinned_paths));
+    for (const fs::path file : pinned_paths) written.push_back((ca_dir.path / file.filename()).string());
     return {};
 }
 
 /// The file may hold other authorities too, added by an operator who is changing from one to the next.
-Result<void> write_copy(FolderMaker& maker, const fs::path& folder, const std::string& name,
-                        const KeyPair& authority, Written& written) {
+Result<void> write_ca_copy(DirectoryBuilder& builder, const fs::path& dir, const std::string& name,
+                           const KeyPair& ca, WrittenPaths& written) {
     const std::string file = name + ".pem";
-    if (text_or_empty(folder / file).find(authority.certificate) != std::string::npos) return {};
-    TRY_VOID(maker.write(folder, file, authority.certificate));
-    written.push_back((folder / file).string());
+    if (read_text_or_empty(dir / file).find(ca.certificate) != std::string::npos) return {};
+    TRY_VOID(builder.write_file(dir, file, ca.certificate));
+    written.push_back((dir / file).string());
     return {};
 }
 
 /// The text of a raftd.toml with the setting; nothing if it has one, or isn't there. The setting that let
 /// others in without TLS is removed: it would apply again as soon as the certificates are gone.
-Result<std::optional<std::string>> with_tls(const fs::path& own) {
-    const std::string file = (own / "raftd.toml").string();
-    std::error_code fault;
-    if (!fs::exists(file, fault)) return std::optional<std::string>();
+Result<std::optional<std::string>> settings_with_tls(const fs::path& member_dir) {
+    const std::string file = (member_dir / "raftd.toml").string();
+    std::error_code ec;
+    if (!fs::exists(file, ec)) return std::optional<std::string>();
     TRY(settings, conf::load_node_settings(file));
     if (!settings.tls.folder.empty()) return std::optional<std::string>();
-    TRY(text, conf::read_text(file));
-    TRY(edited, conf::edit_node_toml(text, {"tls", "folder", kTls}));
-    const std::string closed = conf::NodeSettings().listen_exposure;
-    if (settings.listen_exposure == closed) return std::optional(std::move(edited));
-    TRY(closed_again, conf::edit_node_toml(edited, {"listen", "exposure", closed}));
-    return std::optional(std::move(closed_again));
+    TRY(text, conf::read_text_file(file));
+    TRY(edited, conf::edit_node_toml(text, {"tls", "folder", kTlsDir}));
+    const std::string default_exposure = conf::NodeSettings().listen_exposure;
+    if (settings.listen_exposure == default_exposure) return std::optional(std::move(edited));
+    TRY(reset, conf::edit_node_toml(edited, {"listen", "exposure", default_exposure}));
+    return std::optional(std::move(reset));
 }
 
-std::vector<std::pair<conf::MemberSpec, fs::path>> members_here(const fs::path& cluster_folder,
-                                                                const conf::ClusterSpec& spec) {
-    std::vector<std::pair<conf::MemberSpec, fs::path>> here;
-    std::error_code fault;
+std::vector<std::pair<conf::MemberSpec, fs::path>> local_member_dirs(const fs::path& cluster_dir,
+                                                                     const conf::ClusterSpec& spec) {
+    std::vector<std::pair<conf::MemberSpec, fs::path>> members;
+    std::error_code ec;
     for (const conf::MemberSpec& member : spec.members)
         if (member.id != NodeId{} && !member.data.empty() &&
-            fs::is_directory(cluster_folder / member.data, fault) &&
-            may_name(cluster_folder, cluster_folder / member.data))
-            here.emplace_back(member, (cluster_folder / member.data).lexically_normal());
-    return here;
+            fs::is_directory(cluster_dir / member.data, ec) &&
+            can_redirect_to(cluster_dir, cluster_dir / member.data))
+            members.emplace_back(member, (cluster_dir / member.data).lexically_normal());
+    return members;
 }
 
-fs::path gate_copy_directory(const fs::path& cluster_folder, const std::string& member) {
-    return cluster_folder / kTls / kGatewayCopies / member;
+fs::path gateway_copy_dir(const fs::path& cluster_dir, const std::string& member) {
+    return cluster_dir / kTlsDir / kGatewayCopiesDir / member;
 }
 
 }  // namespace
 
-std::optional<Holder> gate_in(const fs::path& folder) {
-    const auto facts = facts_of(text_or_empty(folder / (std::string(kGate) + ".pem")));
-    const auto who = facts ? parse_certified(facts->uri) : std::nullopt;
-    if (!who) return std::nullopt;
-    return Holder{folder, *who, who->name, facts->hosts};
+std::optional<CertificateHolder> load_gateway_holder(const fs::path& dir) {
+    const auto info = parse_certificate_info(read_text_or_empty(dir / (std::string(kGatewayStem) + ".pem")));
+    const auto principal = info ? parse_principal(info->uri) : std::nullopt;
+    if (!principal) return std::nullopt;
+    return CertificateHolder{dir, *principal, principal->name, info->hosts};
 }
 
-Holder gate_holder(const fs::path& cluster_folder, const fs::path& folder, const conf::ClusterSpec& spec,
-                   const conf::MemberSpec& member) {
-    std::optional<Holder> earlier = gate_in(folder);
-    if (!earlier) earlier = gate_in(gate_copy_directory(cluster_folder, member.name));
-    Holder gate{folder,
-                {spec.id, NodeId{}, kRightsOfGate, member.name},
-                member.name,
-                {"localhost", "127.0.0.1", "::1"}};
-    if (earlier) gate = {folder, earlier->who, earlier->name, earlier->hosts};
-    gate.who.cluster = spec.id;  // a restored cluster has a new ID
+CertificateHolder gateway_holder(const fs::path& cluster_dir, const fs::path& dir,
+                                 const conf::ClusterSpec& spec, const conf::MemberSpec& member) {
+    std::optional<CertificateHolder> previous = load_gateway_holder(dir);
+    if (!previous) previous = load_gateway_holder(gateway_copy_dir(cluster_dir, member.name));
+    CertificateHolder gateway{dir,
+                              {spec.id, NodeId{}, kDefaultGatewayPermissions, member.name},
+                              member.name,
+                              {"localhost", "127.0.0.1", "::1"}};
+    if (previous) gateway = {dir, previous->principal, previous->name, previous->hosts};
+    gateway.principal.cluster = spec.id;  // a restored cluster has a new ID
     auto address = conf::parse_host_port(member.http);
-    if (!earlier && (!address || conf::is_wildcard_host(address->host)))
+    if (!previous && (!address || conf::is_wildcard_host(address->host)))
         address = conf::parse_host_port(member.client);
     const bool is_needed =
-        address && !conf::is_wildcard_host(address->host) && !(earlier && conf::is_loopback(member.http));
-    if (is_needed && std::ranges::find(gate.hosts, address->host) == gate.hosts.end())
-        gate.hosts.insert(earlier ? gate.hosts.end() : gate.hosts.begin(), address->host);
-    return gate;
+        address && !conf::is_wildcard_host(address->host) && !(previous && conf::is_loopback(member.http));
+    if (is_needed && std::ranges::find(gateway.hosts, address->host) == gateway.hosts.end())
+        gateway.hosts.insert(previous ? gateway.hosts.end() : gateway.hosts.begin(), address->host);
+    return gateway;
 }
 
-Result<void> save_gateway_certificate(FolderMaker& maker, const fs::path& cluster_folder,
-                                      const Holder& gate) {
-    const fs::path directory = gate_copy_directory(cluster_folder, gate.name);
-    TRY_VOID(maker.make_folder(directory.parent_path()));
-    TRY_VOID(maker.make_folder(directory));
-    return maker.write(directory, std::string(kGate) + ".pem", pair_in(gate.folder, kGate).certificate);
+Result<void> save_gateway_certificate(DirectoryBuilder& builder, const fs::path& cluster_dir,
+                                      const CertificateHolder& gateway) {
+    const fs::path directory = gateway_copy_dir(cluster_dir, gateway.name);
+    TRY_VOID(builder.create_dir(directory.parent_path()));
+    TRY_VOID(builder.create_dir(directory));
+    return builder.write_file(directory, std::string(kGatewayStem) + ".pem",
+                              read_key_pair(gateway.dir, kGatewayStem).certificate);
 }
 
-Result<conf::Tokens> load_tokens(const fs::path& cluster_folder) {
-    const std::string file = (cluster_folder / kTls / kTokens).string();
-    auto text = conf::read_text(file);
+Result<conf::Tokens> load_tokens(const fs::path& cluster_dir) {
+    const std::string file = (cluster_dir / kTlsDir / kTokensFile).string();
+    auto text = conf::read_text_file(file);
     if (!text && text.error().code == Errc::not_found) return conf::Tokens();
     if (!text) return text.error();
     auto tokens = conf::parse_tokens(*text);
     if (!tokens)
-        return wrap_error(tokens.error(), Errc::bad_input, file + ": " + tokens.error().what,
+        return wrap_error(tokens.error(), Errc::bad_input, file + ": " + tokens.error().message,
                           "correct or remove that line");
     return tokens;
 }
 
-Result<void> save_tokens(const fs::path& cluster_folder, const conf::Tokens& tokens) {
-    FolderMaker maker;
-    TRY_VOID(maker.write(cluster_folder / kTls, kTokens, conf::render_tokens(tokens)));
-    maker.keep();
+Result<void> save_tokens(const fs::path& cluster_dir, const conf::Tokens& tokens) {
+    DirectoryBuilder builder;
+    TRY_VOID(builder.write_file(cluster_dir / kTlsDir, kTokensFile, conf::render_tokens(tokens)));
+    builder.commit();
     return {};
 }
 
-Signing signing_of(const fs::path& cluster_folder, const conf::ClusterSpec& spec) {
-    std::error_code fault;
-    if (fs::exists(cluster_folder / kTls / kAuthority, fault)) return Signing::here;
+CaLocation locate_ca(const fs::path& cluster_dir, const conf::ClusterSpec& spec) {
+    std::error_code ec;
+    if (fs::exists(cluster_dir / kTlsDir / kCaDir, ec)) return CaLocation::local;
     // It is made after the authorities, so the folder isn't half made.
-    bool signed_somewhere = fs::exists(cluster_folder / kTls / (std::string(kClient) + ".pem"), fault);
-    for (const fs::path& folder : member_tls_folders(cluster_folder, spec))
-        signed_somewhere |= fs::exists(folder / (std::string(kMember) + ".pem"), fault);
-    return signed_somewhere ? Signing::elsewhere : Signing::nowhere;
+    bool has_certificates = fs::exists(cluster_dir / kTlsDir / (std::string(kClientStem) + ".pem"), ec);
+    for (const fs::path& dir : member_tls_dirs(cluster_dir, spec))
+        has_certificates |= fs::exists(dir / (std::string(kMemberStem) + ".pem"), ec);
+    return has_certificates ? CaLocation::remote : CaLocation::none;
 }
 
-Error signs_elsewhere(const fs::path& cluster_folder, const std::string& way_out) {
+Error remote_ca_error(const fs::path& cluster_dir, const std::string& hint) {
     return error(Errc::conflict,
                  "certificates of this cluster are signed on another machine: " +
-                     (cluster_folder / kTls).string() + " has no authority; nothing was changed",
-                 way_out);
+                     (cluster_dir / kTlsDir).string() + " has no authority; nothing was changed",
+                 hint);
 }
 
-Result<Authorities> load_authorities(const fs::path& cluster_folder, const std::string& cluster) {
-    TRY(held, HeldFolder::open(cluster_folder / kTls, kAuthority, false));
-    const AuthorityFolder from{cluster_folder / kTls / kAuthority, held.path()};
-    TRY(members, load_authority(from, kMembersCa));
-    TRY(clients, load_authority(from, kClientsCa));
-    return Authorities{cluster, std::move(members), std::move(clients), cluster_folder};
+Result<ClusterCas> load_cas(const fs::path& cluster_dir, const std::string& cluster_name) {
+    TRY(pinned, PinnedDirectory::open(cluster_dir / kTlsDir, kCaDir, false));
+    const CaDirectory ca_dir{cluster_dir / kTlsDir / kCaDir, pinned.path()};
+    TRY(members, load_ca(ca_dir, kMembersCaStem));
+    TRY(clients, load_ca(ca_dir, kClientsCaStem));
+    return ClusterCas{cluster_name, std::move(members), std::move(clients), cluster_dir};
 }
 
-Result<Authorities> signer_of(const fs::path& cluster_folder, const conf::ClusterSpec& spec,
-                              const std::string& way_out) {
-    switch (signing_of(cluster_folder, spec)) {
-        case Signing::here: return load_authorities(cluster_folder, spec.name);
-        case Signing::elsewhere: return signs_elsewhere(cluster_folder, way_out);
-        case Signing::nowhere: break;
+Result<ClusterCas> require_local_cas(const fs::path& cluster_dir, const conf::ClusterSpec& spec,
+                                     const std::string& hint) {
+    switch (locate_ca(cluster_dir, spec)) {
+        case CaLocation::local: return load_cas(cluster_dir, spec.name);
+        case CaLocation::remote: return remote_ca_error(cluster_dir, hint);
+        case CaLocation::none: break;
     }
     return error(Errc::not_found, spec.name + " has no certificates", "raftctl tls init");
 }
 
-Holder own_holder(const fs::path& cluster_folder, const conf::ClusterSpec& spec) {
-    return {cluster_folder / kTls, {spec.id, {}, Rights::all(), kOwnName}, kOwnName};
+CertificateHolder admin_holder(const fs::path& cluster_dir, const conf::ClusterSpec& spec) {
+    return {cluster_dir / kTlsDir, {spec.id, {}, Permissions::all(), kAdminName}, kAdminName};
 }
-Holder member_holder(const fs::path& own, const conf::ClusterSpec& spec, const conf::MemberSpec& member) {
-    Holder holder{own / kTls, {spec.id, member.id}, member.name};
+CertificateHolder member_holder(const fs::path& member_dir, const conf::ClusterSpec& spec,
+                                const conf::MemberSpec& member) {
+    CertificateHolder holder{member_dir / kTlsDir, {spec.id, member.id}, member.name};
     // One that takes the place of another has its id in cluster.toml only when it has caught up.
-    const auto settings = conf::load_node_settings((own / "raftd.toml").string());
-    const fs::path data = settings ? fs::path(settings->data_dir) : own / "data";
-    const auto identity = snapshot::parse_identity(text_or_empty(data / "identity.toml"));
+    const auto settings = conf::load_node_settings((member_dir / "raftd.toml").string());
+    const fs::path data = settings ? fs::path(settings->data_dir) : member_dir / "data";
+    const auto identity = snapshot::parse_identity(read_text_or_empty(data / "identity.toml"));
     // That file may be somebody else's, who must not become another member by it.
-    const bool free = identity && std::ranges::none_of(spec.members, [&](const conf::MemberSpec& other) {
-                          return other.id == identity->id && other.name != member.name;
-                      });
-    if (free && identity->cluster_id == spec.id && identity->name == member.name)
-        holder.who.member = identity->id;
+    const bool is_id_free =
+        identity && std::ranges::none_of(spec.members, [&](const conf::MemberSpec& other) {
+            return other.id == identity->id && other.name != member.name;
+        });
+    if (is_id_free && identity->cluster_id == spec.id && identity->name == member.name)
+        holder.principal.member = identity->id;
     return holder;
 }
 
-Result<void> check_new(const std::string& into) {
-    std::error_code fault;
-    if (fs::exists(into, fault))
-        return error(Errc::conflict, into + " exists already", "--into DIR names another folder");
-    return check_place((fs::absolute(into).lexically_normal() / "").parent_path().parent_path());
+Result<void> check_new_tls_dir(const std::string& dir) {
+    std::error_code ec;
+    if (fs::exists(dir, ec))
+        return error(Errc::conflict, dir + " exists already", "--into DIR names another folder");
+    return check_writable_dir((fs::absolute(dir).lexically_normal() / "").parent_path().parent_path());
 }
 
-Result<void> certify(FolderMaker& maker, const Authorities& by, const Holder& holder, const Terms& terms,
-                     Written& written) {
-    const bool member = holder.who.member != NodeId{};
-    const std::string name = member ? kMember : holder.hosts.empty() ? kClient : kGate;
-    TRY_VOID(maker.make_folder(holder.folder));
-    TRY_VOID(write_copy(maker, holder.folder, kMembersCa, by.members, written));
-    TRY_VOID(write_copy(maker, holder.folder, kClientsCa, by.clients, written));  // it signs gates, too
-    const KeyPair& signer = member ? by.members : by.clients;
-    const KeyPair old = pair_in(holder.folder, name);
-    const bool trusted = check_issued(old, signer.certificate, holder.who).has_value();
-    const std::string secret = name == kGate ? conf::make_signing_secret_line(by.clients.key) : std::string();
-    if (!terms.replace && trusted && old.key.ends_with(secret)) return {};
+Result<void> ensure_certificate(DirectoryBuilder& builder, const ClusterCas& cas,
+                                const CertificateHolder& holder, const IssueOptions& issue_options,
+                                WrittenPaths& written) {
+    const bool is_member = holder.principal.member != NodeId{};
+    const std::string name = is_member ? kMemberStem : holder.hosts.empty() ? kClientStem : kGatewayStem;
+    TRY_VOID(builder.create_dir(holder.dir));
+    TRY_VOID(write_ca_copy(builder, holder.dir, kMembersCaStem, cas.members, written));
+    TRY_VOID(
+        write_ca_copy(builder, holder.dir, kClientsCaStem, cas.clients, written));  // it signs gates, too
+    const KeyPair& signer = is_member ? cas.members : cas.clients;
+    const KeyPair old = read_key_pair(holder.dir, name);
+    const bool is_trusted = verify_certificate(old, signer.certificate, holder.principal).has_value();
+    const std::string secret =
+        name == kGatewayStem ? conf::make_signing_secret_line(cas.clients.key) : std::string();
+    if (!issue_options.replace && is_trusted && old.key.ends_with(secret)) return {};
     // A renewal keeps the key. So a program that reads the two files meanwhile finds a pair that fits, and so
     // does a start after a crash. Against a stolen key only a new authority helps, and that gets new keys.
-    TRY(made, issue(signer, holder.who, subject_of(by.cluster, name, holder.name), terms.days, holder.hosts,
-                    trusted ? old.key : ""));
-    made.key += secret;
-    return write_pair(maker, holder.folder, name, made, written);
+    TRY(issued, issue_certificate(signer, holder.principal, make_subject(cas.cluster_name, name, holder.name),
+                                  issue_options.days, holder.hosts, is_trusted ? old.key : ""));
+    issued.key += secret;
+    return write_key_pair(builder, holder.dir, name, issued, written);
 }
 
-Result<void> certify_gateway(FolderMaker& maker, const Authorities& by, const fs::path& folder,
-                             const conf::ClusterSpec& spec, const conf::MemberSpec& member, Terms terms,
-                             Written& written) {
-    const std::optional<Holder> present = gate_in(folder);
-    if (!conf::has_gateway(member) && !present) return {};
-    const Holder gate = gate_holder(by.cluster_folder, folder, spec, member);
-    terms.replace |= present && present->hosts != gate.hosts;
-    return certify(maker, by, gate, terms, written);
+Result<void> ensure_gateway_certificate(DirectoryBuilder& builder, const ClusterCas& cas, const fs::path& dir,
+                                        const conf::ClusterSpec& spec, const conf::MemberSpec& member,
+                                        IssueOptions issue_options, WrittenPaths& written) {
+    const std::optional<CertificateHolder> existing = load_gateway_holder(dir);
+    if (!conf::has_gateway(member) && !existing) return {};
+    const CertificateHolder gateway = gateway_holder(cas.cluster_dir, dir, spec, member);
+    issue_options.replace |= existing && existing->hosts != gateway.hosts;
+    return ensure_certificate(builder, cas, gateway, issue_options, written);
 }
 
-Result<Secured> secure_cluster(FolderMaker& maker, const fs::path& cluster_folder,
-                               const conf::ClusterSpec& spec, const Terms& terms) {
-    Secured done;
-    const auto members = members_here(cluster_folder, spec);
-    for (const auto& [member, own] : members) {
-        TRY(text, with_tls(own));
-        if (text) done.settings.emplace_back(own, std::move(*text));
+Result<TlsSetup> set_up_cluster_tls(DirectoryBuilder& builder, const fs::path& cluster_dir,
+                                    const conf::ClusterSpec& spec, const IssueOptions& issue_options) {
+    TlsSetup setup;
+    const auto members = local_member_dirs(cluster_dir, spec);
+    for (const auto& [member, member_dir] : members) {
+        TRY(text, settings_with_tls(member_dir));
+        if (text) setup.settings.emplace_back(member_dir, std::move(*text));
     }
-    const fs::path tls = cluster_folder / kTls;
-    TRY_VOID(maker.make_folder(tls));
-    TRY(held, maker.make_own_folder(tls, kAuthority));
-    const AuthorityFolder authority{tls / kAuthority, held};
-    for (const auto& [name, signs] : {std::pair{kMembersCa, "members"}, std::pair{kClientsCa, "clients"}})
-        TRY_VOID(
-            make_if_missing(maker, authority, name, subject_of(spec.name, signs, kAuthority), done.written));
-    TRY(by, load_authorities(cluster_folder, spec.name));
+    const fs::path tls = cluster_dir / kTlsDir;
+    TRY_VOID(builder.create_dir(tls));
+    TRY(pinned, builder.create_pinned_dir(tls, kCaDir));
+    const CaDirectory ca_dir{tls / kCaDir, pinned};
+    for (const auto& [name, role] :
+         {std::pair{kMembersCaStem, "members"}, std::pair{kClientsCaStem, "clients"}})
+        TRY_VOID(create_ca_if_missing(builder, ca_dir, name, make_subject(spec.name, role, kCaDir),
+                                      setup.written));
+    TRY(cas, load_cas(cluster_dir, spec.name));
     // Where certificates are in use, copies of a new authority replace those of an old one, for good: it has
     // to outlast a failure as well.
-    if (done.settings.size() < members.size()) maker.keep();
-    TRY_VOID(certify(maker, by, own_holder(cluster_folder, spec), terms, done.written));
-    for (const auto& [member, own] : members) {
-        const std::string trusted = text_or_empty(own / kTls / (std::string(kMembersCa) + ".pem"));
-        done.new_trust |= !trusted.empty() && trusted.find(by.members.certificate) == std::string::npos;
-        TRY_VOID(certify(maker, by, member_holder(own, spec, member), terms, done.written));
-        TRY_VOID(certify_gateway(maker, by, own / kTls, spec, member, terms, done.written));
+    if (setup.settings.size() < members.size()) builder.commit();
+    TRY_VOID(ensure_certificate(builder, cas, admin_holder(cluster_dir, spec), issue_options, setup.written));
+    for (const auto& [member, member_dir] : members) {
+        const std::string trusted =
+            read_text_or_empty(member_dir / kTlsDir / (std::string(kMembersCaStem) + ".pem"));
+        setup.has_new_ca |= !trusted.empty() && trusted.find(cas.members.certificate) == std::string::npos;
+        TRY_VOID(ensure_certificate(builder, cas, member_holder(member_dir, spec, member), issue_options,
+                                    setup.written));
+        TRY_VOID(ensure_gateway_certificate(builder, cas, member_dir / kTlsDir, spec, member, issue_options,
+                                            setup.written));
     }
-    return done;
+    return setup;
 }
 
-Result<void> write_settings(FolderMaker& maker, const Secured& secured) {
-    for (const auto& [own, text] : secured.settings) TRY_VOID(maker.write(own, "raftd.toml", text));
+Result<void> write_tls_settings(DirectoryBuilder& builder, const TlsSetup& setup) {
+    for (const auto& [member_dir, text] : setup.settings)
+        TRY_VOID(builder.write_file(member_dir, "raftd.toml", text));
     return {};
 }
 
-Result<void> secure_member(FolderMaker& maker, const Authorities& by, const fs::path& own,
-                           const conf::ClusterSpec& spec, const conf::MemberSpec& member) {
-    Secured done;
-    TRY(text, with_tls(own));
-    if (text) done.settings.emplace_back(own, std::move(*text));
-    TRY_VOID(certify(maker, by, member_holder(own, spec, member), {}, done.written));
-    TRY_VOID(certify_gateway(maker, by, own / kTls, spec, member, {}, done.written));
-    return write_settings(maker, done);
+Result<void> set_up_member_tls(DirectoryBuilder& builder, const ClusterCas& cas, const fs::path& member_dir,
+                               const conf::ClusterSpec& spec, const conf::MemberSpec& member) {
+    TlsSetup setup;
+    TRY(text, settings_with_tls(member_dir));
+    if (text) setup.settings.emplace_back(member_dir, std::move(*text));
+    TRY_VOID(ensure_certificate(builder, cas, member_holder(member_dir, spec, member), {}, setup.written));
+    TRY_VOID(ensure_gateway_certificate(builder, cas, member_dir / kTlsDir, spec, member, {}, setup.written));
+    return write_tls_settings(builder, setup);
 }
 
-std::vector<fs::path> member_tls_folders(const fs::path& cluster_folder, const conf::ClusterSpec& spec) {
-    std::vector<fs::path> folders;
-    for (const auto& [member, own] : members_here(cluster_folder, spec)) folders.push_back(own / kTls);
-    return folders;
+std::vector<fs::path> member_tls_dirs(const fs::path& cluster_dir, const conf::ClusterSpec& spec) {
+    std::vector<fs::path> dirs;
+    for (const auto& [member, member_dir] : local_member_dirs(cluster_dir, spec))
+        dirs.push_back(member_dir / kTlsDir);
+    return dirs;
 }
 
-std::vector<fs::path> tls_folders(const fs::path& cluster_folder, const conf::ClusterSpec& spec) {
-    std::vector<fs::path> folders{cluster_folder / kTls / kAuthority, cluster_folder / kTls}, users;
-    std::error_code fault;
-    for (const auto& entry : fs::directory_iterator(cluster_folder, fault)) {
-        if (!entry.path().filename().string().ends_with(kOfUser)) continue;
-        const auto facts = facts_of(text_or_empty(entry.path() / (std::string(kClient) + ".pem")));
-        auto who = facts ? parse_certified(facts->uri) : std::nullopt;
-        if (const auto gate = gate_in(entry.path())) who = gate->who;
-        if (who && who->cluster == spec.id) users.push_back(entry.path());
+std::vector<fs::path> all_tls_dirs(const fs::path& cluster_dir, const conf::ClusterSpec& spec) {
+    std::vector<fs::path> dirs{cluster_dir / kTlsDir / kCaDir, cluster_dir / kTlsDir}, users;
+    std::error_code ec;
+    for (const auto& entry : fs::directory_iterator(cluster_dir, ec)) {
+        if (!entry.path().filename().string().ends_with(kUserTlsDirSuffix)) continue;
+        const auto info =
+            parse_certificate_info(read_text_or_empty(entry.path() / (std::string(kClientStem) + ".pem")));
+        auto principal = info ? parse_principal(info->uri) : std::nullopt;
+        if (const auto gateway = load_gateway_holder(entry.path())) principal = gateway->principal;
+        if (principal && principal->cluster == spec.id) users.push_back(entry.path());
     }
     std::sort(users.begin(), users.end());
-    folders.insert(folders.end(), users.begin(), users.end());
-    for (fs::path& folder : member_tls_folders(cluster_folder, spec)) folders.push_back(std::move(folder));
-    return folders;
+    dirs.insert(dirs.end(), users.begin(), users.end());
+    for (fs::path& dir : member_tls_dirs(cluster_dir, spec)) dirs.push_back(std::move(dir));
+    return dirs;
 }
 
-std::vector<FoundCertificate> certificates_in(const std::vector<fs::path>& folders) {
-    std::vector<FoundCertificate> found;
+std::vector<CertificateFile> list_certificates(const std::vector<fs::path>& dirs) {
+    std::vector<CertificateFile> certificates;
     std::string members_ca, clients_ca;  // empty: they are signed on another machine
-    if (!folders.empty() && folders.front().filename() == kAuthority) {
-        members_ca = text_or_empty(folders.front() / (std::string(kMembersCa) + ".pem"));
-        clients_ca = text_or_empty(folders.front() / (std::string(kClientsCa) + ".pem"));
+    if (!dirs.empty() && dirs.front().filename() == kCaDir) {
+        members_ca = read_text_or_empty(dirs.front() / (std::string(kMembersCaStem) + ".pem"));
+        clients_ca = read_text_or_empty(dirs.front() / (std::string(kClientsCaStem) + ".pem"));
     }
-    auto fault_of = [&](const KeyPair& pair, const CertificateFacts& facts) -> std::string {
-        if (auto fits = check_pair(pair); !fits) return fits.error().what;
-        const auto who = parse_certified(facts.uri);
-        if (!who || facts.left_s <= 0) return {};
-        const std::string& authority = who->member != NodeId{} ? members_ca : clients_ca;
-        return authority.empty() || check_issued(pair, authority, *who)
+    auto find_problem = [&](const KeyPair& pair, const CertificateInfo& info) -> std::string {
+        if (auto matches = check_key_pair(pair); !matches) return matches.error().message;
+        const auto principal = parse_principal(info.uri);
+        if (!principal || info.remaining_s <= 0) return {};
+        const std::string& ca = principal->member != NodeId{} ? members_ca : clients_ca;
+        return ca.empty() || verify_certificate(pair, ca, *principal)
                    ? ""
                    : "another authority than the cluster's present one has signed it";
     };
-    auto look = [&](const fs::path& folder, const std::string& name) {
-        const fs::path file = folder / (name + ".pem"), key = folder / (name + ".key");
-        std::error_code fault;
-        if (!fs::exists(file, fault)) return;
-        auto text = conf::read_text(file.string());
-        struct stat mode {};
+    auto add_certificate = [&](const fs::path& dir, const std::string& name) {
+        const fs::path file = dir / (name + ".pem"), key = dir / (name + ".key");
+        std::error_code ec;
+        if (!fs::exists(file, ec)) return;
+        auto text = conf::read_text_file(file.string());
+        struct stat key_stat {};
         const mode_t forbidden =
-            name == kGate ? 037 : 077;  // the gateway's own user reads it through the group
-        const bool exposed = ::stat(key.c_str(), &mode) == 0 && (mode.st_mode & forbidden) != 0;
-        found.push_back({file.string(), text ? facts_of(*text) : text.error(), exposed});
-        if (const KeyPair pair = pair_in(folder, name); found.back().facts && !pair.key.empty())
-            found.back().fault = fault_of(pair, *found.back().facts);
+            name == kGatewayStem ? 037 : 077;  // the gateway's own user reads it through the group
+        const bool is_exposed = ::stat(key.c_str(), &key_stat) == 0 && (key_stat.st_mode & forbidden) != 0;
+        certificates.push_back(
+            {file.string(), text ? parse_certificate_info(*text) : text.error(), is_exposed});
+        if (const KeyPair pair = read_key_pair(dir, name); certificates.back().info && !pair.key.empty())
+            certificates.back().problem = find_problem(pair, *certificates.back().info);
     };
-    for (const fs::path& folder : folders) {
-        const bool signs = folder.filename() == kAuthority;  // elsewhere those are copies
-        for (const char* name : {signs ? kMembersCa : kClient, signs ? kClientsCa : kMember})
-            look(folder, name);
-        look(folder, kGate);
+    for (const fs::path& dir : dirs) {
+        const bool is_ca_dir = dir.filename() == kCaDir;  // elsewhere those are copies
+        for (const char* name :
+             {is_ca_dir ? kMembersCaStem : kClientStem, is_ca_dir ? kClientsCaStem : kMemberStem})
+            add_certificate(dir, name);
+        add_certificate(dir, kGatewayStem);
     }
-    return found;
+    return certificates;
 }
 
-std::string advice_for(const FoundCertificate& found) {
-    const fs::path folder = fs::path(found.file).parent_path();
-    const auto who = found.facts ? parse_certified(found.facts->uri) : std::nullopt;
-    if (who && !found.facts->hosts.empty() && folder.filename().string().ends_with(kOfUser)) {
+std::string renewal_hint(const CertificateFile& certificate) {
+    const fs::path dir = fs::path(certificate.file).parent_path();
+    const auto principal = certificate.info ? parse_principal(certificate.info->uri) : std::nullopt;
+    if (principal && !certificate.info->hosts.empty() &&
+        dir.filename().string().ends_with(kUserTlsDirSuffix)) {
         std::string hosts;
-        for (const std::string& host : found.facts->hosts) hosts += " --host " + host;
-        return "rm -r " + shell_word(folder.string()) + " && raftctl tls gate " + who->name + hosts +
-               " --into " + shell_word(folder.string());
+        for (const std::string& host : certificate.info->hosts) hosts += " --host " + host;
+        return "rm -r " + shell_quote(dir.string()) + " && raftctl tls gate " + principal->name + hosts +
+               " --into " + shell_quote(dir.string());
     }
-    if (who && folder.filename().string().ends_with(kOfUser))
-        return "rm -r " + shell_word(folder.string()) + " && raftctl tls client " + who->name + " --rights " +
-               text_of(who->rights);
-    if (folder.filename() != kAuthority) return "raftctl tls renew";
-    return "rm " + shell_word(found.file.substr(0, found.file.rfind('.'))) + ".* && raftctl tls init";
+    if (principal && dir.filename().string().ends_with(kUserTlsDirSuffix))
+        return "rm -r " + shell_quote(dir.string()) + " && raftctl tls client " + principal->name +
+               " --rights " + text_of(principal->permissions);
+    if (dir.filename() != kCaDir) return "raftctl tls renew";
+    return "rm " + shell_quote(certificate.file.substr(0, certificate.file.rfind('.'))) +
+           ".* && raftctl tls init";
 }
 
-void remove_certificates(const fs::path& folder) {
-    const auto held = HeldFolder::open(folder.parent_path(), folder.filename().c_str(), false);
-    if (!held) return;
-    for (const char* name : {kMembersCa, kClientsCa, kClient, kMember, kGate})
-        for (const char* suffix : {".pem", ".key"}) remove_file(held->path() / (std::string(name) + suffix));
-    remove_file(held->path() / kTokens);
-    remove_tree(folder / kGatewayCopies);
-    remove_file(folder);
+void remove_certificates(const fs::path& dir) {
+    const auto pinned = PinnedDirectory::open(dir.parent_path(), dir.filename().c_str(), false);
+    if (!pinned) return;
+    for (const char* name : {kMembersCaStem, kClientsCaStem, kClientStem, kMemberStem, kGatewayStem})
+        for (const char* suffix : {".pem", ".key"})
+            remove_file(pinned->path() / (std::string(name) + suffix));
+    remove_file(pinned->path() / kTokensFile);
+    remove_tree(dir / kGatewayCopiesDir);
+    remove_file(dir);
 }
 
 }  // namespace raftd::cli

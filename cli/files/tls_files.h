@@ -10,115 +10,118 @@
 #include <vector>
 
 #include "cli/files/authority.h"
-#include "cli/files/member_folder.h"
+#include "cli/files/directory_builder.h"
 #include "conf/settings.h"
 #include "conf/tokens.h"
 
 namespace raftd::cli {
 
 /// Both authorities of a cluster: anyone who has them can make any certificate of it.
-struct Authorities {
-    std::string cluster;  // its name
+struct ClusterCas {
+    std::string cluster_name;  // its name
     KeyPair members, clients;
-    std::filesystem::path cluster_folder = {};
+    std::filesystem::path cluster_dir = {};
 };
-enum class Signing : uint8_t {
-    nowhere,    // the cluster has no certificates, as far as this folder tells
-    here,       //
-    elsewhere,  // it has, and its authorities are on another machine
+enum class CaLocation : uint8_t {
+    none,    // the cluster has no certificates, as far as this folder tells
+    local,   //
+    remote,  // it has, and its authorities are on another machine
 };
 /// Of the folder of a cluster.toml.
-Signing signing_of(const std::filesystem::path& cluster_folder, const conf::ClusterSpec& spec);
-/// The error when they are needed here but are elsewhere; `way_out` is the hint.
-Error signs_elsewhere(const std::filesystem::path& cluster_folder, const std::string& way_out);
+CaLocation locate_ca(const std::filesystem::path& cluster_dir, const conf::ClusterSpec& spec);
+/// The error when they are needed here but are elsewhere; `default_hint` is the hint.
+Error remote_ca_error(const std::filesystem::path& cluster_dir, const std::string& hint);
 /// Errors: not_found, failed (one has ended), bad_input.
-Result<Authorities> load_authorities(const std::filesystem::path& cluster_folder, const std::string& cluster);
+Result<ClusterCas> load_cas(const std::filesystem::path& cluster_dir, const std::string& cluster_name);
 
-/// What a command that signs needs. `way_out`: where the authorities are on another machine. Errors: those of
-/// load_authorities(), and conflict.
-Result<Authorities> signer_of(const std::filesystem::path& cluster_folder, const conf::ClusterSpec& spec,
-                              const std::string& way_out);
+/// What a command that signs needs. `default_hint`: where the authorities are on another machine. Errors:
+/// those of load_cas(), and conflict.
+Result<ClusterCas> require_local_cas(const std::filesystem::path& cluster_dir, const conf::ClusterSpec& spec,
+                                     const std::string& hint);
 
 /// Who gets certificates, and the folder that they lie in.
-struct Holder {
-    std::filesystem::path folder;
-    Certified who;
+struct CertificateHolder {
+    std::filesystem::path dir;
+    Principal principal;
     std::string name;                     // for people
     std::vector<std::string> hosts = {};  // of a gate: under which others reach it
 };
 /// raftctl here, with all rights.
-Holder own_holder(const std::filesystem::path& cluster_folder, const conf::ClusterSpec& spec);
+CertificateHolder admin_holder(const std::filesystem::path& cluster_dir, const conf::ClusterSpec& spec);
 /// Of the member whose folder is `own`.
-Holder member_holder(const std::filesystem::path& own, const conf::ClusterSpec& spec,
-                     const conf::MemberSpec& member);
+CertificateHolder member_holder(const std::filesystem::path& member_dir, const conf::ClusterSpec& spec,
+                                const conf::MemberSpec& member);
 /// The gate whose certificate is in that folder; nothing: there is none.
-std::optional<Holder> gate_in(const std::filesystem::path& folder);
+std::optional<CertificateHolder> load_gateway_holder(const std::filesystem::path& dir);
 /// What a gate's certificate allows, unless told otherwise: cursors that hold records back are for others.
-inline constexpr Rights kRightsOfGate{.read = true, .append = true};
+inline constexpr Permissions kDefaultGatewayPermissions{.read = true, .append = true};
 /// A folder for somebody else's certificate can be made there. Errors: conflict, bad_input.
-Result<void> check_new(const std::string& into);
+Result<void> check_new_tls_dir(const std::string& dir);
 
-struct Terms {
-    int days = kCertificateDays;
+struct IssueOptions {
+    int days = kCertificateValidityDays;
     bool replace = false;  // also in place of a good certificate
 };
-using Written = std::vector<std::string>;  // paths
+using WrittenPaths = std::vector<std::string>;  // paths
 
 /// Makes or repairs what `holder` needs: its certificate, its key, and copies of the authorities that it
 /// trusts.
-Result<void> certify(FolderMaker& maker, const Authorities& by, const Holder& holder, const Terms& terms,
-                     Written& written);
+Result<void> ensure_certificate(DirectoryBuilder& builder, const ClusterCas& cas,
+                                const CertificateHolder& holder, const IssueOptions& issue_options,
+                                WrittenPaths& written);
 
 /// Describes the certificate that the gateway of `member` should have in `folder`. The permissions and hosts
 /// of an earlier certificate are kept, and the host of the member's `http` is added.
-Holder gate_holder(const std::filesystem::path& cluster_folder, const std::filesystem::path& folder,
-                   const conf::ClusterSpec& spec, const conf::MemberSpec& member);
+CertificateHolder gateway_holder(const std::filesystem::path& cluster_dir, const std::filesystem::path& dir,
+                                 const conf::ClusterSpec& spec, const conf::MemberSpec& member);
 /// Creates or repairs the certificate of the member's gateway in `folder`. Does nothing if the member has
 /// neither a gateway nor such a certificate.
-Result<void> certify_gateway(FolderMaker& maker, const Authorities& by, const std::filesystem::path& folder,
-                             const conf::ClusterSpec& spec, const conf::MemberSpec& member, Terms terms,
-                             Written& written);
+Result<void> ensure_gateway_certificate(DirectoryBuilder& builder, const ClusterCas& cas,
+                                        const std::filesystem::path& dir, const conf::ClusterSpec& spec,
+                                        const conf::MemberSpec& member, IssueOptions issue_options,
+                                        WrittenPaths& written);
 /// Stores a copy of a certificate that is about to move to another machine, without its key, so that
-/// gate_holder() can keep its permissions and hosts.
-Result<void> save_gateway_certificate(FolderMaker& maker, const std::filesystem::path& cluster_folder,
-                                      const Holder& gate);
+/// gateway_holder() can keep its permissions and hosts.
+Result<void> save_gateway_certificate(DirectoryBuilder& builder, const std::filesystem::path& cluster_dir,
+                                      const CertificateHolder& gateway);
 
-struct Secured {
-    Written written;
+struct TlsSetup {
+    WrittenPaths written;
     std::vector<std::pair<std::filesystem::path, std::string>> settings;  // folders and texts of raftd.toml
-    bool new_trust = false;  // members trusted another authority before
+    bool has_new_ca = false;  // members trusted another authority before
 };
 /// Authorities, raftctl's own certificate, and those of all members with a folder here. `settings` are yet to
-/// be written, by write_settings(): the last step, as from there on a member needs the rest. Errors:
+/// be written, by write_tls_settings(): the last step, as from there on a member needs the rest. Errors:
 /// bad_input (a raftd.toml), failed, io.
-Result<Secured> secure_cluster(FolderMaker& maker, const std::filesystem::path& cluster_folder,
-                               const conf::ClusterSpec& spec, const Terms& terms);
-Result<void> write_settings(FolderMaker& maker, const Secured& secured);
+Result<TlsSetup> set_up_cluster_tls(DirectoryBuilder& builder, const std::filesystem::path& cluster_dir,
+                                    const conf::ClusterSpec& spec, const IssueOptions& issue_options);
+Result<void> write_tls_settings(DirectoryBuilder& builder, const TlsSetup& setup);
 /// For a member that is to join, whose folder `own` exists already.
-Result<void> secure_member(FolderMaker& maker, const Authorities& by, const std::filesystem::path& own,
-                           const conf::ClusterSpec& spec, const conf::MemberSpec& member);
+Result<void> set_up_member_tls(DirectoryBuilder& builder, const ClusterCas& cas,
+                               const std::filesystem::path& member_dir, const conf::ClusterSpec& spec,
+                               const conf::MemberSpec& member);
 
-struct FoundCertificate {
+struct CertificateFile {
     std::string file;
-    Result<CertificateFacts> facts;
-    bool key_exposed = false;  // others than this user may read its key
-    std::string fault = {};    // why nobody takes it, though it can be read; empty: they do
+    Result<CertificateInfo> info;
+    bool is_key_exposed = false;  // others than this user may read its key
+    std::string problem = {};     // why nobody takes it, though it can be read; empty: they do
 };
 /// In these folders, without the copies of authorities.
-std::vector<FoundCertificate> certificates_in(const std::vector<std::filesystem::path>& folders);
+std::vector<CertificateFile> list_certificates(const std::vector<std::filesystem::path>& dirs);
 /// The command that puts another one in its place.
-std::string advice_for(const FoundCertificate& found);
+std::string renewal_hint(const CertificateFile& certificate);
 /// The folders of a cluster in which there may be some: NODE/tls of members here.
-std::vector<std::filesystem::path> member_tls_folders(const std::filesystem::path& cluster_folder,
-                                                      const conf::ClusterSpec& spec);
+std::vector<std::filesystem::path> member_tls_dirs(const std::filesystem::path& cluster_dir,
+                                                   const conf::ClusterSpec& spec);
 /// And before them tls/authority, tls, and those of users that are still here.
-std::vector<std::filesystem::path> tls_folders(const std::filesystem::path& cluster_folder,
-                                               const conf::ClusterSpec& spec);
+std::vector<std::filesystem::path> all_tls_dirs(const std::filesystem::path& cluster_dir,
+                                                const conf::ClusterSpec& spec);
 /// Who may use the gates of a cluster by a token; none if the file isn't there. Errors: bad_input, io.
-Result<conf::Tokens> load_tokens(const std::filesystem::path& cluster_folder);
-Result<void> save_tokens(const std::filesystem::path& cluster_folder, const conf::Tokens& tokens);
+Result<conf::Tokens> load_tokens(const std::filesystem::path& cluster_dir);
+Result<void> save_tokens(const std::filesystem::path& cluster_dir, const conf::Tokens& tokens);
 
 /// Removes all that is made here from a folder, and then the folder if it is empty.
-void remove_certificates(const std::filesystem::path& folder);
+void remove_certificates(const std::filesystem::path& dir);
 
 }  // namespace raftd::cli

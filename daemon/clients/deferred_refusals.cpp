@@ -4,46 +4,46 @@ namespace raftd::daemon {
 
 using proto::AppendCode;
 
-void Refusals::add(const Refusal& refusal) {
-    ReadId read = context_.new_read();
+void DeferredRefusals::add(const Refusal& refusal) {
+    ReadId read = context_.next_read_id();
     waiting_.emplace(read, Waiting{refusal, replica_.core().term()});
     replica_.step(context_.now, raft::ev::Read{read});
 }
 
-void Refusals::read_confirmed(ReadId read) {
+void DeferredRefusals::on_read_confirmed(ReadId read) {
     auto found = waiting_.find(read);
     if (found != waiting_.end()) found->second.confirmed = true;
 }
 
-void Refusals::read_failed(ReadId read) {
+void DeferredRefusals::on_read_failed(ReadId read) {
     auto found = waiting_.find(read);
     if (found == waiting_.end()) return;
     found->second.refusal.item = {found->second.refusal.item.stream, AppendCode::retry, 0, 0, 0};
-    ended_.push_back(found->second.refusal);
+    ready_.push_back(found->second.refusal);
     waiting_.erase(found);
 }
 
-void Refusals::lost_leadership() {
-    while (!waiting_.empty()) read_failed(waiting_.begin()->first);
+void DeferredRefusals::on_leadership_lost() {
+    while (!waiting_.empty()) on_read_failed(waiting_.begin()->first);
 }
 
-bool Refusals::take(Refusal& into) {
+bool DeferredRefusals::take_ready(Refusal& out) {
     const raft::Core& core = replica_.core();
-    bool leads = core.role() == raft::Role::leader;
-    for (auto at = waiting_.begin(); at != waiting_.end();) {
-        auto next = std::next(at);
+    bool is_leader = core.role() == raft::Role::leader;
+    for (auto it = waiting_.begin(); it != waiting_.end();) {
+        auto next = std::next(it);
         // In another term the log may differ, even on the same member.
-        if (!leads || core.term() != at->second.term) {
-            read_failed(at->first);
-        } else if (at->second.confirmed && at->second.refusal.rest <= commit_) {
-            ended_.push_back(at->second.refusal);
-            waiting_.erase(at);
+        if (!is_leader || core.term() != it->second.term) {
+            on_read_failed(it->first);
+        } else if (it->second.confirmed && it->second.refusal.depends_on <= commit_) {
+            ready_.push_back(it->second.refusal);
+            waiting_.erase(it);
         }
-        at = next;
+        it = next;
     }
-    if (ended_.empty()) return false;
-    into = ended_.back();
-    ended_.pop_back();
+    if (ready_.empty()) return false;
+    out = ready_.back();
+    ready_.pop_back();
     return true;
 }
 

@@ -13,25 +13,25 @@
 
 namespace raftd::daemon {
 
-class Refusals {
+class DeferredRefusals {
 public:
-    Refusals(Context& context, Replica& replica) : context_(context), replica_(replica) {}
+    DeferredRefusals(Context& context, Replica& replica) : context_(context), replica_(replica) {}
 
     struct Refusal {
         io::ConnId conn;
-        proto::AppendDoneItem item;
-        Index rest;  // newest entry that it rests on
+        proto::AppendResponseItem item;
+        Index depends_on;  // newest entry that it rests on
     };
     static constexpr size_t kWaitingMax = 8192;  // of all clients together; beyond it: answer `retry`
     /// Begins the round. Requires: leading.
     void add(const Refusal& refusal);
-    size_t waiting() const { return waiting_.size(); }
-    void read_confirmed(ReadId read);
-    void read_failed(ReadId read);
-    void committed(Index upto) { commit_ = upto; }
-    void lost_leadership();
+    size_t size() const { return waiting_.size(); }
+    void on_read_confirmed(ReadId read);
+    void on_read_failed(ReadId read);
+    void on_committed(Index upto) { commit_ = upto; }
+    void on_leadership_lost();
     /// The next one that can be sent now; it says `retry` if it couldn't be confirmed.
-    bool take(Refusal& into);
+    bool take_ready(Refusal& out);
 
 private:
     struct Waiting {
@@ -42,7 +42,7 @@ private:
     Context& context_;
     Replica& replica_;
     std::map<ReadId, Waiting> waiting_;
-    std::vector<Refusal> ended_;
+    std::vector<Refusal> ready_;
     Index commit_{};
 };
 

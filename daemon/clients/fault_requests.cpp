@@ -6,8 +6,9 @@ namespace raftd::daemon {
 namespace {
 
 using Request = pb::FaultRequest;
-constexpr Duration kForMin = milliseconds(10), kForMax = seconds(3600), kDelayMax = seconds(60);
-constexpr uint32_t kAlways = 1'000'000;
+constexpr Duration kFaultDurationMin = milliseconds(10), kFaultDurationMax = seconds(3600),
+                   kFaultDelayMax = seconds(60);
+constexpr uint32_t kOneMillion = 1'000'000;
 
 Request::Kind kind_of(FaultKind kind) {
     switch (kind) {
@@ -29,62 +30,64 @@ std::optional<FaultKind> kind_of(Request::Kind kind) {
     }
 }
 
-Duration micros(uint64_t us, Duration most) {
-    return microseconds(static_cast<int64_t>(std::min(us, static_cast<uint64_t>(most.ns / 1000) + 1)));
+Duration capped_microseconds(uint64_t us, Duration limit) {
+    return microseconds(static_cast<int64_t>(std::min(us, static_cast<uint64_t>(limit.ns / 1000) + 1)));
 }
 
 }  // namespace
 
-void FaultRequests::fault(const Requester& from, const pb::Request& request) {
-    if (auto done = carry_out(request.fault()); !done) return refuse(clients_, from, done.error());
-    pb::Answer said;
-    fill(*said.mutable_faults());
-    answer(clients_, from, said);
+void FaultRequests::handle_fault(const Requester& from, const pb::Request& request) {
+    if (auto result = execute(request.fault()); !result) return send_error(clients_, from, result.error());
+    pb::Response response;
+    fill(*response.mutable_faults());
+    send_response(clients_, from, response);
 }
 
-Result<void> FaultRequests::carry_out(const pb::FaultRequest& request) {
-    const std::string& me = context_.dir.identity.name;
+Result<void> FaultRequests::execute(const pb::FaultRequest& request) {
+    const std::string& self_name = context_.dir.identity.name;
     if (!context_.options.settings.debug.faults)
         return error(Errc::denied,
-                     me + " takes no faults: its settings don't say that this is a test cluster",
-                     "for a test cluster: faults = true under [debug] in " + me +
+                     self_name + " takes no faults: its settings don't say that this is a test cluster",
+                     "for a test cluster: faults = true under [debug] in " + self_name +
                          "/raftd.toml, then raftctl "
                          "restart " +
-                         me);
-    TRY(ways, ways_of(request));
-    if (auto kind = kind_of(request.kind())) return set(*kind, request, ways);
+                         self_name);
+    TRY(channels, channels_of(request));
+    if (auto kind = kind_of(request.kind())) return inject(*kind, request, channels);
     switch (request.kind()) {
         case Request::SHOW: return {};
         case Request::TIMEOUT: return campaign();
         case Request::RECONNECT:
-            for (auto [peer, direction] : ways)
-                peers_.faults().end(FaultKind::disconnect, peer, direction, context_.now);
+            for (auto [peer, direction] : channels)
+                peers_.faults().clear(FaultKind::disconnect, peer, direction, context_.now);
             break;
-        case Request::CLEAR: peers_.faults().end_all(context_.now); break;
+        case Request::CLEAR: peers_.faults().clear_all(context_.now); break;
         default:
-            return error(Errc::bad_input, me + " doesn't know that fault", "raftctl version on both sides");
+            return error(Errc::bad_input, self_name + " doesn't know that fault",
+                         "raftctl version on both sides");
     }
     context_.log(LogLevel::info, "fault_over")("why", "asked to end it");
-    peers_.faults_changed();
+    peers_.on_faults_changed();
     return {};
 }
 
-Result<void> FaultRequests::set(FaultKind kind, const pb::FaultRequest& request, const Ways& ways) {
-    Duration lasts = micros(request.for_ms() * 1000, kForMax);
-    if (request.for_ms() > 3'600'000 || lasts < kForMin)
+Result<void> FaultRequests::inject(FaultKind kind, const pb::FaultRequest& request,
+                                   const Channels& channels) {
+    Duration duration = capped_microseconds(request.for_ms() * 1000, kFaultDurationMax);
+    if (request.for_ms() > 3'600'000 || duration < kFaultDurationMin)
         return error(Errc::bad_input, "a fault lasts from 10ms to 1h", "--for 1m is the default");
-    Fault fault{.until = context_.now + lasts,
+    Fault fault{.until = context_.now + duration,
                 .per_million = request.per_million(),
-                .delay = micros(request.delay_us(), kDelayMax)};
-    bool by_chance = kind == FaultKind::drop || kind == FaultKind::duplicate;
-    if (by_chance && (fault.per_million == 0 || fault.per_million > kAlways))
+                .delay = capped_microseconds(request.delay_us(), kFaultDelayMax)};
+    bool is_random = kind == FaultKind::drop || kind == FaultKind::duplicate;
+    if (is_random && (fault.per_million == 0 || fault.per_million > kOneMillion))
         return error(Errc::bad_input, "the share of messages is above 0 and at most 100 percent", "");
-    if (kind == FaultKind::delay && (fault.delay.ns == 0 || fault.delay > kDelayMax))
+    if (kind == FaultKind::delay && (fault.delay.ns == 0 || fault.delay > kFaultDelayMax))
         return error(Errc::bad_input, "a message is late by 1us to 1m", "");
-    for (auto [peer, direction] : ways) peers_.faults().set(kind, peer, direction, fault, context_.now);
+    for (auto [peer, direction] : channels) peers_.faults().set(kind, peer, direction, fault, context_.now);
     for (const std::string& line : peers_.fault_lines())
         context_.log(LogLevel::warn, "fault")("what", line)("for_ms", request.for_ms());
-    peers_.faults_changed();
+    peers_.on_faults_changed();
     return {};
 }
 
@@ -92,52 +95,53 @@ Result<void> FaultRequests::set(FaultKind kind, const pb::FaultRequest& request,
 /// a slow disk) keeps it now.
 Result<void> FaultRequests::campaign() {
     const raft::Core& core = replica_.core();
-    const std::string& me = context_.dir.identity.name;
+    const std::string& self_name = context_.dir.identity.name;
     if (core.role() == raft::Role::leader)
-        return error(Errc::conflict, me + " leads already", "ask a follower: raftctl status");
+        return error(Errc::conflict, self_name + " leads already", "ask a follower: raftctl status");
     if (core.leader() == NodeId{})
-        return error(Errc::unavailable, me + " follows nobody: it campaigns by itself, or waits to",
+        return error(Errc::unavailable, self_name + " follows nobody: it campaigns by itself, or waits to",
                      "raftctl wait leader");
     Term before = core.term();
     replica_.step(context_.now, raft::ev::Message{core.leader(), raft::msg::TimeoutNow{before}, {}});
     if (core.term() == before)
-        return error(Errc::unavailable, me + " can't campaign: it has no vote, or its disk is slow or full",
+        return error(Errc::unavailable,
+                     self_name + " can't campaign: it has no vote, or its disk is slow or full",
                      "raftctl why");
     context_.log(LogLevel::warn, "fault")("what", "fault timeout")("term", raw(core.term()));
     return {};
 }
 
-Result<FaultRequests::Ways> FaultRequests::ways_of(const pb::FaultRequest& request) const {
+Result<FaultRequests::Channels> FaultRequests::channels_of(const pb::FaultRequest& request) const {
     if (request.to_size() + request.from_size() == 0)
-        return Ways{{NodeId{}, Direction::to}, {NodeId{}, Direction::from}};
-    Ways ways;
-    for (Direction direction : {Direction::to, Direction::from}) {
-        for (const std::string& name : direction == Direction::to ? request.to() : request.from()) {
-            auto is_it = [&](const auto& one) { return one.second.name == name; };
-            auto found = std::find_if(context_.members.begin(), context_.members.end(), is_it);
+        return Channels{{NodeId{}, Direction::outbound}, {NodeId{}, Direction::inbound}};
+    Channels channels;
+    for (Direction direction : {Direction::outbound, Direction::inbound}) {
+        for (const std::string& name : direction == Direction::outbound ? request.to() : request.from()) {
+            auto has_name = [&](const auto& item) { return item.second.name == name; };
+            auto found = std::find_if(context_.members.begin(), context_.members.end(), has_name);
             if (found == context_.members.end())
                 return error(Errc::not_found, Reason::unknown_member, "no member is called `" + name + "`",
                              "raftctl member list shows the names");
             if (found->first == context_.dir.identity.id)
                 return error(Errc::bad_input, name + " has no link to itself", "name another member");
-            ways.emplace_back(found->first, direction);
+            channels.emplace_back(found->first, direction);
         }
     }
-    return ways;
+    return channels;
 }
 
 void FaultRequests::fill(pb::Faults& faults) const {
-    for (const Faults::InForce& one : peers_.faults().in_force(context_.now)) {
-        pb::FaultInForce& to = *faults.add_faults();
-        to.set_kind(kind_of(one.kind));
-        to.set_outgoing(one.direction == Direction::to);
-        if (auto member = context_.members.find(one.peer); member != context_.members.end())
+    for (const FaultInjector::ActiveFault& active : peers_.faults().active_faults(context_.now)) {
+        pb::ActiveFault& to = *faults.add_faults();
+        to.set_kind(kind_of(active.kind));
+        to.set_outgoing(active.direction == Direction::outbound);
+        if (auto member = context_.members.find(active.peer); member != context_.members.end())
             to.set_peer(member->second.name);
-        to.set_per_million(one.fault.per_million);
-        to.set_delay_us(static_cast<uint64_t>(one.fault.delay.ns / 1000));
-        to.set_ends_in_ms(static_cast<uint64_t>((one.fault.until - context_.now).ns / 1'000'000));
+        to.set_per_million(active.fault.per_million);
+        to.set_delay_us(static_cast<uint64_t>(active.fault.delay.ns / 1000));
+        to.set_ends_in_ms(static_cast<uint64_t>((active.fault.until - context_.now).ns / 1'000'000));
     }
-    const Faults::Counts& counts = peers_.faults().counts();
+    const FaultInjector::Counts& counts = peers_.faults().counts();
     faults.set_lost(counts.lost);
     faults.set_late(counts.late);
     faults.set_doubled(counts.doubled);

@@ -3,7 +3,7 @@
 #pragma once
 
 #include "base/result.h"
-#include "daemon/clients/replies.h"
+#include "daemon/clients/responses.h"
 #include "daemon/log/replica.h"
 #include "daemon/peers/peers.h"
 
@@ -20,16 +20,16 @@ public:
     FaultRequests(Context& context, Replica& replica, Peers& peers, Clients& clients)
         : context_(context), replica_(replica), peers_(peers), clients_(clients) {}
 
-    void fault(const Requester& from, const pb::Request& request);
+    void handle_fault(const Requester& from, const pb::Request& request);
 
 private:
     /// The ways that a request names; peer 0: all.
-    using Ways = std::vector<std::pair<NodeId, Direction>>;
+    using Channels = std::vector<std::pair<NodeId, Direction>>;
 
-    Result<void> carry_out(const pb::FaultRequest& request);
-    Result<void> set(FaultKind kind, const pb::FaultRequest& request, const Ways& ways);
+    Result<void> execute(const pb::FaultRequest& request);
+    Result<void> inject(FaultKind kind, const pb::FaultRequest& request, const Channels& channels);
     Result<void> campaign();
-    Result<Ways> ways_of(const pb::FaultRequest& request) const;
+    Result<Channels> channels_of(const pb::FaultRequest& request) const;
     void fill(pb::Faults& faults) const;
 
     Context& context_;

@@ -9,10 +9,10 @@
 
 namespace raftd::daemon {
 
-class FeatureChanges {
+class FeatureRequests {
 public:
-    FeatureChanges(Context& context, const Replica& replica, const State& state, Peers& peers,
-                   Clients& clients, PendingRequests& pending)
+    FeatureRequests(Context& context, const Replica& replica, const State& state, Peers& peers,
+                    Clients& clients, PendingRequests& pending)
         : context_(context),
           replica_(replica),
           state_(state),
@@ -20,14 +20,14 @@ public:
           clients_(clients),
           pending_(pending) {}
 
-    void show(const Requester& from, const pb::Request& request);
-    void raise(const Requester& from, const pb::Request& request);
+    void handle_show(const Requester& from, const pb::Request& request);
+    void handle_raise(const Requester& from, const pb::Request& request);
 
 private:
-    uint32_t highest_of_all() const;
-    uint32_t newest_of_any() const;
-    std::string who_lacks(uint32_t level) const;
-    void answer(const Requester& to, bool raised) const;
+    uint32_t common_level() const;
+    uint32_t highest_level() const;
+    std::string members_lacking(uint32_t level) const;
+    void send_features(const Requester& to, bool raised) const;
 
     Context& context_;
     const Replica& replica_;

@@ -1,6 +1,6 @@
 #include "daemon/clients/pending_requests.h"
 
-#include "daemon/log/disk_watch.h"
+#include "daemon/log/disk_monitor.h"
 #include "proto/control.pb.h"
 
 namespace raftd::daemon {
@@ -10,137 +10,140 @@ constexpr size_t kChangesMax = 8192;
 /// The limit of all large changes that aren't applied yet: uploads share the log with appends, and have to
 /// wait before appends do.
 constexpr uint64_t kChangeBytesMax = 4u << 20, kSmallChangeBytes = 4096;
-constexpr uint64_t kAnsweredATurn = 1u << 20;
+constexpr uint64_t kResponseBytesPerTurn = 1u << 20;
 constexpr size_t kSubjectsMax = 4096;
 
 }  // namespace
 
-bool PendingRequests::takes_requests(const Requester& from) {
-    if (!context_.stopping && replica_.core().accepting()) return true;
-    refuse(clients_, from,
-           error(Errc::unavailable, context_.dir.identity.name + " takes no requests for the moment"));
+bool PendingRequests::check_accepting(const Requester& from) {
+    if (!context_.stopping && replica_.core().accepts_proposals()) return true;
+    send_error(clients_, from,
+               error(Errc::unavailable, context_.dir.identity.name + " takes no requests for the moment"));
     return false;
 }
 
-std::optional<Error> PendingRequests::no_room(const Requester& from, const pb::Command& command) const {
-    const pb::Request& asked = command.request();
+std::optional<Error> PendingRequests::check_capacity(const Requester& from,
+                                                     const pb::Command& command) const {
+    const pb::Request& request = command.request();
     const uint64_t bytes = command.ByteSizeLong();
-    if (bytes > kSmallChangeBytes && !asked.has_put_checkpoint())
+    if (bytes > kSmallChangeBytes && !request.has_put_checkpoint())
         return error(Errc::bad_input,
                      "the request is longer than " + std::to_string(kSmallChangeBytes) + " bytes");
     // Requests that free space are taken even when there is little of it.
-    const bool frees = asked.has_trim() || asked.has_change_retention() || asked.has_change_cursor();
-    if (!frees && room_for_records(context_, wal_) == 0)
+    const bool frees_space =
+        request.has_trim() || request.has_change_retention() || request.has_change_cursor();
+    if (!frees_space && append_capacity(context_, wal_) == 0)
         return error(Errc::unavailable,
-                     context_.dir.identity.name + (context_.world.disk.has_files()
+                     context_.dir.identity.name + (context_.world.disk.has_free_inodes()
                                                        ? " has too little disk space left"
                                                        : " can't make another file: no inode is left"));
     const bool large = bytes > kSmallChangeBytes && bytes_ != 0 && bytes_ + bytes > kChangeBytesMax;
-    if (large || !has_place({0, changes_.size(), kChangesMax}, clients_.find(from.conn)->may_administer()))
+    if (large || !has_capacity({0, changes_.size(), kChangesMax}, clients_.find(from.conn)->can_administer()))
         return error(Errc::unavailable, "busy: too much of this is under way");
     return std::nullopt;
 }
 
 std::optional<EntryHeader> PendingRequests::propose(
     const Requester& from, const pb::Command& command,
-    std::function<void(const Requester&, const Effects&)> then) {
-    if (!takes_requests(from)) return std::nullopt;
-    if (auto why = no_room(from, command)) {
-        refuse(clients_, from, *why, context_.dir.identity.id);  // no other member would take it
+    std::function<void(const Requester&, const ApplyResult&)> callback) {
+    if (!check_accepting(from)) return std::nullopt;
+    if (auto err = check_capacity(from, command)) {
+        send_error(clients_, from, *err, context_.dir.identity.id);  // no other member would take it
         return std::nullopt;
     }
-    const EntryHeader placed = replica_.propose(context_, command);
-    bytes_ += placed.body_bytes;
-    changes_.push_back({Index{placed.index}, placed.body_bytes, from, std::move(then)});
-    return placed;
+    const EntryHeader entry = replica_.propose(context_, command);
+    bytes_ += entry.body_bytes;
+    changes_.push_back({Index{entry.index}, entry.body_bytes, from, std::move(callback)});
+    return entry;
 }
 
-bool PendingRequests::admit_change(const Requester& from, const pb::Request& request,
-                                   const std::string& subject) {
+bool PendingRequests::check_precondition(const Requester& from, const pb::Request& request,
+                                         const std::string& subject) {
     const Term term = replica_.core().term();
     if (precondition_term_ != term || last_changes_.size() > kSubjectsMax) {
         precondition_term_ = term;
-        forgotten_serial_ = last_serial_;
+        baseline_serial_ = last_serial_;
         last_changes_.clear();
     }
-    const pb::Precondition& given = request.precondition();
-    const uint64_t serial = given.term() == raw(term) && given.serial() <= last_serial_ ? given.serial() : 0;
+    const pb::Precondition& precondition = request.precondition();
+    const uint64_t serial =
+        precondition.term() == raw(term) && precondition.serial() <= last_serial_ ? precondition.serial() : 0;
     const auto last = last_changes_.find(subject);
     const bool was_changed = last != last_changes_.end();
-    if (!request.has_precondition() || serial > (was_changed ? last->second.serial : forgotten_serial_)) {
+    if (!request.has_precondition() || serial > (was_changed ? last->second.serial : baseline_serial_)) {
         last_changes_[subject] = {last_serial_, serial};
         return true;
     }
-    pb::Answer response;
+    pb::Response response;
     pb::Error& refusal = *response.mutable_error();
     refusal.set_code(static_cast<uint32_t>(Errc::conflict));
-    refusal.set_what("the precondition is not valid");
+    refusal.set_message("the precondition is not valid");
     refusal.mutable_precondition()->set_term(raw(term));
     refusal.mutable_precondition()->set_serial(++last_serial_);
-    refusal.set_superseded(was_changed && given.term() != 0 &&
+    refusal.set_superseded(was_changed && precondition.term() != 0 &&
                            (serial == 0 || last->second.precondition != serial));
-    answer(clients_, from, response);
+    send_response(clients_, from, response);
     return false;
 }
 
-void PendingRequests::read(const Requester& from, std::function<void(const Requester&, Index)> then) {
-    if (!takes_requests(from)) return;
-    const ReadId read = context_.new_read();
-    questions_.emplace(read, Question{from, std::move(then)});
+void PendingRequests::read(const Requester& from, std::function<void(const Requester&, Index)> callback) {
+    if (!check_accepting(from)) return;
+    const ReadId read = context_.next_read_id();
+    queries_.emplace(read, PendingQuery{from, std::move(callback)});
     replica_.step(context_.now, raft::ev::Read{read});
 }
 
-void PendingRequests::read_confirmed(ReadId read, Index index) {
-    auto node = questions_.extract(read);
+void PendingRequests::on_read_confirmed(ReadId read, Index index) {
+    auto node = queries_.extract(read);
     if (node.empty()) return;
     node.mapped().upto = index;
     if (index <= state_.applied())
-        answerable_.push_back(std::move(node.mapped()));
+        ready_.push_back(std::move(node.mapped()));
     else
         confirmed_.emplace(index, std::move(node.mapped()));
 }
 
-void PendingRequests::read_failed(ReadId read) {
-    if (auto node = questions_.extract(read))
-        refuse(clients_, node.mapped().from, error(Errc::unavailable, "the leader changes"));
+void PendingRequests::on_read_failed(ReadId read) {
+    if (auto node = queries_.extract(read))
+        send_error(clients_, node.mapped().from, error(Errc::unavailable, "the leader changes"));
 }
 
-void PendingRequests::applied(const EntryHeader& header, const Effects& effects) {
+void PendingRequests::on_applied(const EntryHeader& header, const ApplyResult& effects) {
     const Index index{header.index};
     while (!changes_.empty() && changes_.front().index < index) {  // an installed snapshot passed over it
         refuse_unknown(changes_.front());
         changes_.pop_front();
     }
     if (!changes_.empty() && changes_.front().index == index) {
-        const Change change = std::move(changes_.front());
+        const PendingChange change = std::move(changes_.front());
         changes_.pop_front();
         bytes_ -= change.bytes;
-        change.then(change.from, effects);
+        change.callback(change.from, effects);
     }
     while (!confirmed_.empty() && confirmed_.begin()->first <= index)
-        answerable_.push_back(std::move(confirmed_.extract(confirmed_.begin()).mapped()));
+        ready_.push_back(std::move(confirmed_.extract(confirmed_.begin()).mapped()));
 }
 
-void PendingRequests::lost_leadership(Index index) {
+void PendingRequests::on_leadership_lost(Index index) {
     for (; !changes_.empty() && changes_.back().index > index; changes_.pop_back())
         refuse_unknown(changes_.back());
 }
 
-void PendingRequests::refuse_unknown(const Change& change) {
+void PendingRequests::refuse_unknown(const PendingChange& change) {
     bytes_ -= change.bytes;
-    refuse(clients_, change.from,
-           error(Errc::unknown, "another member leads now: whether this was carried out isn't known"));
+    send_error(clients_, change.from,
+               error(Errc::unknown, "another member leads now: whether this was carried out isn't known"));
 }
 
 /// A list of all cursors takes more than a megabyte, and any client that may read can ask for it. So only a
 /// few answers are made per turn, and a leader still gets to its heartbeats.
 void PendingRequests::end_turn() {
-    const uint64_t upto = clients_.answered_bytes() + kAnsweredATurn;
-    while (!answerable_.empty() && clients_.answered_bytes() < upto) {
-        const Question question = std::move(answerable_.front());
-        answerable_.pop_front();
+    const uint64_t upto = clients_.response_bytes() + kResponseBytesPerTurn;
+    while (!ready_.empty() && clients_.response_bytes() < upto) {
+        const PendingQuery query = std::move(ready_.front());
+        ready_.pop_front();
         // Only what is sent counts: without this check, the lists for closed connections would take for ever.
-        if (clients_.owns(question.from.conn)) question.then(question.from, question.upto);
+        if (clients_.owns(query.from.conn)) query.callback(query.from, query.upto);
     }
 }
 

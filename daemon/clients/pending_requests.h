@@ -8,17 +8,17 @@
 #include <map>
 #include <string>
 
-#include "daemon/clients/replies.h"
-#include "daemon/log/apply.h"
+#include "daemon/clients/responses.h"
+#include "daemon/log/applier.h"
 #include "daemon/log/replica.h"
 
 namespace raftd::daemon {
 
-class PendingRequests final : public Part, public LogListener {
+class PendingRequests final : public Component, public LogListener {
 public:
     PendingRequests(Context& context, Replica& replica, const wal::Wal& wal, const State& state,
                     Clients& clients)
-        : Part(context),
+        : Component(context),
           LogListener(context),
           context_(context),
           replica_(replica),
@@ -29,58 +29,58 @@ public:
     /// Puts a command into the log; `then` is called once it is applied, and answers. Nothing: there is no
     /// room, and the client was told.
     std::optional<EntryHeader> propose(const Requester& from, const pb::Command& command,
-                                       std::function<void(const Requester&, const Effects&)> then);
+                                       std::function<void(const Requester&, const ApplyResult&)> callback);
     /// Checks the precondition of a request that is about to change `subject`. If the precondition is valid
     /// or absent, invalidates all preconditions for `subject` and returns true. Otherwise refuses the request
     /// with a new precondition and returns false.
-    bool admit_change(const Requester& from, const pb::Request& request, const std::string& subject);
+    bool check_precondition(const Requester& from, const pb::Request& request, const std::string& subject);
     /// `then` is called once the state has everything up to the entry it names, and answers.
-    void read(const Requester& from, std::function<void(const Requester&, Index)> then);
+    void read(const Requester& from, std::function<void(const Requester&, Index)> callback);
     /// Changes in the log that aren't applied yet.
-    size_t changes() const { return changes_.size(); }
+    size_t change_count() const { return changes_.size(); }
 
-    void applied(const EntryHeader& header, const Effects& effects) override;
-    void lost_leadership(Index index) override;
-    void read_confirmed(ReadId read, Index index) override;
-    void read_failed(ReadId read) override;
+    void on_applied(const EntryHeader& header, const ApplyResult& effects) override;
+    void on_leadership_lost(Index index) override;
+    void on_read_confirmed(ReadId read, Index index) override;
+    void on_read_failed(ReadId read) override;
     /// Answers questions, as many as a turn may take.
     void end_turn() override;
-    Instant deadline() const override { return answerable_.empty() ? kNever : context_.now; }
+    Instant deadline() const override { return ready_.empty() ? kNever : context_.now; }
 
 private:
-    struct Change {
+    struct PendingChange {
         Index index;
         uint64_t bytes;
         Requester from;
-        std::function<void(const Requester&, const Effects&)> then;
+        std::function<void(const Requester&, const ApplyResult&)> callback;
     };
-    struct Question {
+    struct PendingQuery {
         Requester from;
-        std::function<void(const Requester&, Index)> then;
+        std::function<void(const Requester&, Index)> callback;
         Index upto{};
     };
     struct LastChange {
         uint64_t serial = 0;        // the last precondition that had been issued at the time
         uint64_t precondition = 0;  // the serial that the change presented, or 0
     };
-    bool takes_requests(const Requester& from);
-    void refuse_unknown(const Change& change);
-    std::optional<Error> no_room(const Requester& from, const pb::Command& command) const;
+    bool check_accepting(const Requester& from);
+    void refuse_unknown(const PendingChange& change);
+    std::optional<Error> check_capacity(const Requester& from, const pb::Command& command) const;
 
     Context& context_;
     Replica& replica_;
     const wal::Wal& wal_;
     const State& state_;
     Clients& clients_;
-    std::deque<Change> changes_;  // in order of index
-    uint64_t bytes_ = 0;          // of their entries
-    std::map<ReadId, Question> questions_;
-    std::multimap<Index, Question> confirmed_;  // wait until this much is applied
-    std::deque<Question> answerable_;
+    std::deque<PendingChange> changes_;  // in order of index
+    uint64_t bytes_ = 0;                 // of their entries
+    std::map<ReadId, PendingQuery> queries_;
+    std::multimap<Index, PendingQuery> confirmed_;  // wait until this much is applied
+    std::deque<PendingQuery> ready_;
     // Preconditions need no replication, because none is valid beyond its term.
     Term precondition_term_{};
     uint64_t last_serial_ = 0;
-    uint64_t forgotten_serial_ = 0;  // applies to subjects that are not in last_changes_
+    uint64_t baseline_serial_ = 0;  // applies to subjects that are not in last_changes_
     std::map<std::string, LastChange> last_changes_;
 };
 

@@ -19,28 +19,28 @@ public:
                       PendingRequests& pending)
         : context_(context), replica_(replica), state_(state), clients_(clients), pending_(pending) {}
 
-    void trim(const Requester& from, const pb::Request& request);
-    void policy(const Requester& from, const pb::Request& request);
-    void change_policy(const Requester& from, const pb::Request& request);
-    void cursors(const Requester& from, const pb::Request& request);
-    void change_cursor(const Requester& from, const pb::Request& request);
-    void checkpoints(const Requester& from, const pb::Request& request);
-    void put_checkpoint(const Requester& from, const pb::Request& request);
+    void handle_trim(const Requester& from, const pb::Request& request);
+    void handle_get_policy(const Requester& from, const pb::Request& request);
+    void handle_set_policy(const Requester& from, const pb::Request& request);
+    void handle_list_cursors(const Requester& from, const pb::Request& request);
+    void handle_change_cursor(const Requester& from, const pb::Request& request);
+    void handle_list_checkpoints(const Requester& from, const pb::Request& request);
+    void handle_put_checkpoint(const Requester& from, const pb::Request& request);
 
 private:
-    bool sees_holds() const;
-    void tell_policy(const Requester& to, const pb::RetentionRequest& asked) const;
-    void tell_cursors(const Requester& to, const std::string& name) const;  // empty: all
-    void tell_checkpoints(const Requester& to, uint64_t id) const;          // 0: all
-    pb::Answer retained() const;
-    Error error_of(RetainEffects::Refused refused, const std::string& cursor = {}) const;
+    bool has_applied_all_holds() const;
+    void send_policy(const Requester& to, const pb::RetentionRequest& query) const;
+    void send_cursors(const Requester& to, const std::string& name) const;  // empty: all
+    void send_checkpoints(const Requester& to, uint64_t id) const;          // 0: all
+    pb::Response make_response() const;
+    Error error_of(RetentionResult::Rejection rejection, const std::string& cursor = {}) const;
 
     Context& context_;
     const Replica& replica_;
     const State& state_;
     Clients& clients_;
     PendingRequests& pending_;
-    EntryId hold_;  // the newest entry that makes a cursor keep records
+    EntryId last_hold_;  // the newest entry that makes a cursor keep records
 };
 
 }  // namespace raftd::daemon

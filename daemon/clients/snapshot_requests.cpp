@@ -6,77 +6,78 @@
 
 namespace raftd::daemon {
 
-void SnapshotRequests::take(const Requester& from, const pb::Request& request) {
+void SnapshotRequests::handle_take(const Requester& from, const pb::Request& request) {
     const Index covers{request.take_snapshot().covers()};
     pending_.read(from, [this, covers](const Requester& to, Index committed) {
-        if (takes_.size() >= kAskedMax)
-            return refuse(
+        if (waiting_.size() >= kPendingMax)
+            return send_error(
                 clients_, to,
                 error(Errc::unavailable, "too many ask for a snapshot at once", "ask again in a moment"));
-        takes_.push_back({to, covers == Index{} ? committed : std::min(covers, committed)});
+        waiting_.push_back({to, covers == Index{} ? committed : std::min(covers, committed)});
     });
 }
 
-void SnapshotRequests::list(const Requester& from, const pb::Request& request) {
-    pb::Answer said;
-    fill(*said.mutable_snapshots(), Index{request.snapshots().from()});
-    answer(clients_, from, said);
+void SnapshotRequests::handle_list(const Requester& from, const pb::Request& request) {
+    pb::Response response;
+    fill(*response.mutable_snapshots(), Index{request.snapshots().from()});
+    send_response(clients_, from, response);
 }
 
 void SnapshotRequests::end_turn() {
     proposed_ = false;
-    if (takes_.empty()) return;
-    std::erase_if(takes_, [this](const PendingTake& pending) { return settle(pending); });
-    if (!takes_.empty() && !cut_is_under_way()) cut();
+    if (waiting_.empty()) return;
+    std::erase_if(waiting_, [this](const PendingSnapshot& pending) { return try_respond(pending); });
+    if (!waiting_.empty() && !is_boundary_in_flight()) propose_boundary();
 }
 
 /// True: it is answered.
-bool SnapshotRequests::settle(const PendingTake& pending) {
+bool SnapshotRequests::try_respond(const PendingSnapshot& pending) {
     const raft::Core& core = replica_.core();
-    if (core.role() != raft::Role::leader || !core.accepting()) {
-        refuse(clients_, pending.from,
-               error(Errc::unavailable, "another member leads now", "raftctl snapshot take again"),
-               core.leader());
+    if (core.role() != raft::Role::leader || !core.accepts_proposals()) {
+        send_error(clients_, pending.from,
+                   error(Errc::unavailable, "another member leads now", "raftctl snapshot take again"),
+                   core.leader());
         return true;
     }
     const State& state = applier_.state();
     const ArchiveBounds& archives = state.archives();
-    pb::Answer answer_to;
-    pb::SnapshotBegun& begun = *answer_to.mutable_snapshot_begun();
+    pb::Response response;
+    pb::SnapshotStarted& begun = *response.mutable_snapshot_started();
     // After the last archive there may be entries that say nothing: the snapshot there has everything.
     const Index end = archives.open_first() - 1;
     if (end >= pending.covers || archives.open().changes == 0) {
         begun.set_index(raw(end));
     } else {
         const uint64_t now_ms = raw(context_.log_time(replica_.buffer().end().timestamp_ms));
-        if (now_ms >= archives.next_cut_ms() || cut_is_under_way()) return false;
+        if (now_ms >= archives.next_boundary_ms() || is_boundary_in_flight()) return false;
         begun.set_covers(raw(pending.covers));
-        begun.set_wait_ms(archives.next_cut_ms() - now_ms);
+        begun.set_wait_ms(archives.next_boundary_ms() - now_ms);
     }
-    answer(clients_, pending.from, answer_to);
+    send_response(clients_, pending.from, response);
     return true;
 }
 
-bool SnapshotRequests::cut_is_under_way() const {
-    return cut_.index > applier_.state().applied() && replica_.core().term_at(cut_.index) == cut_.term;
+bool SnapshotRequests::is_boundary_in_flight() const {
+    return boundary_entry_.index > applier_.state().applied() &&
+           replica_.core().term_at(boundary_entry_.index) == boundary_entry_.term;
 }
 
-void SnapshotRequests::cut() {
+void SnapshotRequests::propose_boundary() {
     pb::Command command;
     command.mutable_request()->mutable_take_snapshot();
-    cut_ = id_of(replica_.propose(context_, command));
+    boundary_entry_ = id_of(replica_.propose(context_, command));
     proposed_ = true;
-    context_.log(LogLevel::info, "snapshot_asked")("index", raw(cut_.index));
+    context_.log(LogLevel::info, "snapshot_asked")("index", raw(boundary_entry_.index));
 }
 
 void SnapshotRequests::fill(pb::Snapshots& snapshots, Index from) const {
     snapshots.set_node_id(raw(context_.dir.identity.id));
     snapshots.set_name(context_.dir.identity.name);
-    snapshots.set_trouble(compaction_.trouble());
+    snapshots.set_trouble(compaction_.last_error());
     snapshots.set_feature_level(applier_.state().feature_level());
     const LogPoint begin = reader_.base();
     snapshots.set_first_lsn(raw(begin.lsn_next));
-    const auto& newest = compaction_.newest();
+    const auto& newest = compaction_.current();
     if (!newest) return;
     snapshots.set_index(raw(newest->at.index));
     snapshots.set_lsn(raw(newest->at.lsn_next) - 1);
@@ -84,7 +85,7 @@ void SnapshotRequests::fill(pb::Snapshots& snapshots, Index from) const {
     const auto& archives = newest->archives;
     auto next = std::partition_point(archives.begin(), archives.end(),
                                      [from](const auto& archive) { return archive.last() < from; });
-    for (size_t named = 0; named < kArchivesAtOnce && next != archives.end(); ++named, ++next) {
+    for (size_t count = 0; count < kArchivesPerResponse && next != archives.end(); ++count, ++next) {
         const snapshot::ArchiveInfo& archive = *next;
         pb::Archive& to = *snapshots.add_archives();
         to.set_first(raw(archive.first()));

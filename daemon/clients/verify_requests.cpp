@@ -11,75 +11,77 @@ namespace {
 constexpr uint64_t kStateBytesMax = 4u << 20;
 
 /// The entry that is asked for comes after `point`.
-bool asks_after(const pb::ChainRequest& request, const LogPoint& point) {
+bool is_target_after(const pb::ChainRequest& request, const LogPoint& point) {
     return request.lsn() != 0 ? request.lsn() >= raw(point.lsn_next) : request.index() > raw(point.index);
 }
 
 }  // namespace
 
 VerifyRequests::VerifyRequests(Context& context, Replica& replica, Clients& clients, wal::Wal& wal,
-                               LogReader& reader, const Applier& applier, Verifier& verifier)
+                               LogReader& reader, const Applier& applier, Scrubber& scrubber)
     : context_(context),
       replica_(replica),
       clients_(clients),
       wal_(wal),
       reader_(reader),
       applier_(applier),
-      verifier_(verifier) {}
+      scrubber_(scrubber) {}
 
-void VerifyRequests::chain(const Requester& from, const pb::Request& asked) {
-    const pb::ChainRequest& request = asked.chain();
-    pb::Answer answer_to;
-    pb::Chain& chain = *answer_to.mutable_chain();
+void VerifyRequests::handle_chain(const Requester& from, const pb::Request& control) {
+    const pb::ChainRequest& request = control.chain();
+    pb::Response response;
+    pb::Chain& chain = *response.mutable_chain();
     fill(chain);
-    if (answered_from_memory(request, chain)) return answer(clients_, from, answer_to);
+    if (fill_from_memory(request, chain)) return send_response(clients_, from, response);
     const ClientConn* conn = clients_.find(from.conn);
-    if (!has_place({clients_.places_of(*conn, reads_), reads_.size(), kReadsMax}, conn->admin))
-        return refuse(
+    if (!has_capacity({clients_.count_owned_by(*conn, reads_), reads_.size(), kReadsMax},
+                      conn->is_admin_socket))
+        return send_error(
             clients_, from,
             error(Errc::unavailable, "too many questions about old entries at once", "ask again in a moment"),
             replica_.core().leader());
-    reads_.emplace(++read_last_, from);
-    auto done = [this, number = read_last_, request](wal::ReadResult result) {
+    reads_.emplace(++last_read_id_, from);
+    auto done = [this, read_id = last_read_id_, request](wal::ReadResult result) {
         // A read is also given up when the end of the log is cut meanwhile.
-        if (result.code == wal::ReadCode::gone && asks_after(request, reader_.base()))
+        if (result.code == wal::ReadCode::discarded && is_target_after(request, reader_.base()))
             result.code = wal::ReadCode::failed;
-        read_done(number, Index{request.lsn() != 0 ? 0 : request.index()}, result);
+        on_read_done(read_id, Index{request.lsn() != 0 ? 0 : request.index()}, result);
     };
-    const Index upto = std::min(context_.committed.index, replica_.core().view().durable);
+    const Index upto = std::min(context_.committed.index, replica_.core().status().durable);
     if (request.lsn() != 0)
-        reader_.from_files({wal::ReadRequest::By::lsn, request.lsn(), 1, upto}, ReadFrom::archives_too, done);
+        reader_.read_from_files({wal::ReadRequest::By::lsn, request.lsn(), 1, upto},
+                                ReadFrom::segments_or_archives, done);
     else
-        reader_.from_files({wal::ReadRequest::By::index, request.index(), 1, Index{request.index()}},
-                           ReadFrom::archives_too, done);
+        reader_.read_from_files({wal::ReadRequest::By::index, request.index(), 1, Index{request.index()}},
+                                ReadFrom::segments_or_archives, done);
 }
 
 /// What needs no file: how far it is, what isn't there, and entries in the log buffer.
-bool VerifyRequests::answered_from_memory(const pb::ChainRequest& request, pb::Chain& chain) const {
+bool VerifyRequests::fill_from_memory(const pb::ChainRequest& request, pb::Chain& chain) const {
     const LogPoint base = reader_.base();
     const LogPoint& committed = context_.committed;
     if (request.lsn() != 0) {
         chain.set_index(0);
-        if (request.lsn() < raw(base.lsn_next)) chain.set_has(pb::Chain::TRIMMED);
-        if (request.lsn() >= raw(committed.lsn_next)) chain.set_has(pb::Chain::AHEAD);
-        return chain.has() != pb::Chain::NOTHING;
+        if (request.lsn() < raw(base.lsn_next)) chain.set_availability(pb::Chain::TRIMMED);
+        if (request.lsn() >= raw(committed.lsn_next)) chain.set_availability(pb::Chain::NOT_COMMITTED);
+        return chain.availability() != pb::Chain::NOT_REQUESTED;
     }
     const Index index{request.index()};
     chain.set_index(raw(index));
     if (index == Index{}) return true;
     if (index < base.index || index > committed.index) {
-        chain.set_has(index < base.index ? pb::Chain::TRIMMED : pb::Chain::AHEAD);
+        chain.set_availability(index < base.index ? pb::Chain::TRIMMED : pb::Chain::NOT_COMMITTED);
         return true;
     }
     if (index == base.index) {
-        chain.set_has(pb::Chain::YES);
+        chain.set_availability(pb::Chain::AVAILABLE);
         chain.set_chain(base.chain);
         chain.set_term(raw(base.term));
         chain.set_lsn_first(raw(base.lsn_next));
         return true;
     }
     std::vector<Slice> slices;
-    if (!reader_.in_memory(index, index, 1, slices)) return false;
+    if (!reader_.read_from_memory(index, index, 1, slices)) return false;
     EntryCursor cursor(slices.front().view());
     const EntryHeader* header = cursor.next();
     if (header == nullptr) return false;
@@ -87,25 +89,26 @@ bool VerifyRequests::answered_from_memory(const pb::ChainRequest& request, pb::C
     return true;
 }
 
-void VerifyRequests::read_done(uint64_t number, Index index, const wal::ReadResult& result) {
-    auto found = reads_.find(number);
+void VerifyRequests::on_read_done(uint64_t read_id, Index index, const wal::ReadResult& result) {
+    auto found = reads_.find(read_id);
     if (found == reads_.end()) return;
     const Requester from = found->second;
     reads_.erase(found);
-    pb::Answer answer_to;
-    pb::Chain& chain = *answer_to.mutable_chain();
+    pb::Response response;
+    pb::Chain& chain = *response.mutable_chain();
     fill(chain);
     chain.set_index(raw(index));
-    chain.set_what(result.what);
+    chain.set_message(result.message);
     EntryCursor cursor(result.entries.view());
     const EntryHeader* header = result.code == wal::ReadCode::ok ? cursor.next() : nullptr;
     if (header != nullptr)
         fill_entry(chain, *header);
-    else if (result.code == wal::ReadCode::damaged)
-        chain.set_has(pb::Chain::DAMAGED), chain.set_file(file_of(index));
+    else if (result.code == wal::ReadCode::corrupt)
+        chain.set_availability(pb::Chain::CORRUPT), chain.set_file(file_of(index));
     else
-        chain.set_has(result.code == wal::ReadCode::gone ? pb::Chain::TRIMMED : pb::Chain::UNREADABLE);
-    answer(clients_, from, answer_to);
+        chain.set_availability(result.code == wal::ReadCode::discarded ? pb::Chain::TRIMMED
+                                                                       : pb::Chain::UNREADABLE);
+    send_response(clients_, from, response);
 }
 
 void VerifyRequests::fill(pb::Chain& chain) const {
@@ -122,7 +125,7 @@ void VerifyRequests::fill(pb::Chain& chain) const {
 }
 
 void VerifyRequests::fill_entry(pb::Chain& chain, const EntryHeader& header) const {
-    chain.set_has(pb::Chain::YES);
+    chain.set_availability(pb::Chain::AVAILABLE);
     chain.set_index(header.index);
     chain.set_chain(header.chain);
     chain.set_term(header.term);
@@ -136,23 +139,23 @@ void VerifyRequests::fill_entry(pb::Chain& chain, const EntryHeader& header) con
 std::string VerifyRequests::file_of(Index index) const {
     if (const auto* archive = snapshot::find_archive(reader_.archives(), index))
         return "snapshot/" + archive->name();
-    const std::string path = wal_.file_of(index), folder = context_.dir.path + "/";
-    return path.starts_with(folder) ? path.substr(folder.size()) : path;
+    const std::string path = wal_.path_of_entry(index), dir = context_.dir.path + "/";
+    return path.starts_with(dir) ? path.substr(dir.size()) : path;
 }
 
-void VerifyRequests::verify(const Requester& from, const pb::Request& asked) {
-    const pb::VerifyRequest& request = asked.verify();
+void VerifyRequests::handle_verify(const Requester& from, const pb::Request& control) {
+    const pb::VerifyRequest& request = control.verify();
     if (request.run() == 0)
-        return refuse(clients_, from, error(Errc::bad_input, "a verification needs a number"));
-    if (verifier_.running() && !verifier_.scrubbing() && verifier_.report().run != request.run())
-        return refuse(clients_, from,
-                      error(Errc::conflict, "another verification reads this member's files",
-                            "raftctl verify --deep again, once that one is done"));
-    if (verifier_.report().run != request.run())
-        verifier_.begin(request.run(), Lsn{request.from_lsn()}, replica_.core().view().durable);
-    const Verifier::Report& report = verifier_.report();
-    pb::Answer said;
-    pb::Verified& verified = *said.mutable_verified();
+        return send_error(clients_, from, error(Errc::bad_input, "a verification needs a number"));
+    if (scrubber_.is_running() && !scrubber_.is_background_run() && scrubber_.report().run != request.run())
+        return send_error(clients_, from,
+                          error(Errc::conflict, "another verification reads this member's files",
+                                "raftctl verify --deep again, once that one is done"));
+    if (scrubber_.report().run != request.run())
+        scrubber_.begin_verify(request.run(), Lsn{request.from_lsn()}, replica_.core().status().durable);
+    const Scrubber::Report& report = scrubber_.report();
+    pb::Response response;
+    pb::VerifyProgress& verified = *response.mutable_verify_progress();
     verified.set_node_id(raw(context_.dir.identity.id));
     verified.set_name(context_.dir.identity.name);
     verified.set_run(report.run);
@@ -162,22 +165,22 @@ void VerifyRequests::verify(const Requester& from, const pb::Request& asked) {
     verified.set_bytes(report.bytes);
     verified.set_upto(raw(report.upto));
     verified.set_archives(report.archives);
-    for (const Verifier::Damage& damage : report.damages) {
-        pb::Damage& to = *verified.add_damages();
-        to.set_file(damage.file);
-        to.set_what(damage.what);
-        to.set_first(raw(damage.first));
-        to.set_last(raw(damage.last));
-        to.set_lsn(raw(damage.lsn));
+    for (const Scrubber::Corruption& corruption : report.corruptions) {
+        pb::Corruption& to = *verified.add_corruptions();
+        to.set_file(corruption.file);
+        to.set_message(corruption.message);
+        to.set_first(raw(corruption.first));
+        to.set_last(raw(corruption.last));
+        to.set_lsn(raw(corruption.lsn));
     }
     verified.set_state_index(raw(report.state_index));
     verified.set_state_digest(report.state_digest);
     const State& state = applier_.state();
-    if (report.done && state.bytes() <= kStateBytesMax) {
+    if (report.done && state.memory_bytes() <= kStateBytesMax) {
         verified.set_applied_index(raw(state.applied()));
         verified.set_applied_digest(state.digest());
     }
-    answer(clients_, from, said);
+    send_response(clients_, from, response);
 }
 
 }  // namespace raftd::daemon

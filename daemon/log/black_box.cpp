@@ -1,27 +1,29 @@
 #include "daemon/log/black_box.h"
 
 #include "base/codec.h"
-#include "raft/record.h"
+#include "raft/recording.h"
 #include "raft/text.h"
 
 namespace raftd::daemon {
 namespace {
 
-constexpr uint32_t kHalfItemsMax = 8192;
-constexpr uint64_t kHalfBytesMax = 8u << 20;
+constexpr uint32_t kRecorderItemsMax = 8192;
+constexpr uint64_t kRecorderBytesMax = 8u << 20;
 
 }  // namespace
 
-BlackBox::BlackBox(bool on) : on_(on) {
+BlackBox::BlackBox(bool enabled) : enabled_(enabled) {
     // A half that grew would be copied while appends wait. The event that fills it may reach beyond its end.
-    if (!on) return;
-    for (Half* half : {&older_, &newer_}) half->items.reserve(kHalfBytesMax + kHalfBytesMax / 8);
+    if (!enabled) return;
+    for (Buffer* buffer : {&older_, &newer_})
+        buffer->items.reserve(kRecorderBytesMax + kRecorderBytesMax / 8);
 }
 
-void BlackBox::make_room(const raft::Core& core) {
-    if (!newer_.state.empty() && newer_.count < kHalfItemsMax && newer_.items.size() < kHalfBytesMax) return;
+void BlackBox::rotate_if_full(const raft::Core& core) {
+    if (!newer_.state.empty() && newer_.count < kRecorderItemsMax && newer_.items.size() < kRecorderBytesMax)
+        return;
     std::swap(older_, newer_);
-    newer_.state = raft::save(core);
+    newer_.state = raft::save_core(core);
     newer_.items.clear();
     newer_.count = 0;
 }
@@ -35,23 +37,23 @@ void BlackBox::add(uint8_t kind, ByteView bytes) {
     ++newer_.count;
 }
 
-void BlackBox::stepping(const raft::Core& core, const raft::Event& event) {
-    if (!on_) return;
-    make_room(core);
-    add(raft::RecordedRun::kEvent, raft::encode(event));
+void BlackBox::record_step(const raft::Core& core, const raft::Event& event) {
+    if (!enabled_) return;
+    rotate_if_full(core);
+    add(raft::Recording::kEvent, raft::encode_event(event));
 }
 
-void BlackBox::collecting(const raft::Core& core) {
-    if (!on_) return;
-    make_room(core);
-    add(raft::RecordedRun::kCollect, {});
+void BlackBox::record_collect(const raft::Core& core) {
+    if (!enabled_) return;
+    rotate_if_full(core);
+    add(raft::Recording::kCollect, {});
 }
 
 std::vector<std::byte> BlackBox::bytes() const {
-    if (!on_ || newer_.state.empty()) return {};
-    const Half& first = older_.state.empty() ? newer_ : older_;
+    if (!enabled_ || newer_.state.empty()) return {};
+    const Buffer& first = older_.state.empty() ? newer_ : older_;
     ByteWriter writer;
-    writer.put(raft::RecordedRun::kMagic);
+    writer.put(raft::Recording::kMagic);
     writer.put(static_cast<uint64_t>(first.state.size()));
     writer.put_bytes(first.state);
     writer.put_bytes(first.items);
@@ -59,23 +61,23 @@ std::vector<std::byte> BlackBox::bytes() const {
     return writer.take();
 }
 
-Result<uint64_t> replay(ByteView box, const std::function<void(const std::string& line)>& report) {
-    const auto run = raft::RecordedRun::read(box);
+Result<uint64_t> replay(ByteView recording, const std::function<void(const std::string& line)>& report) {
+    const auto run = raft::Recording::parse(recording);
     if (!run) return error(Errc::bad_input, "this is no black box of raftd, or only a part of one");
-    auto core = raft::load(run->core);
+    auto core = raft::load_core(run->core);
     if (!core)
         return error(Errc::bad_input, "the black box is damaged, or of another build of raftd",
                      "replay it with the raftsim that was built with the raftd that wrote it");
-    core->check_invariants(true);
+    core->set_invariant_checks(true);
     raft::Output output;
     for (const ByteView step : run->steps) {
         if (step.empty()) {
-            core->collect(output);
+            core->collect_output(output);
             continue;
         }
         auto event = raft::RecordedEvent::decode(step);
         if (!event) return error(Errc::bad_input, "the black box holds an event that can't be read");
-        report(raft::text(event->event()));
+        report(raft::to_text(event->event()));
         core->step(event->event());
     }
     return run->steps.size();

@@ -14,30 +14,30 @@ namespace raftd::daemon {
 
 class BlackBox {
 public:
-    explicit BlackBox(bool on);
+    explicit BlackBox(bool enabled);
 
     /// Before the core takes the event. `core`: as it is before.
-    void stepping(const raft::Core& core, const raft::Event& event);
+    void record_step(const raft::Core& core, const raft::Event& event);
     /// Before collect.
-    void collecting(const raft::Core& core);
+    void record_collect(const raft::Core& core);
     /// The file's bytes; empty when the box is off.
     std::vector<std::byte> bytes() const;
 
 private:
-    struct Half {
+    struct Buffer {
         std::vector<std::byte> state;
         std::vector<std::byte> items;
         uint32_t count = 0;
     };
-    void make_room(const raft::Core& core);
+    void rotate_if_full(const raft::Core& core);
     void add(uint8_t kind, ByteView bytes);
 
-    bool on_;
-    Half older_, newer_;
+    bool enabled_;
+    Buffer older_, newer_;
 };
 
 /// Runs a black box again; `say` gets a line for each event. A check that failed then fails again (and
 /// aborts). The number of events when none did. Errors: bad_input (no black box, or of another build).
-Result<uint64_t> replay(ByteView box, const std::function<void(const std::string& line)>& say);
+Result<uint64_t> replay(ByteView recording, const std::function<void(const std::string& line)>& report);
 
 }  // namespace raftd::daemon

@@ -10,15 +10,14 @@ namespace {
 
 struct RecordEndJob {
     std::string directory;
-    snapshot::Boots boots;
+    snapshot::BootState boots;
     Result<void> result{};
 
     void run(io::Files& files) noexcept {
         // Do not recreate the file in a data directory that is being deleted.
         const std::string path = directory + "/boots";
-        const int failed = wal::OpenFile(files, path, io::OpenMode::read).error();
-        result = failed != 0 ? wal::io_error(path, "open", failed)
-                             : snapshot::write_boots(files, directory, boots);
+        const int err = wal::OpenFile(files, path, io::OpenMode::read).error();
+        result = err != 0 ? wal::io_error(path, "open", err) : snapshot::write_boots(files, directory, boots);
     }
 };
 
@@ -34,7 +33,7 @@ DurableEnd EndRecorder::current() const {
 /// Returns true if `boots` needs an update. Returns false if the data directory was removed, because its path
 /// may now belong to another member.
 bool EndRecorder::is_outdated() const {
-    return current() != recorded_ && !wal_.removed() && context_.world.disk.is_there();
+    return current() != recorded_ && !wal_.is_removed() && context_.world.disk.directory_exists();
 }
 
 void EndRecorder::end_turn() {
@@ -57,13 +56,14 @@ void EndRecorder::write() {
     context_.dir.boots.durable_end = current();
     is_writing_ = true;
     context_.world.worker.submit(
-        io::Lane::state, std::make_unique<RecordEndJob>(RecordEndJob{context_.dir.path, context_.dir.boots}),
+        io::WorkQueue::state,
+        std::make_unique<RecordEndJob>(RecordEndJob{context_.dir.path, context_.dir.boots}),
         [this](std::unique_ptr<RecordEndJob> job) {
             is_writing_ = false;
             if (job->result)
                 recorded_ = *job->boots.durable_end;
             else if (!has_failed_)
-                context_.log(LogLevel::warn, "durable_end_failed")("why", job->result.error().what);
+                context_.log(LogLevel::warn, "durable_end_failed")("why", job->result.error().message);
             has_failed_ = !job->result;
         });
 }

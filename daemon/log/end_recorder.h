@@ -8,13 +8,13 @@
 
 namespace raftd::daemon {
 
-class EndRecorder final : public Part {
+class EndRecorder final : public Component {
 public:
     /// The delay between a change of the log and its record, and between attempts after a failure.
     static constexpr Duration kDelay = seconds(1);
 
     EndRecorder(Context& context, const wal::Wal& wal, const State& state)
-        : Part(context),
+        : Component(context),
           context_(context),
           wal_(wal),
           state_(state),

@@ -4,118 +4,121 @@
 #include "base/check.h"
 #include "base/features.h"
 #include "base/uuid.h"
-#include "daemon/log/apply.h"
+#include "daemon/log/applier.h"
 
 namespace raftd::daemon {
 namespace {
 
-constexpr auto kArchivesAgainMax = 2;
+constexpr auto kReplayArchivesMax = 2;
 constexpr uint64_t kQuietEntries = 100;  // that elections leave behind
 
 /// The log's point after `index`, read from files if need be.
 Result<LogPoint> log_at(wal::Wal& wal, const LogPoint& log_end, Index index) {
     if (index == log_end.index) return log_end;
     if (index == wal.base().index) return wal.base();
-    wal::ReadResult read = wal.read_now({wal::ReadRequest::By::index, raw(index), 1, index});
-    if (read.code != wal::ReadCode::ok) return error(Errc::damaged, "the log can't be read: " + read.what);
+    wal::ReadResult read = wal.read_blocking({wal::ReadRequest::By::index, raw(index), 1, index});
+    if (read.code != wal::ReadCode::ok) return error(Errc::damaged, "the log can't be read: " + read.message);
     EntryCursor cursor(read.entries.view());
     return point_after(*cursor.next());
 }
 
 /// Returns the point up to which the store has applied this member's log. Returns Errc::not_found if the
 /// store is empty, and Errc::conflict if it belongs to another data directory or is older than the snapshot.
-Result<LogPoint> applied_by(const Start& start, const snapshot::Store& store) {
-    TRY(mark, store.mark());
+Result<LogPoint> store_applied_point(const StartupContext& startup, const snapshot::Store& store) {
+    TRY(mark, store.marker());
     if (!mark) return error(Errc::not_found, "there was none");
-    const auto& identity = start.dir.identity;
+    const auto& identity = startup.dir.identity;
     if (mark->cluster_id != identity.cluster_id)
         return error(Errc::conflict, "it is of cluster " + to_hex(mark->cluster_id));
     if (mark->incarnation != identity.incarnation)
         return error(Errc::conflict, "it is of another member, or of a lost disk");
-    if (mark->applied.index < start.dir.base.index)
+    if (mark->applied.index < startup.dir.base.index)
         return error(Errc::conflict, "it stands at entry " + std::to_string(raw(mark->applied.index)) +
                                          ", before the newest snapshot");
     return mark->applied;
 }
 
 /// Only committed and synced entries are applied, so a store that contradicts the log proves data loss.
-Error lost_entries(const Start& start, const LogPoint& applied, const std::string& contradiction) {
+Error lost_entries_error(const StartupContext& startup, const LogPoint& applied,
+                         const std::string& contradiction) {
     return error(Errc::damaged,
-                 start.dir.path + "/wal: state/ has applied entry " + std::to_string(raw(applied.index)) +
+                 startup.dir.path + "/wal: state/ has applied entry " + std::to_string(raw(applied.index)) +
                      " (LSN " + std::to_string(raw(applied.lsn_next) - 1) + "), but " + contradiction +
                      "; the log is corrupt, or an older copy was put back",
                  wal::kLostEndHint);
 }
 
 /// The state of the newest snapshot, or of the genesis.
-Result<State> state_of_snapshot(const Start& start) {
-    const snapshot::Current& current = start.dir.current;
+Result<State> load_snapshot_state(const StartupContext& startup) {
+    const snapshot::CurrentManifest& current = startup.dir.current;
     if (!current.snapshot)
-        return State(start.options.state_limits, start.dir.base, current.genesis.feature_level,
-                     genesis_configuration(current.genesis));
-    TRY(file, snapshot::StateFile::open(start.files, start.dir.path + "/snapshot", current.snapshot->state));
-    TRY(state, State::load(start.options.state_limits, file));
-    if (state.point() != start.dir.base) return error(Errc::damaged, "it stands at another entry");
+        return State(startup.options.state_limits, startup.dir.base, current.genesis.feature_level,
+                     genesis_config(current.genesis));
+    TRY(file,
+        snapshot::StateFile::open(startup.files, startup.dir.path + "/snapshot", current.snapshot->state));
+    TRY(state, State::load(startup.options.state_limits, file));
+    if (state.point() != startup.dir.base) return error(Errc::damaged, "it stands at another entry");
     return state;
 }
 
-State base_state(const Start& start) {
-    Result<State> state = state_of_snapshot(start);
+State load_base_state(const StartupContext& startup) {
+    Result<State> state = load_snapshot_state(startup);
     if (state) return std::move(*state);
     fatal(ExitCode::damaged,
-          "the state of the snapshot at entry " + std::to_string(raw(start.dir.base.index)) +
-              " can't be read: " + state.error().what,
-          "raftctl member replace " + start.dir.identity.name +
+          "the state of the snapshot at entry " + std::to_string(raw(startup.dir.base.index)) +
+              " can't be read: " + state.error().message,
+          "raftctl member replace " + startup.dir.identity.name +
               " --local gives this member a new data directory");
 }
 
 /// An archive has ended that no snapshot has. It is made when the state stands at that entry, and this one
 /// has passed it. To apply many archives again takes long, and the next one that ends does as well, unless
 /// nobody writes any more.
-bool passed_a_snapshot(const Start& start, const State& state, const LogPoint& log_end) {
+bool has_missed_snapshot(const StartupContext& startup, const State& state, const LogPoint& log_end) {
     const OpenArchive& open = state.archives().open();
     if (open.entries == 0) return false;
     const bool quiet = open.changes == 0 && log_end.index < state.applied() + kQuietEntries;
     const auto& marks = state.archives().marks();
     const auto ended = std::ranges::count_if(
-        marks, [&](const ArchiveMark& one) { return one.first > start.dir.base.index + 1; });
-    return ended > 0 && (ended <= kArchivesAgainMax || quiet);
+        marks, [&](const ArchiveMark& mark) { return mark.first > startup.dir.base.index + 1; });
+    return ended > 0 && (ended <= kReplayArchivesMax || quiet);
 }
 
 }  // namespace
 
-Result<LoadedState> load_state(const Start& start, wal::Wal& wal, const LogPoint& log_end) {
-    snapshot::StoreMaker* maker = start.options.store;
-    if (maker == nullptr) return LoadedState{base_state(start), nullptr};
-    auto store = maker->open();
-    const Result<LogPoint> applied = store ? applied_by(start, **store) : store.error();
+Result<LoadedState> load_state(const StartupContext& startup, wal::Wal& wal, const LogPoint& log_end) {
+    snapshot::StoreFactory* factory = startup.options.store_factory;
+    if (factory == nullptr) return LoadedState{load_base_state(startup), nullptr};
+    auto store = factory->open();
+    const Result<LogPoint> applied = store ? store_applied_point(startup, **store) : store.error();
     if (applied && applied->index > log_end.index)
-        return lost_entries(start, *applied, "the log ends at entry " + std::to_string(raw(log_end.index)));
+        return lost_entries_error(startup, *applied,
+                                  "the log ends at entry " + std::to_string(raw(log_end.index)));
     const Result<LogPoint> logged = applied ? log_at(wal, log_end, applied->index) : applied;
     if (logged && *logged != *applied)
-        return lost_entries(start, *applied, "the log has another entry there");
+        return lost_entries_error(startup, *applied, "the log has another entry there");
     const Index committed = logged ? logged->index : Index{};
-    Result<State> taken = logged ? State::load(start.options.state_limits, **store) : logged.error();
-    if (taken && taken->feature_level() > feature_level_max())
+    Result<State> loaded = logged ? State::load(startup.options.state_limits, **store) : logged.error();
+    if (loaded && loaded->feature_level() > feature_level_max())
         fatal(ExitCode::too_new,
-              "the cluster's feature level is " + std::to_string(taken->feature_level()) +
+              "the cluster's feature level is " + std::to_string(loaded->feature_level()) +
                   ", this version knows " + std::to_string(feature_level_max()) + ": nothing was changed",
               "install the version that the other members run, then start this one again");
-    if (taken && passed_a_snapshot(start, *taken, log_end))
-        if (Result<State> before = state_of_snapshot(start)) {
-            start.log(LogLevel::info, "state_rebuilt")("why", "an archive has ended that no snapshot has")(
-                "from", raw(start.dir.base.index))("log_end", raw(log_end.index));
-            return LoadedState{std::move(*before), nullptr, Index{}, committed};
+    if (loaded && has_missed_snapshot(startup, *loaded, log_end))
+        if (Result<State> snapshot_state = load_snapshot_state(startup)) {
+            startup.log(LogLevel::info, "state_rebuilt")("why", "an archive has ended that no snapshot has")(
+                "from", raw(startup.dir.base.index))("log_end", raw(log_end.index));
+            return LoadedState{std::move(*snapshot_state), nullptr, Index{}, committed};
         }
-    if (taken) {
-        start.log(LogLevel::info, "state_loaded")("applied", raw(taken->applied()))(
-            "producers", taken->producers())("log_end", raw(log_end.index));
-        return LoadedState{std::move(*taken), std::move(*store), committed, committed};
+    if (loaded) {
+        startup.log(LogLevel::info, "state_loaded")("applied", raw(loaded->applied()))(
+            "producers", loaded->producer_count())("log_end", raw(log_end.index));
+        return LoadedState{std::move(*loaded), std::move(*store), committed, committed};
     }
-    start.log(LogLevel::info, "state_rebuilt")("why", taken.error().what)("from", raw(start.dir.base.index))(
-        "log_end", raw(log_end.index));
-    const bool empty = store && taken.error().code == Errc::not_found;
-    return LoadedState{base_state(start), empty ? std::move(*store) : nullptr, Index{}, committed};
+    startup.log(LogLevel::info, "state_rebuilt")("why", loaded.error().message)(
+        "from", raw(startup.dir.base.index))("log_end", raw(log_end.index));
+    const bool empty = store && loaded.error().code == Errc::not_found;
+    return LoadedState{load_base_state(startup), empty ? std::move(*store) : nullptr, Index{}, committed};
 }
 
 }  // namespace raftd::daemon

@@ -13,20 +13,20 @@ constexpr uint32_t kAdoptBytesMin = 16u << 10;
 }  // namespace
 
 LogBuffer::LogBuffer(const LogPoint& end, uint32_t chunk_bytes)
-    : chunk_bytes_(chunk_bytes), first_(end.index + 1), before_(end), end_(end) {}
+    : chunk_bytes_(chunk_bytes), first_(end.index + 1), base_(end), end_(end) {}
 
 std::byte* LogBuffer::reserve(uint32_t bytes) {
-    if (open_.size() - used_ < bytes) {
-        open_ = Chunk::make(std::max(bytes, chunk_bytes_));
-        used_ = 0;
+    if (open_chunk_.size() - chunk_used_ < bytes) {
+        open_chunk_ = Chunk::allocate(std::max(bytes, chunk_bytes_));
+        chunk_used_ = 0;
         open_is_last_run_ = false;
     }
-    Slice room = open_.part(used_, bytes);
-    used_ += bytes;
-    if (open_is_last_run_ && !runs_.empty() && runs_.back().bytes.join(room)) return room.data();
-    add_run(room);
+    Slice space = open_chunk_.subslice(chunk_used_, bytes);
+    chunk_used_ += bytes;
+    if (open_is_last_run_ && !runs_.empty() && runs_.back().bytes.try_extend(space)) return space.data();
+    add_run(space);
     open_is_last_run_ = true;
-    return room.data();
+    return space.data();
 }
 
 void LogBuffer::add_run(const Slice& bytes) {
@@ -34,7 +34,7 @@ void LogBuffer::add_run(const Slice& bytes) {
     open_is_last_run_ = false;
 }
 
-void LogBuffer::add_place(uint32_t bytes) {
+void LogBuffer::add_location(uint32_t bytes) {
     // Entries are added in order, so the new one follows the last of the same run, or begins it.
     uint64_t number = run_first_ + runs_.size() - 1;
     uint32_t offset = 0;
@@ -46,12 +46,12 @@ void LogBuffer::add_place(uint32_t bytes) {
 
 EntryHeader LogBuffer::append(EntryHeader draft, ByteView body, Term term, uint64_t now_ms) {
     CHECK_EQ(draft.body_bytes, body.size());
-    finish_header(draft, end_, term, now_ms);
+    finalize_header(draft, end_, term, now_ms);
     auto bytes = static_cast<uint32_t>(encoded_bytes(draft));
     std::byte* at = reserve(bytes);
     std::memcpy(at, &draft, sizeof draft);
     if (!body.empty()) std::memcpy(at + sizeof draft, body.data(), body.size());
-    add_place(bytes);
+    add_location(bytes);
     end_ = point_after(draft);
     return draft;
 }
@@ -59,10 +59,10 @@ EntryHeader LogBuffer::append(EntryHeader draft, ByteView body, Term term, uint6
 EntryHeader LogBuffer::append_in_place(const Slice& header_and_body, EntryHeader draft, Term term,
                                        uint64_t now_ms) {
     CHECK_EQ(header_and_body.size(), encoded_bytes(draft));
-    finish_header(draft, end_, term, now_ms);
+    finalize_header(draft, end_, term, now_ms);
     std::memcpy(header_and_body.data(), &draft, sizeof draft);
     add_run(header_and_body);
-    add_place(header_and_body.size());
+    add_location(header_and_body.size());
     end_ = point_after(draft);
     return draft;
 }
@@ -77,13 +77,13 @@ void LogBuffer::adopt(const Slice& entries) {
     EntryCursor cursor(bytes);
     while (const EntryHeader* header = cursor.next()) {
         CHECK_EQ(header->index, raw(end_.index) + 1);
-        add_place(static_cast<uint32_t>(encoded_bytes(*header)));
+        add_location(static_cast<uint32_t>(encoded_bytes(*header)));
         end_ = point_after(*header);
     }
     CHECK_EQ(cursor.remaining(), 0u);
 }
 
-void LogBuffer::cut_after(Index index) {
+void LogBuffer::truncate_after(Index index) {
     CHECK_GE(index + 1, first_);
     if (index >= last()) return;
     end_ = *point_at(index);
@@ -94,9 +94,9 @@ void LogBuffer::cut_after(Index index) {
     // The last run keeps only its whole entries; the bytes after them are abandoned, never written again.
     while (!runs_.empty() && runs_.back().first > index) runs_.pop_back();
     if (!runs_.empty()) {
-        const EntryLocation& place = entries_.back();
+        const EntryLocation& last_entry = entries_.back();
         Run& last_run = runs_.back();
-        last_run.bytes = last_run.bytes.part(0, place.offset + place.bytes);
+        last_run.bytes = last_run.bytes.subslice(0, last_entry.offset + last_entry.bytes);
     }
     open_is_last_run_ = false;
 }
@@ -106,7 +106,7 @@ void LogBuffer::reset(const LogPoint& end) {
     runs_.clear();
     entries_.clear();
     first_ = end.index + 1;
-    before_ = end_ = end;
+    base_ = end_ = end;
     bytes_ = 0;
     open_is_last_run_ = false;
 }
@@ -115,7 +115,7 @@ void LogBuffer::release(Index upto, uint64_t bytes_max) {
     while (bytes_ > bytes_max && !runs_.empty()) {
         Index run_end = runs_.size() > 1 ? runs_[1].first : last() + 1;
         if (run_end > upto + 1) return;
-        before_ = *point_at(run_end - 1);
+        base_ = *point_at(run_end - 1);
         while (first_ < run_end) {
             bytes_ -= entries_.front().bytes;
             entries_.pop_front();
@@ -128,52 +128,53 @@ void LogBuffer::release(Index upto, uint64_t bytes_max) {
 }
 
 EntryHeader LogBuffer::header(Index index) const {
-    CHECK(holds(index));
-    const EntryLocation& at = place(index);
+    CHECK(contains(index));
+    const EntryLocation& at = location(index);
     EntryHeader header;
     std::memcpy(&header, run(at.run).bytes.data() + at.offset, sizeof header);
     return header;
 }
 
 std::optional<LogPoint> LogBuffer::point_at(Index index) const {
-    if (index + 1 == first_) return before_;
+    if (index + 1 == first_) return base_;
     if (index == end_.index) return end_;
-    if (!holds(index)) return std::nullopt;
+    if (!contains(index)) return std::nullopt;
     return point_after(header(index));
 }
 
-std::optional<std::pair<Index, EntryFault>> LogBuffer::first_bad(Index first, Index last) const {
-    CHECK(holds(first) && holds(last));
+std::optional<std::pair<Index, EntryError>> LogBuffer::find_corrupt(Index first, Index last) const {
+    CHECK(contains(first) && contains(last));
     LogPoint before = *point_at(first - 1);
     for (Index index = first; index <= last; ++index) {
-        const EntryLocation& at = place(index);
+        const EntryLocation& at = location(index);
         const ByteView entry = run(at.run).bytes.view().subspan(at.offset, at.bytes);
         const EntryHeader entry_header = header(index);
-        EntryFault fault = check_follows(before, entry_header);
-        if (fault == EntryFault::none) fault = check_body(entry_header, entry.subspan(kEntryHeaderBytes));
+        EntryError fault = check_continuity(before, entry_header);
+        if (fault == EntryError::none) fault = check_body(entry_header, entry.subspan(kEntryHeaderBytes));
         before = point_after(entry_header);
-        if (fault == EntryFault::none && index == end_.index && before != end_) fault = EntryFault::chain;
-        if (fault != EntryFault::none) return std::pair(index, fault);
+        if (fault == EntryError::none && index == end_.index && before != end_)
+            fault = EntryError::chain_mismatch;
+        if (fault != EntryError::none) return std::pair(index, fault);
     }
     return std::nullopt;
 }
 
 void LogBuffer::slices(Index first, Index last, std::vector<Slice>& out) const {
-    CHECK(holds(first) && holds(last) && first <= last);
-    const EntryLocation& from = place(first);
-    const EntryLocation& to = place(last);
+    CHECK(contains(first) && contains(last) && first <= last);
+    const EntryLocation& from = location(first);
+    const EntryLocation& to = location(last);
     for (uint64_t number = from.run; number <= to.run; ++number) {
         const Slice& bytes = run(number).bytes;
         uint32_t begin = number == from.run ? from.offset : 0;
         uint32_t end = number == to.run ? to.offset + to.bytes : bytes.size();
-        out.push_back(bytes.part(begin, end - begin));
+        out.push_back(bytes.subslice(begin, end - begin));
     }
 }
 
 Index LogBuffer::last_within(Index first, Index upto, uint64_t bytes_max) const {
-    uint64_t total = place(first).bytes;
+    uint64_t total = location(first).bytes;
     while (first < upto) {
-        total += place(first + 1).bytes;
+        total += location(first + 1).bytes;
         if (total > bytes_max) break;
         ++first;
     }
@@ -182,7 +183,7 @@ Index LogBuffer::last_within(Index first, Index upto, uint64_t bytes_max) const 
 
 uint64_t LogBuffer::bytes_of(Index first, Index last) const {
     uint64_t total = 0;
-    for (Index index = first; index <= last; ++index) total += place(index).bytes;
+    for (Index index = first; index <= last; ++index) total += location(index).bytes;
     return total;
 }
 
@@ -201,12 +202,12 @@ Index LogBuffer::first_where(Reached reached) const {
 }
 
 std::optional<Index> LogBuffer::index_of(Lsn lsn) const {
-    if (lsn < before_.lsn_next || lsn >= end_.lsn_next) return std::nullopt;
+    if (lsn < base_.lsn_next || lsn >= end_.lsn_next) return std::nullopt;
     return first_where([lsn](const LogPoint& point) { return point.lsn_next > lsn; });
 }
 
 std::optional<Index> LogBuffer::index_at(uint64_t time_ms) const {
-    if (before_.timestamp_ms >= time_ms) return std::nullopt;
+    if (base_.timestamp_ms >= time_ms) return std::nullopt;
     return first_where([time_ms](const LogPoint& point) { return point.timestamp_ms >= time_ms; });
 }
 

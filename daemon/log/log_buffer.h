@@ -28,7 +28,7 @@ public:
     void adopt(const Slice& entries);
 
     /// Forgets the entries after `index`. Requires: first() - 1 <= index.
-    void cut_after(Index index);
+    void truncate_after(Index index);
     /// Forgets everything; the log now ends at `end`, which is on disk.
     void reset(const LogPoint& end);
     /// Forgets whole runs from the front while more than `bytes_max` are held, none above `upto`.
@@ -38,13 +38,13 @@ public:
     Index last() const { return first_ + entries_.size() - 1; }
     const LogPoint& end() const { return end_; }
     uint64_t bytes() const { return bytes_; }
-    bool holds(Index index) const { return index >= first_ && raw(index) < raw(first_) + entries_.size(); }
+    bool contains(Index index) const { return index >= first_ && raw(index) < raw(first_) + entries_.size(); }
     /// The log's point after `index`; nothing when `index` is below first() - 1 or past the end.
     std::optional<LogPoint> point_at(Index index) const;
     EntryHeader header(Index index) const;
     /// The first entry of [first, last] whose bytes have changed since it was added, by its chain and the
     /// checksum of its body. Requires: both are held. Time grows with the bytes.
-    std::optional<std::pair<Index, EntryFault>> first_bad(Index first, Index last) const;
+    std::optional<std::pair<Index, EntryError>> find_corrupt(Index first, Index last) const;
 
     /// The encoded bytes of [first, last] as few contiguous slices. Requires: both are held.
     void slices(Index first, Index last, std::vector<Slice>& out) const;
@@ -69,10 +69,10 @@ private:
     };
     template <class Reached>
     Index first_where(Reached reached) const;
-    const EntryLocation& place(Index index) const { return entries_[index - first_]; }
+    const EntryLocation& location(Index index) const { return entries_[index - first_]; }
     const Run& run(uint64_t number) const { return runs_[number - run_first_]; }
     std::byte* reserve(uint32_t bytes);  // room at the open chunk's end, in the last run
-    void add_place(uint32_t bytes);
+    void add_location(uint32_t bytes);
     void add_run(const Slice& bytes);
 
     uint32_t chunk_bytes_;
@@ -80,10 +80,10 @@ private:
     uint64_t run_first_ = 0;  // number of runs_.front()
     std::deque<EntryLocation> entries_;
     Index first_;
-    LogPoint before_;  // the log's point after first_ - 1
+    LogPoint base_;  // the log's point after first_ - 1
     LogPoint end_;
-    Slice open_;         // the chunk that small entries go into
-    uint32_t used_ = 0;  // of open_; never falls
+    Slice open_chunk_;         // the chunk that small entries go into
+    uint32_t chunk_used_ = 0;  // of open_; never falls
     bool open_is_last_run_ = false;
     uint64_t bytes_ = 0;
 };

@@ -14,7 +14,7 @@ inline constexpr uint32_t kHelloMagic = 0x52414654;
 inline constexpr uint32_t kProtocolVersion = 1;
 
 /// A refusal, as in HelloNo.
-struct Refusal {
+struct HandshakeError {
     enum class Code : uint8_t {
         other,
         version,
@@ -24,57 +24,57 @@ struct Refusal {
         stale_boot,
         copied_boot,
         busy,
-        tls_wanted,
+        tls_required,
     };
     Code code = Code::other;
-    std::string what, hint;
+    std::string message, hint;
     uint64_t nonce = 0;  // of a member that refuses this directory: of its present start
     /// It says that the directory must not run: another start of it was seen, or it isn't the member's.
-    bool of_directory() const {
+    bool rejects_directory() const {
         return code == Code::other_incarnation || code == Code::stale_boot || code == Code::copied_boot;
     }
 };
 
 /// What both HelloOk and a member's Hello say of the sender.
-struct Greeting {
+struct HelloInfo {
     uint32_t version_min = 0, version_max = 0;
     std::optional<ClusterId> cluster_id;
     uint64_t genesis = 0;  // of a member: hash of what its cluster began with
     NodeId id{};           // 0: a client
     Incarnation incarnation;
-    uint32_t features = 1;  // newest feature level that it supports
-    snapshot::Boot boot;
-    std::vector<uint64_t> boots_before;  // nonces of the starts before, newest first
-    NodeId expected{};                   // whom the dialer means to reach; 0: any
-    bool probe = false;                  // only asks who answers
-    bool bulk = false;                   // will ask for files
-    std::string address;                 // where a member that dialed is reached; empty: not told
+    uint32_t feature_level = 1;  // newest feature level that it supports
+    snapshot::BootId boot;
+    std::vector<uint64_t> previous_boots;  // nonces of the starts before, newest first
+    NodeId expected_id{};                  // whom the dialer means to reach; 0: any
+    bool probe = false;                    // only asks who answers
+    bool bulk = false;                     // will ask for files
+    std::string address;                   // where a member that dialed is reached; empty: not told
 };
 /// What a member's connection is for.
-enum class DialFor : uint8_t { messages, probe, bulk };
+enum class DialPurpose : uint8_t { messages, probe, bulk };
 
-std::optional<Greeting> decode_hello(ByteView payload);
-std::optional<Greeting> decode_hello_ok(ByteView payload);
-std::optional<Refusal> decode_hello_no(ByteView payload);
-Slice encode_hello(const Context& context, NodeId expected, DialFor what);
+std::optional<HelloInfo> decode_hello(ByteView payload);
+std::optional<HelloInfo> decode_hello_accept(ByteView payload);
+std::optional<HandshakeError> decode_hello_reject(ByteView payload);
+Slice encode_hello(const Context& context, NodeId expected, DialPurpose purpose);
 /// `leader`: believed to lead, 0 when not known. Members are told of earlier starts besides.
-Slice encode_hello_ok(const Context& context, NodeId leader, bool to_member);
-Slice encode_hello_no(const Context& context, const Refusal& refusal);
+Slice encode_hello_accept(const Context& context, NodeId leader, bool to_member);
+Slice encode_hello_reject(const Context& context, const HandshakeError& refusal);
 /// What a member sends unencrypted before it hangs up: with certificates to a peer without TLS, and the other
 /// way round.
-Slice encode_farewell(bool has_certificate);
+Slice encode_tls_mismatch(bool has_certificate);
 
 /// Whether a greeting is accepted. It needs the right protocol version and cluster, and must be meant for me.
 /// For a member, its cluster began with the same data, its identity is the known one and its start follows on
 /// the newest one seen: of the same directory, not older than that, and its directory remembers that very
 /// start. A directory that was rolled back and then started often enough has a higher number again, but not
 /// that nonce in its place. `shown`: the certificate of the greeter, which must be the greeter's own.
-std::optional<Refusal> judge(const Context& context, const Greeting& greeting,
-                             const std::optional<Certified>& shown);
+std::optional<HandshakeError> validate_hello(const Context& context, const HelloInfo& remote,
+                                             const std::optional<Principal>& principal);
 /// Whether the certificate is this member's, in this cluster; 0: a client's. Without one there is no refusal.
-std::optional<Refusal> judge_certificate(const Context& context, NodeId who,
-                                         const std::optional<Certified>& shown);
+std::optional<HandshakeError> authenticate(const Context& context, NodeId claimed_id,
+                                           const std::optional<Principal>& principal);
 /// True when this start of the peer is newer than all seen: it must be on disk before the answer.
-bool is_new_boot(const Context& context, const Greeting& greeting);
+bool is_new_boot(const Context& context, const HelloInfo& remote);
 
 }  // namespace raftd::daemon

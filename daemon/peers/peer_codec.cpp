@@ -10,7 +10,7 @@ using proto::FrameType;
 namespace msg = raft::msg;
 
 template <class Fixed>
-Slice finish(FrameType type, Fixed& fixed) {
+Slice make_fixed_frame(FrameType type, Fixed& fixed) {
     fixed.size = sizeof fixed;
     return proto::make_frame(type, 0, proto::fixed_bytes(fixed));
 }
@@ -18,12 +18,12 @@ Slice finish(FrameType type, Fixed& fixed) {
 bool decode_append(const io::Frame& frame, PeerMessage& result) {
     proto::AppendEntries fixed;
     if (!proto::read_fixed(frame.bytes.view(), fixed)) return false;
-    result.message = msg::Append{Term{fixed.term},
-                                 {Term{fixed.prev_term}, Index{fixed.prev_index}},
-                                 Index{fixed.last},
-                                 Index{fixed.commit},
-                                 fixed.round};
-    result.entry_bytes = frame.bytes.from(proto::fixed_size(frame.bytes.view()));
+    result.message = msg::AppendEntries{Term{fixed.term},
+                                        {Term{fixed.prev_term}, Index{fixed.prev_index}},
+                                        Index{fixed.last},
+                                        Index{fixed.commit},
+                                        fixed.round};
+    result.entry_bytes = frame.bytes.suffix(proto::fixed_size(frame.bytes.view()));
     // Every entry is at least a header long: a count that lies can't make us reserve more than we were sent.
     if (fixed.entry_count > result.entry_bytes.size() / kEntryHeaderBytes) return false;
     result.entries.reserve(fixed.entry_count);
@@ -31,13 +31,13 @@ bool decode_append(const io::Frame& frame, PeerMessage& result) {
     uint64_t index = fixed.prev_index;
     uint64_t term = fixed.prev_term;
     while (const EntryHeader* header = cursor.next()) {
-        if (check_form(*header) != EntryFault::none) return false;
+        if (check_header_format(*header) != EntryError::none) return false;
         if (header->index != ++index || header->term < term || header->term > fixed.term) return false;
         term = header->term;
-        const Membership* membership = nullptr;
+        const Configuration* membership = nullptr;
         if (header->kind == EntryKind::membership) {
             if (result.configurations.empty()) result.configurations.reserve(fixed.entry_count);
-            auto decoded = decode_configuration(Index{header->index}, cursor.body());
+            auto decoded = decode_cluster_config(Index{header->index}, cursor.body());
             if (!decoded || result.configurations.size() == fixed.entry_count) return false;
             membership = &result.configurations.emplace_back(std::move(*decoded)).membership;
         }
@@ -47,7 +47,7 @@ bool decode_append(const io::Frame& frame, PeerMessage& result) {
 }
 
 template <class Fixed, class Make>
-bool decode_answer(const io::Frame& frame, PeerMessage& result, Make make) {
+bool decode_fixed(const io::Frame& frame, PeerMessage& result, Make make) {
     Fixed fixed;
     if (!proto::read_fixed(frame.bytes.view(), fixed)) return false;
     result.message = make(fixed);
@@ -57,58 +57,62 @@ bool decode_answer(const io::Frame& frame, PeerMessage& result, Make make) {
 
 }  // namespace
 
-std::optional<PeerMessage> decode_peer(const io::Frame& frame) {
+std::optional<PeerMessage> decode_peer_message(const io::Frame& frame) {
     PeerMessage result;
-    bool good = false;
+    bool valid = false;
     switch (static_cast<FrameType>(frame.type)) {
-        case FrameType::append_entries: good = decode_append(frame, result); break;
-        case FrameType::append_ok:
-            good = decode_answer<proto::AppendOk>(frame, result, [](const proto::AppendOk& m) {
-                return msg::AppendOk{Term{m.term}, Index{m.match}, m.round, m.readers_waiting != 0};
+        case FrameType::append_entries: valid = decode_append(frame, result); break;
+        case FrameType::append_ack:
+            valid = decode_fixed<proto::AppendAck>(frame, result, [](const proto::AppendAck& m) {
+                return msg::AppendAck{Term{m.term}, Index{m.match}, m.round, m.readers_waiting != 0};
             });
             break;
-        case FrameType::append_no:
-            good = decode_answer<proto::AppendNo>(frame, result, [](const proto::AppendNo& m) {
-                auto why = m.why <= 3 ? static_cast<msg::Why>(m.why) : msg::Why::conflict;
-                return msg::AppendNo{
-                    Term{m.term}, {Term{m.hint_term}, Index{m.hint_index}}, Index{m.last}, m.round, why};
+        case FrameType::append_reject:
+            valid = decode_fixed<proto::AppendReject>(frame, result, [](const proto::AppendReject& m) {
+                auto reason =
+                    m.reason <= 3 ? static_cast<msg::RejectReason>(m.reason) : msg::RejectReason::conflict;
+                return msg::AppendReject{
+                    Term{m.term}, {Term{m.hint_term}, Index{m.hint_index}}, Index{m.last}, m.round, reason};
             });
             break;
-        case FrameType::vote:
-            good = decode_answer<proto::Vote>(frame, result, [](const proto::Vote& m) {
-                return msg::Vote{Term{m.term},
-                                 {Term{m.last_term}, Index{m.last_index}},
-                                 (m.flags & 1) != 0,
-                                 (m.flags & 2) != 0};
+        case FrameType::request_vote:
+            valid = decode_fixed<proto::RequestVote>(frame, result, [](const proto::RequestVote& m) {
+                return msg::RequestVote{Term{m.term},
+                                        {Term{m.last_term}, Index{m.last_index}},
+                                        (m.flags & 1) != 0,
+                                        (m.flags & 2) != 0};
             });
             break;
-        case FrameType::vote_ok:
-            good = decode_answer<proto::VoteOk>(frame, result, [](const proto::VoteOk& m) {
-                return msg::VoteOk{Term{m.term}, (m.flags & 2) != 0, (m.flags & 1) != 0, Index{m.removed_at}};
+        case FrameType::vote_response:
+            valid = decode_fixed<proto::VoteResponse>(frame, result, [](const proto::VoteResponse& m) {
+                return msg::VoteResponse{Term{m.term}, (m.flags & 2) != 0, (m.flags & 1) != 0,
+                                         Index{m.removed_at}};
             });
             break;
         case FrameType::read_index:
-            good = decode_answer<proto::ReadIndex>(frame, result, [](const proto::ReadIndex& m) {
+            valid = decode_fixed<proto::ReadIndex>(frame, result, [](const proto::ReadIndex& m) {
                 return msg::ReadIndex{Term{m.term}, ReadId{m.id}};
             });
             break;
-        case FrameType::read_index_ok:
-            good = decode_answer<proto::ReadIndexOk>(frame, result, [](const proto::ReadIndexOk& m) {
-                return msg::ReadIndexOk{Term{m.term}, ReadId{m.id}, Index{m.index}, m.ok != 0};
-            });
+        case FrameType::read_index_response:
+            valid =
+                decode_fixed<proto::ReadIndexResponse>(frame, result, [](const proto::ReadIndexResponse& m) {
+                    return msg::ReadIndexResponse{Term{m.term}, ReadId{m.id}, Index{m.index}, m.ok != 0};
+                });
             break;
         case FrameType::timeout_now:
-            good = decode_answer<proto::TimeoutNow>(
+            valid = decode_fixed<proto::TimeoutNow>(
                 frame, result, [](const proto::TimeoutNow& m) { return msg::TimeoutNow{Term{m.term}}; });
             break;
-        case FrameType::snapshot_offer:
-            good = decode_answer<proto::SnapshotOffer>(frame, result, [](const proto::SnapshotOffer& m) {
-                return msg::Snapshot{Term{m.term}, {Term{m.at_term}, Index{m.at_index}}};
+        case FrameType::install_snapshot:
+            valid = decode_fixed<proto::InstallSnapshot>(frame, result, [](const proto::InstallSnapshot& m) {
+                return msg::InstallSnapshot{Term{m.term},
+                                            {Term{m.last_included_term}, Index{m.last_included_index}}};
             });
             break;
         default: break;
     }
-    if (!good) return std::nullopt;
+    if (!valid) return std::nullopt;
     return result;
 }
 
@@ -119,58 +123,59 @@ struct Encoder {
     uint64_t entry_bytes;
     const proto::Trailer& trailer;
 
-    Slice operator()(const msg::Append& m) const {
+    Slice operator()(const msg::AppendEntries& m) const {
         proto::AppendEntries fixed{sizeof fixed,      entry_count, raw(m.term),   raw(m.prev.term),
                                    raw(m.prev.index), raw(m.last), raw(m.commit), m.round};
-        return proto::make_frame_head(FrameType::append_entries, 0, proto::fixed_bytes(fixed), entry_bytes);
+        return proto::make_frame_prefix(FrameType::append_entries, 0, proto::fixed_bytes(fixed), entry_bytes);
     }
-    Slice operator()(const msg::AppendOk& m) const {
-        proto::AppendOk fixed{0, m.readers_waiting ? 1u : 0u, raw(m.term), raw(m.match), m.round, trailer};
-        return finish(FrameType::append_ok, fixed);
+    Slice operator()(const msg::AppendAck& m) const {
+        proto::AppendAck fixed{0, m.readers_waiting ? 1u : 0u, raw(m.term), raw(m.match), m.round, trailer};
+        return make_fixed_frame(FrameType::append_ack, fixed);
     }
-    Slice operator()(const msg::AppendNo& m) const {
-        proto::AppendNo fixed{0,
-                              static_cast<uint32_t>(m.why),
-                              raw(m.term),
-                              raw(m.hint.term),
-                              raw(m.hint.index),
-                              raw(m.last),
-                              m.round,
-                              trailer};
-        return finish(FrameType::append_no, fixed);
+    Slice operator()(const msg::AppendReject& m) const {
+        proto::AppendReject fixed{0,
+                                  static_cast<uint32_t>(m.reason),
+                                  raw(m.term),
+                                  raw(m.hint.term),
+                                  raw(m.hint.index),
+                                  raw(m.last),
+                                  m.round,
+                                  trailer};
+        return make_fixed_frame(FrameType::append_reject, fixed);
     }
-    Slice operator()(const msg::Vote& m) const {
-        proto::Vote fixed{0, (m.pre ? 1u : 0u) | (m.transfer ? 2u : 0u), raw(m.term), raw(m.last.term),
-                          raw(m.last.index)};
-        return finish(FrameType::vote, fixed);
+    Slice operator()(const msg::RequestVote& m) const {
+        proto::RequestVote fixed{0, (m.pre_vote ? 1u : 0u) | (m.transfer ? 2u : 0u), raw(m.term),
+                                 raw(m.last.term), raw(m.last.index)};
+        return make_fixed_frame(FrameType::request_vote, fixed);
     }
-    Slice operator()(const msg::VoteOk& m) const {
-        proto::VoteOk fixed{0, (m.pre ? 1u : 0u) | (m.granted ? 2u : 0u), raw(m.term), raw(m.removed_at),
-                            trailer};
-        return finish(FrameType::vote_ok, fixed);
+    Slice operator()(const msg::VoteResponse& m) const {
+        proto::VoteResponse fixed{0, (m.pre_vote ? 1u : 0u) | (m.granted ? 2u : 0u), raw(m.term),
+                                  raw(m.removed_at), trailer};
+        return make_fixed_frame(FrameType::vote_response, fixed);
     }
     Slice operator()(const msg::ReadIndex& m) const {
         proto::ReadIndex fixed{0, 0, raw(m.term), raw(m.id)};
-        return finish(FrameType::read_index, fixed);
+        return make_fixed_frame(FrameType::read_index, fixed);
     }
-    Slice operator()(const msg::ReadIndexOk& m) const {
-        proto::ReadIndexOk fixed{0, m.ok ? 1u : 0u, raw(m.term), raw(m.id), raw(m.index)};
-        return finish(FrameType::read_index_ok, fixed);
+    Slice operator()(const msg::ReadIndexResponse& m) const {
+        proto::ReadIndexResponse fixed{0, m.ok ? 1u : 0u, raw(m.term), raw(m.id), raw(m.index)};
+        return make_fixed_frame(FrameType::read_index_response, fixed);
     }
     Slice operator()(const msg::TimeoutNow& m) const {
         proto::TimeoutNow fixed{0, 0, raw(m.term)};
-        return finish(FrameType::timeout_now, fixed);
+        return make_fixed_frame(FrameType::timeout_now, fixed);
     }
-    Slice operator()(const msg::Snapshot& m) const {
-        proto::SnapshotOffer fixed{0, 0, raw(m.term), raw(m.at.term), raw(m.at.index)};
-        return finish(FrameType::snapshot_offer, fixed);
+    Slice operator()(const msg::InstallSnapshot& m) const {
+        proto::InstallSnapshot fixed{0, 0, raw(m.term), raw(m.last_included.term),
+                                     raw(m.last_included.index)};
+        return make_fixed_frame(FrameType::install_snapshot, fixed);
     }
 };
 
 }  // namespace
 
-Slice encode_peer(const raft::msg::Any& message, uint32_t entry_count, uint64_t entry_bytes,
-                  const proto::Trailer& trailer) {
+Slice encode_peer_message(const raft::msg::Any& message, uint32_t entry_count, uint64_t entry_bytes,
+                          const proto::Trailer& trailer) {
     return std::visit(Encoder{entry_count, entry_bytes, trailer}, message);
 }
 

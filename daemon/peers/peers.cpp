@@ -8,20 +8,20 @@
 namespace raftd::daemon {
 namespace {
 
-constexpr Duration kProbeWithin = seconds(2);
+constexpr Duration kProbeTimeout = seconds(2);
 constexpr Duration kBackoffMin = milliseconds(50);
 // The member with the lower id dials after this long without a link.
-constexpr Duration kSecondDialer = seconds(1);
+constexpr Duration kFallbackDialDelay = seconds(1);
 
 Peers::Failure failure_of(const io::Closed& closed) {
-    const bool untrusted = closed.why == io::CloseReason::untrusted;
+    const bool untrusted = closed.close_reason == io::CloseReason::peer_untrusted;
     return {closed.text(), untrusted ? "compare the clocks; raftctl tls renew makes new certificates" : ""};
 }
 
 }  // namespace
 
 Peers::Peers(Context& context)
-    : Part(context),
+    : Component(context),
       context_(context),
       random_(context.world.seed ^ 0x7065657273),
       faults_(context.world.seed ^ 0x6661756c7473) {
@@ -30,20 +30,21 @@ Peers::Peers(Context& context)
             peers_.push_back({.id = id, .name = member.name, .address = member.peer});
 }
 
-void Peers::follow_members() {
+void Peers::update_members() {
     std::vector<io::ConnId> outdated;
-    for (Peer& peer : peers_) peer.member = false;
+    for (Peer& peer : peers_) peer.is_member = false;
     for (const auto& [id, member] : context_.members) {
         if (id == context_.dir.identity.id) continue;
-        bool known = find(id) != nullptr;
-        Peer& peer = let_in(id);
+        bool was_known = find(id) != nullptr;
+        Peer& peer = find_or_add(id);
         // A peer that was let in as a stranger shakes hands again, now that its identity is known.
         // So does one whose id another member has now.
-        const bool other = peer.linked && peer.incarnation != member.incarnation;
-        if (known && (peer.name.empty() || other) && peer.conn != io::kNoConn) outdated.push_back(peer.conn);
-        bool moved = known && !peer.address.empty() && peer.address != member.peer;
-        if (moved && !peer.linked && peer.conn != io::kNoConn) outdated.push_back(peer.conn);
-        peer.member = true;
+        const bool was_replaced = peer.connected && peer.incarnation != member.incarnation;
+        if (was_known && (peer.name.empty() || was_replaced) && peer.conn != io::kNoConn)
+            outdated.push_back(peer.conn);
+        bool moved = was_known && !peer.address.empty() && peer.address != member.peer;
+        if (moved && !peer.connected && peer.conn != io::kNoConn) outdated.push_back(peer.conn);
+        peer.is_member = true;
         peer.name = member.name;
         peer.address = member.peer;
         peer.backoff = {};
@@ -51,14 +52,15 @@ void Peers::follow_members() {
     }
     for (io::ConnId conn : outdated) drop(conn);
     for (Peer& peer : peers_)
-        if (!peer.member) peer.name.clear();  // a stranger from here on
-    std::erase_if(peers_, [](const Peer& peer) { return !peer.member && peer.conn == io::kNoConn; });
+        if (!peer.is_member) peer.name.clear();  // a stranger from here on
+    std::erase_if(peers_, [](const Peer& peer) { return !peer.is_member && peer.conn == io::kNoConn; });
 }
 
-Peers::Peer& Peers::let_in(NodeId id) {
-    if (Peer* known = find(id)) return *known;
-    auto place = std::find_if(peers_.begin(), peers_.end(), [&](const Peer& peer) { return peer.id > id; });
-    return *peers_.insert(place, Peer{.id = id, .name = {}, .address = {}, .member = false});
+Peers::Peer& Peers::find_or_add(NodeId id) {
+    if (Peer* existing = find(id)) return *existing;
+    auto position =
+        std::find_if(peers_.begin(), peers_.end(), [&](const Peer& peer) { return peer.id > id; });
+    return *peers_.insert(position, Peer{.id = id, .name = {}, .address = {}, .is_member = false});
 }
 
 Peers::Peer* Peers::find(NodeId id) {
@@ -79,83 +81,87 @@ void Peers::start() {
 void Peers::dial(Peer& peer) {
     peer.dial_at = kNever;
     peer.conn = context_.world.network.connect(io::ConnClass::peer_control, peer.address);
-    conns_.emplace(peer.conn, Conn{peer.conn, peer.id, false, false, context_.now + kGreetWithin});
+    conns_.emplace(peer.conn, Conn{peer.conn, peer.id, false, false, context_.now + kHandshakeTimeout});
 }
 
 void Peers::redial_later(Peer& peer) {
-    if (!peer.member || context_.stopping) return;
+    if (!peer.is_member || context_.stopping) return;
     peer.backoff =
-        dials_first(peer.id) ? std::clamp(peer.backoff * 2, kBackoffMin, kBackoffMax) : kSecondDialer;
+        dials_first(peer.id) ? std::clamp(peer.backoff * 2, kBackoffMin, kBackoffMax) : kFallbackDialDelay;
     auto jitter = static_cast<int64_t>(random_.below(static_cast<uint64_t>(peer.backoff.ns / 2)));
     peer.dial_at = context_.now + peer.backoff + Duration{jitter};
 }
 
-void Peers::opened(const io::Opened& opened) {
+void Peers::on_opened(const io::Opened& opened) {
     if (opened.accepted) {
         if (context_.stopping) return context_.world.network.close(opened.conn);
-        Conn conn{opened.conn, NodeId{}, true, false, context_.now + kGreetWithin};
-        conn.certified = opened.certified;
+        Conn conn{opened.conn, NodeId{}, true, false, context_.now + kHandshakeTimeout};
+        conn.principal = opened.principal;
         conns_.emplace(opened.conn, conn);
         return;
     }
     Conn& conn = conns_.at(opened.conn);
-    conn.certified = opened.certified;
-    if (faults_.active() && faults_.cut(conn.peer, context_.now)) return;  // nothing comes through
+    conn.principal = opened.principal;
+    if (faults_.is_active() && faults_.is_partitioned(conn.peer, context_.now))
+        return;  // nothing comes through
     // If another one answers there, this member tells it nothing.
-    if (auto refusal = judge_certificate(context_, conn.peer, conn.certified))
-        return conn.probe != 0 ? probed(conn, std::nullopt, {refusal->what, refusal->hint})
+    if (auto refusal = authenticate(context_, conn.peer, conn.principal))
+        return conn.probe != 0 ? finish_probe(conn, std::nullopt, {refusal->message, refusal->hint})
                                : refuse(conn, *refusal);
-    const DialFor what = conn.probe != 0 ? DialFor::probe : conn.bulk ? DialFor::bulk : DialFor::messages;
-    Slice hello = encode_hello(context_, conn.peer, what);
+    const DialPurpose purpose = conn.probe != 0 ? DialPurpose::probe
+                                : conn.bulk     ? DialPurpose::bulk
+                                                : DialPurpose::messages;
+    Slice hello = encode_hello(context_, conn.peer, purpose);
     context_.world.network.send(conn.id, {&hello, 1});
 }
 
-void Peers::closed(const io::Closed& closed) {
+void Peers::on_closed(const io::Closed& closed) {
     auto found = conns_.find(closed.conn);
     if (found != conns_.end() && found->second.probe != 0)
-        return probed(found->second, std::nullopt, failure_of(closed));
+        return finish_probe(found->second, std::nullopt, failure_of(closed));
     if (found != conns_.end())
         if (Peer* peer = find(found->second.peer); peer != nullptr && peer->conn == closed.conn)
             peer->last_failure = failure_of(closed);
-    forget(closed.conn);
+    remove_conn(closed.conn);
 }
 
 void Peers::drop(io::ConnId conn) {
     context_.world.network.close(conn);
-    forget(conn);
+    remove_conn(conn);
 }
 
-void Peers::forget(io::ConnId id) {
+void Peers::remove_conn(io::ConnId id) {
     auto found = conns_.find(id);
     if (found == conns_.end()) return;
-    const Conn gone = found->second;
+    const Conn removed = found->second;
     conns_.erase(found);
-    if (Peer* source = find(gone.peer); source != nullptr && gone.bulk && !gone.accepted && !gone.ready)
-        source->told_fails = gone.as_told;
-    if (gone.bulk) return bulks_.push_back({id, gone.peer, gone.accepted, false});
+    if (Peer* source = find(removed.peer);
+        source != nullptr && removed.bulk && !removed.accepted && !removed.ready)
+        source->advertised_failed = removed.used_advertised;
+    if (removed.bulk) return bulk_events_.push_back({id, removed.peer, removed.accepted, false});
     // A change of members waits for each probe's outcome, also if it is dropped for what it was sent.
-    if (gone.probe != 0 && std::ranges::count(probed_, gone.probe, &Probed::number) == 0)
-        probed_.push_back({gone.probe, gone.peer, std::nullopt, {kNoGreeting, {}}});
-    NodeId peer_id = gone.probe != 0 ? NodeId{} : gone.peer;
+    if (removed.probe != 0 && std::ranges::count(probe_results_, removed.probe, &ProbeResult::number) == 0)
+        probe_results_.push_back({removed.probe, removed.peer, std::nullopt, {kInvalidHello, {}}});
+    NodeId peer_id = removed.probe != 0 ? NodeId{} : removed.peer;
     Peer* peer = find(peer_id);
     if (peer == nullptr || peer->conn != id) return;
     peer->conn = io::kNoConn;
     peer->boot.reset();
-    faults_.lost(peer->id);
-    if (peer->linked) {
-        peer->linked = false;
-        changes_.push_back({peer->id, false});
+    faults_.on_link_down(peer->id);
+    if (peer->connected) {
+        peer->connected = false;
+        link_changes_.push_back({peer->id, false});
         context_.log(LogLevel::info, "peer_lost")("peer", peer->name)("id", raw(peer->id));
     }
     redial_later(*peer);
 }
 
-std::optional<Peers::Incoming> Peers::frame(const io::Frame& frame) {
+std::optional<Peers::Incoming> Peers::on_frame(const io::Frame& frame) {
     Conn& conn = conns_.at(frame.conn);
     switch (static_cast<proto::FrameType>(frame.type)) {
-        case proto::FrameType::hello: hello(conn, frame); return std::nullopt;
-        case proto::FrameType::hello_ok: hello_ok(conn, frame); return std::nullopt;
-        case proto::FrameType::hello_no: hello_no(conn, frame); return std::nullopt;
+        case proto::FrameType::hello: on_hello(conn, frame); return std::nullopt;
+        case proto::FrameType::hello_accept: on_hello_accept(conn, frame); return std::nullopt;
+        case proto::FrameType::hello_reject: on_hello_reject(conn, frame); return std::nullopt;
         default: break;
     }
     if (!conn.ready) {
@@ -163,13 +169,13 @@ std::optional<Peers::Incoming> Peers::frame(const io::Frame& frame) {
         return std::nullopt;
     }
     NodeId from = conn.peer;
-    if (faults_.active() && !faults_.meet({from, Direction::from, {}, frame}, context_.now))
+    if (faults_.is_active() && !faults_.filter({from, Direction::inbound, {}, frame}, context_.now))
         return std::nullopt;
-    return pass(frame, from);
+    return decode_incoming(frame, from);
 }
 
-std::optional<Peers::Incoming> Peers::pass(const io::Frame& frame, NodeId from) {
-    std::optional<PeerMessage> message = decode_peer(frame);
+std::optional<Peers::Incoming> Peers::decode_incoming(const io::Frame& frame, NodeId from) {
+    std::optional<PeerMessage> message = decode_peer_message(frame);
     if (!message) {
         ++context_.counters.peer_frames_bad;
         context_.log(LogLevel::warn, "peer_frame_bad")("peer", raw(from))("type", frame.type);
@@ -179,57 +185,58 @@ std::optional<Peers::Incoming> Peers::pass(const io::Frame& frame, NodeId from) 
     ++context_.counters.peer_messages_in;
     Peer& peer = *find(from);
     if (message->trailer) peer.trailer = message->trailer;
-    peer.disowns = false;  // a peer that refuses a greeting says nothing else
+    peer.rejects_us = false;  // a peer that refuses a greeting says nothing else
     peer.last_refusal.clear();
     return Incoming{from, std::move(*message)};
 }
 
 void Peers::send(NodeId to, const Slice& head, std::span<const Slice> entries) {
     Peer* peer = find(to);
-    if (peer == nullptr || !peer->linked) return;
-    if (faults_.active()) {
+    if (peer == nullptr || !peer->connected) return;
+    if (faults_.is_active()) {
         std::vector<Slice> slices{head};
         slices.insert(slices.end(), entries.begin(), entries.end());
-        if (!faults_.meet({to, Direction::to, std::move(slices), std::nullopt}, context_.now)) return;
+        if (!faults_.filter({to, Direction::outbound, std::move(slices), std::nullopt}, context_.now)) return;
     }
     ++context_.counters.peer_messages_out;
-    put(context_.world.network, peer->conn, head, entries);
+    send_slices(context_.world.network, peer->conn, head, entries);
 }
 
-void Peers::put(io::Network& network, io::ConnId conn, const Slice& head, std::span<const Slice> entries) {
+void Peers::send_slices(io::Network& network, io::ConnId conn, const Slice& head,
+                        std::span<const Slice> entries) {
     network.send(conn, {&head, 1});
     if (!entries.empty()) network.send(conn, entries);
 }
 
-std::optional<Peers::Incoming> Peers::take_late() {
-    while (!late_.empty()) {
-        io::Frame frame = std::move(late_.front());
-        late_.erase(late_.begin());
+std::optional<Peers::Incoming> Peers::take_delayed() {
+    while (!delayed_.empty()) {
+        io::Frame frame = std::move(delayed_.front());
+        delayed_.erase(delayed_.begin());
         auto conn = conns_.find(frame.conn);
         if (conn == conns_.end()) continue;
-        if (auto incoming = pass(frame, conn->second.peer)) return incoming;
+        if (auto incoming = decode_incoming(frame, conn->second.peer)) return incoming;
     }
     return std::nullopt;
 }
 
 void Peers::tick_faults(Instant now) {
-    if (!faults_.active()) return;
+    if (!faults_.is_active()) return;
     if (faults_.tick(now)) {
         context_.log(LogLevel::info, "fault_over")("why", "its time is over");
-        faults_changed();
+        on_faults_changed();
     }
-    while (auto message = faults_.take(now)) {
+    while (auto message = faults_.take_due(now)) {
         if (message->frame) {
-            late_.push_back(std::move(*message->frame));
-        } else if (Peer* peer = find(message->peer); peer != nullptr && peer->linked) {
+            delayed_.push_back(std::move(*message->frame));
+        } else if (Peer* peer = find(message->peer); peer != nullptr && peer->connected) {
             std::span<const Slice> slices(message->slices);
             ++context_.counters.peer_messages_out;
-            put(context_.world.network, peer->conn, slices.front(), slices.subspan(1));
+            send_slices(context_.world.network, peer->conn, slices.front(), slices.subspan(1));
         }
     }
 }
 
-void Peers::faults_changed() {
+void Peers::on_faults_changed() {
     std::vector<io::ConnId> waiting;
     for (const auto& [id, conn] : conns_)
         if (!conn.ready && conn.probe == 0) waiting.push_back(id);
@@ -238,8 +245,8 @@ void Peers::faults_changed() {
 }
 
 std::vector<std::string> Peers::fault_lines() const {
-    if (!faults_.active()) return {};
-    return lines_of(faults_.in_force(context_.now), [this](NodeId id) {
+    if (!faults_.is_active()) return {};
+    return format_faults(faults_.active_faults(context_.now), [this](NodeId id) {
         const Peer* peer = find(id);
         return peer != nullptr && !peer->name.empty() ? peer->name : "member " + std::to_string(raw(id));
     });
@@ -251,24 +258,24 @@ void Peers::add_alarms(std::vector<std::string>& alarms) const {
 
 Peers::Failure Peers::link_failure(NodeId id) const {
     const Peer* peer = find(id);
-    return peer == nullptr || peer->linked ? Failure{} : peer->last_failure;
+    return peer == nullptr || peer->connected ? Failure{} : peer->last_failure;
 }
 
-std::optional<uint32_t> Peers::features(NodeId id) const {
+std::optional<uint32_t> Peers::feature_level(NodeId id) const {
     const Peer* peer = find(id);
-    return peer != nullptr && peer->linked ? std::optional(peer->features) : std::nullopt;
+    return peer != nullptr && peer->connected ? std::optional(peer->feature_level) : std::nullopt;
 }
 
-std::vector<NodeId> Peers::sources() const {
+std::vector<NodeId> Peers::reachable_peers() const {
     std::vector<NodeId> ids;
     for (const Peer& peer : peers_)
-        if (peer.linked && !(peer.told.empty() && peer.address.empty())) ids.push_back(peer.id);
+        if (peer.connected && !(peer.advertised.empty() && peer.address.empty())) ids.push_back(peer.id);
     return ids;
 }
 
-bool Peers::linked(NodeId id) const {
+bool Peers::is_connected(NodeId id) const {
     const Peer* peer = find(id);
-    return peer != nullptr && peer->linked;
+    return peer != nullptr && peer->connected;
 }
 
 const std::optional<proto::Trailer>& Peers::trailer(NodeId id) const {
@@ -279,26 +286,26 @@ const std::optional<proto::Trailer>& Peers::trailer(NodeId id) const {
 
 uint64_t Peers::probe(NodeId id, const std::string& address) {
     io::ConnId conn = context_.world.network.connect(io::ConnClass::peer_control, address);
-    conns_.emplace(conn, Conn{conn, id, false, false, context_.now + kProbeWithin, 0, ++probe_last_});
-    return probe_last_;
+    conns_.emplace(conn, Conn{conn, id, false, false, context_.now + kProbeTimeout, 0, ++last_probe_});
+    return last_probe_;
 }
 
-void Peers::probed(Conn& conn, std::optional<Incarnation> incarnation, Failure failure) {
-    probed_.push_back({conn.probe, conn.peer, incarnation, std::move(failure)});
+void Peers::finish_probe(Conn& conn, std::optional<Incarnation> incarnation, Failure failure) {
+    probe_results_.push_back({conn.probe, conn.peer, incarnation, std::move(failure)});
     drop(conn.id);
 }
 
-std::optional<Peers::Probed> Peers::take_probed() {
-    if (probed_.empty()) return std::nullopt;
-    Probed first = std::move(probed_.front());
-    probed_.erase(probed_.begin());
+std::optional<Peers::ProbeResult> Peers::take_probe_result() {
+    if (probe_results_.empty()) return std::nullopt;
+    ProbeResult first = std::move(probe_results_.front());
+    probe_results_.erase(probe_results_.begin());
     return first;
 }
 
 std::optional<LinkChange> Peers::take_link_change() {
-    if (changes_.empty()) return std::nullopt;
-    LinkChange change = changes_.front();
-    changes_.erase(changes_.begin());
+    if (link_changes_.empty()) return std::nullopt;
+    LinkChange change = link_changes_.front();
+    link_changes_.erase(link_changes_.begin());
     return change;
 }
 
@@ -306,25 +313,25 @@ Instant Peers::deadline() const {
     Instant at = faults_.deadline();
     for (const Peer& peer : peers_) at = std::min(at, peer.dial_at);
     for (const auto& [id, conn] : conns_)
-        if (!conn.ready) at = std::min(at, conn.greet_by);
+        if (!conn.ready) at = std::min(at, conn.handshake_deadline);
     return at;
 }
 
 void Peers::tick(Instant now) {
     tick_faults(now);
-    std::vector<io::ConnId> late;
+    std::vector<io::ConnId> expired;
     for (const auto& [id, conn] : conns_)
-        if (!conn.ready && conn.greet_by <= now) late.push_back(id);
-    for (io::ConnId id : late) {
+        if (!conn.ready && conn.handshake_deadline <= now) expired.push_back(id);
+    for (io::ConnId id : expired) {
         Conn& conn = conns_.at(id);
         if (conn.probe != 0)
-            probed(conn, std::nullopt, {"no answer", {}});
+            finish_probe(conn, std::nullopt, {"no answer", {}});
         else
             drop(id);
     }
     for (Peer& peer : peers_)
         if (peer.dial_at <= now && peer.conn == io::kNoConn) dial(peer);
-    std::erase_if(peers_, [](const Peer& peer) { return !peer.member && peer.conn == io::kNoConn; });
+    std::erase_if(peers_, [](const Peer& peer) { return !peer.is_member && peer.conn == io::kNoConn; });
 }
 
 void Peers::close_all() {

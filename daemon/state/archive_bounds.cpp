@@ -9,7 +9,7 @@ namespace raftd::daemon {
 namespace {
 
 /// This many archives may end early without a wait; each further one makes the next wait this much longer.
-constexpr uint64_t kEarlyFree = 32, kEarlyApartMs = 100;
+constexpr uint64_t kEarlyArchivesFree = 32, kEarlyArchiveDelayMs = 100;
 
 }  // namespace
 
@@ -21,23 +21,23 @@ bool ArchiveBounds::add(const EntryHeader& header, ByteView body, const LogPoint
     open_.bytes += encoded_bytes(header);
     ++open_.entries;
     if (header.kind == EntryKind::batch) open_.record_bytes += encoded_bytes(header);
-    const bool asked = is_cut(header, body);
-    if (!asked && header.kind != EntryKind::noop) ++open_.changes;
+    const bool requested = is_boundary_request(header, body);
+    if (!requested && header.kind != EntryKind::noop) ++open_.changes;
     // A cut after no changes would make an archive that says nothing new. A cursor or a checkpoint is a
     // change: a saved snapshot should have all that was committed.
-    const bool cut = asked && open_.changes != 0;
-    if (open_.bytes < limits_.bytes && open_.entries < limits_.entries && !cut) return false;
+    const bool ends_early = requested && open_.changes != 0;
+    if (open_.bytes < limits_.bytes && open_.entries < limits_.entries && !ends_early) return false;
     marks_.push_back(
         {after.index + 1, after.lsn_next, after.timestamp_ms, bytes_total(), record_bytes_total()});
     open_ = {};
-    if (marks_.size() > limits_.marks_max) thin_out();
-    reckon_next_cut();
+    if (marks_.size() > limits_.marks_max) downsample();
+    update_next_boundary();
     return true;
 }
 
 /// From the marks alone, so that it survives every change of leader. Where they were thinned out, two small
 /// archives count as one.
-void ArchiveBounds::reckon_next_cut() {
+void ArchiveBounds::update_next_boundary() {
     uint64_t early = 0, last_ms = 0;
     for (size_t i = 1; i < marks_.size(); ++i) {
         const ArchiveMark &mark = marks_[i - 1], &next = marks_[i];
@@ -47,30 +47,31 @@ void ArchiveBounds::reckon_next_cut() {
         ++early;
         last_ms = next.timestamp_ms;
     }
-    next_cut_ms_ = early < kEarlyFree ? 0 : last_ms + (early - kEarlyFree + 1) * kEarlyApartMs;
+    next_boundary_ms_ =
+        early < kEarlyArchivesFree ? 0 : last_ms + (early - kEarlyArchivesFree + 1) * kEarlyArchiveDelayMs;
 }
 
 /// Every second mark goes, never the first nor the open one: what a trim frees is then known less exactly.
-void ArchiveBounds::thin_out() {
+void ArchiveBounds::downsample() {
     std::deque<ArchiveMark> kept;
     for (size_t i = 0; i < marks_.size(); ++i)
         if (i % 2 == 0 || i + 1 == marks_.size()) kept.push_back(marks_[i]);
     marks_ = std::move(kept);
 }
 
-void ArchiveBounds::forget_below(Index first) {
+void ArchiveBounds::drop_below(Index first) {
     const size_t before = marks_.size();
     while (marks_.size() > 1 && marks_[1].first <= first) marks_.pop_front();
-    if (marks_.size() != before) reckon_next_cut();
+    if (marks_.size() != before) update_next_boundary();
 }
 
-uint64_t ArchiveBounds::bytes() const { return marks_.size() * sizeof(ArchiveMark); }
+uint64_t ArchiveBounds::memory_bytes() const { return marks_.size() * sizeof(ArchiveMark); }
 
-uint64_t ArchiveBounds::bytes_max(const ArchiveLimits& limits) {
+uint64_t ArchiveBounds::memory_bytes_max(const ArchiveLimits& limits) {
     return (limits.marks_max + 2) * sizeof(ArchiveMark);
 }
 
-void ArchiveBounds::put_into(snapshot::StoreBatch& content) const {
+void ArchiveBounds::encode_into(snapshot::StoreBatch& content) const {
     for (const ArchiveMark& mark : marks_)
         content.keys[snapshot::state_key(snapshot::kArchiveMarkKeys, raw(mark.first))] =
             snapshot::encode_archive_mark(
@@ -86,12 +87,12 @@ std::optional<ArchiveBounds> ArchiveBounds::load(const ArchiveLimits& limits,
         bounds.marks_.push_back({first, Lsn{record.lsn_first}, record.timestamp_ms, record.bytes_before,
                                  record.record_bytes_before});
     bounds.open_ = open;
-    if (!bounds.fits(applied)) return std::nullopt;
-    bounds.reckon_next_cut();
+    if (!bounds.is_consistent(applied)) return std::nullopt;
+    bounds.update_next_boundary();
     return bounds;
 }
 
-bool ArchiveBounds::fits(const LogPoint& applied) const {
+bool ArchiveBounds::is_consistent(const LogPoint& applied) const {
     for (size_t i = 1; i < marks_.size(); ++i) {
         const ArchiveMark &before = marks_[i - 1], &mark = marks_[i];
         if (mark.lsn_first < before.lsn_first || mark.timestamp_ms < before.timestamp_ms ||

@@ -7,8 +7,8 @@
 #include <optional>
 
 #include "base/entry.h"
-#include "snapshot/state_format.h"
-#include "snapshot/store.h"
+#include "snapshot/state/state_format.h"
+#include "snapshot/state/store.h"
 
 namespace raftd::daemon {
 
@@ -58,7 +58,7 @@ public:
     bool add(const EntryHeader& header, ByteView body, const LogPoint& after);
 
     /// Marks of archives that end below are forgotten. Requires: nothing asks for less later on.
-    void forget_below(Index first);
+    void drop_below(Index first);
 
     /// Oldest first, never empty. After marks_max of them a mark may stand for several archives.
     const std::deque<ArchiveMark>& marks() const { return marks_; }
@@ -68,7 +68,7 @@ public:
     /// stay as long as their records, so the more there are, the longer the next one has to wait: a client
     /// that asks all day gets 1,300 of them, one that asks all year 30,000. Once an hour is never too often.
     /// Archives that can fill the log (ArchiveLimits::can_fill_log) do not count as early.
-    uint64_t next_cut_ms() const { return next_cut_ms_; }
+    uint64_t next_boundary_ms() const { return next_boundary_ms_; }
     /// Records in the open archive; `applied`: as add() was given last.
     uint64_t open_records(const LogPoint& applied) const {
         return applied.lsn_next - marks_.back().lsn_first;
@@ -77,10 +77,10 @@ public:
     uint64_t bytes_total() const { return marks_.back().bytes_before + open_.bytes; }
     /// The same of batches alone: what bounds in bytes count, so that a checkpoint pushes no record out.
     uint64_t record_bytes_total() const { return marks_.back().record_bytes_before + open_.record_bytes; }
-    uint64_t bytes() const;  // of memory, estimated
-    static uint64_t bytes_max(const ArchiveLimits& limits);
+    uint64_t memory_bytes() const;  // of memory, estimated
+    static uint64_t memory_bytes_max(const ArchiveLimits& limits);
 
-    void put_into(snapshot::StoreBatch& content) const;
+    void encode_into(snapshot::StoreBatch& content) const;
     /// From a store's content; nothing when that can't be right.
     static std::optional<ArchiveBounds> load(const ArchiveLimits& limits,
                                              const std::map<Index, snapshot::ArchiveMarkRecord>& marks,
@@ -88,14 +88,14 @@ public:
 
 private:
     explicit ArchiveBounds(const ArchiveLimits& limits) : limits_(limits) {}
-    void thin_out();
-    void reckon_next_cut();
-    bool fits(const LogPoint& applied) const;
+    void downsample();
+    void update_next_boundary();
+    bool is_consistent(const LogPoint& applied) const;
 
     ArchiveLimits limits_;
     std::deque<ArchiveMark> marks_;
     OpenArchive open_;
-    uint64_t next_cut_ms_ = 0;
+    uint64_t next_boundary_ms_ = 0;
 };
 
 }  // namespace raftd::daemon

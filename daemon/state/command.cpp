@@ -18,8 +18,8 @@ pb::Command decode_command(ByteView body) {
     return command;
 }
 
-bool is_known(const pb::Command& command) {
-    switch (command.request().what_case()) {
+bool is_supported(const pb::Command& command) {
+    switch (command.request().body_case()) {
         case pb::Request::kRaiseFeature:
         case pb::Request::kOpenProducer:
         case pb::Request::kCloseProducer:
@@ -34,15 +34,15 @@ bool is_known(const pb::Command& command) {
 
 bool is_within_bounds(const pb::Command& command) {
     return command.request().open_producer().name().size() <= kProducerNameBytesMax &&
-           static_cast<size_t>(command.forget_size()) <= kForgottenAtOnceMax;
+           static_cast<size_t>(command.evict_size()) <= kEvictionsPerCommandMax;
 }
 
-bool is_cut(const EntryHeader& header, ByteView body) {
+bool is_boundary_request(const EntryHeader& header, ByteView body) {
     return header.kind == EntryKind::command && decode_command(body).request().has_take_snapshot();
 }
 
-bool is_awaited_cut(const EntryHeader& header, ByteView body) {
-    return is_cut(header, body) && decode_command(body).trim_reason() != pb::Command::BYTES;
+bool is_awaited_boundary(const EntryHeader& header, ByteView body) {
+    return is_boundary_request(header, body) && decode_command(body).trim_reason() != pb::Command::BYTES;
 }
 
 }  // namespace raftd::daemon

@@ -1,6 +1,6 @@
 // The part of the replicated state that says what of the log stays: the trim point, the standing policy, the
 // cursors with their holds, and the catalogue of checkpoints (H23, H25). Pure and total: an entry that makes
-// no sense changes nothing and says why. Loop thread only. Read next: daemon/files/auto_trim.h.
+// no sense changes nothing and says why. Loop thread only. Read next: daemon/storage/auto_trimmer.h.
 #pragma once
 
 #include <map>
@@ -11,7 +11,7 @@
 #include "daemon/state/archive_bounds.h"
 
 namespace raftd::pb {
-class CheckpointPart;
+class CheckpointChunk;
 class Command;
 class CursorChange;
 class Request;
@@ -32,30 +32,31 @@ struct RetentionPolicy {
     uint64_t bytes = 0;    // of records, encoded
     uint64_t age_ms = 0;   // by the log's time
     uint64_t records = 0;  // that stay
-    bool bounded() const { return bytes != 0 || age_ms != 0 || records != 0; }
+    bool is_bounded() const { return bytes != 0 || age_ms != 0 || records != 0; }
     bool operator==(const RetentionPolicy&) const = default;
 };
 
 /// Up to where records are to be trimmed, and by which bound.
-struct WantedTrim {
+struct TrimTarget {
     TrimReason reason = TrimReason::asked;
     Lsn before{};  // 0: none are
 };
 
 /// Bounds that all members share, as StateLimits.
-struct RetainLimits {
+struct RetentionLimits {
     uint64_t cursors_max = 10'000;
-    uint64_t checkpoints_max = 16;        // complete ones; above this, the one for the fewest records goes
-    uint64_t uploads_max = 4;             // not complete yet; above this, the one idle for longest goes
-    uint64_t upload_distance = 1u << 30;  // encoded bytes of log after its last chunk: then an upload goes
-    bool operator==(const RetainLimits&) const = default;
+    uint64_t checkpoints_max = 16;  // complete ones; above this, the one for the fewest records goes
+    uint64_t uploads_max = 4;       // not complete yet; above this, the one idle for longest goes
+    uint64_t upload_idle_bytes_max = 1u
+                                     << 30;  // encoded bytes of log after its last chunk: then an upload goes
+    bool operator==(const RetentionLimits&) const = default;
 };
 
 struct Cursor {
     Lsn lsn{};  // next one to be read
     bool hold = false;
     uint64_t hold_bytes_max = 0;  // 0: no limit
-    uint64_t set_ms = 0;          // log time of the entry that set it last
+    uint64_t updated_ms = 0;      // log time of the entry that set it last
     bool operator==(const Cursor&) const = default;
 };
 
@@ -67,7 +68,7 @@ struct Checkpoint {
     Index committed{};                   // the entry that completed it; 0: not yet
     uint64_t touched_bytes = 0;          // encoded bytes of the log before its newest entry
     uint64_t touched_ms = 0;             // log time of that entry
-    bool whole() const { return committed != Index{}; }
+    bool is_complete() const { return committed != Index{}; }
     bool operator==(const Checkpoint&) const = default;
 };
 
@@ -78,38 +79,38 @@ struct TrimFloor {
 };
 
 /// What an entry of these kinds did.
-struct RetainEffects {
-    enum class Refused : uint8_t {
+struct RetentionResult {
+    enum class Rejection : uint8_t {
         none,
         malformed,
-        unknown,     // no such cursor, or no such upload (any more)
-        full,        // as many cursors as there may be
-        trimmed,     // below the first LSN
-        beyond,      // past the end of the log
-        not_rising,  // there is already a checkpoint for as many records
-        misplaced,   // a part of a checkpoint that leaves a gap
+        not_found,         // no such cursor, or no such upload (any more)
+        full,              // as many cursors as there may be
+        trimmed,           // below the first LSN
+        beyond_end,        // past the end of the log
+        stale_checkpoint,  // there is already a checkpoint for as many records
+        chunk_gap,         // a part of a checkpoint that leaves a gap
     };
-    Refused refused = Refused::none;
+    Rejection rejection = Rejection::none;
     TrimReason reason = TrimReason::asked;  // of a trim
     Lsn trimmed_to{};                       // the first LSN from now on, if it rose
     TrimFloor floor{};                      // trim: what kept it from what was asked; lsn 0: nothing did
     std::vector<uint64_t> dropped;          // checkpoints and uploads that went
     std::vector<std::string>
-        holds_over;  // trim: cursors whose hold keeps more than its limit: it counts no more
+        exceeded_holds;  // trim: cursors whose hold keeps more than its limit: it counts no more
 };
 
-class Retained {
+class RetentionState {
 public:
-    Retained(const RetainLimits& limits, Lsn first_lsn, uint32_t feature_level)
+    RetentionState(const RetentionLimits& limits, Lsn first_lsn, uint32_t feature_level)
         : limits_(limits), first_lsn_(first_lsn) {
-        raise(feature_level);
+        set_feature_level(feature_level);
     }
-    /// From feature level 2 on, a hold that has ended doesn't come back (base/features.h).
-    void raise(uint32_t feature_level) { ended_stay_ = feature_level >= 2; }
+    /// From feature level 2 on, a hold that has ended doesn't come back (lib/base/features.h).
+    void set_feature_level(uint32_t feature_level) { hold_expiry_is_final_ = feature_level >= 2; }
 
     /// Any entry, in order, with what it asks for; `archives` and `end`: of the log before it.
-    RetainEffects apply(const EntryHeader& header, const pb::Command& command, const ArchiveBounds& archives,
-                        const LogPoint& end);
+    RetentionResult apply(const EntryHeader& header, const pb::Command& command,
+                          const ArchiveBounds& archives, const LogPoint& end);
 
     /// Readers below get TRIMMED.
     Lsn first_lsn() const { return first_lsn_; }
@@ -121,47 +122,48 @@ public:
     const std::map<uint64_t, Checkpoint>& checkpoints() const { return checkpoints_; }
     /// Number of the checkpoint or upload that this is a part of; 0: there is none. Its size, LSN and hash
     /// identify it.
-    uint64_t id_of(const pb::CheckpointPart& part) const;
+    uint64_t checkpoint_id_of(const pb::CheckpointChunk& chunk) const;
     /// The complete one for the most records; nullptr: none.
-    const Checkpoint* newest() const;
+    const Checkpoint* latest_checkpoint() const;
     /// How far the policy wants the log up to `end` trimmed at `now_ms`, whatever is held. Each bound keeps
     /// at least what it names: by bytes and by age whole archives go. `before` 0: nothing is over a bound.
-    WantedTrim due_trim(const ArchiveBounds& archives, const LogPoint& end, uint64_t now_ms) const;
+    TrimTarget policy_trim_target(const ArchiveBounds& archives, const LogPoint& end, uint64_t now_ms) const;
     /// How far a trim may come now. `lsn_next`: the end of the log.
-    TrimFloor floor(const ArchiveBounds& archives, Lsn lsn_next) const;
+    TrimFloor trim_floor(const ArchiveBounds& archives, Lsn lsn_next) const;
     /// Whether its hold keeps more than its own limit, and so no longer counts.
-    bool hold_over(const Cursor& cursor, const ArchiveBounds& archives) const;
+    bool is_hold_exceeded(const Cursor& cursor, const ArchiveBounds& archives) const;
 
-    uint64_t bytes() const;  // of memory, estimated
-    static uint64_t bytes_max(const RetainLimits& limits);
+    uint64_t memory_bytes() const;  // of memory, estimated
+    static uint64_t memory_bytes_max(const RetentionLimits& limits);
 
-    // Its part of the store: daemon/state/retained_store.cpp.
-    void put_into(snapshot::StoreBatch& content) const;
-    static bool is_key(std::string_view key);
+    // Its part of the store: daemon/state/retention_codec.cpp.
+    void encode_into(snapshot::StoreBatch& content) const;
+    static bool owns_key(std::string_view key);
     /// Loads one key of a store; false: it can't be right.
-    bool take(std::string_view key, std::string_view value);
+    bool decode_entry(std::string_view key, std::string_view value);
     /// After all keys: whether the parts fit each other and the log at `applied`.
-    bool fits(const LogPoint& applied, uint64_t bytes_total) const;
+    bool is_consistent(const LogPoint& applied, uint64_t bytes_total) const;
     /// Whether apply() could change something at an entry that asks for this.
-    bool concerns(const pb::Request& asked) const;
+    bool is_affected_by(const pb::Request& request) const;
 
 private:
-    RetainEffects trim(const WantedTrim& wanted, const ArchiveBounds& archives, Lsn lsn_next);
-    void set(const pb::RetentionChange& change);
-    RetainEffects::Refused set(const EntryHeader& header, const pb::CursorChange& change);
-    RetainEffects put(const EntryHeader& header, const pb::CheckpointPart& part, uint64_t bytes_total);
-    void begin(uint64_t id, const pb::CheckpointPart& part, std::vector<uint64_t>& dropped);
-    void drop_stale(uint64_t bytes_total, std::vector<uint64_t>& dropped);
-    void drop(uint64_t id, std::vector<uint64_t>& dropped);
-    RetainEffects::Refused refuse_upto(const EntryHeader& header, Lsn upto) const;
+    RetentionResult trim(const TrimTarget& target, const ArchiveBounds& archives, Lsn lsn_next);
+    void apply_change(const pb::RetentionChange& change);
+    RetentionResult::Rejection apply_change(const EntryHeader& header, const pb::CursorChange& change);
+    RetentionResult put_chunk(const EntryHeader& header, const pb::CheckpointChunk& chunk,
+                              uint64_t bytes_total);
+    void begin_upload(uint64_t id, const pb::CheckpointChunk& chunk, std::vector<uint64_t>& dropped);
+    void drop_stale_uploads(uint64_t bytes_total, std::vector<uint64_t>& dropped);
+    void drop_checkpoint(uint64_t id, std::vector<uint64_t>& dropped);
+    RetentionResult::Rejection check_checkpoint_lsn(const EntryHeader& header, Lsn upto) const;
 
-    RetainLimits limits_;
+    RetentionLimits limits_;
     Lsn first_lsn_;
     RetentionPolicy policy_;
     std::map<std::string, Cursor, std::less<>> cursors_;
     std::map<uint64_t, Checkpoint> checkpoints_;
     uint64_t uploads_ = 0, name_bytes_ = 0;
-    bool ended_stay_ = true;
+    bool hold_expiry_is_final_ = true;
 };
 
 }  // namespace raftd::daemon

@@ -23,68 +23,68 @@ using raftd::Result;
 using raftd::client::Checkpoint;
 using raftd::client::Client;
 
-constexpr int kTriesMax = 5;
+constexpr int kAttemptsMax = 5;
 
-std::array<std::byte, 32> sha256_of(std::string_view text) {
-    std::array<std::byte, 32> sum{};
-    EVP_Digest(text.data(), text.size(), reinterpret_cast<unsigned char*>(sum.data()), nullptr, EVP_sha256(),
-               nullptr);
-    return sum;
+std::array<std::byte, 32> compute_sha256(std::string_view text) {
+    std::array<std::byte, 32> digest{};
+    EVP_Digest(text.data(), text.size(), reinterpret_cast<unsigned char*>(digest.data()), nullptr,
+               EVP_sha256(), nullptr);
+    return digest;
 }
 
-Result<Loaded> load(Client& client, const Checkpoint& from) {
+Result<LoadedState> load(Client& client, const Checkpoint& checkpoint) {
     std::string text;
-    TRY_VOID(client.get_checkpoint(from, [&](ByteView bytes) -> Result<void> {
+    TRY_VOID(client.get_checkpoint(checkpoint, [&](ByteView bytes) -> Result<void> {
         text += raftd::as_text(bytes);
         return {};
     }));
-    if (sha256_of(text) != from.sha256)
+    if (compute_sha256(text) != checkpoint.sha256)
         return error(Errc::damaged, "the newest checkpoint isn't what its SHA-256 says");
     TRY(store, Store::load(text));
-    return Loaded{std::move(store), from.upto};
+    return LoadedState{std::move(store), checkpoint.upto};
 }
 
 /// The newest complete one, or nothing.
-std::optional<Checkpoint> newest_of(const std::vector<Checkpoint>& all) {
+std::optional<Checkpoint> find_newest_complete(const std::vector<Checkpoint>& checkpoints) {
     std::optional<Checkpoint> newest;
-    for (const Checkpoint& one : all)
-        if (one.whole) newest = one;  // oldest first
+    for (const Checkpoint& checkpoint : checkpoints)
+        if (checkpoint.is_complete) newest = checkpoint;  // oldest first
     return newest;
 }
 
 }  // namespace
 
-Result<Loaded> load_newest(Client& client) {
-    for (int tries = 1;; ++tries) {
-        TRY(all, client.checkpoints());
-        const auto newest = newest_of(all);
+Result<LoadedState> load_newest(Client& client) {
+    for (int attempt = 1;; ++attempt) {
+        TRY(checkpoints, client.checkpoints());
+        const auto newest = find_newest_complete(checkpoints);
         if (!newest) {
             TRY(log, client.retention());
-            if (log.first <= Lsn{1}) return Loaded{};
-            if (tries < kTriesMax) continue;  // one may have come between the two questions
-            return error(Errc::not_found, "the log begins at LSN " + std::to_string(raw(log.first)) +
+            if (log.first_lsn <= Lsn{1}) return LoadedState{};
+            if (attempt < kAttemptsMax) continue;  // one may have come between the two questions
+            return error(Errc::not_found, "the log begins at LSN " + std::to_string(raw(log.first_lsn)) +
                                               ", and no checkpoint stands for what is gone");
         }
         auto loaded = load(client, *newest);
-        if (loaded || loaded.error().code != Errc::not_found || tries == kTriesMax) return loaded;
+        if (loaded || loaded.error().code != Errc::not_found || attempt == kAttemptsMax) return loaded;
         // Dropped while it was read, for a newer one.
     }
 }
 
-Result<Lsn> upload(Client& client, const Store& store, Lsn upto, Lsn unless) {
-    TRY(all, client.checkpoints());
-    for (const Checkpoint& one : all)
-        if (one.whole && one.upto > unless) return one.upto;
+Result<Lsn> upload(Client& client, const Store& store, Lsn upto, Lsn last_known) {
+    TRY(checkpoints, client.checkpoints());
+    for (const Checkpoint& checkpoint : checkpoints)
+        if (checkpoint.is_complete && checkpoint.upto > last_known) return checkpoint.upto;
     const std::string text = store.save();
-    std::string_view left = text;
-    TRY(put, client.put_checkpoint(upto, text.size(), sha256_of(text), [&](MutableBytes into) {
-        std::copy_n(raftd::as_bytes(left).data(), into.size(), into.data());
-        left.remove_prefix(into.size());
+    std::string_view remaining = text;
+    TRY(uploaded, client.put_checkpoint(upto, text.size(), compute_sha256(text), [&](MutableBytes into) {
+        std::copy_n(raftd::as_bytes(remaining).data(), into.size(), into.data());
+        remaining.remove_prefix(into.size());
         return Result<void>();
     }));
-    if (auto stored = load(client, put); !stored) return stored.error();  // verifies the SHA-256
-    TRY_VOID(client.trim(upto + 1));                                      // it stands for them
-    return put.upto;
+    if (auto stored = load(client, uploaded); !stored) return stored.error();  // verifies the SHA-256
+    TRY_VOID(client.trim(upto + 1));                                           // it stands for them
+    return uploaded.upto;
 }
 
 Uploader::~Uploader() {
@@ -94,14 +94,14 @@ Uploader::~Uploader() {
     ::close(pipe_);
 }
 
-void Uploader::begin(const Store& store, Lsn upto, Lsn unless) {
-    int ends[2];
-    if (::pipe(ends) != 0) return std::perror("kvd: pipe");
+void Uploader::start(const Store& store, Lsn upto, Lsn last_known) {
+    int pipe_fds[2];
+    if (::pipe(pipe_fds) != 0) return std::perror("kvd: pipe");
     const pid_t parent = ::getpid();
     child_ = ::fork();
     if (child_ != 0) {
-        ::close(ends[1]);
-        pipe_ = ends[0];
+        ::close(pipe_fds[1]);
+        pipe_ = pipe_fds[0];
         if (child_ < 0) {
             std::perror("kvd: fork");
             ::close(pipe_);
@@ -111,21 +111,21 @@ void Uploader::begin(const Store& store, Lsn upto, Lsn unless) {
     ::prctl(PR_SET_PDEATHSIG, SIGKILL);
     if (::getppid() != parent) ::_exit(1);
     // The parent's connections are its own: here they would stay open when it closes them.
-    const int answer = ::dup2(ends[1], 3);
+    const int result_fd = ::dup2(pipe_fds[1], 3);
     ::close_range(4, ~0U, 0);
     uint64_t newest = 0;
     auto opened = Client::open(options_);
     if (opened) {
-        auto done = upload(*opened, store, upto, unless);
-        if (done) newest = raw(*done);
-        if (!done) std::fprintf(stderr, "kvd: checkpoint: %s\n", done.error().what.c_str());
+        auto result = upload(*opened, store, upto, last_known);
+        if (result) newest = raw(*result);
+        if (!result) std::fprintf(stderr, "kvd: checkpoint: %s\n", result.error().message.c_str());
     }
-    const bool told = ::write(answer, &newest, sizeof newest) == sizeof newest;
-    ::_exit(told ? 0 : 1);
+    const bool written = ::write(result_fd, &newest, sizeof newest) == sizeof newest;
+    ::_exit(written ? 0 : 1);
 }
 
-std::optional<Lsn> Uploader::ended() {
-    if (!busy() || ::waitpid(child_, nullptr, WNOHANG) == 0) return std::nullopt;
+std::optional<Lsn> Uploader::poll_result() {
+    if (!is_busy() || ::waitpid(child_, nullptr, WNOHANG) == 0) return std::nullopt;
     child_ = 0;
     uint64_t newest = 0;
     if (::read(pipe_, &newest, sizeof newest) != sizeof newest) newest = 0;

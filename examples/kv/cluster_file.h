@@ -9,6 +9,6 @@ namespace kv {
 
 /// `path`: the cluster's folder, or its cluster.toml. Gives the members' addresses and the cluster's id.
 /// Errors: bad_input.
-raftd::Result<raftd::client::SessionOptions> read_cluster(const std::string& path);
+raftd::Result<raftd::client::ClientOptions> read_cluster(const std::string& path);
 
 }  // namespace kv

@@ -15,15 +15,15 @@ constexpr int kDepthMax = 32;
 struct TooDeep {};
 
 /// In words, since a Json can be made of almost anything.
-Result<Json> good(Json json) { return {boost::system::in_place_value, std::move(json)}; }
+Result<Json> make_result(Json json) { return {boost::system::in_place_value, std::move(json)}; }
 
 Result<Json> parse_json(std::string_view text) {
-    auto shallow = [](int depth, Json::parse_event_t, Json&) {
+    auto limit_depth = [](int depth, Json::parse_event_t, Json&) {
         if (depth > kDepthMax) throw TooDeep{};
         return true;
     };
     try {
-        return good(Json::parse(text, shallow));
+        return make_result(Json::parse(text, limit_depth));
     } catch (const Json::exception&) {
         return error(Errc::bad_input, "this line isn't JSON in UTF-8");
     } catch (TooDeep) {
@@ -32,12 +32,12 @@ Result<Json> parse_json(std::string_view text) {
 }
 
 /// A value that is there: null means "not there".
-Result<Json> value_of(const Json& line, const char* name) {
-    auto found = line.find(name);
-    if (found == line.end()) return error(Errc::bad_input, std::string("\"") + name + "\" is missing");
-    if (found->is_null())
+Result<Json> get_required_field(const Json& line, const char* name) {
+    auto it = line.find(name);
+    if (it == line.end()) return error(Errc::bad_input, std::string("\"") + name + "\" is missing");
+    if (it->is_null())
         return error(Errc::bad_input, std::string("\"") + name + "\" can't be null; delete removes a key");
-    return good(*found);
+    return make_result(*it);
 }
 
 }  // namespace
@@ -57,22 +57,22 @@ Result<Command> parse_command(std::string_view text) {
         return command;
     }
     if (op == "set") {
-        TRY(value, value_of(line, "value"));
+        TRY(value, get_required_field(line, "value"));
         command.op = Command::Op::set;
         command.value = std::move(value);
         return command;
     }
     if (op != "cas") return error(Errc::bad_input, "\"op\" must be get, set, cas or delete");
-    TRY(value, value_of(line, "new"));
+    TRY(value, get_required_field(line, "new"));
     if (!line.contains("old"))
         return error(Errc::bad_input, "\"old\" is missing; null is for a key that isn't there");
     command.op = Command::Op::cas;
     command.value = std::move(value);
-    command.old = line["old"];
+    command.expected = line["old"];
     return command;
 }
 
-std::string text_of(const Command& command) {
+std::string serialize_command(const Command& command) {
     Json line = {{"id", command.id}, {"key", command.key}};
     switch (command.op) {
         case Command::Op::get: line["op"] = "get"; break;
@@ -83,7 +83,7 @@ std::string text_of(const Command& command) {
             break;
         case Command::Op::cas:
             line["op"] = "cas";
-            line["old"] = command.old;
+            line["old"] = command.expected;
             line["new"] = command.value;
             break;
     }

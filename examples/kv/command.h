@@ -17,7 +17,7 @@ struct Command {
     Op op = Op::get;
     std::string key;
     Json value;      // set: the new value; cas: too, when `old` is there
-    Json old;        // cas; null: the key isn't there
+    Json expected;   // cas; null: the key isn't there
     std::string id;  // in the log: who waits for it
 };
 
@@ -25,6 +25,6 @@ struct Command {
 raftd::Result<Command> parse_command(std::string_view text);
 
 /// As a record of the log: JSON too, so that `raftctl tail` shows it.
-std::string text_of(const Command& command);
+std::string serialize_command(const Command& command);
 
 }  // namespace kv

@@ -10,10 +10,10 @@
 namespace kv {
 namespace {
 
-// A connection holds no more than a line and a read, kOpenMax answers, and what isn't sent: some 5 MiB.
+// A connection holds no more than a line and a read, kInFlightMax answers, and what isn't sent: some 5 MiB.
 constexpr size_t kLineBytesMax = 64u << 10;
 constexpr size_t kReadBytes = 64u << 10;
-constexpr size_t kOpenMax = 64;                 // commands under way
+constexpr size_t kInFlightMax = 64;             // commands under way
 constexpr size_t kUnsentBytesMax = 256u << 10;  // beyond it no more commands are taken
 
 }  // namespace
@@ -21,79 +21,79 @@ constexpr size_t kUnsentBytesMax = 256u << 10;  // beyond it no more commands ar
 Connection::~Connection() { ::close(fd_); }
 
 short Connection::poll_events(bool stopping) const {
-    const bool room = !ended_ && !stopping && in_.size() <= kLineBytesMax;
-    return static_cast<short>((room ? POLLIN : 0) | (out_.empty() ? 0 : POLLOUT));
+    const bool can_read = !input_closed_ && !stopping && in_.size() <= kLineBytesMax;
+    return static_cast<short>((can_read ? POLLIN : 0) | (out_.empty() ? 0 : POLLOUT));
 }
 
-bool Connection::over(bool stopping) const {
-    if (broken_) return true;
-    const bool no_more = stopping || (ended_ && in_.find('\n') == std::string::npos);
-    return no_more && open_.empty() && out_.empty();
+bool Connection::is_finished(bool stopping) const {
+    if (is_broken_) return true;
+    const bool input_finished = stopping || (input_closed_ && in_.find('\n') == std::string::npos);
+    return input_finished && in_flight_.empty() && out_.empty();
 }
 
 void Connection::receive() {
-    if (ended_ || in_.size() > kLineBytesMax) return;
+    if (input_closed_ || in_.size() > kLineBytesMax) return;
     char bytes[kReadBytes];
     const ssize_t count = ::recv(fd_, bytes, sizeof bytes, MSG_DONTWAIT);
     if (count > 0) in_.append(bytes, static_cast<size_t>(count));
-    if (count == 0) ended_ = true;
-    if (count < 0 && errno != EAGAIN && errno != EINTR) broken_ = true;
+    if (count == 0) input_closed_ = true;
+    if (count < 0 && errno != EAGAIN && errno != EINTR) is_broken_ = true;
 }
 
 bool Connection::run(Replica& replica) {
     size_t begin = 0;
     bool too_long = false;
-    while (open_.size() < kOpenMax && out_.size() < kUnsentBytesMax) {
+    while (in_flight_.size() < kInFlightMax && out_.size() < kUnsentBytesMax) {
         const size_t end = in_.find('\n', begin);
         if (end == std::string::npos) break;
         const std::string_view line = std::string_view(in_).substr(begin, end - begin);
         if ((too_long = line.size() > kLineBytesMax)) break;
         auto command = parse_command(line);
         const bool writes = command && command->op != Command::Op::get;
-        if (!open_.empty() && command && writes != writing_) break;  // when those under way are done
+        if (!in_flight_.empty() && command && writes != is_writing_) break;  // when those under way are done
         begin = end + 1;
         if (!command) {
-            refuse(command.error().what);
+            respond_error(command.error().message);
             continue;
         }
-        writing_ = writes;
-        Replica::Done done = answer_into_next();
+        is_writing_ = writes;
+        Replica::Callback callback = reserve_response_slot();
         if (writes)
-            replica.write(std::move(*command), std::move(done));
+            replica.write(std::move(*command), std::move(callback));
         else
-            replica.read(std::move(command->key), std::move(done));
+            replica.read(std::move(command->key), std::move(callback));
     }
     in_.erase(0, begin);
     too_long |= in_.size() > kLineBytesMax && in_.find('\n') == std::string::npos;
     if (too_long) {
-        refuse("a line may have " + std::to_string(kLineBytesMax) + " bytes");
+        respond_error("a line may have " + std::to_string(kLineBytesMax) + " bytes");
         in_.clear();
-        ended_ = true;  // a client that sends this can't be trusted with the next line
+        input_closed_ = true;  // a client that sends this can't be trusted with the next line
     }
     return begin > 0;
 }
 
-Replica::Done Connection::answer_into_next() {
-    open_.emplace_back();
-    const uint64_t number = first_open_ + open_.size() - 1;
+Replica::Callback Connection::reserve_response_slot() {
+    in_flight_.emplace_back();
+    const uint64_t number = first_slot_ + in_flight_.size() - 1;
     // The client may be gone when the answer comes.
-    return [weak = weak_from_this(), number](const Json& answer) {
+    return [weak = weak_from_this(), number](const Json& response) {
         auto self = weak.lock();
         if (!self) return;
-        self->open_[number - self->first_open_].answer = answer.dump() + "\n";
-        self->move_answers();
+        self->in_flight_[number - self->first_slot_].response = response.dump() + "\n";
+        self->flush_responses();
     };
 }
 
-void Connection::refuse(const std::string& why) {
-    open_.push_back({Json{{"error", why}}.dump() + "\n"});
-    move_answers();
+void Connection::respond_error(const std::string& message) {
+    in_flight_.push_back({Json{{"error", message}}.dump() + "\n"});
+    flush_responses();
 }
 
-void Connection::move_answers() {
-    for (; !open_.empty() && !open_.front().answer.empty(); ++first_open_) {
-        out_ += open_.front().answer;
-        open_.pop_front();
+void Connection::flush_responses() {
+    for (; !in_flight_.empty() && !in_flight_.front().response.empty(); ++first_slot_) {
+        out_ += in_flight_.front().response;
+        in_flight_.pop_front();
     }
 }
 
@@ -101,7 +101,7 @@ void Connection::send() {
     if (out_.empty()) return;
     const ssize_t count = ::send(fd_, out_.data(), out_.size(), MSG_DONTWAIT | MSG_NOSIGNAL);
     if (count > 0) out_.erase(0, static_cast<size_t>(count));
-    if (count < 0 && errno != EAGAIN && errno != EINTR) broken_ = true;
+    if (count < 0 && errno != EAGAIN && errno != EINTR) is_broken_ = true;
 }
 
 }  // namespace kv

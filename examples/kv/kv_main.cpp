@@ -3,34 +3,35 @@
 #include <CLI/CLI.hpp>
 #include <cstdio>
 
-#include "kv/ask.h"
+#include "kv/client.h"
 
 namespace {
 
-enum Exit { kDone = 0, kNo = 1, kUsage = 2, kUnavailable = 4, kUnknown = 5 };
+enum ExitCode { kSuccess = 0, kNoMatch = 1, kUsage = 2, kUnavailable = 4, kUnknown = 5 };
 
-int print(const kv::Answer& answer) {
-    using Kind = kv::Answer::Kind;
-    const char* told = answer.value.c_str();
-    switch (answer.kind) {
-        case Kind::yes: std::printf("%s\n", told); return kDone;
-        case Kind::no: std::fprintf(stderr, "kv: no: %s\n", told); return kNo;
+int print_response(const kv::Response& response) {
+    using Kind = kv::Response::Kind;
+    const char* text = response.value.c_str();
+    switch (response.kind) {
+        case Kind::ok: std::printf("%s\n", text); return kSuccess;
+        case Kind::no_match: std::fprintf(stderr, "kv: no: %s\n", text); return kNoMatch;
         case Kind::unavailable:
-            std::fprintf(stderr, "kv: unavailable, nothing has happened: %s\n", told);
+            std::fprintf(stderr, "kv: unavailable, nothing has happened: %s\n", text);
             return kUnavailable;
         case Kind::unknown:
-            std::fprintf(stderr, "kv: it may have happened, or may yet: %s\n", told);
+            std::fprintf(stderr, "kv: it may have happened, or may yet: %s\n", text);
             return kUnknown;
-        case Kind::refused: std::fprintf(stderr, "kv: %s\n", told); return kUsage;
+        case Kind::refused: std::fprintf(stderr, "kv: %s\n", text); return kUsage;
     }
     return kUsage;
 }
 
-int stream(const std::string& servers) {
-    const auto unanswered = kv::ask_all(servers);
-    if (!unanswered) return print({kv::Answer::Kind::unavailable, "no connection to " + servers});
-    if (*unanswered == 0) return kDone;
-    return print({kv::Answer::Kind::unknown, std::to_string(*unanswered) + " commands have no answer"});
+int run_stream(const std::string& servers) {
+    const auto unanswered = kv::stream_commands(servers);
+    if (!unanswered) return print_response({kv::Response::Kind::unavailable, "no connection to " + servers});
+    if (*unanswered == 0) return kSuccess;
+    return print_response(
+        {kv::Response::Kind::unknown, std::to_string(*unanswered) + " commands have no answer"});
 }
 
 }  // namespace
@@ -50,10 +51,10 @@ int main(int argc, char** argv) {
     app.add_flag("--json", json, "values are JSON, not text; cas with null: the key isn't there");
     app.add_option("--timeout", timeout_s, "seconds for one command")->capture_default_str();
     app.fallthrough();
-    auto command = [&](const char* name, const char* what, const char* wanted, int count) {
-        CLI::App* added = app.add_subcommand(name, what);
+    auto command = [&](const char* name, const char* description, const char* value_name, int count) {
+        CLI::App* added = app.add_subcommand(name, description);
         added->add_option("KEY", key)->required();
-        if (count > 0) added->add_option(wanted, values)->required()->expected(count);
+        if (count > 0) added->add_option(value_name, values)->required()->expected(count);
     };
     command("get", "prints a key's value", "", 0);
     command("set", "gives a key a value", "VALUE", 1);
@@ -62,12 +63,12 @@ int main(int argc, char** argv) {
     app.require_subcommand(0, 1);
     CLI11_PARSE(app, argc, argv);
 
-    if (app.get_subcommands().empty()) return stream(servers);
+    if (app.get_subcommands().empty()) return run_stream(servers);
     const std::string op = app.get_subcommands().front()->get_name();
-    const auto line = kv::command_line(op, key, values, json);
-    if (!line) return print({kv::Answer::Kind::refused, "a value isn't JSON, or not in UTF-8"});
-    kv::Answer answer = kv::ask(servers, *line, op != "get", timeout_s);
-    if (op == "get" && answer.kind == kv::Answer::Kind::yes && answer.value == "null")
-        answer = {kv::Answer::Kind::no, "there is no such key"};
-    return print(answer);
+    const auto line = kv::encode_command(op, key, values, json);
+    if (!line) return print_response({kv::Response::Kind::refused, "a value isn't JSON, or not in UTF-8"});
+    kv::Response response = kv::send_command(servers, *line, op != "get", timeout_s);
+    if (op == "get" && response.kind == kv::Response::Kind::ok && response.value == "null")
+        response = {kv::Response::Kind::no_match, "there is no such key"};
+    return print_response(response);
 }

@@ -11,17 +11,17 @@ namespace {
 
 volatile sig_atomic_t g_stopping = 0;
 
-void stop(int) { g_stopping = 1; }
+void on_stop_signal(int) { g_stopping = 1; }
 
-void handle_signals() {
+void install_signal_handlers() {
     struct sigaction action {};
-    action.sa_handler = stop;  // without SA_RESTART: poll() ends
+    action.sa_handler = on_stop_signal;  // without SA_RESTART: poll() ends
     sigaction(SIGTERM, &action, nullptr);
     sigaction(SIGINT, &action, nullptr);
 }
 
-int fail(const raftd::Error& why, int exit) {
-    std::fprintf(stderr, "kvd: %s\n", why.what.c_str());
+int fail(const raftd::Error& cause, int exit) {
+    std::fprintf(stderr, "kvd: %s\n", cause.message.c_str());
     return exit;
 }
 
@@ -69,6 +69,6 @@ int main(int argc, char** argv) {
     if (!session) return fail(session.error(), 2);
     options.session = std::move(*session);
     options.session.timeout = raftd::milliseconds(static_cast<int64_t>(timeout * 1000));
-    handle_signals();
+    install_signal_handlers();
     return serve(listen, std::move(options));
 }

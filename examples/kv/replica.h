@@ -13,22 +13,22 @@
 namespace kv {
 
 struct ReplicaOptions {
-    raftd::client::SessionOptions session;
+    raftd::client::ClientOptions session;
     uint64_t checkpoint_every = 10000;  // records between one checkpoint and the next; 0: none are made
 };
 
 class Replica {
 public:
     /// Called once: in some later turn(), or at once.
-    using Done = std::function<void(const Json& answer)>;
+    using Callback = std::function<void(const Json& answer)>;
 
     Replica(raftd::client::Client client, ReplicaOptions options, uint64_t instance);
 
     /// Starts from the newest checkpoint, then follows the log from there. Blocks. Errors: load_newest().
     raftd::Result<void> load();
 
-    void write(Command command, Done done);
-    void read(std::string key, Done done);
+    void write(Command command, Callback callback);
+    void read(std::string key, Callback callback);
 
     /// Sends what was written, takes what has come, and doesn't wait; true: there is more. Errors: only a
     /// restart helps.
@@ -39,46 +39,46 @@ public:
 
 private:
     struct Write {
-        raftd::Instant until;
-        Done done;
+        raftd::Instant deadline;
+        Callback callback;
     };
     struct Read {
         std::string key;
-        raftd::Instant until;
-        Done done;
+        raftd::Instant deadline;
+        Callback callback;
     };
-    struct KnownRead {
+    struct ConfirmedRead {
         raftd::Lsn lsn;  // may be answered once this one is applied
         Read read;
     };
 
-    void take_outcomes();
-    size_t take_records();
-    void take_read_index();
-    void take_answer();
-    void answer_reads();
-    void give_up();
-    raftd::Result<void> follow_on();
-    void make_checkpoint();
-    void finish(uint64_t number, const Json& answer);
+    void poll_append_results();
+    size_t apply_records();
+    void poll_read_index();
+    void on_read_index();
+    void complete_reads();
+    void expire_requests();
+    raftd::Result<void> reload_from_checkpoint();
+    void maybe_checkpoint();
+    void complete_write(uint64_t number, const Json& response);
 
     raftd::client::Client client_;  // before the tails: they end first
     ReplicaOptions options_;
     Uploader uploader_;
-    std::string prefix_;  // of the ids of this kvd's own commands
-    uint64_t stagger_;    // so that of several kvd one comes first, and the others see its checkpoint
+    std::string id_prefix_;  // of the ids of this kvd's own commands
+    uint64_t stagger_;       // so that of several kvd one comes first, and the others see its checkpoint
     Store store_;
     raftd::Lsn applied_{};
     raftd::Lsn checkpoint_{};       // the newest one known
     raftd::Lsn next_checkpoint_{};  // when one is tried again
-    std::optional<raftd::client::Tail> log_;
+    std::optional<raftd::client::Tail> tail_;
     std::map<uint64_t, Write> writes_;      // by number: the order in which they were submitted
     std::map<uint64_t, uint64_t> tickets_;  // ticket -> number
-    uint64_t numbers_ = 0;
-    std::optional<raftd::client::Tail> asking_;
-    std::deque<Read> reads_;       // came after the question under way was asked
-    std::deque<Read> asked_;       // the question under way is theirs
-    std::deque<KnownRead> known_;  // rising
+    uint64_t last_number_ = 0;
+    std::optional<raftd::client::Tail> read_index_tail_;
+    std::deque<Read> queued_reads_;              // came after the question under way was asked
+    std::deque<Read> unconfirmed_reads_;         // the question under way is theirs
+    std::deque<ConfirmedRead> confirmed_reads_;  // rising
 };
 
 }  // namespace kv

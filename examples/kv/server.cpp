@@ -22,10 +22,11 @@ using raftd::error;
 using raftd::Result;
 
 constexpr size_t kConnectionsMax = 256;
-constexpr int kTickMs = 100;                // the client library's time-outs need a look that often
-constexpr std::chrono::seconds kGrace{10};  // at the end: how long clients may take to read their answers
+constexpr int kTickMs = 100;  // the client library's time-outs need a look that often
+constexpr std::chrono::seconds kShutdownGrace{
+    10};  // at the end: how long clients may take to read their answers
 
-std::string port_of(int fd) {
+std::string local_port(int fd) {
     sockaddr_storage address{};
     socklen_t size = sizeof address;
     char port[NI_MAXSERV] = "?";
@@ -41,20 +42,22 @@ Result<Server> Server::listen(const std::string& host_port) {
     const size_t colon = host_port.rfind(':');
     if (colon == std::string::npos) return error(Errc::bad_input, host_port + ": not HOST:PORT");
     const std::string host = host_port.substr(0, colon), port = host_port.substr(colon + 1);
-    addrinfo hints{}, *found = nullptr;
+    addrinfo hints{}, *addresses = nullptr;
     hints.ai_socktype = SOCK_STREAM;
     hints.ai_flags = AI_PASSIVE;
-    if (const int why = ::getaddrinfo(host.c_str(), port.c_str(), &hints, &found); why != 0)
-        return error(Errc::bad_input, host_port + ": " + ::gai_strerror(why));
-    const int fd = ::socket(found->ai_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
+    if (const int error_number = ::getaddrinfo(host.c_str(), port.c_str(), &hints, &addresses);
+        error_number != 0)
+        return error(Errc::bad_input, host_port + ": " + ::gai_strerror(error_number));
+    const int fd = ::socket(addresses->ai_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
     const int on = 1;
     const bool ready = fd >= 0 && ::setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &on, sizeof on) == 0 &&
-                       ::bind(fd, found->ai_addr, found->ai_addrlen) == 0 && ::listen(fd, SOMAXCONN) == 0;
-    const int why = errno;
-    ::freeaddrinfo(found);
-    if (ready) return Server(fd, host + ":" + port_of(fd));
+                       ::bind(fd, addresses->ai_addr, addresses->ai_addrlen) == 0 &&
+                       ::listen(fd, SOMAXCONN) == 0;
+    const int error_number = errno;
+    ::freeaddrinfo(addresses);
+    if (ready) return Server(fd, host + ":" + local_port(fd));
     if (fd >= 0) ::close(fd);
-    return error(Errc::io, host_port + ": " + std::strerror(why));
+    return error(Errc::io, host_port + ": " + std::strerror(error_number));
 }
 
 Server::Server(Server&& other) noexcept
@@ -68,32 +71,33 @@ Server::~Server() {
 
 Result<void> Server::run(Replica& replica, const volatile sig_atomic_t& stopping) {
     bool more = false;
-    std::optional<std::chrono::steady_clock::time_point> leave;
+    std::optional<std::chrono::steady_clock::time_point> shutdown_deadline;
     while (!stopping || !connections_.empty()) {
         wait(replica, stopping != 0, more);
         const auto now = std::chrono::steady_clock::now();
-        if (stopping && !leave) leave = now + kGrace;
-        if (leave && now > *leave) break;  // a client doesn't read its answers
+        if (stopping && !shutdown_deadline) shutdown_deadline = now + kShutdownGrace;
+        if (shutdown_deadline && now > *shutdown_deadline) break;  // a client doesn't read its answers
         more = false;
         if (!stopping) accept_all();
         for (const auto& connection : connections_) {
             connection->receive();
             if (!stopping) more |= connection->run(replica);
         }
-        TRY(came, replica.turn());
-        more |= came;
+        TRY(has_progress, replica.turn());
+        more |= has_progress;
         for (const auto& connection : connections_) connection->send();
-        connections_.remove_if([&](const auto& connection) { return connection->over(stopping != 0); });
+        connections_.remove_if(
+            [&](const auto& connection) { return connection->is_finished(stopping != 0); });
     }
     return {};
 }
 
 void Server::wait(Replica& replica, bool stopping, bool more) {
-    std::vector<pollfd> waiting = {{replica.wait_fd(), POLLIN, 0}};
-    if (!stopping && connections_.size() < kConnectionsMax) waiting.push_back({fd_, POLLIN, 0});
+    std::vector<pollfd> poll_fds = {{replica.wait_fd(), POLLIN, 0}};
+    if (!stopping && connections_.size() < kConnectionsMax) poll_fds.push_back({fd_, POLLIN, 0});
     for (const auto& connection : connections_)
-        waiting.push_back({connection->fd(), connection->poll_events(stopping), 0});
-    ::poll(waiting.data(), waiting.size(), more ? 0 : kTickMs);
+        poll_fds.push_back({connection->fd(), connection->poll_events(stopping), 0});
+    ::poll(poll_fds.data(), poll_fds.size(), more ? 0 : kTickMs);
 }
 
 void Server::accept_all() {

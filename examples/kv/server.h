@@ -28,24 +28,24 @@ public:
     bool run(Replica& replica);
     void send();
     /// Everything is answered and sent, and nothing more will come; or it is broken.
-    bool over(bool stopping) const;
+    bool is_finished(bool stopping) const;
 
 private:
     struct Slot {
-        std::string answer;  // a line; empty: not there yet
+        std::string response;  // a line; empty: not there yet
     };
 
-    Replica::Done answer_into_next();
-    void refuse(const std::string& why);
-    void move_answers();
+    Replica::Callback reserve_response_slot();
+    void respond_error(const std::string& message);
+    void flush_responses();
 
     int fd_;
     std::string in_, out_;
-    std::deque<Slot> open_;    // commands without an answer sent, in order
-    uint64_t first_open_ = 0;  // number of the first of them
-    bool writing_ = false;     // those in open_ are writes; else reads
-    bool ended_ = false;       // nothing more comes in
-    bool broken_ = false;
+    std::deque<Slot> in_flight_;  // commands without an answer sent, in order
+    uint64_t first_slot_ = 0;     // number of the first of them
+    bool is_writing_ = false;     // those in open_ are writes; else reads
+    bool input_closed_ = false;   // nothing more comes in
+    bool is_broken_ = false;
 };
 
 class Server {

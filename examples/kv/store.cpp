@@ -5,27 +5,27 @@ namespace {
 
 constexpr int kFormat = 1;  // of a checkpoint
 
-Json yes(const Json& value) { return {{"ok", true}, {"value", value}}; }
+Json ok_response(const Json& value) { return {{"ok", true}, {"value", value}}; }
 
 }  // namespace
 
 Json Store::get(const std::string& key) const {
-    auto found = values_.find(key);
-    return yes(found == values_.end() ? Json() : found->second);
+    auto it = values_.find(key);
+    return ok_response(it == values_.end() ? Json() : it->second);
 }
 
 Json Store::apply(const Command& command) {
     switch (command.op) {
         case Command::Op::get: return get(command.key);
-        case Command::Op::del: values_.erase(command.key); return yes(nullptr);
+        case Command::Op::del: values_.erase(command.key); return ok_response(nullptr);
         case Command::Op::set: break;
         case Command::Op::cas:
-            auto found = values_.find(command.key);
-            if ((found == values_.end() ? Json() : found->second) != command.old) return {{"ok", false}};
+            auto it = values_.find(command.key);
+            if ((it == values_.end() ? Json() : it->second) != command.expected) return {{"ok", false}};
             break;
     }
     values_[command.key] = command.value;
-    return yes(command.value);
+    return ok_response(command.value);
 }
 
 std::string Store::save() const { return Json{{"format", kFormat}, {"values", values_}}.dump(); }

@@ -9,11 +9,11 @@
 #include <vector>
 
 #include "daemon/node.h"
-#include "sim/actors/run.h"
-#include "sim/checks/recorder.h"
-#include "sim/checks/truth.h"
+#include "sim/actors/context.h"
+#include "sim/checks/history_recorder.h"
+#include "sim/checks/invariant_checker.h"
 #include "sim/world/store.h"
-#include "snapshot/data_dir.h"
+#include "snapshot/datadir/data_dir.h"
 #include "wal/wal.h"
 
 namespace raftd::sim {
@@ -35,21 +35,21 @@ struct ClusterOptions {
     uint64_t transfer_rate = 1u << 30;
     uint64_t batch_bytes_max = 64u << 10, in_flight_bytes_max = 256u << 10;
     uint64_t append_queue_bytes_max = 64u << 20;
-    bool certified = false;  // members and clients show certificates, as with TLS
+    bool use_tls = false;  // members and clients show certificates, as with TLS
     daemon::StateLimits state{.producers_max = 64,
-                              .answers_each_max = 128,
-                              .answers_all_max = 1024,
+                              .results_each_max = 128,
+                              .results_total_max = 1024,
                               .producer_idle_ms = 5000,
                               .archive = {.bytes = 64u << 10, .entries = 256}};
 };
 
-class Cluster : public RunActor {
+class Cluster : public SimActor {
 public:
-    Cluster(Run& run, const ClusterOptions& options);
+    Cluster(SimContext& context, const ClusterOptions& options);
     /// Restored from a backup of a cluster of members 1 to `former`: its own have the numbers after them. The
     /// last of them may be restored from `other_save`, by mistake: the others must refuse it for good.
-    Cluster(Run& run, const ClusterOptions& options, const std::string& save, uint32_t former,
-            const std::string& other_save = {});
+    Cluster(SimContext& context, const ClusterOptions& options, const std::string& backup,
+            uint32_t source_members, const std::string& other_backup = {});
     ~Cluster() override;
 
     static constexpr const char* kDataDir = "/data";
@@ -60,24 +60,24 @@ public:
     /// The number of the next machine; a member's id is its machine's number.
     uint32_t next_number() const { return count() + 1; }
     /// A machine for a member that is to join, not started: its directory is made from the cluster's genesis.
-    uint32_t add(const snapshot::Manifest& genesis, const std::string& member_name);
+    uint32_t add_member(const snapshot::Genesis& genesis, const std::string& member_name);
     const std::string& member_name(uint32_t member) const { return members_[member]->name; }
     /// Where it listens, or will after its next start.
     const std::string& peer_address(uint32_t member) const { return members_[member]->peer; }
     std::string client_address(uint32_t member) const { return name_of(member) + ":7002"; }
     /// From its next start on it listens there, as its settings say from now on.
-    void move_to(uint32_t member, const std::string& peer);
+    void set_peer_address(uint32_t member, const std::string& peer);
     /// It listens where the configurations that count say.
-    bool reachable(uint32_t member) const;
+    bool is_reachable(uint32_t member) const;
     /// What decisions may have to be made under: the newest committed configuration, and later ones in any
     /// log that may still count.
-    std::vector<const Membership*> configs_in_play() const;
+    std::vector<const Configuration*> possible_configs() const;
     /// Where clients find its members by the newest configuration that is committed for good: what its file
     /// says, which is kept in step with each change.
-    std::vector<std::string> settled_addresses() const;
+    std::vector<std::string> committed_addresses() const;
     /// Machines that may still be used for something.
     std::vector<uint32_t> machines() const;
-    Truth& truth() { return truth_; }
+    InvariantChecker& checker() { return checker_; }
     Duration election_timeout() const { return options_.election_timeout; }
 
     /// Returns true if the disks have a fixed size for the whole run.
@@ -91,18 +91,18 @@ public:
     void kill(uint32_t member);                                  // SIGKILL: the page cache survives
     void cut_power(uint32_t member, const CrashPolicy& policy);  // it doesn't
     void stop(uint32_t member);                                  // SIGTERM; down when it has finished
-    void pause(uint32_t member, bool paused);
-    bool up(uint32_t member) const { return members_[member]->process != nullptr; }
-    bool paused(uint32_t member) const;
-    bool stopping(uint32_t member) const { return up(member) && members_[member]->stopping; }
+    void set_paused(uint32_t member, bool paused);
+    bool is_up(uint32_t member) const { return members_[member]->process != nullptr; }
+    bool is_paused(uint32_t member) const;
+    bool is_stopping(uint32_t member) const { return is_up(member) && members_[member]->stopping; }
     /// Never comes back (damage that can't be repaired here).
-    bool lost(uint32_t member) const { return members_[member]->lost; }
+    bool is_retired(uint32_t member) const { return members_[member]->retired; }
     const daemon::Node* node(uint32_t member) const;
     /// Its start is over, so it may have said something.
-    bool speaks(uint32_t member) const;
+    bool is_serving(uint32_t member) const;
     /// What it is started with, but for its store.
     daemon::NodeOptions node_options(uint32_t member) const;
-    daemon::Faults& faults(uint32_t member);  // of the links of one that is up
+    daemon::FaultInjector& link_faults(uint32_t member);  // of the links of one that is up
 
     SimStorage& storage(uint32_t member) { return members_[member]->storage; }
     SimStoreDisk& store(uint32_t member) { return members_[member]->store; }
@@ -111,32 +111,36 @@ public:
     /// A failed sync of this member is expected from now on: it ends with 20 and comes back.
     void expect_sync_failure(uint32_t member) { members_[member]->sync_failure_expected = true; }
     /// Why the last process that ended itself, or refused to start, did so.
-    const std::string& last_end(uint32_t member) const { return members_[member]->last_end; }
+    const std::string& last_exit_message(uint32_t member) const {
+        return members_[member]->last_exit_message;
+    }
     /// Its bits are rotten from now on: it may end with damage, now or at a later start.
-    void expect_damage(uint32_t member) { members_[member]->damage_expected = true; }
+    void expect_corruption(uint32_t member) { members_[member]->corruption_expected = true; }
     /// The power goes, and when it comes back there is an old image of its disk. It may start as often as it
     /// likes: the others must refuse it each time.
-    void put_back(uint32_t member, const SimStorage& image);
+    void roll_back_disk(uint32_t member, const SimStorage& image);
     /// Its disk isn't what it should be: it takes no part in a healed core.
-    bool hit(uint32_t member) const { return members_[member]->damage_expected || members_[member]->stale; }
+    bool is_corrupt_or_stale(uint32_t member) const {
+        return members_[member]->corruption_expected || members_[member]->stale;
+    }
     /// It ends and never comes back.
-    void give_up(uint32_t member);
+    void retire(uint32_t member);
     /// How many starts it has made.
-    uint64_t life(uint32_t member) const { return members_[member]->life; }
+    uint64_t start_count(uint32_t member) const { return members_[member]->start_count; }
     /// While off, members that end stay down (the liveness phase, where faults are permanent).
-    bool comes_back = true;
+    bool auto_restart = true;
 
     /// What a start would find on this member's disk if its power were cut now, against what it promised.
-    void audit(uint32_t member);
+    void check_recovery(uint32_t member);
     /// The same with this chance. The more segments there are, the smaller it is, since a look costs more.
-    void audit_perhaps(uint32_t member, double chance);
+    void maybe_check_recovery(uint32_t member, double chance);
     uint64_t restarts() const { return restarts_; }
     std::string dump(uint32_t member) const;
 
     void fire(uint32_t kind, uint64_t data) override;
 
 private:
-    enum Kind : uint32_t { start_member, clean_up, audit_member, retry_listen };
+    enum Kind : uint32_t { start_member, clean_up, recovery_check, retry_listen };
     struct Process;
     struct Member {
         SimStorage storage;
@@ -144,45 +148,46 @@ private:
         DiskModel disk;
         ClockModel clock;
         std::unique_ptr<Process> process;
-        std::string name, peer;  // of the member; where it listens
-        std::string last_end{};  // why a process of it ended itself, or didn't start
+        std::string name, peer;           // of the member; where it listens
+        std::string last_exit_message{};  // why a process of it ended itself, or didn't start
         Incarnation incarnation;
-        uint64_t life = 0;
-        daemon::Node::Repaired repaired;  // by this process
-        bool lost = false, sync_failure_expected = false, damage_expected = false, stopping = false;
-        bool moved = false;      // listens elsewhere than it was made to
-        bool stale = false;      // runs on an old image of its disk, or on another backup than the others
-        bool otherwise = false;  // that of another backup
-        uint32_t refusals = 0;   // of those runs
+        uint64_t start_count = 0;
+        daemon::Node::RepairCounts repaired;  // by this process
+        bool retired = false, sync_failure_expected = false, corruption_expected = false, stopping = false;
+        bool readdressed = false;  // listens elsewhere than it was made to
+        bool stale = false;        // runs on an old image of its disk, or on another backup than the others
+        bool has_other_backup = false;  // that of another backup
+        uint32_t rejected_starts = 0;   // of those runs
     };
 
-    Cluster(Run& run, const ClusterOptions& options, const snapshot::Manifest& genesis, uint32_t former);
-    void check_whole(uint32_t member, io::Files& files) const;
-    void make_data_dir(uint32_t number, const snapshot::Manifest& genesis, Incarnation incarnation);
-    snapshot::Manifest make_restored_dir(uint32_t number, const std::string& save);
+    Cluster(SimContext& context, const ClusterOptions& options, const snapshot::Genesis& genesis,
+            uint32_t source_members);
+    void check_snapshot(uint32_t member, io::Files& files) const;
+    void create_data_dir(uint32_t number, const snapshot::Genesis& genesis, Incarnation incarnation);
+    snapshot::Genesis restore_data_dir(uint32_t number, const std::string& backup);
     void add_machine(const std::string& member_name, Incarnation incarnation);
-    void certify_clients();
+    void issue_client_certificates();
     wal::Options wal_options(uint32_t member) const;
     void open_node(uint32_t number, Process& process);
     void start_node(uint32_t number, Process& process);
     bool can_listen(uint32_t number, Process& process);
-    void note_address(uint32_t number, const daemon::Node& node);
-    void take_down(uint32_t number, const std::string& how);
-    void ended(uint32_t number);
-    bool end_expected(const Member& member, const ProcessEnded& why,
-                      const std::optional<Error>& refused) const;
-    void killed_inside_job(uint32_t number);
-    void note_end(uint32_t number, Member& member, ExitCode code);
-    void check_use(uint32_t number, const daemon::Node& node) const;
+    void update_peer_address(uint32_t number, const daemon::Node& node);
+    void destroy_process(uint32_t number, const std::string& cause);
+    void on_process_exit(uint32_t number);
+    bool is_exit_expected(const Member& member, const ProcessExit& status,
+                          const std::optional<Error>& start_error) const;
+    void on_killed_inside_job(uint32_t number);
+    void record_exit(uint32_t number, Member& member, ExitCode code);
+    void check_resource_use(uint32_t number, const daemon::Node& node) const;
     void trace(uint32_t number, std::string_view text);
 
     ClusterOptions options_;
     Random random_;
-    snapshot::Manifest manifest_;
-    uint32_t former_;  // numbers of the former cluster: none of these machines is there
+    snapshot::Genesis genesis_;
+    uint32_t source_members_;  // numbers of the former cluster: none of these machines is there
     std::vector<std::unique_ptr<Member>> members_;  // [0] unused
-    Truth truth_;
-    std::optional<Recorder> recorder_;
+    InvariantChecker checker_;
+    std::optional<HistoryRecorder> recorder_;
     uint64_t restarts_ = 0;
 };
 

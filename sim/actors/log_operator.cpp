@@ -2,229 +2,232 @@
 
 #include <algorithm>
 
-#include "snapshot/save_reader.h"
+#include "snapshot/backup/backup_reader.h"
 
 namespace raftd::sim {
 namespace {
 
-constexpr Duration kKeeperLook = milliseconds(50), kKeeperPatience = seconds(12);
-constexpr size_t kHoldsMost = 3;
+constexpr Duration kLogOperatorPoll = milliseconds(50), kLogOperatorTimeout = seconds(12);
+constexpr size_t kHoldsMax = 3;
 
 }  // namespace
 
-LogOperator::LogOperator(Run& run, Cluster& cluster, uint32_t host)
-    : RunActor(run), cluster_(cluster), call_(run.kernel, run.network, host) {}
+LogOperator::LogOperator(SimContext& context, Cluster& cluster, uint32_t host)
+    : SimActor(context), cluster_(cluster), client_(context.kernel, context.network, host) {}
 
 /// Each time as a new process.
-void LogOperator::act(Schedule::Event& event) {
+void LogOperator::start_operation(Schedule::Event& event) {
     if (phase_ != Phase::idle) return;
     event_ = &event;
     random_ = Random(event.seed);
-    call_.begin(cluster_.settled_addresses());
+    client_.restart(cluster_.committed_addresses());
     pb::Request request;
     request.mutable_retention();
-    ask(Phase::look, std::move(request));
-    if (!std::exchange(ticking_, true)) kernel_.schedule_in(kKeeperLook, actor_, 0, 0);
+    send(Phase::query, std::move(request));
+    if (!std::exchange(ticking_, true)) kernel_.schedule_in(kLogOperatorPoll, actor_, 0, 0);
 }
 
 void LogOperator::fire(uint32_t, uint64_t) {
     check_holds();
-    if (over_) {
+    if (is_stopped_) {
         ticking_ = false;
-        call_.begin({});
+        client_.restart({});
         return;
     }
-    if (kernel_.now() >= give_up_at_) {
-        done();
-    } else if (phase_ != Phase::idle && !call_.asking()) {
-        if (auto answer = call_.take()) took(*answer);
+    if (kernel_.now() >= deadline_) {
+        finish();
+    } else if (phase_ != Phase::idle && !client_.is_pending()) {
+        if (auto response = client_.take_response()) on_response(*response);
     }
-    kernel_.schedule_in(kKeeperLook, actor_, 0, 0);
+    kernel_.schedule_in(kLogOperatorPoll, actor_, 0, 0);
 }
 
-void LogOperator::done() {
+void LogOperator::finish() {
     phase_ = Phase::idle;
     fetch_.reset();
     tar_.reset();
 }
 
-void LogOperator::ask(Phase phase, pb::Request request) {
-    static constexpr const char* kWhat[] = {"",           "look",     "trim",   "policy", "hold",
-                                            "checkpoint", "snapshot", "backup", "backup"};
-    event_->what = kWhat[static_cast<size_t>(phase)];
+void LogOperator::send(Phase phase, pb::Request request) {
+    static constexpr const char* kPhaseNames[] = {"",           "look",     "trim",   "policy", "hold",
+                                                  "checkpoint", "snapshot", "backup", "backup"};
+    event_->description = kPhaseNames[static_cast<size_t>(phase)];
     phase_ = phase;
-    give_up_at_ = kernel_.now() + kKeeperPatience;
-    call_.ask(std::move(request));
+    deadline_ = kernel_.now() + kLogOperatorTimeout;
+    client_.send(std::move(request));
 }
 
 /// P5, P7: records that were promised to a reader stay.
 void LogOperator::check_holds() const {
-    const uint64_t first = raw(cluster_.truth().trimmed());
-    for (const auto& [name, lsn] : held_)
+    const uint64_t first = raw(cluster_.checker().first_lsn());
+    for (const auto& [name, lsn] : holds_)
         if (first > lsn)
-            throw Violation(Ending::correctness, "the log begins at LSN " + std::to_string(first) +
-                                                     ", and cursor " + name + " holds it at " +
-                                                     std::to_string(lsn));
+            throw Violation(FailureKind::correctness, "the log begins at LSN " + std::to_string(first) +
+                                                          ", and cursor " + name + " holds it at " +
+                                                          std::to_string(lsn));
 }
 
-void LogOperator::took(const pb::Answer& answer) {
-    const Phase asked = phase_;
-    if (asked == Phase::save || asked == Phase::part) return took_save(answer);
-    if (answer.has_error()) {
-        if (trace_.on) trace_.line(kernel_.now(), "keeper", answer.error().what());
-        return done();
+void LogOperator::on_response(const pb::Response& response) {
+    const Phase phase = phase_;
+    if (phase == Phase::begin_backup || phase == Phase::fetch_backup) return on_backup_response(response);
+    if (response.has_error()) {
+        if (trace_.enabled) trace_.print(kernel_.now(), "keeper", response.error().message());
+        return finish();
     }
-    switch (asked) {
-        case Phase::look: return choose(answer.retained());
+    switch (phase) {
+        case Phase::query: return choose_operation(response.retained());
         case Phase::trim:
-            if (answer.retained().first_lsn() > lsn_) reached_.hit(Reach::trimmed);
-            if (answer.retained().held_at() != 0) reached_.hit(Reach::trim_held);
+            if (response.retained().first_lsn() > lsn_) coverage_.hit(CoveragePoint::trimmed);
+            if (response.retained().held_at() != 0) coverage_.hit(CoveragePoint::trim_held);
             break;
         case Phase::hold:
-            held_[name_] = lsn_;
-            reached_.hit(Reach::hold_kept);
+            holds_[cursor_name_] = lsn_;
+            coverage_.hit(CoveragePoint::hold_kept);
             break;
-        case Phase::cut: {
-            const pb::SnapshotBegun& begun = answer.snapshot_begun();
+        case Phase::snapshot: {
+            const pb::SnapshotStarted& begun = response.snapshot_started();
             if (begun.index() == 0) break;  // nothing to take, or too soon
             pb::Request request;
-            request.mutable_begin_save()->set_index_min(begun.index());
-            return ask(Phase::save, std::move(request));
+            request.mutable_begin_backup()->set_index_min(begun.index());
+            return send(Phase::begin_backup, std::move(request));
         }
-        case Phase::upload: return took_upload(answer);
+        case Phase::upload: return on_upload_response(response);
         default: break;
     }
     check_holds();
-    done();
+    finish();
 }
 
-void LogOperator::choose(const pb::Retained& now) {
+void LogOperator::choose_operation(const pb::RetentionInfo& retention) {
     pb::Request request;
-    const uint64_t ahead = now.last_lsn() + 1 - now.first_lsn();
+    const uint64_t retained_count = retention.last_lsn() + 1 - retention.first_lsn();
     switch (random_.below(10)) {
         case 0:
         case 1:
         case 2: {
-            lsn_ = now.first_lsn();
-            request.mutable_trim()->set_before(now.first_lsn() + random_.below(ahead + 1));
-            return ask(Phase::trim, std::move(request));
+            lsn_ = retention.first_lsn();
+            request.mutable_trim()->set_before(retention.first_lsn() + random_.below(retained_count + 1));
+            return send(Phase::trim, std::move(request));
         }
         case 3:
             request.mutable_change_retention()->set_records(random_.chance(0.4) ? 0
                                                                                 : random_.between(20, 400));
-            return ask(Phase::policy, std::move(request));
+            return send(Phase::policy, std::move(request));
         case 4:
         case 5:
-        case 6: return change_cursor(now);
-        case 7: return put_checkpoint(now);
-        default: return begin_save();
+        case 6: return change_cursor(retention);
+        case 7: return put_checkpoint(retention);
+        default: return start_backup();
     }
 }
 
 /// Sets a new hold, or moves or removes an old one. A name is used once, since a request whose answer was
 /// lost may be carried out much later.
-void LogOperator::change_cursor(const pb::Retained& now) {
+void LogOperator::change_cursor(const pb::RetentionInfo& retention) {
     pb::Request request;
     pb::CursorChange& change = *request.mutable_change_cursor();
-    lsn_ = now.first_lsn() + random_.below(now.last_lsn() + 2 - now.first_lsn());
-    if (held_.size() < kHoldsMost && random_.chance(0.6)) {
-        name_ = "hold" + std::to_string(++names_);
+    lsn_ = retention.first_lsn() + random_.below(retention.last_lsn() + 2 - retention.first_lsn());
+    if (holds_.size() < kHoldsMax && random_.chance(0.6)) {
+        cursor_name_ = "hold" + std::to_string(++cursor_count_);
         change.set_op(pb::CursorChange::SET);
         change.set_hold(true);
-    } else if (held_.empty()) {
-        return done();
+    } else if (holds_.empty()) {
+        return finish();
     } else {
-        auto it = std::next(held_.begin(), static_cast<std::ptrdiff_t>(random_.below(held_.size())));
-        name_ = it->first;
-        const bool on = random_.chance(0.5) && lsn_ >= it->second;
-        change.set_op(on ? pb::CursorChange::ADVANCE : pb::CursorChange::REMOVE);
-        held_.erase(it);  // from now on it may be further, or gone
+        auto it = std::next(holds_.begin(), static_cast<std::ptrdiff_t>(random_.below(holds_.size())));
+        cursor_name_ = it->first;
+        const bool advances = random_.chance(0.5) && lsn_ >= it->second;
+        change.set_op(advances ? pb::CursorChange::ADVANCE : pb::CursorChange::REMOVE);
+        holds_.erase(it);  // from now on it may be further, or gone
     }
-    change.set_name(name_);
+    change.set_name(cursor_name_);
     change.set_lsn(lsn_);
-    ask(change.op() == pb::CursorChange::REMOVE ? Phase::policy : Phase::hold, std::move(request));
+    send(change.op() == pb::CursorChange::REMOVE ? Phase::policy : Phase::hold, std::move(request));
 }
 
-void LogOperator::put_checkpoint(const pb::Retained& now) {
+void LogOperator::put_checkpoint(const pb::RetentionInfo& retention) {
     upload_.assign(1 + random_.below(3000), static_cast<char>('a' + random_.below(26)));
-    part_.set_upto(now.last_lsn() - random_.below(now.last_lsn() + 1 - now.first_lsn() + 1) / 2);
+    part_.set_upto(retention.last_lsn() -
+                   random_.below(retention.last_lsn() + 1 - retention.first_lsn() + 1) / 2);
     part_.set_size(upload_.size());
     part_.set_sha256(std::string(32, upload_.front()));
-    put_part(0);
+    put_checkpoint_part(0);
 }
 
-void LogOperator::put_part(uint64_t offset) {
+void LogOperator::put_checkpoint_part(uint64_t offset) {
     part_.set_offset(offset);
     part_.set_data(upload_.substr(offset, 1000));
     pb::Request request;
     *request.mutable_put_checkpoint() = part_;
-    ask(Phase::upload, std::move(request));
+    send(Phase::upload, std::move(request));
 }
 
-void LogOperator::took_upload(const pb::Answer& answer) {
-    if (answer.retained().checkpoints_size() != 1) return done();
-    const pb::CheckpointInfo& there = answer.retained().checkpoints(0);
-    if (there.committed_index() == 0) return put_part(there.received());
-    reached_.hit(Reach::checkpoint_put);
-    done();
+void LogOperator::on_upload_response(const pb::Response& response) {
+    if (response.retained().checkpoints_size() != 1) return finish();
+    const pb::CheckpointInfo& info = response.retained().checkpoints(0);
+    if (info.committed_index() == 0) return put_checkpoint_part(info.received());
+    coverage_.hit(CoveragePoint::checkpoint_put);
+    finish();
 }
 
 /// As raftctl does: all that is committed now is to be in it.
-void LogOperator::begin_save() {
-    saved_upto_ = cluster_.truth().committed_lsn_end();
+void LogOperator::start_backup() {
+    backup_lsn_min_ = cluster_.checker().committed_lsn_end();
     pb::Request request;
     request.mutable_take_snapshot();
-    ask(Phase::cut, std::move(request));
+    send(Phase::snapshot, std::move(request));
 }
 
-void LogOperator::took_save(const pb::Answer& answer) {
-    if (phase_ == Phase::save) {
-        if (!answer.has_save_begun()) return done();
-        saved_of_ = static_cast<uint32_t>(raw(call_.answered_by()));
-        tar_ = std::make_unique<TarInMemory>();
-        fetch_ = std::make_unique<client::SaveFetch>(answer.save_begun(), *tar_);
-        if (!fetch_->begin()) return done();
-        return next_part();
+void LogOperator::on_backup_response(const pb::Response& response) {
+    if (phase_ == Phase::begin_backup) {
+        if (!response.has_backup_started()) return finish();
+        backup_member_ = static_cast<uint32_t>(raw(client_.responder()));
+        tar_ = std::make_unique<MemoryBackupSink>();
+        fetch_ = std::make_unique<client::BackupFetcher>(response.backup_started(), *tar_);
+        if (!fetch_->start()) return finish();
+        return fetch_next_part();
     }
     // Another member leads, or this one started again: it knows nothing of this backup.
-    if (answer.has_error() && static_cast<uint32_t>(raw(call_.answered_by())) != saved_of_) return done();
-    if (!fetch_->take(answer)) return done();
-    next_part();
+    if (response.has_error() && static_cast<uint32_t>(raw(client_.responder())) != backup_member_)
+        return finish();
+    if (!fetch_->on_response(response)) return finish();
+    fetch_next_part();
 }
 
-void LogOperator::next_part() {
-    if (!fetch_->done())
-        if (auto request = fetch_->next()) return ask(Phase::part, std::move(*request));
-    if (!fetch_->done() || !tar_->tar.finish()) return done();
-    if (!cluster_.hit(saved_of_)) check_saved();  // raftctl would reject a corrupt backup when it verifies it
-    reached_.hit(Reach::saved);
+void LogOperator::fetch_next_part() {
+    if (!fetch_->is_done())
+        if (auto request = fetch_->next_request()) return send(Phase::fetch_backup, std::move(*request));
+    if (!fetch_->is_done() || !tar_->tar.finish()) return finish();
+    if (!cluster_.is_corrupt_or_stale(backup_member_))
+        check_backup();  // raftctl would reject a corrupt backup when it verifies it
+    coverage_.hit(CoveragePoint::saved);
     pb::Request request;
-    request.mutable_end_save()->set_id(fetch_->begun().id());
-    ask(Phase::policy, std::move(request));
+    request.mutable_end_backup()->set_id(fetch_->info().id());
+    send(Phase::policy, std::move(request));
 }
 
 /// All of it is intact, and the chain at its end is the one that was committed there: so every entry is.
-void LogOperator::check_saved() {
+void LogOperator::check_backup() {
     SimStorage storage;
     SimFiles files(storage);
-    int failed = 0;
-    const io::FileId file = files.open("/save", io::OpenMode::truncate, failed);
+    int error_code = 0;
+    const io::FileId file = files.open("/save", io::OpenMode::truncate, error_code);
     files.write(file, 0, as_bytes(tar_->bytes));
     files.close(file);
-    auto broken = [](const std::string& what) {
-        throw Violation(Ending::correctness, "what was saved is broken: " + what);
+    auto fail = [](const std::string& message) {
+        throw Violation(FailureKind::correctness, "what was saved is broken: " + message);
     };
-    auto saved = snapshot::Saved::open(files, "/save");
-    if (!saved) return broken(saved.error().what);
-    if (auto whole = saved->verify(); !whole) return broken(whole.error().what);
-    const Truth& truth = cluster_.truth();
-    const LogPoint& at = saved->snapshot().at;
-    if (raw(at.index) > truth.committed() || truth.commit_chain(raw(at.index)) != at.chain)
-        return broken("entry " + std::to_string(raw(at.index)) + " isn't the one that was committed");
-    if (at.lsn_next < saved_upto_)
-        return broken("it ends before LSN " + std::to_string(raw(saved_upto_)) +
-                      ", and what lies below was committed when it was asked for");
-    cluster_.truth().check_archives(saved_of_, saved->snapshot().archives);
+    auto backup = snapshot::BackupReader::open(files, "/save");
+    if (!backup) return fail(backup.error().message);
+    if (auto verified = backup->verify(); !verified) return fail(verified.error().message);
+    const InvariantChecker& checker = cluster_.checker();
+    const LogPoint& at = backup->snapshot().at;
+    if (raw(at.index) > checker.committed() || checker.commit_chain(raw(at.index)) != at.chain)
+        return fail("entry " + std::to_string(raw(at.index)) + " isn't the one that was committed");
+    if (at.lsn_next < backup_lsn_min_)
+        return fail("it ends before LSN " + std::to_string(raw(backup_lsn_min_)) +
+                    ", and what lies below was committed when it was asked for");
+    cluster_.checker().check_archives(backup_member_, backup->snapshot().archives);
 }
 
 }  // namespace raftd::sim

@@ -9,57 +9,67 @@
 #include <string>
 
 #include "sim/actors/cluster.h"
-#include "sim/actors/control_call.h"
+#include "sim/actors/control_client.h"
+#include "sim/actors/memory_backup_sink.h"
 #include "sim/actors/schedule.h"
-#include "sim/actors/tar_in_memory.h"
 
 namespace raftd::sim {
 
-class LogOperator : public RunActor {
+class LogOperator : public SimActor {
 public:
-    LogOperator(Run& run, Cluster& cluster, uint32_t host);
+    LogOperator(SimContext& context, Cluster& cluster, uint32_t host);
 
     /// Unless it is busy, draws something to do from the event's seed, and notes there what it is.
-    void act(Schedule::Event& event);
-    void end() { over_ = true; }
+    void start_operation(Schedule::Event& event);
+    void stop() { is_stopped_ = true; }
 
     void fire(uint32_t kind, uint64_t data) override;
 
 private:
-    enum class Phase : uint8_t { idle, look, trim, policy, hold, upload, cut, save, part };
+    enum class Phase : uint8_t {
+        idle,
+        query,
+        trim,
+        policy,
+        hold,
+        upload,
+        snapshot,
+        begin_backup,
+        fetch_backup
+    };
 
-    void took(const pb::Answer& answer);
-    void choose(const pb::Retained& now);
-    void ask(Phase phase, pb::Request request);
-    void change_cursor(const pb::Retained& now);
-    void put_checkpoint(const pb::Retained& now);
-    void put_part(uint64_t offset);
-    void took_upload(const pb::Answer& answer);
-    void begin_save();
-    void took_save(const pb::Answer& answer);
-    void next_part();
-    void check_saved();
+    void on_response(const pb::Response& response);
+    void choose_operation(const pb::RetentionInfo& retention);
+    void send(Phase phase, pb::Request request);
+    void change_cursor(const pb::RetentionInfo& retention);
+    void put_checkpoint(const pb::RetentionInfo& retention);
+    void put_checkpoint_part(uint64_t offset);
+    void on_upload_response(const pb::Response& response);
+    void start_backup();
+    void on_backup_response(const pb::Response& response);
+    void fetch_next_part();
+    void check_backup();
     void check_holds() const;
-    void done();
+    void finish();
 
     Cluster& cluster_;
     Random random_{0};
-    ControlCall call_;
+    ControlClient client_;
     Schedule::Event* event_ = nullptr;
-    bool over_ = false, ticking_ = false;
+    bool is_stopped_ = false, ticking_ = false;
     Phase phase_ = Phase::idle;
-    Instant give_up_at_{};
+    Instant deadline_{};
 
-    std::map<std::string, uint64_t> held_;  // LSNs of holds that are there for certain
-    uint64_t names_ = 0;                    // of cursors so far: one that has gone never comes back
-    std::string name_;                      // of the one asked for
-    uint64_t lsn_ = 0;                      // of it; or the first one before a trim
-    std::string upload_;                    // the content of a checkpoint
-    pb::CheckpointPart part_;               // the last one of it that was sent
-    std::unique_ptr<TarInMemory> tar_;
-    std::unique_ptr<client::SaveFetch> fetch_;
-    uint32_t saved_of_ = 0;  // the member
-    Lsn saved_upto_{};       // what a backup has that was begun now: all that is committed
+    std::map<std::string, uint64_t> holds_;  // LSNs of holds that are there for certain
+    uint64_t cursor_count_ = 0;              // of cursors so far: one that has gone never comes back
+    std::string cursor_name_;                // of the one asked for
+    uint64_t lsn_ = 0;                       // of it; or the first one before a trim
+    std::string upload_;                     // the content of a checkpoint
+    pb::CheckpointChunk part_;               // the last one of it that was sent
+    std::unique_ptr<MemoryBackupSink> tar_;
+    std::unique_ptr<client::BackupFetcher> fetch_;
+    uint32_t backup_member_ = 0;  // the member
+    Lsn backup_lsn_min_{};        // what a backup has that was begun now: all that is committed
 };
 
 }  // namespace raftd::sim

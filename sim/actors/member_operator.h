@@ -6,71 +6,72 @@
 #include <memory>
 #include <optional>
 
-#include "sim/actors/change.h"
+#include "sim/actors/change_plan.h"
 #include "sim/actors/cluster.h"
-#include "sim/actors/control_call.h"
+#include "sim/actors/control_client.h"
 #include "sim/actors/schedule.h"
 
 namespace raftd::sim {
 
-class Operator : public RunActor {
+class MemberOperator : public SimActor {
 public:
-    Operator(Run& run, Cluster& cluster, uint32_t host);
+    MemberOperator(SimContext& context, Cluster& cluster, uint32_t host);
 
-    struct Order {
+    struct Task {
         std::optional<ChangeKind> kind{};  // nothing: drawn from the list as it is
-        MakeWanted wanted{};               // instead of a kind
-        Duration patience = seconds(20);   // without anything moving
-        bool hasty = false;                // asks although another change is under way
+        TargetBuilder target{};            // instead of a kind
+        Duration timeout = seconds(20);    // without anything moving
+        bool allows_overlap = false;       // asks although another change is under way
         uint32_t transfer_to = 0;          // instead of a kind
         Schedule::Event* event = nullptr;  // has the seed, and is told what was drawn
     };
     /// Requires: not busy.
-    void begin(const Order& order);
-    bool busy() const { return phase_ != Phase::idle; }
-    ChangeTotals::End ended() const { return ended_; }
-    void drop();
+    void start(const Task& task);
+    bool is_busy() const { return phase_ != Phase::idle; }
+    ChangeStats::Outcome outcome() const { return outcome_; }
+    void abandon();
     /// Its process ends; another one goes on with the same.
     void restart();
     /// A new member's machine was made and started.
-    std::optional<pb::MemberInfo> fresh(const pb::MemberList& list, size_t place, const std::string& name);
-    ChangeTotals totals;
+    std::optional<pb::MemberInfo> provision(const pb::MemberList& list, size_t offset,
+                                            const std::string& name);
+    ChangeStats stats;
 
     void fire(uint32_t kind, uint64_t data) override;
 
 private:
-    enum class Phase : uint8_t { idle, genesis, list, change, status, transfer, handing_over };
+    enum class Phase : uint8_t { idle, genesis, list, change, status, transfer, await_transfer };
     void step();
-    void ask(Phase phase);
-    void took_list(const pb::MemberList& list);
-    bool has_plan(const pb::MemberList& list);
+    void send(Phase phase);
+    void on_member_list(const pb::MemberList& list);
+    bool make_plan(const pb::MemberList& list);
     void run_stage(const pb::MemberList& list);
-    void took_status(const pb::Status& status);
-    void took_refusal(const Error& why);
-    void took_transfer(const pb::Answer& answer);
-    void completed(const pb::MemberList& list);
+    void on_status(const pb::Status& status);
+    void on_refusal(const Error& refusal);
+    void on_transfer_response(const pb::Response& response);
+    void complete(const pb::MemberList& list);
     void check_settled(const pb::MemberList& list) const;
-    void end(ChangeTotals::End how);
-    void pause(Duration time) { next_at_ = kernel_.now() + time; }
-    std::string text() const;
+    void finish(ChangeStats::Outcome result);
+    void sleep_for(Duration time) { next_at_ = kernel_.now() + time; }
+    std::string change_name() const;
     void trace(const std::string& text);
 
     Cluster& cluster_;
     uint32_t host_;
     Random random_;
-    ControlCall call_;
-    std::optional<snapshot::Manifest> genesis_;
+    ControlClient client_;
+    std::optional<snapshot::Genesis> genesis_;
 
-    Order order_;
+    Task task_;
     Phase phase_ = Phase::idle;
     std::optional<ChangePlan> plan_;
     size_t stage_ = 0;
-    std::vector<uint64_t> behind_;  // ids that must catch up before the stage
-    uint64_t moved_ = 0;            // what moved last: index of the configuration, progress of who joins
-    NodeId asked_of_{};             // the leader when it was asked first
-    bool other_leader_ = false;
-    Instant next_at_{}, give_up_at_{}, transfer_by_{};
-    ChangeTotals::End ended_{};
+    std::vector<uint64_t> lagging_;  // ids that must catch up before the stage
+    uint64_t last_progress_ = 0;     // what moved last: index of the configuration, progress of who joins
+    NodeId first_leader_{};          // the leader when it was asked first
+    bool leader_changed_ = false;
+    Instant next_at_{}, deadline_{}, transfer_deadline_{};
+    ChangeStats::Outcome outcome_{};
     bool ticking_ = false;
 };
 

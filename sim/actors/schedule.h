@@ -23,19 +23,19 @@ struct Schedule {
     struct Event {
         Duration at;  // since the start, in whole microseconds
         Group group;
-        uint32_t seed;       // decides what happens, and to whom
-        std::string what{};  // the run notes it here; empty: nothing could happen
+        uint32_t seed;              // decides what happens, and to whom
+        std::string description{};  // the run notes it here; empty: nothing could happen
     };
 
     std::vector<Event> events;  // in order of time
     Duration end{};             // of the phase with faults
     uint32_t clients = 0;
-    std::set<std::string> without;  // of kConditions
+    std::set<std::string> disabled;  // of kConditions
     uint64_t timing = 0;  // another number gives other delays, time-outs and records, under the same events
 
-    static Schedule draw(const Knobs& knobs, uint64_t seed);
+    static Schedule generate(const Knobs& knobs, uint64_t seed);
     /// Takes away the clients and conditions that this schedule leaves out.
-    void restrict(Knobs& knobs) const;
+    void apply_to(Knobs& knobs) const;
 };
 
 }  // namespace raftd::sim

@@ -7,80 +7,81 @@ namespace raftd::sim {
 namespace {
 
 /// Profiles as a set.
-using In = uint32_t;
-constexpr In only(std::initializer_list<Profile> profiles) {
-    In set = 0;
+using ProfileSet = uint32_t;
+constexpr ProfileSet profile_set(std::initializer_list<Profile> profiles) {
+    ProfileSet set = 0;
     for (Profile profile : profiles) set |= 1u << static_cast<uint32_t>(profile);
     return set;
 }
-constexpr In kNowhere = 0;  // counted; too rare to be demanded of a batch
-constexpr In kAll = ~0u;
-constexpr In kSwarm = only({Profile::swarm});
-constexpr In kFaulty =
-    only({Profile::swarm, Profile::crash, Profile::disk, Profile::network, Profile::damage});
-constexpr In kDown = only({Profile::swarm, Profile::crash, Profile::disk, Profile::damage});
-constexpr In kDisk = only({Profile::swarm, Profile::disk});
-constexpr In kNetwork = only({Profile::swarm, Profile::network});
-constexpr In kChurn = only({Profile::churn});
-constexpr In kInstall = only({Profile::install, Profile::bounded});
-constexpr In kRestored = only({Profile::swarm, Profile::restored});
-constexpr In kDamage = only({Profile::swarm, Profile::damage});
+constexpr ProfileSet kNoProfiles = 0;  // counted; too rare to be demanded of a batch
+constexpr ProfileSet kAllProfiles = ~0u;
+constexpr ProfileSet kSwarm = profile_set({Profile::swarm});
+constexpr ProfileSet kFaultProfiles =
+    profile_set({Profile::swarm, Profile::crash, Profile::disk, Profile::network, Profile::damage});
+constexpr ProfileSet kCrashProfiles =
+    profile_set({Profile::swarm, Profile::crash, Profile::disk, Profile::damage});
+constexpr ProfileSet kDisk = profile_set({Profile::swarm, Profile::disk});
+constexpr ProfileSet kNetwork = profile_set({Profile::swarm, Profile::network});
+constexpr ProfileSet kChurn = profile_set({Profile::churn});
+constexpr ProfileSet kInstall = profile_set({Profile::install, Profile::bounded});
+constexpr ProfileSet kRestored = profile_set({Profile::swarm, Profile::restored});
+constexpr ProfileSet kCorruption = profile_set({Profile::swarm, Profile::damage});
 
-struct Point {
+struct PointInfo {
     std::string_view name;
-    In must;  // where a batch has to reach it
+    ProfileSet required_in;  // where a batch has to reach it
 };
-constexpr Point kPoints[] = {
-    {"leader_elected", kAll},
-    {"leader_deposed", kFaulty},
-    {"two_leaders", kFaulty},
-    {"vote_refused", kFaulty},
+constexpr PointInfo kPoints[] = {
+    {"leader_elected", kAllProfiles},
+    {"leader_deposed", kFaultProfiles},
+    {"two_leaders", kFaultProfiles},
+    {"vote_refused", kFaultProfiles},
     {"vote_split", kNetwork},
     {"term_lost", kNetwork},
-    {"log_cut", kFaulty},
+    {"log_cut", kFaultProfiles},
     {"log_cut_long", kNetwork},
-    {"append_refused", kFaulty},
-    {"old_term_committed", kFaulty},
+    {"append_refused", kFaultProfiles},
+    {"old_term_committed", kFaultProfiles},
     {"commit_lead_change", kNetwork},
     {"leader_disk_behind", kDisk},
-    {"restarted", kAll},
-    {"restarted_torn", kDown},
-    {"power_cut_inside_turn", kDown},
-    {"all_down", kDown},
+    {"restarted", kAllProfiles},
+    {"restarted_torn", kCrashProfiles},
+    {"power_cut_inside_turn", kCrashProfiles},
+    {"all_down", kCrashProfiles},
     {"sync_failed", kDisk},
     {"disk_full", kDisk},
     {"disk_hung", kDisk},
-    {"rotted", kDamage},
-    {"rot_survived", kDamage},
-    {"hole_met", kDamage},
-    {"hole_repaired", kDamage},
-    {"file_repaired", only({Profile::damage})},
-    {"member_unstartable", kDamage},
-    {"put_back", only({Profile::damage})},
-    {"put_back_refused", only({Profile::damage})},
+    {"rotted", kCorruption},
+    {"rot_survived", kCorruption},
+    {"hole_met", kCorruption},
+    {"hole_repaired", kCorruption},
+    {"file_repaired", profile_set({Profile::damage})},
+    {"member_unstartable", kCorruption},
+    {"put_back", profile_set({Profile::damage})},
+    {"put_back_refused", profile_set({Profile::damage})},
     {"frame_corrupted", kNetwork},
-    {"append_committed", kAll},
-    {"append_refused_client", kFaulty},
-    {"append_unknown", kFaulty},
-    {"append_unknown_landed", kFaulty},
+    {"append_committed", kAllProfiles},
+    {"append_refused_client", kFaultProfiles},
+    {"append_unknown", kFaultProfiles},
+    {"append_unknown_landed", kFaultProfiles},
     {"append_repeated", kSwarm},
     {"append_repeated_forgotten", kSwarm},
     {"producer_fenced", kSwarm},
-    {"producer_expired", kNowhere},
+    {"producer_expired", kNoProfiles},
     {"producer_returned", kSwarm},
     {"producer_unsure", kSwarm},
-    {"store_spoiled", kDown},
+    {"store_spoiled", kCrashProfiles},
     {"client_frame_doubled", kSwarm},
     {"append_acked_while_cut", kNetwork},
-    {"tail_moved", kFaulty},
-    {"read_confirmed", kAll},
+    {"tail_moved", kFaultProfiles},
+    {"read_confirmed", kAllProfiles},
     {"frame_stray", kNetwork},
     {"connection_timed_out", kNetwork},
-    {"segment_rolled", kFaulty},
+    {"segment_rolled", kFaultProfiles},
     {"wall_jumped", kSwarm},
-    {"healed_with_minority_dead", kFaulty},
-    {"majority_whole", kDown},
-    {"states_compared", kAll},
+    {"healed_with_minority_dead", kFaultProfiles},
+    {"majority_whole", kCrashProfiles},
+    {"states_compared", kAllProfiles},
     {"config_committed", kChurn},
     {"config_cut", kChurn},
     {"joint_committed", kChurn},
@@ -102,8 +103,8 @@ constexpr Point kPoints[] = {
     {"transfer_done", kChurn},
     {"transfer_refused", kChurn},
     {"transfer_ended", kChurn},
-    {"core_extended", kNowhere},
-    {"archives_compared", kAll},
+    {"core_extended", kNoProfiles},
+    {"archives_compared", kAllProfiles},
     {"snapshot_installed", kInstall},
     {"trimmed", kSwarm},
     {"trim_held", kSwarm},
@@ -113,28 +114,28 @@ constexpr Point kPoints[] = {
     {"read_trimmed", kSwarm},
     {"restored", kRestored},
     {"other_cluster_told", kRestored},
-    {"restored_otherwise", only({Profile::restored})},
-    {"killed_inside_job", kDown},
+    {"restored_otherwise", profile_set({Profile::restored})},
+    {"killed_inside_job", kCrashProfiles},
     {"lookup_failed", kNetwork},
-    {"log_end_corrupted", only({Profile::damage})},
-    {"log_rolled_back", only({Profile::damage})},
-    {"majority_corrupt", kNowhere},
+    {"log_end_corrupted", profile_set({Profile::damage})},
+    {"log_rolled_back", profile_set({Profile::damage})},
+    {"majority_corrupt", kNoProfiles},
 };
-static_assert(std::size(kPoints) == kReachCount);
+static_assert(std::size(kPoints) == kCoveragePointCount);
 
 }  // namespace
 
-std::string_view text_of(Reach point) { return kPoints[static_cast<size_t>(point)].name; }
+std::string_view text_of(CoveragePoint point) { return kPoints[static_cast<size_t>(point)].name; }
 
-bool must_reach(Reach point, Profile profile) {
-    return (kPoints[static_cast<size_t>(point)].must >> static_cast<uint32_t>(profile) & 1) != 0;
+bool is_required(CoveragePoint point, Profile profile) {
+    return (kPoints[static_cast<size_t>(point)].required_in >> static_cast<uint32_t>(profile) & 1) != 0;
 }
 
-std::string Reached::missing(Profile profile) const {
+std::string Coverage::missing(Profile profile) const {
     std::string names;
-    for (size_t i = 0; i < kReachCount; ++i) {
-        auto point = static_cast<Reach>(i);
-        if (counts[i] != 0 || !must_reach(point, profile)) continue;
+    for (size_t i = 0; i < kCoveragePointCount; ++i) {
+        auto point = static_cast<CoveragePoint>(i);
+        if (counts[i] != 0 || !is_required(point, profile)) continue;
         names.append(names.empty() ? "" : " ").append(text_of(point));
     }
     return names;

@@ -28,7 +28,7 @@ enum class Profile : uint8_t {
 std::optional<Profile> parse_profile(std::string_view text);
 std::string_view text_of(Profile profile);
 
-enum class Reach : uint8_t {
+enum class CoveragePoint : uint8_t {
     leader_elected,
     leader_deposed,  // a leader saw a later term, or lost its majority
     two_leaders,     // an old one still believes to lead while a newer one does
@@ -119,22 +119,22 @@ enum class Reach : uint8_t {
     majority_corrupt,   // membership changes left too few intact voters, so only safety was checked
     count_,
 };
-inline constexpr size_t kReachCount = static_cast<size_t>(Reach::count_);
-std::string_view text_of(Reach point);
+inline constexpr size_t kCoveragePointCount = static_cast<size_t>(CoveragePoint::count_);
+std::string_view text_of(CoveragePoint point);
 
 /// This many seeds of a profile together must reach each of its points.
 inline constexpr uint64_t kBatchSeeds = 200;
-bool must_reach(Reach point, Profile profile);
+bool is_required(CoveragePoint point, Profile profile);
 
 /// Counters of one run, or the sum of many.
-struct Reached {
-    std::array<uint64_t, kReachCount> counts{};
-    void hit(Reach point, uint64_t times = 1) { counts[static_cast<size_t>(point)] += times; }
-    uint64_t operator[](Reach point) const { return counts[static_cast<size_t>(point)]; }
+struct Coverage {
+    std::array<uint64_t, kCoveragePointCount> counts{};
+    void hit(CoveragePoint point, uint64_t times = 1) { counts[static_cast<size_t>(point)] += times; }
+    uint64_t operator[](CoveragePoint point) const { return counts[static_cast<size_t>(point)]; }
     /// Names of the points that a batch of this profile must have reached and this one didn't.
     std::string missing(Profile profile) const;
-    void add(const Reached& other) {
-        for (size_t i = 0; i < kReachCount; ++i) counts[i] += other.counts[i];
+    void add(const Coverage& other) {
+        for (size_t i = 0; i < kCoveragePointCount; ++i) counts[i] += other.counts[i];
     }
 };
 

@@ -8,10 +8,10 @@ namespace {
 
 struct Line {
     Instant at{};
-    std::string text, why{};
+    std::string text, reason{};
 };
 
-std::string aligned(const std::vector<Line>& lines, bool steps) {
+std::string format_lines(const std::vector<Line>& lines, bool steps) {
     size_t width = 0;
     for (const Line& line : lines)
         if (line.text.size() <= 70) width = std::max(width, line.text.size());
@@ -23,8 +23,8 @@ std::string aligned(const std::vector<Line>& lines, bool steps) {
         else
             std::snprintf(time, sizeof time, "%13.6f  ", static_cast<double>(line.at.ns) / 1e9);
         out += time + line.text;
-        if (!line.why.empty())
-            out += std::string(width - std::min(width, line.text.size()) + 2, ' ') + line.why;
+        if (!line.reason.empty())
+            out += std::string(width - std::min(width, line.text.size()) + 2, ' ') + line.reason;
         out += '\n';
     }
     return out;
@@ -34,63 +34,65 @@ using Kind = History::Kind;
 
 /// A reader needs the last change of leadership before the failure, and what happened to everybody since
 /// then.
-std::vector<Line> story(const History& history) {
-    const auto& moments = history.moments;
+std::vector<Line> failure_summary(const History& history) {
+    const auto& events = history.events;
     size_t first = 0;
-    if (!moments.empty() && moments.back().kind == Kind::fails) {
-        first = moments.size() - 1;
+    if (!events.empty() && events.back().kind == Kind::run_failed) {
+        first = events.size() - 1;
         for (int leaders = 0; first > 0 && leaders < 2; --first)
-            leaders += moments[first - 1].kind == Kind::leads;
-        while (first > 0 && moments[first].kind != Kind::ends && moments[first].kind != Kind::link &&
-               moments[first].kind != Kind::pauses && moments[first].kind != Kind::starts)
+            leaders += events[first - 1].kind == Kind::elected;
+        while (first > 0 && events[first].kind != Kind::exited && events[first].kind != Kind::link_changed &&
+               events[first].kind != Kind::paused && events[first].kind != Kind::started)
             --first;
     }
     std::vector<Line> lines;
-    for (size_t i = first; i < moments.size(); ++i)
-        lines.push_back({moments[i].at, moments[i].text, moments[i].why});
+    for (size_t i = first; i < events.size(); ++i)
+        lines.push_back({events[i].at, events[i].text, events[i].cause});
     return lines;
 }
 
-class EntryLife {
+class EntryTracer {
 public:
-    EntryLife(const History& history, uint64_t index) : history_(history), index_(index) {}
+    EntryTracer(const History& history, uint64_t index) : history_(history), index_(index) {}
 
     std::vector<Line> lines() {
-        for (const History::Extent& now : history_.extents) see(now);
+        for (const History::LogExtent& extent : history_.extents) on_extent(extent);
         for (const History::Commit& commit : history_.commits) {
-            if (index_ <= commit.before || index_ > commit.last) continue;
-            const std::vector<uint32_t> holders = members_in(commit.holders);
+            if (index_ <= commit.previous || index_ > commit.last) continue;
+            const std::vector<uint32_t> holders = members_in_mask(commit.replica_mask);
             add(commit.at, "it is safe: no leader can come without it",
-                names_of(holders) + " have it on disk, " + std::to_string(holders.size()) + " of " +
+                join_member_names(holders) + " have it on disk, " + std::to_string(holders.size()) + " of " +
                     std::to_string(commit.voters) + " voters");
         }
-        lines_.insert(lines_.end(), known_.begin(), known_.end());  // in one turn, the cause comes first
+        lines_.insert(lines_.end(), commit_lines_.begin(),
+                      commit_lines_.end());  // in one turn, the cause comes first
         std::stable_sort(lines_.begin(), lines_.end(),
                          [](const Line& a, const Line& b) { return a.at < b.at; });
         return std::move(lines_);
     }
 
 private:
-    void add(Instant at, std::string text, std::string why = {}) {
-        lines_.push_back({at, std::move(text), std::move(why)});
+    void add(Instant at, std::string text, std::string reason = {}) {
+        lines_.push_back({at, std::move(text), std::move(reason)});
     }
-    void see(const History::Extent& now) {
-        History::Extent& before = before_[now.who];
-        const std::string name = names_of({now.who});
-        if (before.last < index_ && now.last >= index_)
-            add(now.at, name + " has it in its log", "of term " + std::to_string(term(now)));
-        if (before.last >= index_ && now.last < index_)
-            add(now.at, name + " gives it up", "its leader has another log; this entry was never committed");
-        if (before.durable < index_ && now.durable >= index_) add(now.at, name + " has it on disk");
-        if (before.commit < index_ && now.commit >= index_)
-            known_.push_back({now.at, name + " knows that it is committed", {}});
-        before = now;
+    void on_extent(const History::LogExtent& extent) {
+        History::LogExtent& before = previous_[extent.node];
+        const std::string name = join_member_names({extent.node});
+        if (before.last < index_ && extent.last >= index_)
+            add(extent.at, name + " has it in its log", "of term " + std::to_string(entry_term(extent)));
+        if (before.last >= index_ && extent.last < index_)
+            add(extent.at, name + " gives it up",
+                "its leader has another log; this entry was never committed");
+        if (before.durable < index_ && extent.durable >= index_) add(extent.at, name + " has it on disk");
+        if (before.commit < index_ && extent.commit >= index_)
+            commit_lines_.push_back({extent.at, name + " knows that it is committed", {}});
+        before = extent;
     }
-    uint64_t term(const History::Extent& now) const {
+    uint64_t entry_term(const History::LogExtent& extent) const {
         uint64_t term = 0;
-        for (const History::Terms& terms : history_.terms) {
-            if (terms.at > now.at) break;
-            if (terms.who != now.who) continue;
+        for (const History::LogTerms& terms : history_.terms) {
+            if (terms.at > extent.at) break;
+            if (terms.node != extent.node) continue;
             for (const TermRun& run : terms.runs)
                 if (raw(run.first) <= index_) term = raw(run.term);
         }
@@ -99,17 +101,17 @@ private:
 
     const History& history_;
     const uint64_t index_;
-    std::map<uint32_t, History::Extent> before_;
-    std::vector<Line> lines_, known_;
+    std::map<uint32_t, History::LogExtent> previous_;
+    std::vector<Line> lines_, commit_lines_;
 };
 
 }  // namespace
 
 std::string explain(const History& history, std::optional<uint64_t> index) {
-    if (!index) return aligned(story(history), history.steps);
-    const std::vector<Line> lines = EntryLife(history, *index).lines();
+    if (!index) return format_lines(failure_summary(history), history.uses_step_time);
+    const std::vector<Line> lines = EntryTracer(history, *index).lines();
     if (lines.empty()) return "no member ever had entry " + std::to_string(*index) + "\n";
-    return "entry " + std::to_string(*index) + ":\n" + aligned(lines, history.steps);
+    return "entry " + std::to_string(*index) + ":\n" + format_lines(lines, history.uses_step_time);
 }
 
 }  // namespace raftd::sim

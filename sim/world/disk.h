@@ -16,15 +16,16 @@ namespace raftd::sim {
 
 /// How fast a machine's disk is, and what delays it. Belongs to the machine: it outlives processes.
 struct DiskModel {
-    Duration write = microseconds(15), sync = microseconds(150), create = milliseconds(2);
-    double tail = 0.01;                   // chance of a slow operation
+    Duration write_latency = microseconds(15), sync_latency = microseconds(150),
+             create_latency = milliseconds(2);
+    double tail_chance = 0.01;            // chance of a slow operation
     Duration tail_max = milliseconds(5);  // its extra time, at most
     uint64_t bytes_per_second = 400u << 20;
     uint64_t read_bytes_per_second = 0;  // of background jobs; 0: their reads take no time
-    Duration archive{};                  // added to each job on Lane::compact
+    Duration archive_delay{};            // added to each job on Lane::compact
     Instant hung_until{};                // nothing finishes before
     /// When what is held up looks again: the disk may be released early.
-    Instant next_look(Instant now) const { return std::min(hung_until, now + milliseconds(100)); }
+    Instant next_poll(Instant now) const { return std::min(hung_until, now + milliseconds(100)); }
 };
 
 /// Where a process's parts put what has happened to it.
@@ -38,7 +39,7 @@ public:
 
 class SimDisk : public io::Disk {
 public:
-    enum Kind : uint32_t { lane_done = 16, beside_done = 17 };  // of fire()
+    enum Kind : uint32_t { write_done = 16, metadata_op_done = 17 };  // of fire()
 
     SimDisk(Kernel& kernel, uint32_t actor, SimStorage& storage, DiskModel& model, Inbox& inbox,
             uint64_t seed)
@@ -47,39 +48,39 @@ public:
     io::FileId open(std::string_view path, int& error) override;
     void write(io::FileId file, uint64_t offset, std::span<const Slice> parts, io::Token token) override;
     void create(std::string_view path, uint64_t bytes, io::Token token) override;
-    void renew(std::string_view old, std::string_view path, uint64_t bytes, uint64_t cleared,
-               io::Token token) override;
-    void hurry() override { ++hurries_; }  // how long it takes was drawn when it began
+    void recycle(std::string_view recycled_path, std::string_view path, uint64_t bytes, uint64_t zeroed_bytes,
+                 io::Token token) override;
+    void expedite() override { ++expedite_count_; }  // how long it takes was drawn when it began
     void remove(std::string_view path, io::Token token) override;
     void close(io::FileId file) override;
     uint64_t free_bytes() override { return storage_.free_bytes(); }
-    bool has_files() override { return storage_.has_files(); }
+    bool has_free_inodes() override { return storage_.has_free_inodes(); }
 
     void fire(uint32_t kind, uint64_t data);
-    uint64_t hurries() const { return hurries_; }
-    size_t in_flight() const { return lane_.size() + beside_count_; }
+    uint64_t expedite_count() const { return expedite_count_; }
+    size_t in_flight() const { return write_queue_.size() + metadata_op_count_; }
 
 private:
     struct Op {
         enum Kind : uint8_t { write, create, remove } kind{};
         io::Token token{};
         InodeRef file;
-        uint64_t offset = 0, bytes = 0, cleared = 0;
+        uint64_t offset = 0, bytes = 0, zeroed_bytes = 0;
         std::vector<Slice> parts;
-        std::string path, old;
+        std::string path, recycled_path;
         int error = 0;
     };
-    void push(Op op);
-    void push_beside(Op op, Duration time);
+    void queue_write(Op op);
+    void start_metadata_op(Op op, Duration time);
     void start(Op& op);
-    bool start_renewing(Op& op);
+    bool start_recycle(Op& op);
     void finish(Op& op);
     void finish_create(Op& op, io::Completed& done);
-    void must_sync(Inode& file);
-    void must_sync_dir(std::string_view path);
-    Duration time_for(Duration base, uint64_t bytes);
-    io::FileId hand_out(InodeRef file);
-    const InodeRef& handle(io::FileId file) const;
+    void sync_or_exit(Inode& file);
+    void sync_dir_or_exit(std::string_view path);
+    Duration random_latency(Duration base, uint64_t bytes);
+    io::FileId add_handle(InodeRef file);
+    const InodeRef& inode_of(io::FileId file) const;
 
     Kernel& kernel_;
     uint32_t actor_;
@@ -87,11 +88,11 @@ private:
     DiskModel& model_;
     Inbox& inbox_;
     Random random_;
-    std::deque<Op> lane_;  // the first is being done
-    std::vector<Op> beside_;
-    std::vector<uint32_t> beside_free_;
-    size_t beside_count_ = 0;
-    uint64_t hurries_ = 0;
+    std::deque<Op> write_queue_;  // the first is being done
+    std::vector<Op> metadata_ops_;
+    std::vector<uint32_t> free_slots_;
+    size_t metadata_op_count_ = 0;
+    uint64_t expedite_count_ = 0;
     std::vector<InodeRef> handles_;
     std::vector<std::byte> scratch_;
 };

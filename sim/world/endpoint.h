@@ -5,10 +5,10 @@
 
 namespace raftd::sim {
 
-class SimNetwork::Endpoint : public Wire {
+class SimNetwork::Endpoint : public NetworkInterface {
 public:
     Endpoint(SimNetwork& network, Machine& machine) : network_(network), machine_(machine) {}
-    ~Endpoint() override { network_.leave(*this); }
+    ~Endpoint() override { network_.detach(*this); }
 
     io::ConnId connect(io::ConnClass kind, std::string_view address) override;
     int listen(io::ConnClass kind, std::string_view address) override;
@@ -18,7 +18,7 @@ public:
     void pause_reading(io::ConnId conn, bool paused) override;
     void close(io::ConnId conn) override;
     void flush() override;
-    void resumed() override;
+    void on_resumed() override;
 
     Machine& machine() { return machine_; }
     io::ConnClass kind_of(std::string_view address) const { return listening_.find(address)->second; }
@@ -28,7 +28,7 @@ public:
 
 private:
     /// The connection and which end of it is mine; null when it has ended for me.
-    Conn* mine(io::ConnId id, size_t& end);
+    Conn* find_conn(io::ConnId id, size_t& end);
     void flush_conn(Conn& conn, size_t end);
 
     SimNetwork& network_;

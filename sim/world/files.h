@@ -1,11 +1,11 @@
-// A process's blocking view of its machine's disk. A failed sync ends the process (ProcessEnded); inside a
+// A process's blocking view of its machine's disk. A failed sync ends the process (ProcessExit); inside a
 // job, which may not throw, it ends when the job has returned (`ended`).
 #pragma once
 
 #include <optional>
 
 #include "io/files.h"
-#include "sim/world/process.h"
+#include "sim/world/process_exit.h"
 #include "sim/world/storage.h"
 
 namespace raftd::sim {
@@ -22,7 +22,7 @@ public:
     io::FileResult sync_dir(std::string_view path) override;
     io::FileResult rename(std::string_view from, std::string_view to) override;
     io::FileResult remove(std::string_view path) override;
-    io::FileResult make_dir(std::string_view path) override;
+    io::FileResult create_dir(std::string_view path) override;
     io::FileResult size(io::FileId file) override;
     io::FileResult drop_cache(io::FileId file) override;
     io::FileResult fill_zeros(io::FileId file, uint64_t from, uint64_t to) override;
@@ -31,17 +31,17 @@ public:
     uint32_t open_count() const;  // handles not closed yet
     void set_in_job(bool in_job) { in_job_ = in_job; }
     /// Why the process has to end, if a job met it.
-    const std::optional<ProcessEnded>& ended() const { return ended_; }
+    const std::optional<ProcessExit>& pending_exit() const { return pending_exit_; }
 
 private:
     Inode& inode(io::FileId file);
-    io::FileResult must(int error, const char* what, std::string_view path);
-    io::FileResult after_power(int error);
+    io::FileResult exit_on_error(int error, const char* operation, std::string_view path);
+    io::FileResult check_power(int error);
 
     SimStorage& storage_;
     std::vector<InodeRef> handles_;  // FileId is the place + 1
     bool in_job_ = false;
-    std::optional<ProcessEnded> ended_;
+    std::optional<ProcessExit> pending_exit_;
 };
 
 }  // namespace raftd::sim

@@ -20,8 +20,8 @@ struct Machine::Clock : io::Clock {
         return kWallStartMs + machine_.local_now().ns / 1'000'000 + machine_.clock_model_.wall_offset_ms;
     }
     void wake_at(Instant at) override {
-        if (at == kNever || at >= armed_) return;
-        armed_ = at;
+        if (at == kNever || at >= deadline_) return;
+        deadline_ = at;
         schedule(at);
     }
     void schedule(Instant at) {
@@ -33,61 +33,62 @@ struct Machine::Clock : io::Clock {
         machine_.kernel_.schedule_in(Duration{wait}, machine_.actor_, woken, static_cast<uint64_t>(at.ns));
     }
     /// False for a timer that an earlier one replaced.
-    bool came(uint64_t at) {
-        if (armed_ == kNever || armed_.ns != static_cast<int64_t>(at)) return false;
-        if (machine_.local_now() < armed_) {  // the clock runs slower than when this was asked
-            schedule(armed_);
+    bool expire_timer(uint64_t at) {
+        if (deadline_ == kNever || deadline_.ns != static_cast<int64_t>(at)) return false;
+        if (machine_.local_now() < deadline_) {  // the clock runs slower than when this was asked
+            schedule(deadline_);
             return false;
         }
-        armed_ = kNever;
+        deadline_ = kNever;
         return true;
     }
 
 private:
     Machine& machine_;
-    Instant armed_ = kNever;
+    Instant deadline_ = kNever;
 };
 
 struct Machine::Workers : io::Worker {
     explicit Workers(Machine& machine) : machine_(machine) {}
-    void take(io::Lane lane, std::unique_ptr<io::Job> job) override {
-        auto place = static_cast<size_t>(lane);
-        lanes_[place].push_back(std::move(job));
-        if (lanes_[place].size() == 1 && reading_[place] == nullptr) schedule(place);
+    void enqueue(io::WorkQueue queue, std::unique_ptr<io::Job> job) override {
+        auto index = static_cast<size_t>(queue);
+        queues_[index].push_back(std::move(job));
+        if (queues_[index].size() == 1 && reading_jobs_[index] == nullptr) schedule(index);
     }
-    void schedule(size_t lane) {
+    void schedule(size_t queue) {
         auto wait = microseconds(
             20 + static_cast<int64_t>(machine_.random_.below(machine_.random_.chance(0.02) ? 20'000 : 200)));
-        if (lane == static_cast<size_t>(io::Lane::compact)) wait = wait + machine_.disk_model_.archive;
-        machine_.kernel_.schedule_in(wait, machine_.actor_, job_done, lane);
+        if (queue == static_cast<size_t>(io::WorkQueue::compact))
+            wait = wait + machine_.disk_model_.archive_delay;
+        machine_.kernel_.schedule_in(wait, machine_.actor_, job_done, queue);
     }
-    void fire(size_t lane) {
+    void fire(size_t queue) {
         if (machine_.kernel_.now() < machine_.disk_model_.hung_until) {
-            machine_.kernel_.schedule(machine_.disk_model_.next_look(machine_.kernel_.now()), machine_.actor_,
-                                      job_done, lane);
+            machine_.kernel_.schedule(machine_.disk_model_.next_poll(machine_.kernel_.now()), machine_.actor_,
+                                      job_done, queue);
             return;
         }
         // A lane gets one event for each job, and another one when the job's reads have ended.
-        std::unique_ptr<io::Job> job = std::move(reading_[lane]);
+        std::unique_ptr<io::Job> job = std::move(reading_jobs_[queue]);
         if (job == nullptr) {
-            job = std::move(lanes_[lane].front());
-            lanes_[lane].pop_front();
+            job = std::move(queues_[queue].front());
+            queues_[queue].pop_front();
             const bool has_timed_reads = machine_.disk_model_.read_bytes_per_second != 0;
-            if (!has_timed_reads && !lanes_[lane].empty()) schedule(lane);
-            const Duration reading = run(*job);
+            if (!has_timed_reads && !queues_[queue].empty()) schedule(queue);
+            const Duration read_time = run(*job);
             if (has_timed_reads) {
-                reading_[lane] = std::move(job);
-                return machine_.kernel_.schedule_in(reading, machine_.actor_, job_done, lane);
+                reading_jobs_[queue] = std::move(job);
+                return machine_.kernel_.schedule_in(read_time, machine_.actor_, job_done, queue);
             }
-        } else if (!lanes_[lane].empty()) {
-            schedule(lane);
+        } else if (!queues_[queue].empty()) {
+            schedule(queue);
         }
         io::Completed done{io::Token{}, 0, io::kNoFile, std::move(job)};
         machine_.post({machine_.local_now(), std::move(done)}, kCompletions);
     }
-    bool idle() const {
-        return std::all_of(lanes_.begin(), lanes_.end(), [](const auto& lane) { return lane.empty(); }) &&
-               std::ranges::none_of(reading_, [](const auto& job) { return job != nullptr; });
+    bool is_idle() const {
+        return std::all_of(queues_.begin(), queues_.end(), [](const auto& queue) { return queue.empty(); }) &&
+               std::ranges::none_of(reading_jobs_, [](const auto& job) { return job != nullptr; });
     }
 
 private:
@@ -97,22 +98,24 @@ private:
         machine_.files_.set_in_job(true);
         job.run(machine_.files_);
         machine_.files_.set_in_job(false);
-        if (machine_.storage_.dead()) throw ProcessEnded(ProcessEnded::power, ExitCode::ok, "power cut");
-        if (machine_.files_.ended()) throw ProcessEnded(*machine_.files_.ended());
+        if (machine_.storage_.is_down())
+            throw ProcessExit(ProcessExit::power_loss, ExitCode::ok, "power cut");
+        if (machine_.files_.pending_exit()) throw ProcessExit(*machine_.files_.pending_exit());
         const uint64_t rate = machine_.disk_model_.read_bytes_per_second;
         if (rate == 0) return {};
         return {static_cast<int64_t>((machine_.storage_.bytes_read() - read_before) * 1'000'000'000 / rate)};
     }
 
     Machine& machine_;
-    std::array<std::unique_ptr<io::Job>, io::kLanes> reading_;  // jobs that have run and wait for their reads
-    std::array<std::deque<std::unique_ptr<io::Job>>, io::kLanes> lanes_;
+    std::array<std::unique_ptr<io::Job>, io::kWorkQueueCount>
+        reading_jobs_;  // jobs that have run and wait for their reads
+    std::array<std::deque<std::unique_ptr<io::Job>>, io::kWorkQueueCount> queues_;
 };
 
-Machine::Machine(Kernel& kernel, SimStorage& storage, DiskModel& disk, ClockModel& clock, Fabric& fabric,
-                 uint32_t host, uint64_t seed)
+Machine::Machine(Kernel& kernel, SimStorage& storage, DiskModel& disk, ClockModel& clock,
+                 NetworkFabric& fabric, uint32_t host, uint64_t seed)
     : kernel_(kernel),
-      actor_(kernel.add(this)),
+      actor_(kernel.add_actor(this)),
       host_(host),
       storage_(storage),
       disk_model_(disk),
@@ -122,70 +125,71 @@ Machine::Machine(Kernel& kernel, SimStorage& storage, DiskModel& disk, ClockMode
       disk_(kernel, actor_, storage, disk, *this, random_.next()),
       clock_(std::make_unique<Clock>(*this)),
       workers_(std::make_unique<Workers>(*this)),
-      wire_(fabric.attach(*this)),
-      world_{*clock_, disk_, *wire_, *workers_, files_, log_, random_.next()} {
-    install_hooks();
+      network_(fabric.attach(*this)),
+      world_{*clock_, disk_, *network_, *workers_, files_, log_, random_.next()} {
+    install_exit_hooks();
 }
 
-Machine::~Machine() { kernel_.remove(actor_); }
+Machine::~Machine() { kernel_.remove_actor(actor_); }
 
-Instant Machine::local_now() const { return clock_model_.local(kernel_.now()); }
+Instant Machine::local_now() const { return clock_model_.local_time(kernel_.now()); }
 
-bool Machine::run(const std::function<void()>& part) {
-    if (ended_) return false;
+bool Machine::run(const std::function<void()>& body) {
+    if (exit_status_) return false;
     try {
-        part();
-        wire_->flush();
-    } catch (const ProcessEnded& why) {
-        end(why);
+        body();
+        network_->flush();
+    } catch (const ProcessExit& reason) {
+        terminate(reason);
     }
-    return !ended_;
+    return !exit_status_;
 }
 
-void Machine::end(const ProcessEnded& why) {
-    if (ended_) return;
-    ended_.emplace(why);
+void Machine::terminate(const ProcessExit& reason) {
+    if (exit_status_) return;
+    exit_status_.emplace(reason);
     inbox_.clear();
-    if (on_end) on_end();
+    if (on_exit) on_exit();
 }
 
 void Machine::post(io::Event&& event, uint8_t priority) {
-    if (!ended_) inbox_.push_back({priority, std::move(event)});
+    if (!exit_status_) inbox_.push_back({priority, std::move(event)});
 }
 
 void Machine::fire(uint32_t kind, uint64_t data) {
-    if (ended_) return;
+    if (exit_status_) return;
     try {
         switch (kind) {
             case turn: turn_scheduled_ = false; break;
             case woken:
-                if (clock_->came(data)) post({local_now(), io::Woken{}}, kPeers);
+                if (clock_->expire_timer(data)) post({local_now(), io::Wakeup{}}, kPeers);
                 break;
             case job_done: workers_->fire(data); break;
-            case SimDisk::lane_done:
-            case SimDisk::beside_done: disk_.fire(kind, data); break;
+            case SimDisk::write_done:
+            case SimDisk::metadata_op_done: disk_.fire(kind, data); break;
         }
-        take_turn(kind != turn);
-    } catch (const ProcessEnded& why) {
-        end(why);
+        schedule_turn(kind != turn);
+    } catch (const ProcessExit& reason) {
+        terminate(reason);
     }
 }
 
-void Machine::settle() {
-    if (ended_) return;
+void Machine::process_inbox() {
+    if (exit_status_) return;
     try {
-        take_turn(true);
-    } catch (const ProcessEnded& why) {
-        end(why);
+        schedule_turn(true);
+    } catch (const ProcessExit& reason) {
+        terminate(reason);
     }
 }
 
 /// Gives a turn now, or a little later, when more may have come.
-void Machine::take_turn(bool may_wait) {
+void Machine::schedule_turn(bool can_wait) {
     if (inbox_.empty() || paused_ || turn_scheduled_) return;
-    if (may_wait && random_.chance(turns.gather)) {
+    if (can_wait && random_.chance(turn_model.batch_chance)) {
         turn_scheduled_ = true;
-        auto wait = static_cast<int64_t>(random_.below(static_cast<uint64_t>(turns.gather_max.ns) + 1));
+        auto wait =
+            static_cast<int64_t>(random_.below(static_cast<uint64_t>(turn_model.batch_delay_max.ns) + 1));
         kernel_.schedule_in(Duration{wait}, actor_, turn, 0);
         return;
     }
@@ -193,57 +197,58 @@ void Machine::take_turn(bool may_wait) {
 }
 
 /// Takes what this turn may have out of the inbox, in its order.
-void Machine::hand_over() {
-    now_.clear();
+void Machine::collect_turn_events() {
+    turn_events_.clear();
     if (inbox_.size() > 1)
-        std::stable_sort(inbox_.begin(), inbox_.end(),
-                         [](const Waiting& a, const Waiting& b) { return a.priority < b.priority; });
+        std::stable_sort(inbox_.begin(), inbox_.end(), [](const PendingEvent& a, const PendingEvent& b) {
+            return a.priority < b.priority;
+        });
     uint64_t bytes = 0;
     size_t count = 0;
     while (count < inbox_.size() && count < io::kTurnEventsMax && bytes < io::kTurnBytesMax) {
-        if (auto* frame = std::get_if<io::Frame>(&inbox_[count].event.what)) bytes += frame->bytes.size();
+        if (auto* frame = std::get_if<io::Frame>(&inbox_[count].event.payload)) bytes += frame->bytes.size();
         ++count;
     }
     if (count == inbox_.size()) {
-        now_.swap(inbox_);
+        turn_events_.swap(inbox_);
         return;
     }
     auto end = inbox_.begin() + static_cast<ptrdiff_t>(count);
-    now_.assign(std::make_move_iterator(inbox_.begin()), std::make_move_iterator(end));
+    turn_events_.assign(std::make_move_iterator(inbox_.begin()), std::make_move_iterator(end));
     inbox_.erase(inbox_.begin(), end);
     turn_scheduled_ = true;
     kernel_.schedule_in(microseconds(1), actor_, turn, 0);
 }
 
 void Machine::run_turn() {
-    hand_over();
+    collect_turn_events();
     Instant now = local_now();
     if (handler_ != nullptr) {
-        for (Waiting& waiting : now_) {
-            waiting.event.now = now;
-            handler_->handle(waiting.event);
+        for (PendingEvent& pending : turn_events_) {
+            pending.event.now = now;
+            handler_->handle(pending.event);
         }
         handler_->end_turn(now);
     }
-    now_.clear();
+    turn_events_.clear();
     if (after_turn) after_turn();
-    wire_->flush();
+    network_->flush();
 }
 
-void Machine::pause(bool paused) {
+void Machine::set_paused(bool paused) {
     if (paused_ == paused) return;
     paused_ = paused;
     if (paused) return;
-    wire_->resumed();
+    network_->on_resumed();
     if (!turn_scheduled_) {
         turn_scheduled_ = true;
         kernel_.schedule(kernel_.now(), actor_, turn, 0);
     }
 }
 
-bool Machine::quiet() const { return inbox_.empty() && disk_.in_flight() == 0 && workers_->idle(); }
+bool Machine::is_idle() const { return inbox_.empty() && disk_.in_flight() == 0 && workers_->is_idle(); }
 
-struct SimWorld::Adapter : io::Handler {
+struct SimWorld::FunctionHandler : io::Handler {
     std::function<void(io::Event&)> handler;
     void handle(io::Event& event) override { handler(event); }
     void end_turn(Instant) override {}
@@ -257,12 +262,12 @@ SimWorld::SimWorld(SimStorage& storage, uint64_t seed)
 SimWorld::~SimWorld() = default;
 
 void SimWorld::on_event(std::function<void(io::Event&)> handler) {
-    adapter_ = std::make_unique<Adapter>();
-    adapter_->handler = std::move(handler);
-    machine_.set_handler(adapter_.get());
+    function_handler_ = std::make_unique<FunctionHandler>();
+    function_handler_->handler = std::move(handler);
+    machine_.set_handler(function_handler_.get());
 }
 
-bool SimWorld::step() { return !machine_.ended() && kernel_.step(); }
+bool SimWorld::step() { return !machine_.exit_status() && kernel_.step(); }
 
 void SimWorld::run_until_idle(Duration virtual_time) {
     Instant until = kernel_.now() + virtual_time;
@@ -272,8 +277,8 @@ void SimWorld::run_until_idle(Duration virtual_time) {
 
 void SimWorld::run_for(Duration virtual_time) {
     Instant until = kernel_.now() + virtual_time;
-    while (!machine_.ended() && kernel_.next_at() <= until) kernel_.step();
-    if (!machine_.ended()) kernel_.run_until(until);
+    while (!machine_.exit_status() && kernel_.next_at() <= until) kernel_.step();
+    if (!machine_.exit_status()) kernel_.run_until(until);
 }
 
 }  // namespace raftd::sim

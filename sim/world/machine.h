@@ -20,23 +20,23 @@ struct ClockModel {
     double rate = 1.0;
     int64_t wall_offset_ms = 0;
     Instant since{}, local_since{};  // when the rate was set, by both clocks
-    struct Past {
+    struct PastOffset {
         int64_t wall_offset_ms;
         Instant until;
     };
-    std::vector<Past> past{};  // offsets before the present one, for checks
+    std::vector<PastOffset> past_offsets{};  // offsets before the present one, for checks
 
-    Instant local(Instant now) const {
+    Instant local_time(Instant now) const {
         if (rate == 1.0) return local_since + (now - since);
         return local_since + Duration{static_cast<int64_t>(static_cast<double>((now - since).ns) * rate)};
     }
     void set_rate(Instant now, double to) {
-        local_since = local(now);
+        local_since = local_time(now);
         since = now;
         rate = to;
     }
-    void set_wall(Instant now, int64_t offset_ms) {
-        past.push_back({wall_offset_ms, now});
+    void set_wall_offset(Instant now, int64_t offset_ms) {
+        past_offsets.push_back({wall_offset_ms, now});
         wall_offset_ms = offset_ms;
     }
 };
@@ -44,13 +44,13 @@ inline constexpr int64_t kWallStartMs = 1'700'000'000'000;
 
 /// How a process is given its events.
 struct TurnModel {
-    double gather = 0.2;                      // chance that a turn waits for more events
-    Duration gather_max = microseconds(500);  // how long at most
+    double batch_chance = 0.2;                     // chance that a turn waits for more events
+    Duration batch_delay_max = microseconds(500);  // how long at most
 };
 
 class SimLog : public LogSink {
 public:
-    bool wants(LogLevel level) const override { return static_cast<int>(level) <= level_max; }
+    bool is_enabled(LogLevel level) const override { return static_cast<int>(level) <= level_max; }
     void write(LogLevel level, std::string_view line) override;
     int level_max = -1;  // nothing: no text is built
     std::string prefix;
@@ -58,24 +58,24 @@ public:
 };
 
 /// A process's network end, as the machine needs it.
-class Wire : public io::Network {
+class NetworkInterface : public io::Network {
 public:
-    virtual void flush() = 0;    // what was sent in this turn leaves
-    virtual void resumed() = 0;  // the process takes events again after a pause
+    virtual void flush() = 0;       // what was sent in this turn leaves
+    virtual void on_resumed() = 0;  // the process takes events again after a pause
 };
 
 class Machine;
 /// What processes are connected by.
-class Fabric {
+class NetworkFabric {
 public:
-    virtual ~Fabric() = default;
-    virtual std::unique_ptr<Wire> attach(Machine& machine) = 0;
+    virtual ~NetworkFabric() = default;
+    virtual std::unique_ptr<NetworkInterface> attach(Machine& machine) = 0;
 };
 
 class Machine : public Actor, public Inbox {
 public:
     /// `host`: its place in the network. `seed` drives all draws of this life.
-    Machine(Kernel& kernel, SimStorage& storage, DiskModel& disk, ClockModel& clock, Fabric& fabric,
+    Machine(Kernel& kernel, SimStorage& storage, DiskModel& disk, ClockModel& clock, NetworkFabric& fabric,
             uint32_t host, uint64_t seed);
     ~Machine() override;
     Machine(const Machine&) = delete;
@@ -85,43 +85,43 @@ public:
     SimFiles& files() { return files_; }
     SimDisk& disk() { return disk_; }
     SimLog& log() { return log_; }
-    Wire& wire() { return *wire_; }
+    NetworkInterface& network() { return *network_; }
     uint32_t host() const { return host_; }
     Instant local_now() const;
-    TurnModel turns;
+    TurnModel turn_model;
 
     void set_handler(io::Handler* handler) { handler_ = handler; }
     /// Runs `part` as the process would at start-up: what ends the process is caught. False when it has
     /// ended.
-    bool run(const std::function<void()>& part);
+    bool run(const std::function<void()>& body);
     void post(io::Event&& event, uint8_t priority) override;
     void fire(uint32_t kind, uint64_t data) override;
     /// Something was posted from outside: gives a turn now or soon.
-    void settle();
+    void process_inbox();
 
     /// Stops being given turns, as by SIGSTOP; events wait.
-    void pause(bool paused);
-    bool paused() const { return paused_; }
-    void end(const ProcessEnded& why);
-    const std::optional<ProcessEnded>& ended() const { return ended_; }
+    void set_paused(bool paused);
+    bool is_paused() const { return paused_; }
+    void terminate(const ProcessExit& reason);
+    const std::optional<ProcessExit>& exit_status() const { return exit_status_; }
     /// No event waits and no request is unanswered (timers aside).
-    bool quiet() const;
+    bool is_idle() const;
 
     std::function<void()> after_turn;  // for checkers: after end_turn, before what was sent leaves
-    std::function<void()> on_end;      // the process ended itself
+    std::function<void()> on_exit;     // the process ended itself
 
 private:
     enum Kind : uint32_t { turn = 0, woken = 1, job_done = 2 };
     struct Clock;
     struct Workers;
-    struct Waiting {
+    struct PendingEvent {
         uint8_t priority;
         io::Event event;
     };
 
-    void take_turn(bool may_wait);
+    void schedule_turn(bool can_wait);
     void run_turn();
-    void hand_over();
+    void collect_turn_events();
 
     Kernel& kernel_;
     uint32_t actor_, host_;
@@ -134,12 +134,12 @@ private:
     SimLog log_;
     std::unique_ptr<Clock> clock_;
     std::unique_ptr<Workers> workers_;
-    std::unique_ptr<Wire> wire_;
+    std::unique_ptr<NetworkInterface> network_;
     io::World world_;
     io::Handler* handler_ = nullptr;
-    std::vector<Waiting> inbox_, now_;
+    std::vector<PendingEvent> inbox_, turn_events_;
     bool turn_scheduled_ = false, paused_ = false;
-    std::optional<ProcessEnded> ended_;
+    std::optional<ProcessExit> exit_status_;
 };
 
 /// A world of one process, for tests of what runs on a node: it is alone in its network.
@@ -161,16 +161,16 @@ public:
     /// Until nothing is left to happen, the process ended, or `virtual_time` has passed.
     void run_until_idle(Duration virtual_time = seconds(3600));
     void run_for(Duration virtual_time);
-    const std::optional<ProcessEnded>& ended() const { return machine_.ended(); }
+    const std::optional<ProcessExit>& exit_status() const { return machine_.exit_status(); }
 
 private:
-    struct Adapter;
+    struct FunctionHandler;
     Kernel kernel_;
     DiskModel disk_model_;
     ClockModel clock_model_;
-    std::unique_ptr<Fabric> fabric_;
+    std::unique_ptr<NetworkFabric> fabric_;
     Machine machine_;
-    std::unique_ptr<Adapter> adapter_;
+    std::unique_ptr<FunctionHandler> function_handler_;
 };
 
 }  // namespace raftd::sim

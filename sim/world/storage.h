@@ -16,7 +16,7 @@
 #include <vector>
 
 #include "base/random.h"
-#include "sim/world/image.h"
+#include "sim/world/file_image.h"
 
 namespace raftd::sim {
 
@@ -40,17 +40,17 @@ struct DiskCall {
     DiskOp op;
     std::string_view path;
     uint64_t offset = 0, bytes = 0;
-    bool makes = false;  // an open that makes the file, or empties it
+    bool creates = false;  // an open that makes the file, or empties it
 };
 /// What becomes of one call. `error`: it fails, nothing is done (a sync: subset done, pages clean).
 /// `cut_power`: nothing is done and the machine is dead from here on. `bytes_max`: a write or read is short.
 /// `lie`: a sync that says it is done and does nothing, as a disk without one or a forgotten call.
 /// `kill`: like `cut_power`, but only the process dies (see SimStorage::revive_after_kill).
-struct Verdict {
+struct DiskFault {
     int error = 0;
     bool cut_power = false;
     uint64_t bytes_max = UINT64_MAX;
-    bool lie = false;
+    bool skip_sync = false;
     bool kill = false;
 };
 
@@ -64,14 +64,14 @@ struct CrashPolicy {
     static CrashPolicy keep_all() { return {1, 1, 1, 0, 0}; }
     static CrashPolicy lose_all() { return {0, 0, 0, 0, 0}; }
     /// One of: lose all, keep all, each in between.
-    static CrashPolicy draw(Random& random);
+    static CrashPolicy sample(Random& random);
 };
 
 /// Decides what a power cut keeps of what wasn't synced. Asked in a fixed order, which depends on the disk
 /// and on the answers so far only: the same answers make the same disk.
 class CrashChoices {
 public:
-    enum class What : uint8_t {
+    enum class Decision : uint8_t {
         name,         // 1: this change of a name is kept
         size,         // 1: so is the new size that this write gave its file; one option: it gave none
         tear,         // in which pending write a sector is torn; as many as there are: in none
@@ -83,18 +83,18 @@ public:
     };
     virtual ~CrashChoices() = default;
     /// One of 0 .. options - 1. Requires: options > 0.
-    virtual uint64_t choose(What what, uint64_t options) = 0;
+    virtual uint64_t choose(Decision decision, uint64_t options) = 0;
 };
 
 /// One file or directory, independent of its names.
 struct Inode {
-    struct Pending {  // a write that isn't synced; no data: zeros, or only a new size
+    struct UnsyncedWrite {  // a write that isn't synced; no data: zeros, or only a new size
         uint64_t offset, bytes, size_after;
         std::vector<std::byte> data;
     };
-    bool directory = false;
-    Image visible, durable;
-    std::vector<Pending> pending;
+    bool is_directory = false;
+    FileImage visible, durable;
+    std::vector<UnsyncedWrite> unsynced;
     std::set<uint64_t> bad_sectors;  // reading these sectors fails until they are overwritten
     std::string path;                // as it was opened last, for the record of calls
 };
@@ -129,8 +129,8 @@ public:
     void crash(CrashChoices& choices);
     void crash(Random& random, const CrashPolicy& policy);
     /// True from a cut_power verdict until crash(): every call fails without effect.
-    bool dead() const { return dead_; }
-    void cut_power() { dead_ = true; }
+    bool is_down() const { return is_down_; }
+    void cut_power() { is_down_ = true; }
     /// If a `kill` verdict made the disk dead, makes it work again with its page cache intact and returns
     /// true.
     bool revive_after_kill();
@@ -144,31 +144,31 @@ public:
     /// The same for whole bytes; what comes after the file's end is cut off.
     void overwrite(std::string_view path, uint64_t offset, ByteView bytes);
     void set_capacity(uint64_t bytes) { capacity_ = bytes; }
-    bool limited() const { return capacity_ != UINT64_MAX; }
-    void set_files(bool left) { files_left_ = left; }  // false: no inode is left
-    bool has_files() const { return files_left_; }
-    void set_room(uint64_t bytes) { capacity_ = used_ + bytes; }  // that much more fits from now on
+    bool has_capacity_limit() const { return capacity_ != UINT64_MAX; }
+    void set_has_free_inodes(bool available) { has_free_inodes_ = available; }  // false: no inode is left
+    bool has_free_inodes() const { return has_free_inodes_; }
+    void set_free_bytes(uint64_t bytes) { capacity_ = used_ + bytes; }  // that much more fits from now on
 
     // For tests and checkers.
     std::vector<std::string> paths() const;          // files one can see
     std::vector<std::string> durable_paths() const;  // files whose names are on the disk
-    size_t names() const { return visible_.size(); }
+    size_t name_count() const { return visible_.size(); }
     uint64_t size_of(std::string_view path) const;  // 0 when there is none
     /// Bytes on the disk now, whatever a program sees.
     std::vector<std::byte> durable_bytes(std::string_view path) const;
     std::vector<std::byte> visible_bytes(std::string_view path) const;
     bool has_unsynced() const;
-    uint64_t calls() const { return calls_; }
+    uint64_t call_count() const { return call_count_; }
     uint64_t bytes_read() const { return bytes_read_; }
     void record_calls(bool on) { recording_ = on; }
-    struct Recorded {
+    struct RecordedCall {
         DiskOp op;
         std::string path;
         uint64_t offset, bytes;
     };
-    const std::vector<Recorded>& recorded() const { return recorded_; }
+    const std::vector<RecordedCall>& recorded_calls() const { return recorded_calls_; }
     /// Asked before each call with its number (the first is 1).
-    std::function<Verdict(uint64_t number, const DiskCall& call)> fault;
+    std::function<DiskFault(uint64_t number, const DiskCall& call)> fault_hook;
 
 private:
     struct NameChange {  // not synced yet; `to` of a rename, `inode` of a create or rename
@@ -176,26 +176,26 @@ private:
         std::string path, to;
         InodeRef inode;
     };
-    using Names = std::map<std::string, InodeRef, std::less<>>;
+    using NameTable = std::map<std::string, InodeRef, std::less<>>;
 
-    Verdict begin(const DiskCall& call);
+    DiskFault begin_call(const DiskCall& call);
     bool has_parent(std::string_view path) const;
-    bool grow_allowed(const Inode& file, uint64_t size) const;
+    bool can_grow(const Inode& file, uint64_t size) const;
     void add_used(uint64_t before, uint64_t after);
-    void bury(const Inode& file);
+    void retain_freed_blocks(const Inode& file);
     void crash_content(Inode& file, CrashChoices& choices);
-    static void crash_sector(Inode& file, const Inode::Pending& write, uint64_t from, uint64_t to);
-    static void apply(Names& names, const NameChange& change);
-    static void move_children(Names& names, const std::string& from, const std::string& to);
-    void count_used();
+    static void crash_sector(Inode& file, const Inode::UnsyncedWrite& write, uint64_t from, uint64_t to);
+    static void apply(NameTable& names, const NameChange& change);
+    static void move_children(NameTable& names, const std::string& from, const std::string& to);
+    void recount_used();
 
-    Names visible_, durable_;
-    std::vector<NameChange> changes_;
-    std::vector<BlockRef> graveyard_;  // blocks of removed files, what "stale" shows
-    uint64_t capacity_ = UINT64_MAX, used_ = 0, calls_ = 0, bytes_read_ = 0;
-    bool files_left_ = true;
-    bool dead_ = false, killed_ = false, recording_ = false;
-    std::vector<Recorded> recorded_;
+    NameTable visible_, durable_;
+    std::vector<NameChange> unsynced_names_;
+    std::vector<BlockRef> freed_blocks_;  // blocks of removed files, what "stale" shows
+    uint64_t capacity_ = UINT64_MAX, used_ = 0, call_count_ = 0, bytes_read_ = 0;
+    bool has_free_inodes_ = true;
+    bool is_down_ = false, killed_ = false, recording_ = false;
+    std::vector<RecordedCall> recorded_calls_;
 };
 
 }  // namespace raftd::sim

@@ -21,18 +21,18 @@
 namespace raftd::bench {
 namespace {
 
-struct Silence final : LogSink {
-    bool wants(LogLevel) const override { return false; }
+struct NullLog final : LogSink {
+    bool is_enabled(LogLevel) const override { return false; }
     void write(LogLevel, std::string_view) override {}
 };
 
 /// Of one measurement, in all rounds; each as seconds.
-struct Taken {
+struct Timing {
     double cpu = 0, wall = 0;
 };
 
 template <class Work>
-void take(Taken& sum, Work&& work) {
+void measure(Timing& sum, Work&& work) {
     auto cpu = [] {
         timespec now{};
         ::clock_gettime(CLOCK_THREAD_CPUTIME_ID, &now);
@@ -60,8 +60,8 @@ std::vector<std::byte> make_log(uint64_t bytes, uint64_t record_bytes, LogPoint&
         }
         const ByteView view(record);
         encode_body({&view, 1}, body);
-        EntryHeader header = draft_batch(1, body);
-        finish_header(header, end, Term{1}, end.timestamp_ms + 1);
+        EntryHeader header = make_batch_header(1, body);
+        finalize_header(header, end, Term{1}, end.timestamp_ms + 1);
         const auto* head = reinterpret_cast<const std::byte*>(&header);
         log.insert(log.end(), head, head + sizeof header);
         log.insert(log.end(), body.begin(), body.end());
@@ -75,33 +75,33 @@ public:
     ArchiveBench(io::Files& files, std::string dir, ByteView log, int level)
         : files_(files), dir_(std::move(dir)), log_(log), level_(level) {}
 
-    void round() {
-        take(write_, [&] { write(); });
-        take(hash_, [&] { hash(); });
-        take(archive_, [&] { archive(); });
-        take(read_, [&] { read(); });
+    void run_round() {
+        measure(write_, [&] { write(); });
+        measure(hash_, [&] { hash(); });
+        measure(archive_, [&] { archive(); });
+        measure(read_, [&] { read(); });
         CHECK_EQ(files_.remove(dir_ + "/" + info_.name()).error, 0);
         bytes_ += log_.size();
     }
     std::string json() const {
         std::string text = "{\"content_bytes\":" + std::to_string(bytes_);
         text += ",\"file_bytes\":" + std::to_string(info_.file_bytes);
-        add(text, "write", write_), add(text, "sha256", hash_);
-        add(text, "archive", archive_), add(text, "read", read_);
+        append_rates(text, "write", write_), append_rates(text, "sha256", hash_);
+        append_rates(text, "archive", archive_), append_rates(text, "read", read_);
         return text + "}";
     }
 
 private:
-    static constexpr uint64_t kPieceBytes = 1u << 20;  // as the daemon does
+    static constexpr uint64_t kWriteBytes = 1u << 20;  // as the daemon does
 
     void write() {
         const std::string path = dir_ + "/floor";
         int error = 0;
         io::FileId file = files_.open(path, io::OpenMode::truncate, error);
         CHECK(file != io::kNoFile);
-        for (uint64_t at = 0; at < log_.size(); at += kPieceBytes) {
-            const ByteView piece = log_.subspan(at, std::min(kPieceBytes, log_.size() - at));
-            CHECK_EQ(files_.write(file, at, piece).bytes, piece.size());
+        for (uint64_t at = 0; at < log_.size(); at += kWriteBytes) {
+            const ByteView chunk = log_.subspan(at, std::min(kWriteBytes, log_.size() - at));
+            CHECK_EQ(files_.write(file, at, chunk).bytes, chunk.size());
         }
         CHECK_EQ(files_.sync(file).error, 0);
         files_.close(file);
@@ -116,25 +116,25 @@ private:
         EntryCursor cursor(log_);
         uint64_t from = 0;
         while (cursor.next() != nullptr) {
-            if (cursor.offset() - from < kPieceBytes) continue;
+            if (cursor.offset() - from < kWriteBytes) continue;
             CHECK(writer.add(files_, log_.subspan(from, cursor.offset() - from)).has_value());
             from = cursor.offset();
         }
         CHECK(writer.add(files_, log_.subspan(from)).has_value());
-        auto made = writer.finish(files_);
-        CHECK(made.has_value());
-        info_ = *made;
+        auto info = writer.finish(files_);
+        CHECK(info.has_value());
+        info_ = *info;
     }
     void read() {
         auto reader = snapshot::ArchiveReader::open(files_, dir_ + "/" + info_.name());
         CHECK(reader.has_value());
         for (size_t frame = 0; frame < reader->frames().size(); ++frame)
-            CHECK(reader->content(frame).has_value());
+            CHECK(reader->read_frame(frame).has_value());
     }
-    void add(std::string& text, const std::string& name, const Taken& taken) const {
+    void append_rates(std::string& text, const std::string& name, const Timing& timing) const {
         const double megabytes = static_cast<double>(bytes_) / 1e6;
-        text += ",\"" + name + "_mb_per_cpu_s\":" + std::to_string(megabytes / std::max(taken.cpu, 1e-9));
-        text += ",\"" + name + "_mb_per_s\":" + std::to_string(megabytes / std::max(taken.wall, 1e-9));
+        text += ",\"" + name + "_mb_per_cpu_s\":" + std::to_string(megabytes / std::max(timing.cpu, 1e-9));
+        text += ",\"" + name + "_mb_per_s\":" + std::to_string(megabytes / std::max(timing.wall, 1e-9));
     }
 
     io::Files& files_;
@@ -143,19 +143,19 @@ private:
     int level_;
     snapshot::ArchiveInfo info_;
     uint64_t bytes_ = 0;
-    Taken write_, hash_, archive_, read_;
+    Timing write_, hash_, archive_, read_;
 };
 
-int run(const std::string& dir, const Arguments& asked) {
-    Silence silence;
-    io::asio::Loop loop({.data_dir = dir}, silence);
+int run(const std::string& dir, const Arguments& arguments) {
+    NullLog null_log;
+    io::asio::Loop loop({.data_dir = dir}, null_log);
     LogPoint end;
-    const auto megabytes = static_cast<uint64_t>(asked.number("--megabytes", 64));
-    const auto record = static_cast<uint64_t>(asked.number("--record", 4096));
+    const auto megabytes = static_cast<uint64_t>(arguments.number("--megabytes", 64));
+    const auto record = static_cast<uint64_t>(arguments.number("--record", 4096));
     const std::vector<std::byte> log = make_log(megabytes * 1'000'000, record, end);
-    ArchiveBench bench(loop.world().files, dir, log, static_cast<int>(asked.number("--level", 1)));
-    for (int round = static_cast<int>(asked.number("--rounds", 5)); round > 0; --round) bench.round();
-    return print(bench.json(), {});
+    ArchiveBench bench(loop.world().files, dir, log, static_cast<int>(arguments.number("--level", 1)));
+    for (int round = static_cast<int>(arguments.number("--rounds", 5)); round > 0; --round) bench.run_round();
+    return print_result(bench.json(), {});
 }
 
 }  // namespace

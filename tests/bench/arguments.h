@@ -15,15 +15,15 @@ public:
     Arguments(int argc, char** argv, int first) {
         for (int i = first; i + 1 < argc; i += 2) values_[argv[i]] = argv[i + 1];
     }
-    std::string text(const std::string& name, const std::string& otherwise) const {
-        auto found = values_.find(name);
-        return found == values_.end() ? otherwise : found->second;
+    std::string text(const std::string& name, const std::string& fallback) const {
+        auto it = values_.find(name);
+        return it == values_.end() ? fallback : it->second;
     }
-    double number(const std::string& name, double otherwise) const {
-        auto found = values_.find(name);
-        return found == values_.end() ? otherwise : std::atof(found->second.c_str());
+    double number(const std::string& name, double fallback) const {
+        auto it = values_.find(name);
+        return it == values_.end() ? fallback : std::atof(it->second.c_str());
     }
-    LoadOptions load() const {
+    LoadOptions load_options() const {
         LoadOptions options;
         options.address = text("--address", "");
         options.in_flight = static_cast<uint32_t>(number("--in-flight", 1));
@@ -40,7 +40,7 @@ private:
     std::map<std::string, std::string> values_;
 };
 
-inline int print(const std::string& json, const std::string& error) {
+inline int print_result(const std::string& json, const std::string& error) {
     std::puts(json.c_str());
     return error.empty() ? 0 : 1;
 }

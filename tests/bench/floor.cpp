@@ -50,28 +50,28 @@ constexpr uint64_t kBlock = 4096;
 }
 
 /// One group at a time: written at the next block, synced, told by an eventfd.
-class GroupDisk {
+class GroupCommitDisk {
 public:
-    GroupDisk(std::string dir, bool keep)
+    GroupCommitDisk(std::string dir, bool keep)
         : dir_(std::move(dir)),
           keep_(keep),
           file_(new_file()),
-          done_(::eventfd(0, EFD_NONBLOCK)),
+          event_fd_(::eventfd(0, EFD_NONBLOCK)),
           thread_([this] { run(); }) {
         std::string zeros(1u << 20, '\0');
         for (uint64_t at = 0; at < kFileBytes; at += zeros.size())
             if (::pwrite(file_, zeros.data(), zeros.size(), static_cast<off_t>(at)) < 0) die("zeros");
         if (::fsync(file_) != 0) die("fsync");
     }
-    bool busy() const { return busy_; }
-    int descriptor() const { return done_; }
+    bool is_busy() const { return busy_; }
+    int descriptor() const { return event_fd_; }
     /// Takes all of `bytes`.
     void write(std::string& bytes) {
         busy_ = true;
         {
             std::lock_guard lock(mutex_);
             group_.swap(bytes);
-            wanted_ = true;
+            has_work_ = true;
         }
         bytes.clear();
         work_.notify_one();
@@ -79,7 +79,7 @@ public:
     /// Bytes synced by the group that has ended.
     uint64_t finish() {
         uint64_t count = 0;
-        if (::read(done_, &count, sizeof count) != sizeof count) return 0;
+        if (::read(event_fd_, &count, sizeof count) != sizeof count) return 0;
         busy_ = false;
         return group_bytes_;
     }
@@ -95,21 +95,21 @@ private:
     void run() {
         std::unique_lock lock(mutex_);
         for (;;) {
-            work_.wait(lock, [this] { return wanted_; });
-            wanted_ = false;
+            work_.wait(lock, [this] { return has_work_; });
+            has_work_ = false;
             group_bytes_ = group_.size();
             group_.resize((group_.size() + kBlock - 1) / kBlock * kBlock);
-            if (at_ + group_.size() > kFileBytes) begin_again();
+            if (at_ + group_.size() > kFileBytes) wrap_around();
             if (::pwrite(file_, group_.data(), group_.size(), static_cast<off_t>(at_)) < 0) die("pwrite");
             at_ += group_.size();
             if (::fdatasync(file_) != 0) die("fdatasync");
             uint64_t one = 1;
-            if (::write(done_, &one, sizeof one) != sizeof one) die("eventfd");
+            if (::write(event_fd_, &one, sizeof one) != sizeof one) die("eventfd");
         }
     }
 
     /// The blocks of a new file are only reserved: zeros would have to be written as well.
-    void begin_again() {
+    void wrap_around() {
         at_ = 0;
         if (!keep_) return;
         file_ = new_file();
@@ -118,17 +118,17 @@ private:
 
     const std::string dir_;
     const bool keep_;
-    int file_, done_;
+    int file_, event_fd_;
     bool busy_ = false;
     std::mutex mutex_;
     std::condition_variable work_;
     std::string group_;
     uint64_t group_bytes_ = 0, at_ = 0;
-    bool wanted_ = false;
+    bool has_work_ = false;
     std::thread thread_;
 };
 
-int listen_anywhere(uint16_t& port) {
+int listen_on_free_port(uint16_t& port) {
     int socket = ::socket(AF_INET, SOCK_STREAM, 0);
     sockaddr_in at{};
     at.sin_family = AF_INET;
@@ -151,7 +151,7 @@ int dial(uint16_t port) {
     return socket;
 }
 
-void no_delay(int socket) {
+void set_no_delay(int socket) {
     int on = 1;
     ::setsockopt(socket, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
 }
@@ -168,32 +168,32 @@ void send_all(int socket, std::string_view bytes) {
 bool receive_into(int socket, std::string& into) {
     size_t before = into.size();
     into.resize(before + (256u << 10));
-    ssize_t got = ::recv(socket, into.data() + before, into.size() - before, 0);
-    into.resize(before + static_cast<size_t>(std::max<ssize_t>(got, 0)));
-    return got > 0;
+    ssize_t received = ::recv(socket, into.data() + before, into.size() - before, 0);
+    into.resize(before + static_cast<size_t>(std::max<ssize_t>(received, 0)));
+    return received > 0;
 }
 
 /// Tells the parent that the file is there: what that took is no part of the measurement.
-void say_ready(int ready) {
+void signal_ready(int ready) {
     if (::write(ready, "r", 1) != 1) die("ready");
 }
 
-[[noreturn]] void be_follower(int listener, const std::string& dir, bool keep, int ready) {
-    GroupDisk disk(dir, keep);
-    say_ready(ready);
+[[noreturn]] void run_follower(int listener, const std::string& dir, bool keep, int ready) {
+    GroupCommitDisk disk(dir, keep);
+    signal_ready(ready);
     int leader = ::accept(listener, nullptr, nullptr);
-    no_delay(leader);
+    set_no_delay(leader);
     std::string incoming;
     uint64_t synced = 0;
     for (;;) {
-        std::array<pollfd, 2> asked = {pollfd{leader, POLLIN, 0}, pollfd{disk.descriptor(), POLLIN, 0}};
-        ::poll(asked.data(), asked.size(), -1);
-        if (asked[0].revents != 0 && !receive_into(leader, incoming)) ::_exit(0);
-        if (asked[1].revents != 0) {
+        std::array<pollfd, 2> poll_fds = {pollfd{leader, POLLIN, 0}, pollfd{disk.descriptor(), POLLIN, 0}};
+        ::poll(poll_fds.data(), poll_fds.size(), -1);
+        if (poll_fds[0].revents != 0 && !receive_into(leader, incoming)) ::_exit(0);
+        if (poll_fds[1].revents != 0) {
             synced += disk.finish();
             send_all(leader, {reinterpret_cast<const char*>(&synced), sizeof synced});
         }
-        if (!disk.busy() && !incoming.empty()) disk.write(incoming);
+        if (!disk.is_busy() && !incoming.empty()) disk.write(incoming);
     }
 }
 
@@ -201,33 +201,33 @@ class Leader {
 public:
     Leader(int listener, uint16_t first, uint16_t second, const std::string& dir, bool keep)
         : listener_(listener), followers_{dial(first), dial(second)}, disk_(dir, keep) {
-        for (int follower : followers_) no_delay(follower);
+        for (int follower : followers_) set_no_delay(follower);
     }
     [[noreturn]] void run() {
         for (;;) {
-            std::vector<pollfd> asked = {{disk_.descriptor(), POLLIN, 0},
-                                         {followers_[0], POLLIN, 0},
-                                         {followers_[1], POLLIN, 0},
-                                         {listener_, POLLIN, 0}};
-            for (const auto& client : clients_) asked.push_back({client->socket, POLLIN, 0});
-            ::poll(asked.data(), asked.size(), -1);
-            if (asked[0].revents != 0) synced_[2] += disk_.finish();
+            std::vector<pollfd> poll_fds = {{disk_.descriptor(), POLLIN, 0},
+                                            {followers_[0], POLLIN, 0},
+                                            {followers_[1], POLLIN, 0},
+                                            {listener_, POLLIN, 0}};
+            for (const auto& client : clients_) poll_fds.push_back({client->socket, POLLIN, 0});
+            ::poll(poll_fds.data(), poll_fds.size(), -1);
+            if (poll_fds[0].revents != 0) synced_[2] += disk_.finish();
             for (size_t i : {0u, 1u})
-                if (asked[i + 1].revents != 0) hear(i);
-            for (size_t i = 4; i < asked.size(); ++i)
-                if (asked[i].revents != 0) take_appends(*clients_[i - 4]);
-            if (asked[3].revents != 0) {
+                if (poll_fds[i + 1].revents != 0) read_acks(i);
+            for (size_t i = 4; i < poll_fds.size(); ++i)
+                if (poll_fds[i].revents != 0) read_appends(*clients_[i - 4]);
+            if (poll_fds[3].revents != 0) {
                 clients_.push_back(std::make_unique<Client>());
                 clients_.back()->socket = ::accept(listener_, nullptr, nullptr);
-                no_delay(clients_.back()->socket);
+                set_no_delay(clients_.back()->socket);
             }
-            if (!fresh_.empty()) {
-                for (int follower : followers_) send_all(follower, fresh_);
-                for_disk_ += fresh_;
-                fresh_.clear();
+            if (!to_replicate_.empty()) {
+                for (int follower : followers_) send_all(follower, to_replicate_);
+                to_write_ += to_replicate_;
+                to_replicate_.clear();
             }
-            if (!disk_.busy() && !for_disk_.empty()) disk_.write(for_disk_);
-            answer();
+            if (!disk_.is_busy() && !to_write_.empty()) disk_.write(to_write_);
+            send_responses();
         }
     }
 
@@ -235,22 +235,22 @@ private:
     struct Client {
         int socket = -1;
         std::string in;
-        std::vector<AppendDoneItem> items;
+        std::vector<AppendResponseItem> items;
     };
-    struct Waiting {
+    struct PendingAppend {
         Client* client;
         uint32_t stream;
         uint64_t end;
     };
 
-    void hear(size_t follower) {
-        std::array<uint64_t, 512> all;
-        ssize_t got = ::recv(followers_[follower], all.data(), sizeof all, 0);
-        if (got <= 0 || got % 8 != 0) ::_exit(0);
-        synced_[follower] = all[static_cast<size_t>(got) / 8 - 1];
+    void read_acks(size_t follower) {
+        std::array<uint64_t, 512> acks;
+        ssize_t received = ::recv(followers_[follower], acks.data(), sizeof acks, 0);
+        if (received <= 0 || received % 8 != 0) ::_exit(0);
+        synced_[follower] = acks[static_cast<size_t>(received) / 8 - 1];
     }
 
-    void take_appends(Client& client) {
+    void read_appends(Client& client) {
         // The load is over. What this process took is still to be read, so it waits to be killed.
         while (!receive_into(client.socket, client.in)) ::pause();
         size_t at = 0;
@@ -258,32 +258,32 @@ private:
         while (client.in.size() - at >= sizeof header) {
             std::memcpy(&header, client.in.data() + at, sizeof header);
             if (client.in.size() - at < header.length) break;
-            fresh_.append(client.in, at, header.length);
+            to_replicate_.append(client.in, at, header.length);
             appended_ += header.length;
-            waiting_.push_back({&client, header.stream, appended_});
+            pending_.push_back({&client, header.stream, appended_});
             at += header.length;
         }
         client.in.erase(0, at);
     }
 
-    void answer() {
+    void send_responses() {
         std::array<uint64_t, 3> sorted = synced_;
         std::sort(sorted.begin(), sorted.end());
-        for (; !waiting_.empty() && waiting_.front().end <= sorted[1]; waiting_.pop_front()) {
-            AppendDoneItem item{};
-            item.stream = waiting_.front().stream;
+        for (; !pending_.empty() && pending_.front().end <= sorted[1]; pending_.pop_front()) {
+            AppendResponseItem item{};
+            item.stream = pending_.front().stream;
             item.lsn_first = ++last_lsn_;
-            waiting_.front().client->items.push_back(item);
+            pending_.front().client->items.push_back(item);
         }
         for (const auto& client : clients_) {
             if (client->items.empty()) continue;
-            size_t items_bytes = client->items.size() * sizeof(AppendDoneItem);
-            AppendDone done{};
+            size_t items_bytes = client->items.size() * sizeof(AppendResponseItem);
+            AppendResponse done{};
             done.size = static_cast<uint32_t>(sizeof done + items_bytes);
             done.count = static_cast<uint32_t>(client->items.size());
             FrameHeader header{};
             header.length = static_cast<uint32_t>(sizeof header) + done.size;
-            header.type = static_cast<uint16_t>(FrameType::append_done);
+            header.type = static_cast<uint16_t>(FrameType::append_response);
             std::string frame(reinterpret_cast<const char*>(&header), sizeof header);
             frame.append(reinterpret_cast<const char*>(&done), sizeof done);
             frame.append(reinterpret_cast<const char*>(client->items.data()), items_bytes);
@@ -294,39 +294,39 @@ private:
 
     int listener_;
     std::array<int, 2> followers_;
-    GroupDisk disk_;
+    GroupCommitDisk disk_;
     std::vector<std::unique_ptr<Client>> clients_;
-    std::string fresh_, for_disk_;
-    std::deque<Waiting> waiting_;
+    std::string to_replicate_, to_write_;
+    std::deque<PendingAppend> pending_;
     std::array<uint64_t, 3> synced_{};  // followers, then this one
     uint64_t appended_ = 0, last_lsn_ = 0;
 };
 
 /// Of all these processes, in seconds.
-double cpu_of(const std::vector<pid_t>& processes) {
-    double all = 0;
+double total_cpu_seconds(const std::vector<pid_t>& processes) {
+    double total = 0;
     for (pid_t process : processes) {
         clockid_t clock{};
         timespec used{};
         if (::clock_getcpuclockid(process, &clock) != 0 || ::clock_gettime(clock, &used) != 0) die("clock");
-        all += static_cast<double>(used.tv_sec) + static_cast<double>(used.tv_nsec) * 1e-9;
+        total += static_cast<double>(used.tv_sec) + static_cast<double>(used.tv_nsec) * 1e-9;
     }
-    return all;
+    return total;
 }
 
 /// Bytes that the disk below `dir` was given so far. What /proc says of a process counts whole folios.
-uint64_t written_below(const std::string& dir) {
-    struct stat about {};
-    if (::stat(dir.c_str(), &about) != 0) die("stat");
-    std::ifstream file("/sys/dev/block/" + std::to_string(major(about.st_dev)) + ":" +
-                       std::to_string(minor(about.st_dev)) + "/stat");
+uint64_t device_bytes_written(const std::string& dir) {
+    struct stat info {};
+    if (::stat(dir.c_str(), &info) != 0) die("stat");
+    std::ifstream file("/sys/dev/block/" + std::to_string(major(info.st_dev)) + ":" +
+                       std::to_string(minor(info.st_dev)) + "/stat");
     uint64_t value = 0;
     constexpr int kSectorsWritten = 7;
     for (int i = 0; i < kSectorsWritten; ++i) file >> value;
     return file ? value * 512 : 0;
 }
 
-pid_t start(auto body) {
+pid_t spawn(auto body) {
     pid_t process = ::fork();
     if (process != 0) return process;
     ::prctl(PR_SET_PDEATHSIG, SIGKILL);
@@ -349,31 +349,31 @@ int main(int argc, char** argv) {
     const bool keep = arguments.number("--keep", 0) != 0;
     std::array<uint16_t, 3> ports{};
     std::array<int, 3> listeners{};
-    for (size_t i = 0; i < 3; ++i) listeners[i] = listen_anywhere(ports[i]);
+    for (size_t i = 0; i < 3; ++i) listeners[i] = listen_on_free_port(ports[i]);
     std::array<int, 2> ready{};
     if (::pipe(ready.data()) != 0) die("pipe");
     std::vector<pid_t> children;
     for (size_t i : {1u, 2u})
-        children.push_back(start([&] { be_follower(listeners[i], dir, keep, ready[1]); }));
-    children.push_back(start([&] {
+        children.push_back(spawn([&] { run_follower(listeners[i], dir, keep, ready[1]); }));
+    children.push_back(spawn([&] {
         Leader leader(listeners[0], ports[1], ports[2], dir, keep);
-        say_ready(ready[1]);
+        signal_ready(ready[1]);
         leader.run();
     }));
     char one = 0;
     for (size_t i = 0; i < children.size(); ++i)
         if (::read(ready[0], &one, 1) != 1) die("a member of the baseline");
 
-    bench::LoadOptions options = arguments.load();
+    bench::LoadOptions options = arguments.load_options();
     options.address = "127.0.0.1:" + std::to_string(ports[0]);
     options.hello = false;
-    const double cpu_before = cpu_of(children);
-    const uint64_t written_before = written_below(dir);
+    const double cpu_before = total_cpu_seconds(children);
+    const uint64_t written_before = device_bytes_written(dir);
     bench::LoadResult result = bench::run_load(options);
-    result.servers_cpu_seconds = cpu_of(children) - cpu_before;
-    result.servers_written = written_below(dir) - written_before;
+    result.servers_cpu_seconds = total_cpu_seconds(children) - cpu_before;
+    result.servers_written = device_bytes_written(dir) - written_before;
     for (pid_t child : children) ::kill(child, SIGKILL);
     for (pid_t child : children) ::waitpid(child, nullptr, 0);
     ::sync();  // what went with their files isn't to disturb whatever is measured next
-    return bench::print(bench::to_json(options, result), result.error);
+    return bench::print_result(bench::to_json(options, result), result.error);
 }

@@ -47,8 +47,8 @@ double cpu_seconds() {
 }
 
 /// A connection with its two buffers.
-struct Line {
-    ~Line() {
+struct Connection {
+    ~Connection() {
         if (socket >= 0) ::close(socket);
     }
     bool open(const std::string& address, std::string& error) {
@@ -70,9 +70,9 @@ struct Line {
     void put(const Slice& frame) { out.append(as_text(frame.view())); }
     bool flush() {
         while (sent < out.size()) {
-            ssize_t taken = ::send(socket, out.data() + sent, out.size() - sent, MSG_NOSIGNAL);
-            if (taken < 0) return errno == EAGAIN;
-            sent += static_cast<size_t>(taken);
+            ssize_t written = ::send(socket, out.data() + sent, out.size() - sent, MSG_NOSIGNAL);
+            if (written < 0) return errno == EAGAIN;
+            sent += static_cast<size_t>(written);
         }
         out.clear();
         sent = 0;
@@ -86,9 +86,9 @@ struct Line {
         }
         size_t before = in.size();
         in.resize(before + (256u << 10));
-        ssize_t got = ::recv(socket, in.data() + before, in.size() - before, 0);
-        in.resize(before + static_cast<size_t>(std::max<ssize_t>(got, 0)));
-        return got > 0 || (got < 0 && (errno == EAGAIN || errno == EINTR));
+        ssize_t received = ::recv(socket, in.data() + before, in.size() - before, 0);
+        in.resize(before + static_cast<size_t>(std::max<ssize_t>(received, 0)));
+        return received > 0 || (received < 0 && (errno == EAGAIN || errno == EINTR));
     }
     /// The next whole frame's payload.
     bool next(FrameHeader& header, ByteView& payload) {
@@ -102,11 +102,11 @@ struct Line {
     bool wait(FrameHeader& header, ByteView& payload) {
         for (;;) {
             if (next(header, payload)) return true;
-            pollfd asked{socket, static_cast<short>(out.empty() ? POLLIN : POLLIN | POLLOUT), 0};
-            if (::poll(&asked, 1, 10000) <= 0 || !flush() || !fill()) return false;
+            pollfd poll_fds{socket, static_cast<short>(out.empty() ? POLLIN : POLLIN | POLLOUT), 0};
+            if (::poll(&poll_fds, 1, 10000) <= 0 || !flush() || !fill()) return false;
         }
     }
-    bool shake_hands(std::string& error) {
+    bool handshake(std::string& error) {
         pb::Hello hello;
         hello.set_magic(kMagic);
         hello.set_version_min(1);
@@ -114,7 +114,8 @@ struct Line {
         put(make_message_frame(FrameType::hello, 0, as_bytes(hello.SerializeAsString())));
         FrameHeader header{};
         ByteView payload;
-        if (!flush() || !wait(header, payload) || header.type != static_cast<uint16_t>(FrameType::hello_ok)) {
+        if (!flush() || !wait(header, payload) ||
+            header.type != static_cast<uint16_t>(FrameType::hello_accept)) {
             error = "no handshake";
             return false;
         }
@@ -124,13 +125,13 @@ struct Line {
     int socket = -1;
     std::string in, out;
     size_t begin = 0, sent = 0;
-    uint32_t unanswered = 0;
+    uint32_t in_flight = 0;
     bool first = true;
 };
 
-class Load {
+class LoadGenerator {
 public:
-    explicit Load(const LoadOptions& options) : options_(options), random_(options.seed) {
+    explicit LoadGenerator(const LoadOptions& options) : options_(options), random_(options.seed) {
         // Streams are reused long after they were answered.
         size_t slots = 1;
         while (slots < options.in_flight * 2 + 1024) slots *= 2;
@@ -138,20 +139,20 @@ public:
         body_.resize(body_bytes_for(1, options.record_bytes));
         record_.resize(options.record_bytes);
         random_bytes_.resize(kRandomBytes + options.record_bytes);
-        for (std::byte& each : random_bytes_) each = static_cast<std::byte>(random_.next());
+        for (std::byte& byte : random_bytes_) byte = static_cast<std::byte>(random_.next());
     }
 
     LoadResult run() {
         for (uint32_t i = 0; i < options_.connections; ++i) {
-            lines_.push_back(std::make_unique<Line>());
-            if (!lines_[i]->open(options_.address, result_.error)) return result_;
-            if (options_.hello && !lines_[i]->shake_hands(result_.error)) return result_;
+            connections_.push_back(std::make_unique<Connection>());
+            if (!connections_[i]->open(options_.address, result_.error)) return result_;
+            if (options_.hello && !connections_[i]->handshake(result_.error)) return result_;
         }
         start_ = now_ns();
         count_from_ = start_ + static_cast<int64_t>(options_.warm_up * 1e9);
         stop_ = count_from_ + static_cast<int64_t>(options_.seconds * 1e9);
         double cpu_before = cpu_seconds();
-        turn_until_done();
+        run_until_done();
         result_.cpu_seconds = cpu_seconds() - cpu_before;
         summarize();
         return result_;
@@ -159,100 +160,102 @@ public:
 
 private:
     struct Pending {
-        int64_t intended = 0;
-        uint64_t content = 0;
+        int64_t scheduled_ns = 0;
+        uint64_t checksum = 0;
     };
 
-    void turn_until_done() {
-        std::vector<pollfd> asked(lines_.size());
-        int64_t last_answer = start_;
+    void run_until_done() {
+        std::vector<pollfd> poll_fds(connections_.size());
+        int64_t last_response = start_;
         while (result_.error.empty()) {
             int64_t now = now_ns();
             if (now < stop_) send_due(now);
-            if (now >= stop_ && unanswered_ == 0) break;
-            if (unanswered_ > 0 && now - last_answer > 10'000'000'000) result_.error = "no answer for 10 s";
-            for (size_t i = 0; i < lines_.size(); ++i) {
-                if (!lines_[i]->flush()) result_.error = "connection lost";
-                asked[i] = {lines_[i]->socket,
-                            static_cast<short>(lines_[i]->out.empty() ? POLLIN : POLLIN | POLLOUT), 0};
+            if (now >= stop_ && in_flight_ == 0) break;
+            if (in_flight_ > 0 && now - last_response > 10'000'000'000) result_.error = "no answer for 10 s";
+            for (size_t i = 0; i < connections_.size(); ++i) {
+                if (!connections_[i]->flush()) result_.error = "connection lost";
+                poll_fds[i] = {connections_[i]->socket,
+                               static_cast<short>(connections_[i]->out.empty() ? POLLIN : POLLIN | POLLOUT),
+                               0};
             }
             timespec wait{1, 0};
             if (options_.rate > 0 && now < stop_)
-                wait = {
-                    0, static_cast<long>(std::clamp<int64_t>(intended_of(sent_) - now_ns(), 0, 100'000'000))};
-            if (unanswered_ == 0 && options_.rate == 0) last_answer = now;
-            ::ppoll(asked.data(), asked.size(), &wait, nullptr);
-            for (size_t i = 0; i < lines_.size(); ++i) {
-                if ((asked[i].revents & (POLLIN | POLLHUP | POLLERR)) == 0) continue;
-                if (!lines_[i]->fill()) result_.error = "connection lost";
-                take_answers(*lines_[i]);
-                last_answer = now;
+                wait = {0, static_cast<long>(
+                               std::clamp<int64_t>(scheduled_time(sent_) - now_ns(), 0, 100'000'000))};
+            if (in_flight_ == 0 && options_.rate == 0) last_response = now;
+            ::ppoll(poll_fds.data(), poll_fds.size(), &wait, nullptr);
+            for (size_t i = 0; i < connections_.size(); ++i) {
+                if ((poll_fds[i].revents & (POLLIN | POLLHUP | POLLERR)) == 0) continue;
+                if (!connections_[i]->fill()) result_.error = "connection lost";
+                read_responses(*connections_[i]);
+                last_response = now;
             }
         }
     }
 
-    int64_t intended_of(uint64_t number) const {
+    int64_t scheduled_time(uint64_t number) const {
         return start_ + static_cast<int64_t>(static_cast<double>(number) / options_.rate * 1e9);
     }
 
     void send_due(int64_t now) {
-        while (unanswered_ < options_.in_flight) {
-            int64_t intended = options_.rate > 0 ? intended_of(sent_) : now;
-            if (intended > now || intended >= stop_) return;
-            send_one(*lines_[sent_ % lines_.size()], intended);
+        while (in_flight_ < options_.in_flight) {
+            int64_t scheduled = options_.rate > 0 ? scheduled_time(sent_) : now;
+            if (scheduled > now || scheduled >= stop_) return;
+            send_one(*connections_[sent_ % connections_.size()], scheduled);
         }
     }
 
-    void send_one(Line& line, int64_t intended) {
+    void send_one(Connection& connection, int64_t scheduled) {
         uint64_t number = sent_++;
         uint64_t stamp = number ^ (options_.seed << 40);  // every record is another one
         std::memcpy(record_.data(), random_bytes_.data() + random_.next() % kRandomBytes, record_.size());
         std::memcpy(record_.data(), &stamp, std::min(sizeof stamp, record_.size()));
         ByteView record(record_);
         encode_body({&record, 1}, body_);
-        Append append{};
+        AppendRequest append{};
         append.size = sizeof append;
-        append.flags = line.first ? kAppendRun : 0;
-        append.draft = draft_batch(1, body_);
-        line.first = false;
+        append.flags = connection.first ? kAppendResume : 0;
+        append.draft = make_batch_header(1, body_);
+        connection.first = false;
         auto stream = static_cast<uint32_t>(number);
         FrameHeader header =
             make_header(FrameType::append, stream, fixed_bytes(append), sizeof append + body_.size());
-        line.out.append(reinterpret_cast<const char*>(&header), sizeof header);
-        line.out.append(reinterpret_cast<const char*>(&append), sizeof append);
-        line.out.append(as_text(body_));
-        pending_[stream & (pending_.size() - 1)] = {intended, checksum(record)};
-        ++unanswered_;
+        connection.out.append(reinterpret_cast<const char*>(&header), sizeof header);
+        connection.out.append(reinterpret_cast<const char*>(&append), sizeof append);
+        connection.out.append(as_text(body_));
+        pending_[stream & (pending_.size() - 1)] = {scheduled, checksum(record)};
+        ++in_flight_;
     }
 
-    void take_answers(Line& line) {
+    void read_responses(Connection& connection) {
         FrameHeader header{};
         ByteView payload;
         int64_t now = now_ns();
-        while (line.next(header, payload)) {
-            AppendDone done{};
-            if (header.type != static_cast<uint16_t>(FrameType::append_done) || !read_fixed(payload, done))
+        while (connection.next(header, payload)) {
+            AppendResponse done{};
+            if (header.type != static_cast<uint16_t>(FrameType::append_response) ||
+                !read_fixed(payload, done))
                 continue;
             for (uint32_t i = 0; i < done.count; ++i) {
-                AppendDoneItem item{};
+                AppendResponseItem item{};
                 std::memcpy(&item, payload.data() + sizeof done + i * sizeof item, sizeof item);
-                take(item, now);
+                on_append_done(item, now);
             }
         }
     }
 
-    void take(const AppendDoneItem& item, int64_t now) {
-        --unanswered_;
+    void on_append_done(const AppendResponseItem& item, int64_t now) {
+        --in_flight_;
         if (item.code != AppendCode::committed) {
             ++result_.refused;
             result_.error = "refused with code " + std::to_string(static_cast<uint32_t>(item.code));
             return;
         }
-        const Pending& was = pending_[item.stream & (pending_.size() - 1)];
+        const Pending& pending = pending_[item.stream & (pending_.size() - 1)];
         ++result_.acknowledged;
-        result_.content += was.content;
-        if (was.intended < count_from_ || now > stop_ + 1'000'000'000) return;
-        latencies_.push_back(now - was.intended);
+        result_.content += pending.checksum;
+        if (pending.scheduled_ns < count_from_ || now > stop_ + 1'000'000'000) return;
+        latencies_.push_back(now - pending.scheduled_ns);
         if (now <= stop_) ++result_.counted;
     }
 
@@ -261,8 +264,8 @@ private:
         result_.per_second = static_cast<double>(result_.counted) / options_.seconds;
         if (latencies_.empty()) return;
         std::sort(latencies_.begin(), latencies_.end());
-        auto at = [this](double part) {
-            auto index = static_cast<size_t>(part * static_cast<double>(latencies_.size() - 1));
+        auto at = [this](double fraction) {
+            auto index = static_cast<size_t>(fraction * static_cast<double>(latencies_.size() - 1));
             return static_cast<double>(latencies_[index]) / 1000;
         };
         result_.p50_us = at(0.5);
@@ -270,24 +273,24 @@ private:
         result_.p999_us = at(0.999);
         result_.max_us = at(1);
         double sum = 0;
-        for (int64_t each : latencies_) sum += static_cast<double>(each);
+        for (int64_t latency : latencies_) sum += static_cast<double>(latency);
         result_.mean_us = sum / static_cast<double>(latencies_.size()) / 1000;
     }
 
     const LoadOptions options_;
     Random random_;
     LoadResult result_;
-    std::vector<std::unique_ptr<Line>> lines_;
+    std::vector<std::unique_ptr<Connection>> connections_;
     std::vector<Pending> pending_;
     std::vector<std::byte> body_, record_;
     std::vector<std::byte> random_bytes_;  // records are pieces of them, from any place: they don't compress
     std::vector<int64_t> latencies_;
-    uint64_t sent_ = 0, unanswered_ = 0;
+    uint64_t sent_ = 0, in_flight_ = 0;
     int64_t start_ = 0, count_from_ = 0, stop_ = 0;
 };
 
 /// Sums the records of one TailData; false when an LSN is missing.
-bool take_entries(ByteView entries, TailResult& result) {
+bool sum_entries(ByteView entries, TailResult& result) {
     EntryCursor cursor(entries);
     while (const EntryHeader* header = cursor.next()) {
         if (header->kind != EntryKind::batch) continue;
@@ -305,12 +308,12 @@ bool take_entries(ByteView entries, TailResult& result) {
 
 }  // namespace
 
-LoadResult run_load(const LoadOptions& options) { return Load(options).run(); }
+LoadResult run_load(const LoadOptions& options) { return LoadGenerator(options).run(); }
 
 TailResult run_tail(const std::string& address) {
     TailResult result;
-    Line line;
-    if (!line.open(address, result.error) || !line.shake_hands(result.error)) return result;
+    Connection connection;
+    if (!connection.open(address, result.error) || !connection.handshake(result.error)) return result;
     int64_t start = now_ns();
     constexpr uint64_t kCredit = 16u << 20;
     TailOpen open{};
@@ -318,30 +321,30 @@ TailResult run_tail(const std::string& address) {
     open.flags = kTailLinearizable;  // also of a member that is behind: all that was acknowledged before
     open.from = TailFrom::first;
     open.credit = kCredit;
-    line.put(make_frame(FrameType::tail_open, 1, fixed_bytes(open)));
+    connection.put(make_frame(FrameType::tail_open, 1, fixed_bytes(open)));
     uint64_t used = 0;
-    for (bool more = line.flush(); more;) {
+    for (bool more = connection.flush(); more;) {
         FrameHeader header{};
         ByteView payload;
         TailData data{};
         TailEnd end{};
-        if (!line.wait(header, payload)) {
+        if (!connection.wait(header, payload)) {
             result.error = "the stream broke off";
         } else if (header.type == static_cast<uint16_t>(FrameType::tail_end) && read_fixed(payload, end)) {
             if (end.code != TailCode::end)
                 result.error = "tail ended with " + std::to_string(static_cast<uint32_t>(end.code));
             break;
         } else if (header.type == static_cast<uint16_t>(FrameType::tail_data) && read_fixed(payload, data)) {
-            if (!take_entries(payload.subspan(fixed_size(payload)), result))
+            if (!sum_entries(payload.subspan(fixed_size(payload)), result))
                 result.error = "an LSN is missing";
             used += payload.size();
         }
         if (!result.error.empty()) return result;
         if (used < kCredit / 4) continue;
         TailCredit credit{sizeof(TailCredit), 0, used};
-        line.put(make_frame(FrameType::tail_credit, 1, fixed_bytes(credit)));
+        connection.put(make_frame(FrameType::tail_credit, 1, fixed_bytes(credit)));
         used = 0;
-        more = line.flush();
+        more = connection.flush();
     }
     result.seconds = static_cast<double>(now_ns() - start) * 1e-9;
     result.megabytes_per_second = static_cast<double>(result.bytes) / 1e6 / result.seconds;

@@ -11,11 +11,11 @@ int main(int argc, char** argv) {
         std::fputs("usage: bench_load append|tail --address HOST:PORT [--in-flight N] ...\n", stderr);
         return 2;
     }
-    LoadOptions options = Arguments(argc, argv, 2).load();
+    LoadOptions options = Arguments(argc, argv, 2).load_options();
     if (std::strcmp(argv[1], "tail") == 0) {
         TailResult result = run_tail(options.address);
-        return print(to_json(result), result.error);
+        return print_result(to_json(result), result.error);
     }
     LoadResult result = run_load(options);
-    return print(to_json(options, result), result.error);
+    return print_result(to_json(options, result), result.error);
 }

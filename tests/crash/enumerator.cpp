@@ -11,15 +11,15 @@ namespace raftd::crash {
 namespace {
 
 using sim::DiskCall;
+using sim::DiskFault;
 using sim::DiskOp;
 using sim::SimStorage;
-using sim::Verdict;
 
-constexpr int kStartsCutMax = 3;
+constexpr int kInterruptedStartsMax = 3;
 
-bool changes(const DiskCall& call) {
+bool is_mutation(const DiskCall& call) {
     switch (call.op) {
-        case DiskOp::open: return call.makes;
+        case DiskOp::open: return call.creates;
         case DiskOp::read:
         case DiskOp::list:
         case DiskOp::drop_cache: return false;
@@ -27,18 +27,18 @@ bool changes(const DiskCall& call) {
     }
 }
 
-struct Moment {
+struct CrashPoint {
     uint64_t call;  // of the script, before which it is; beyond the last: behind it
-    std::string what;
-    std::unique_ptr<Life> life;
-    std::unique_ptr<LegalDisks> disks;
+    std::string description;
+    std::unique_ptr<Subject> subject;
+    std::unique_ptr<CrashStates> disks;
 };
 
 struct Recording {
-    std::vector<Moment> moments;
-    Tally tally;
+    std::vector<CrashPoint> crash_points;
+    Stats stats;
     uint64_t syncs = 0;
-    std::optional<Sync> lied;  // which sync was forgotten
+    std::optional<SyncCall> skipped_sync;  // which sync was forgotten
 };
 
 std::string text_of(const DiskCall& call) {
@@ -46,201 +46,203 @@ std::string text_of(const DiskCall& call) {
 }
 
 /// Runs the script. `forgotten`: the number of the sync that does nothing; 0: none.
-Recording record(const Script& script, uint64_t forgotten, uint64_t seed) {
+Recording record(const Script& script, uint64_t sync_to_skip, uint64_t seed) {
     Recording recording;
-    std::unique_ptr<Life> life = script.prepare();
-    if (life == nullptr || testing::Test::HasFatalFailure()) return recording;
-    SimStorage& disk = life->disk();
+    std::unique_ptr<Subject> subject = script.prepare();
+    if (subject == nullptr || testing::Test::HasFatalFailure()) return recording;
+    SimStorage& disk = subject->disk();
     uint64_t number = 0;
-    Sync sync;
-    auto keep = [&](std::string what) {
-        Moment moment{number, std::move(what), life->copy(), nullptr};
-        moment.disks = std::make_unique<LegalDisks>(moment.life->disk(), seed + number);
-        if (recording.lied.has_value() == (forgotten != 0)) recording.moments.push_back(std::move(moment));
+    SyncCall sync;
+    auto add_crash_point = [&](std::string description) {
+        CrashPoint point{number, std::move(description), subject->copy(), nullptr};
+        point.disks = std::make_unique<CrashStates>(point.subject->disk(), seed + number);
+        if (recording.skipped_sync.has_value() == (sync_to_skip != 0))
+            recording.crash_points.push_back(std::move(point));
     };
-    disk.fault = [&](uint64_t, const DiskCall& call) {
+    disk.fault_hook = [&](uint64_t, const DiskCall& call) {
         ++number;
-        ++recording.tally.calls[sim::text_of(call.op)];
-        if (changes(call)) {
-            ++recording.tally.changes;
-            keep(text_of(call));
+        ++recording.stats.calls[sim::text_of(call.op)];
+        if (is_mutation(call)) {
+            ++recording.stats.mutations;
+            add_crash_point(text_of(call));
         }
-        Verdict verdict;
+        DiskFault verdict;
         if (call.op == DiskOp::sync || call.op == DiskOp::sync_dir) {
-            verdict.lie = ++recording.syncs == forgotten;
+            verdict.skip_sync = ++recording.syncs == sync_to_skip;
             sync.path = call.path;
-            sync.directory = call.op == DiskOp::sync_dir;
-            if (verdict.lie) recording.lied = sync;
-        } else if (changes(call)) {
-            sync.before = call.op, sync.before_path = call.path;
+            sync.is_directory = call.op == DiskOp::sync_dir;
+            if (verdict.skip_sync) recording.skipped_sync = sync;
+        } else if (is_mutation(call)) {
+            sync.previous_op = call.op, sync.previous_path = call.path;
             sync.offset = call.offset, sync.bytes = call.bytes;
         }
         return verdict;
     };
-    script.run(*life);
-    disk.fault = nullptr;
+    script.run(*subject);
+    disk.fault_hook = nullptr;
     ++number;
-    keep("the end");
-    life->end();
+    add_crash_point("the end");
+    subject->kill();
     return recording;
 }
 
-class Judge {
+class RecoveryTrial {
 public:
-    Judge(Life& life, const Script& script, uint64_t seed, Tally& tally)
-        : life_(life), start_calls_(script.start_calls), random_(seed), tally_(tally) {}
+    RecoveryTrial(Subject& subject, const Script& script, uint64_t seed, Stats& stats)
+        : subject_(subject), start_calls_(script.start_calls), random_(seed), stats_(stats) {}
 
     void run() {
-        ++tally_.lives;
-        life_.lost_power(random_);
+        ++stats_.trials;
+        subject_.on_power_loss(random_);
         start();
-        if (failed()) return;
-        life_.go_on(random_);
+        if (has_failed()) return;
+        subject_.do_work(random_);
         crash();
-        if (failed()) return;
+        if (has_failed()) return;
         start();
-        if (!failed()) life_.end();
+        if (!has_failed()) subject_.kill();
     }
-    std::function<bool()> failed = [] { return testing::Test::HasFailure(); };
+    std::function<bool()> has_failed = [] { return testing::Test::HasFailure(); };
 
 private:
     void crash() {
-        life_.end();
-        life_.disk().fault = nullptr;
-        life_.disk().crash(random_, sim::CrashPolicy::draw(random_));
-        life_.lost_power(random_);
+        subject_.kill();
+        subject_.disk().fault_hook = nullptr;
+        subject_.disk().crash(random_, sim::CrashPolicy::sample(random_));
+        subject_.on_power_loss(random_);
     }
     /// A start, which is itself cut now and then.
     void start() {
-        for (int i = 0; i < kStartsCutMax && random_.chance(0.4) && !failed(); ++i) {
-            const uint64_t cut = life_.disk().calls() + 1 + random_.below(start_calls_);
-            life_.disk().fault = [cut](uint64_t number, const DiskCall&) {
-                return Verdict{0, number == cut};
+        for (int i = 0; i < kInterruptedStartsMax && random_.chance(0.4) && !has_failed(); ++i) {
+            const uint64_t crash_at = subject_.disk().call_count() + 1 + random_.below(start_calls_);
+            subject_.disk().fault_hook = [crash_at](uint64_t number, const DiskCall&) {
+                return DiskFault{0, number == crash_at};
             };
-            ++tally_.starts;
-            const bool up = life_.start();
-            tally_.starts_cut += !up;
-            EXPECT_TRUE(up || life_.disk().dead());
+            ++stats_.starts;
+            const bool started = subject_.start();
+            stats_.interrupted_starts += !started;
+            EXPECT_TRUE(started || subject_.disk().is_down());
             crash();
         }
-        if (failed()) return;
-        ++tally_.starts;
-        EXPECT_TRUE(life_.start()) << "it doesn't start";
+        if (has_failed()) return;
+        ++stats_.starts;
+        EXPECT_TRUE(subject_.start()) << "it doesn't start";
     }
 
-    Life& life_;
+    Subject& subject_;
     const uint64_t start_calls_;
     Random random_;
-    Tally& tally_;
+    Stats& stats_;
 };
 
 /// What is thrown is a failure too: of a check in the code, or of a rig that works on with what it found.
 template <class Part>
-void guarded(const Part& part) {
+void run_catching(const Part& work) {
     try {
-        part();
-    } catch (const std::exception& thrown) {
-        ADD_FAILURE() << "thrown: " << thrown.what();
+        work();
+    } catch (const std::exception& exception) {
+        ADD_FAILURE() << "thrown: " << exception.what();
     }
 }
 
 /// One disk of the moment; false: it has no other.
-bool judge_next(Moment& moment, const Script& script, uint64_t seed, Tally& tally,
-                const std::function<bool()>& failed) {
-    std::unique_ptr<Life> life = moment.life->copy();
-    if (!moment.disks->next(life->disk())) return false;
-    ++tally.disks;
-    guarded([&] {
-        Judge judge(*life, script, seed, tally);
-        judge.failed = failed;
-        judge.run();
+bool test_next_state(CrashPoint& point, const Script& script, uint64_t seed, Stats& stats,
+                     const std::function<bool()>& has_failed) {
+    std::unique_ptr<Subject> subject = point.subject->copy();
+    if (!point.disks->next(subject->disk())) return false;
+    ++stats.disks;
+    run_catching([&] {
+        RecoveryTrial trial(*subject, script, seed, stats);
+        trial.has_failed = has_failed;
+        trial.run();
     });
     return true;
 }
 
 /// Kills the process at each moment instead of cutting the power, restarts it, and only then loses everything
 /// that is unsynced. Whatever the restarted process found must have become durable.
-void judge_kills(const Script& script, Recording& recording, uint64_t seed) {
+void test_kills(const Script& script, Recording& recording, uint64_t seed) {
     Random random(seed);
-    for (const Moment& moment : recording.moments) {
-        SCOPED_TRACE(script.name + ", killed before call " + std::to_string(moment.call) + " (" +
-                     moment.what + "), restarted, then a power cut");
-        const std::unique_ptr<Life> life = moment.life->copy();
-        guarded([&] {
-            ASSERT_TRUE(life->start());
-            life->end();
-            life->disk().crash(random, sim::CrashPolicy::lose_all());
-            life->lost_power(random);
-            ASSERT_TRUE(life->start());
-            life->end();
+    for (const CrashPoint& point : recording.crash_points) {
+        SCOPED_TRACE(script.name + ", killed before call " + std::to_string(point.call) + " (" +
+                     point.description + "), restarted, then a power cut");
+        const std::unique_ptr<Subject> subject = point.subject->copy();
+        run_catching([&] {
+            ASSERT_TRUE(subject->start());
+            subject->kill();
+            subject->disk().crash(random, sim::CrashPolicy::lose_all());
+            subject->on_power_loss(random);
+            ASSERT_TRUE(subject->start());
+            subject->kill();
         });
-        recording.tally.starts += 2;
+        recording.stats.starts += 2;
         if (testing::Test::HasFailure()) return;
     }
 }
 
 /// Round after round, one disk of each moment, until that many were made or there are no more.
-void judge_all(const Script& script, Recording& recording, const Options& options,
-               const std::function<bool()>& failed) {
-    Tally& tally = recording.tally;
-    tally.moments = recording.moments.size();
-    const uint64_t disks = std::max<uint64_t>(options.disks, tally.moments);
-    for (bool more = true; more && tally.disks < disks;) {
+void test_crash_points(const Script& script, Recording& recording, const Options& options,
+                       const std::function<bool()>& has_failed) {
+    Stats& stats = recording.stats;
+    stats.crash_points = recording.crash_points.size();
+    const uint64_t disks = std::max<uint64_t>(options.disks, stats.crash_points);
+    for (bool more = true; more && stats.disks < disks;) {
         more = false;
-        for (size_t i = 0; i < recording.moments.size() && tally.disks < disks; ++i) {
-            const size_t last = recording.moments.size() - 1;
-            Moment& moment = recording.moments[options.backwards ? last - i : i];
-            SCOPED_TRACE(script.name + ", power cut before call " + std::to_string(moment.call) + " (" +
-                         moment.what + "), disk " + std::to_string(tally.disks));
-            more |= judge_next(moment, script, options.seed + tally.disks, tally, failed);
-            if (failed()) return;
+        for (size_t i = 0; i < recording.crash_points.size() && stats.disks < disks; ++i) {
+            const size_t last = recording.crash_points.size() - 1;
+            CrashPoint& point = recording.crash_points[options.backwards ? last - i : i];
+            SCOPED_TRACE(script.name + ", power cut before call " + std::to_string(point.call) + " (" +
+                         point.description + "), disk " + std::to_string(stats.disks));
+            more |= test_next_state(point, script, options.seed + stats.disks, stats, has_failed);
+            if (has_failed()) return;
         }
     }
-    for (const Moment& moment : recording.moments) {
-        tally.moments_complete += moment.disks->complete();
-        tally.torn += moment.disks->torn();
+    for (const CrashPoint& point : recording.crash_points) {
+        stats.exhaustive_points += point.disks->is_exhaustive();
+        stats.torn += point.disks->torn();
     }
 }
 
 }  // namespace
 
-void Tally::add(const Tally& other) {
+void Stats::add(const Stats& other) {
     for (const auto& [kind, count] : other.calls) calls[kind] += count;
-    changes += other.changes, moments += other.moments, moments_complete += other.moments_complete;
-    disks += other.disks, torn += other.torn, lives += other.lives, starts += other.starts,
-        starts_cut += other.starts_cut;
+    mutations += other.mutations, crash_points += other.crash_points,
+        exhaustive_points += other.exhaustive_points;
+    disks += other.disks, torn += other.torn, trials += other.trials, starts += other.starts,
+        interrupted_starts += other.interrupted_starts;
 }
 
-std::string text_of(const Sync& sync) {
-    return std::string("sync of ") + (sync.directory ? "directory " : "") + sync.path + " after " +
-           sim::text_of(sync.before) + " " + sync.before_path + " at " + std::to_string(sync.offset) +
+std::string text_of(const SyncCall& sync) {
+    return std::string("sync of ") + (sync.is_directory ? "directory " : "") + sync.path + " after " +
+           sim::text_of(sync.previous_op) + " " + sync.previous_path + " at " + std::to_string(sync.offset) +
            " of " + std::to_string(sync.bytes) + " bytes";
 }
 
-Tally enumerate(const Script& script, const Options& options) {
+Stats enumerate(const Script& script, const Options& options) {
     Recording recording = record(script, 0, options.seed);
     if (!testing::Test::HasFailure())
-        judge_all(script, recording, options, [] { return testing::Test::HasFailure(); });
-    if (!testing::Test::HasFailure()) judge_kills(script, recording, options.seed);
-    return recording.tally;
+        test_crash_points(script, recording, options, [] { return testing::Test::HasFailure(); });
+    if (!testing::Test::HasFailure()) test_kills(script, recording, options.seed);
+    return recording.stats;
 }
 
-Forgotten forget_each_sync(const Script& script, const Options& options) {
-    Forgotten result;
+SkippedSyncs skip_each_sync(const Script& script, const Options& options) {
+    SkippedSyncs result;
     result.syncs = record(script, 0, options.seed).syncs;
     for (uint64_t sync = 1; sync <= result.syncs; ++sync) {
         testing::TestPartResultArray failures;
-        std::optional<Sync> lied;
+        std::optional<SyncCall> skipped_sync;
         {
             testing::ScopedFakeTestPartResultReporter intercept(
                 testing::ScopedFakeTestPartResultReporter::INTERCEPT_ONLY_CURRENT_THREAD, &failures);
-            guarded([&] {
+            run_catching([&] {
                 Recording recording = record(script, sync, options.seed);
-                lied = recording.lied;
-                judge_all(script, recording, options, [&] { return failures.size() != 0; });
+                skipped_sync = recording.skipped_sync;
+                test_crash_points(script, recording, options, [&] { return failures.size() != 0; });
             });
         }
-        if (failures.size() == 0 && lied) result.unnoticed.push_back(*lied);
+        if (failures.size() == 0 && skipped_sync) result.undetected.push_back(*skipped_sync);
     }
     return result;
 }

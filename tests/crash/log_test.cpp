@@ -12,33 +12,33 @@ namespace {
 using wal::WalRig;
 
 /// What recoveries met, of all scripts.
-struct Met {
-    uint64_t torn = 0, finished_rolls = 0, torn_creations = 0, began_again = 0;
-} met;
+struct RecoveryCounts {
+    uint64_t torn = 0, finished_rolls = 0, torn_creations = 0, resets = 0;
+} recovery_counts;
 
-class WalLife final : public Life {
+class WalSubject final : public Subject {
 public:
-    explicit WalLife(std::unique_ptr<WalRig> rig) : rig_(std::move(rig)) {}
+    explicit WalSubject(std::unique_ptr<WalRig> rig) : rig_(std::move(rig)) {}
 
     sim::SimStorage& disk() override { return rig_->storage; }
     WalRig& rig() { return *rig_; }
-    std::unique_ptr<Life> copy() override { return std::make_unique<WalLife>(rig_->copy()); }
+    std::unique_ptr<Subject> copy() override { return std::make_unique<WalSubject>(rig_->copy()); }
     bool start() override {
-        const bool up = rig_->start();
-        EXPECT_TRUE(up || rig_->storage.dead()) << rig_->why();
-        if (!up) return false;
-        met.torn += rig_->found.report.torn_bytes != 0;
-        met.finished_rolls += rig_->found.report.finished_roll;
-        met.torn_creations += rig_->found.report.removed_torn_creation;
-        met.began_again += rig_->found.report.began_again;
+        const bool started = rig_->start();
+        EXPECT_TRUE(started || rig_->storage.is_down()) << rig_->failure_message();
+        if (!started) return false;
+        recovery_counts.torn += rig_->recovered.stats.torn_bytes != 0;
+        recovery_counts.finished_rolls += rig_->recovered.stats.finished_roll;
+        recovery_counts.torn_creations += rig_->recovered.stats.removed_torn_segment;
+        recovery_counts.resets += rig_->recovered.stats.finished_reset;
         return true;
     }
-    void go_on(Random& random) override {
-        EXPECT_TRUE(rig_->until_durable(rig_->append(1 + random.below(4))));
-        EXPECT_TRUE(rig_->until_durable(rig_->append(1)));
-        if (random.chance(0.5)) rig_->until_quiet();
+    void do_work(Random& random) override {
+        EXPECT_TRUE(rig_->run_until_durable(rig_->append(1 + random.below(4))));
+        EXPECT_TRUE(rig_->run_until_durable(rig_->append(1)));
+        if (random.chance(0.5)) rig_->run_until_idle();
     }
-    void end() override { rig_->kill(); }
+    void kill() override { rig_->kill(); }
 
 private:
     std::unique_ptr<WalRig> rig_;
@@ -46,109 +46,111 @@ private:
 
 using Step = std::function<void(WalRig&)>;
 
-Script script(std::string name, const Step& prepare, const Step& run) {
+Script wal_script(std::string name, const Step& prepare, const Step& run) {
     return {std::move(name),
-            [prepare]() -> std::unique_ptr<Life> {
+            [prepare]() -> std::unique_ptr<Subject> {
                 auto rig = std::make_unique<WalRig>(7);
                 rig->init();
-                EXPECT_TRUE(rig->start()) << rig->why();
+                EXPECT_TRUE(rig->start()) << rig->failure_message();
                 prepare(*rig);
-                return std::make_unique<WalLife>(std::move(rig));
+                return std::make_unique<WalSubject>(std::move(rig));
             },
-            [run](Life& life) { run(static_cast<WalLife&>(life).rig()); }};
+            [run](Subject& subject) { run(static_cast<WalSubject&>(subject).rig()); }};
 }
 
-void some_entries(WalRig& rig) {
-    ASSERT_TRUE(rig.until_durable(rig.write(0, 3, {Term{1}, NodeId{1}})));
-    ASSERT_TRUE(rig.until_durable(rig.append(4)));
+void write_initial_entries(WalRig& rig) {
+    ASSERT_TRUE(rig.run_until_durable(rig.write(0, 3, {Term{1}, NodeId{1}})));
+    ASSERT_TRUE(rig.run_until_durable(rig.append(4)));
 }
 
 // Small groups, of which every subset of sectors is made, and large ones.
 Script append_script() {
-    return script("append", some_entries, [](WalRig& rig) {
-        ASSERT_TRUE(rig.until_durable(rig.append(1, 10)));
+    return wal_script("append", write_initial_entries, [](WalRig& rig) {
+        ASSERT_TRUE(rig.run_until_durable(rig.append(1, 10)));
         for (int i = 0; i < 4; ++i) {
             rig.append(2, 3000);
-            ASSERT_TRUE(rig.until_durable(rig.append(3)));
+            ASSERT_TRUE(rig.run_until_durable(rig.append(3)));
         }
-        rig.until_quiet();
+        rig.run_until_idle();
     });
 }
 
 Script vote_script() {
-    return script("vote", some_entries, [](WalRig& rig) {
+    return wal_script("vote", write_initial_entries, [](WalRig& rig) {
         for (uint64_t term = 2; term < 6; ++term) {
-            ASSERT_TRUE(rig.until_durable(rig.write(7, 0, {Term{term}, NodeId{}})));
-            ASSERT_TRUE(rig.until_durable(rig.write(7, 0, {Term{term}, NodeId{1 + term % 3}})));
+            ASSERT_TRUE(rig.run_until_durable(rig.write(7, 0, {Term{term}, NodeId{}})));
+            ASSERT_TRUE(rig.run_until_durable(rig.write(7, 0, {Term{term}, NodeId{1 + term % 3}})));
         }
     });
 }
 
 // For lack of room, while the segment behind the next is being made.
 Script roll_script() {
-    return script(
+    return wal_script(
         "roll",
         [](WalRig& rig) {
             rig.write(0, 1, {Term{1}, NodeId{1}});
-            while (rig.wal->counters().rolls == 0) ASSERT_TRUE(rig.until_durable(rig.append(6, 2000)));
-            rig.until_quiet();
+            while (rig.wal->counters().rolls == 0) ASSERT_TRUE(rig.run_until_durable(rig.append(6, 2000)));
+            rig.run_until_idle();
         },
         [](WalRig& rig) {
             const uint64_t rolls = rig.wal->counters().rolls;
-            while (rig.wal->counters().rolls < rolls + 2) ASSERT_TRUE(rig.until_durable(rig.append(8, 3000)));
+            while (rig.wal->counters().rolls < rolls + 2)
+                ASSERT_TRUE(rig.run_until_durable(rig.append(8, 3000)));
             rig.append(1);
-            rig.until_quiet();
+            rig.run_until_idle();
         });
 }
 
 // Below what is durable, below what is in flight, twice in a row, to nothing at all.
 Script truncate_script() {
-    return script("truncate", some_entries, [](WalRig& rig) {
+    return wal_script("truncate", write_initial_entries, [](WalRig& rig) {
         rig.append(5);
         rig.write(9, 3, {Term{2}, NodeId{2}});
-        ASSERT_TRUE(rig.until_durable(rig.write(5, 4, {Term{3}, NodeId{2}})));
+        ASSERT_TRUE(rig.run_until_durable(rig.write(5, 4, {Term{3}, NodeId{2}})));
         rig.append(2);
-        ASSERT_TRUE(rig.until_durable(rig.write(4, 0, {Term{4}, NodeId{}})));
-        ASSERT_TRUE(rig.until_durable(rig.write(2, 2, {Term{5}, NodeId{1}})));
-        rig.until_quiet();
-        ASSERT_TRUE(rig.until_durable(rig.write(0, 2, {Term{6}, NodeId{1}})));
-        rig.until_quiet();
+        ASSERT_TRUE(rig.run_until_durable(rig.write(4, 0, {Term{4}, NodeId{}})));
+        ASSERT_TRUE(rig.run_until_durable(rig.write(2, 2, {Term{5}, NodeId{1}})));
+        rig.run_until_idle();
+        ASSERT_TRUE(rig.run_until_durable(rig.write(0, 2, {Term{6}, NodeId{1}})));
+        rig.run_until_idle();
     });
 }
 
 // Oldest first, as a snapshot lets them go.
 Script drop_script() {
-    return script(
+    return wal_script(
         "drop",
         [](WalRig& rig) {
             rig.write(0, 1, {Term{1}, NodeId{1}});
-            while (rig.wal->counters().rolls < 3) ASSERT_TRUE(rig.until_durable(rig.append(6, 3000)));
-            rig.until_quiet();
+            while (rig.wal->counters().rolls < 3) ASSERT_TRUE(rig.run_until_durable(rig.append(6, 3000)));
+            rig.run_until_idle();
             rig.options.base = rig.model.end();  // as the snapshot would say at the next start
         },
         [](WalRig& rig) {
             rig.wal->drop_below(rig.model.end());
             rig.append(2);
-            rig.until_quiet();
+            rig.run_until_idle();
         });
 }
 
 // A segment that went becomes the next one, and is written to.
-Script renew_script() {
-    return script(
+Script recycle_script() {
+    return wal_script(
         "renew",
         [](WalRig& rig) {
             rig.write(0, 1, {Term{1}, NodeId{1}});
-            while (rig.wal->counters().rolls < 3) ASSERT_TRUE(rig.until_durable(rig.append(6, 3000)));
-            rig.until_quiet();
+            while (rig.wal->counters().rolls < 3) ASSERT_TRUE(rig.run_until_durable(rig.append(6, 3000)));
+            rig.run_until_idle();
             rig.options.base = rig.model.end();
             rig.wal->drop_below(rig.model.end());
         },
         [](WalRig& rig) {
             const uint64_t rolls = rig.wal->counters().rolls;
-            while (rig.wal->counters().rolls < rolls + 2) ASSERT_TRUE(rig.until_durable(rig.append(8, 3000)));
-            ASSERT_TRUE(rig.until_durable(rig.append(1)));
-            rig.until_quiet();
+            while (rig.wal->counters().rolls < rolls + 2)
+                ASSERT_TRUE(rig.run_until_durable(rig.append(8, 3000)));
+            ASSERT_TRUE(rig.run_until_durable(rig.append(1)));
+            rig.run_until_idle();
         });
 }
 
@@ -156,66 +158,66 @@ Script renew_script() {
 // back begins behind the snapshot; nothing of the old log does, but the promises.
 Script reset_script(uint64_t index) {
     auto base = std::make_shared<LogPoint>();
-    return script(
+    return wal_script(
         "reset to " + std::to_string(index),
         [base, index](WalRig& rig) {
-            some_entries(rig);
-            ASSERT_TRUE(rig.until_durable(rig.write(2, 6, {Term{2}, NodeId{}})));
+            write_initial_entries(rig);
+            ASSERT_TRUE(rig.run_until_durable(rig.write(2, 6, {Term{2}, NodeId{}})));
             *base = rig.snapshot_point(index, Term{1});  // no entry of this log
             rig.append(2);                               // under way
             rig.install(*base);
         },
         [base, index](WalRig& rig) {
-            ASSERT_TRUE(rig.until_durable(rig.reset(*base, {Term{3}, NodeId{}})));
+            ASSERT_TRUE(rig.run_until_durable(rig.reset(*base, {Term{3}, NodeId{}})));
             rig.append(2);
-            ASSERT_TRUE(rig.until_durable(rig.write(index + 1, 2, {Term{4}, NodeId{1}})));
-            rig.until_quiet();
+            ASSERT_TRUE(rig.run_until_durable(rig.write(index + 1, 2, {Term{4}, NodeId{1}})));
+            rig.run_until_idle();
         });
 }
 
 // What a killed process wrote and didn't sync is there for the next one: which may only build on it once it
 // is on the disk.
 Script restart_script() {
-    return script(
+    return wal_script(
         "restart",
         [](WalRig& rig) {
-            some_entries(rig);
+            write_initial_entries(rig);
             rig.append(3, 2000);
             ASSERT_TRUE(rig.storage.has_unsynced());
             rig.kill();
         },
         [](WalRig& rig) {
-            ASSERT_TRUE(rig.start()) << rig.why();
-            ASSERT_TRUE(rig.until_durable(rig.append(2)));
+            ASSERT_TRUE(rig.start()) << rig.failure_message();
+            ASSERT_TRUE(rig.run_until_durable(rig.append(2)));
         });
 }
 
 TEST(CrashLog, Append) {
-    look_at(append_script());
-    EXPECT_GT(met.torn, 10u);
+    run_crash_script(append_script());
+    EXPECT_GT(recovery_counts.torn, 10u);
 }
-TEST(CrashLog, Restart) { look_at(restart_script()); }
-TEST(CrashLog, Vote) { look_at(vote_script()); }
+TEST(CrashLog, Restart) { run_crash_script(restart_script()); }
+TEST(CrashLog, Vote) { run_crash_script(vote_script()); }
 TEST(CrashLog, Roll) {
-    look_at(roll_script());
-    EXPECT_GT(met.finished_rolls, 0u);
+    run_crash_script(roll_script());
+    EXPECT_GT(recovery_counts.finished_rolls, 0u);
 }
-TEST(CrashLog, Truncate) { look_at(truncate_script()); }
-TEST(CrashLog, Drop) { look_at(drop_script()); }
-TEST(CrashLog, Renew) { look_at(renew_script()); }
+TEST(CrashLog, Truncate) { run_crash_script(truncate_script()); }
+TEST(CrashLog, Drop) { run_crash_script(drop_script()); }
+TEST(CrashLog, Renew) { run_crash_script(recycle_script()); }
 TEST(CrashLog, Reset) {
-    for (uint64_t index : {3, 9, 50}) look_at(reset_script(index));
-    EXPECT_GT(met.began_again, 0u);
-    EXPECT_GT(met.torn_creations, 0u);
+    for (uint64_t index : {3, 9, 50}) run_crash_script(reset_script(index));
+    EXPECT_GT(recovery_counts.resets, 0u);
+    EXPECT_GT(recovery_counts.torn_creations, 0u);
 }
 
 /// What a sync of the log is for, by what was written right before it.
-std::string purpose(const Sync& sync) {
-    const bool is_recycled = sync.before == sim::DiskOp::rename && sync.before_path.ends_with(".wal");
-    if (sync.directory) return sync.before == sim::DiskOp::remove || is_recycled ? "removal" : "name";
-    if (sync.before != sim::DiskOp::write || sync.before_path != sync.path) return "zeros";
+std::string sync_purpose(const SyncCall& sync) {
+    const bool is_recycled = sync.previous_op == sim::DiskOp::rename && sync.previous_path.ends_with(".wal");
+    if (sync.is_directory) return sync.previous_op == sim::DiskOp::remove || is_recycled ? "removal" : "name";
+    if (sync.previous_op != sim::DiskOp::write || sync.previous_path != sync.path) return "zeros";
     if (sync.offset == 0) return "header";
-    if (sync.offset == wal::kSealAt) return "seal";
+    if (sync.offset == wal::kSealOffset) return "seal";
     return sync.bytes % wal::kBlockBytes == 0 ? "group" : "footer";
 }
 
@@ -224,28 +226,28 @@ std::string purpose(const Sync& sync) {
 // finishes the roll), the zeros (the header's sync has them too), the name of a segment that isn't used yet,
 // removals of obsolete segments, and at the end of each script the closing marker, which promises nothing.
 TEST(CrashLog, NoSyncCanBeForgotten) {
-    uint64_t syncs = 0, noticed = 0;
-    std::map<std::string, uint64_t> unnoticed;
+    uint64_t syncs = 0, detected = 0;
+    std::map<std::string, uint64_t> undetected;
     for (const Script& script : {append_script(), vote_script(), roll_script(), truncate_script(),
-                                 drop_script(), renew_script(), reset_script(9), restart_script()}) {
-        const Forgotten found = forget_each_sync(script, {.disks = 200});
+                                 drop_script(), recycle_script(), reset_script(9), restart_script()}) {
+        const SkippedSyncs skipped = skip_each_sync(script, {.disks = 200});
         uint64_t markers = 0, names = 0;
-        for (const Sync& sync : found.unnoticed) {
-            const std::string what = purpose(sync);
-            ++unnoticed[what];
-            markers += what == "group", names += what == "name";
-            EXPECT_NE(what, "header") << script.name << " " << sync.path;
+        for (const SyncCall& sync : skipped.undetected) {
+            const std::string purpose = sync_purpose(sync);
+            ++undetected[purpose];
+            markers += purpose == "group", names += purpose == "name";
+            EXPECT_NE(purpose, "header") << script.name << " " << sync.path;
         }
         // That one cuts two groups off before anybody heard that they are durable, and is idle twice.
         EXPECT_LE(markers, script.name == "truncate" ? 4u : 1u) << script.name;
         // In these two scripts, a write comes between one removal and its sync, which then counts as a name.
         EXPECT_LE(names, script.name == "renew" || script.name == "reset to 9" ? 2u : 1u) << script.name;
-        syncs += found.syncs, noticed += found.syncs - found.unnoticed.size();
+        syncs += skipped.syncs, detected += skipped.syncs - skipped.undetected.size();
     }
-    printf("%lu syncs forgotten, %lu of them noticed; not missed:", syncs, noticed);
-    for (const auto& [what, count] : unnoticed) printf(" %lu x %s", count, what.c_str());
+    printf("%lu syncs forgotten, %lu of them noticed; not missed:", syncs, detected);
+    for (const auto& [purpose, count] : undetected) printf(" %lu x %s", count, purpose.c_str());
     printf("\n");
-    EXPECT_GT(noticed, 50u);
+    EXPECT_GT(detected, 50u);
 }
 
 }  // namespace

@@ -14,50 +14,51 @@
 namespace raftd::crash {
 
 Totals& totals() {
-    static Totals all;
-    return all;
+    static Totals instance;
+    return instance;
 }
 
-Tally Totals::all() const {
-    Tally sum;
-    for (const auto& [name, tally] : scripts) sum.add(tally);
-    return sum;
+Stats Totals::sum() const {
+    Stats total;
+    for (const auto& [name, stats] : scripts) total.add(stats);
+    return total;
 }
 
-void look_at(const Script& script) {
+void run_crash_script(const Script& script) {
     Options options = totals().options;
     options.disks = static_cast<uint64_t>(static_cast<double>(options.disks) / script.cost);
-    const Tally tally = enumerate(script, options);
-    totals().scripts[script.name].add(tally);
+    const Stats stats = enumerate(script, options);
+    totals().scripts[script.name].add(stats);
     if (testing::Test::HasFailure()) return;
-    EXPECT_EQ(tally.moments, tally.changes + 1) << script.name;
-    EXPECT_GE(tally.disks, tally.moments) << script.name << ": not every call was cut";
+    EXPECT_EQ(stats.crash_points, stats.mutations + 1) << script.name;
+    EXPECT_GE(stats.disks, stats.crash_points) << script.name << ": not every call was cut";
 }
 
 namespace {
 
-void print(const std::string& name, const Tally& tally) {
+void print(const std::string& name, const Stats& stats) {
     std::printf(
         "%-18s %5lu disk calls, %5lu change it (all cut), %7lu disks, %6lu torn, %6lu starts, %5lu cut; "
         "%lu of %lu moments whole:",
         name.c_str(),
         [&] {
             uint64_t calls = 0;
-            for (const auto& [kind, count] : tally.calls) calls += count;
+            for (const auto& [kind, count] : stats.calls) calls += count;
             return calls;
         }(),
-        tally.changes, tally.disks, tally.torn, tally.starts, tally.starts_cut, tally.moments_complete,
-        tally.moments);
-    for (const auto& [kind, count] : tally.calls) std::printf(" %s %lu", kind.c_str(), count);
+        stats.mutations, stats.disks, stats.torn, stats.starts, stats.interrupted_starts,
+        stats.exhaustive_points, stats.crash_points);
+    for (const auto& [kind, count] : stats.calls) std::printf(" %s %lu", kind.c_str(), count);
     std::printf("\n");
 }
 
 void write_ledger(const char* path, uint64_t seed, bool failed) {
     FILE* file = std::fopen(path, "a");
     if (file == nullptr) return std::perror(path);
-    const Tally sum = totals().all();
+    const Stats total = totals().sum();
     std::fprintf(file, "seed=%lu scripts=%zu changes=%lu moments=%lu disks=%lu starts=%lu failed=%d\n", seed,
-                 totals().scripts.size(), sum.changes, sum.moments, sum.disks, sum.starts, failed);
+                 totals().scripts.size(), total.mutations, total.crash_points, total.disks, total.starts,
+                 failed);
     std::fclose(file);
 }
 
@@ -87,9 +88,9 @@ int main(int argc, char** argv) {
                    2;
     }
     int failed = RUN_ALL_TESTS();
-    for (const auto& [name, tally] : totals().scripts) print(name, tally);
-    print("all", totals().all());
-    if (totals().all().disks < disks_min) {
+    for (const auto& [name, stats] : totals().scripts) print(name, stats);
+    print("all", totals().sum());
+    if (totals().sum().disks < disks_min) {
         std::printf("fewer than %lu disks\n", disks_min);
         failed = 1;
     }

@@ -3,18 +3,18 @@
 // starts on it (one that is alone in its cluster also leads, writes and compacts), is cut again, and so on.
 #include <gtest/gtest.h>
 
+#include "tests/crash/isolated_member.h"
 #include "tests/crash/totals.h"
-#include "tests/support/lone_member.h"
-#include "tests/support/sim_requester.h"
+#include "tests/support/request_client.h"
 
 namespace raftd::crash {
 namespace {
 
-using sim::LoneMember;
-using sim::OnDisk;
+using sim::DurableState;
+using sim::IsolatedMember;
 using sim::SimFixture;
 
-sim::ClusterOptions small(uint32_t members) {
+sim::ClusterOptions small_cluster_options(uint32_t members) {
     sim::ClusterOptions options;
     options.members = members;
     options.segment_bytes = 32u << 10;
@@ -24,34 +24,34 @@ sim::ClusterOptions small(uint32_t members) {
     return options;
 }
 
-class MemberLife final : public Life {
+class MemberSubject final : public Subject {
 public:
-    explicit MemberLife(std::unique_ptr<LoneMember> member) : member_(std::move(member)) {}
+    explicit MemberSubject(std::unique_ptr<IsolatedMember> member) : member_(std::move(member)) {}
 
     sim::SimStorage& disk() override { return member_->disk; }
-    std::unique_ptr<Life> copy() override {
-        return std::make_unique<MemberLife>(std::make_unique<LoneMember>(*member_));
+    std::unique_ptr<Subject> copy() override {
+        return std::make_unique<MemberSubject>(std::make_unique<IsolatedMember>(*member_));
     }
     bool start() override {
-        if (!member_->look() || !member_->start()) return false;
-        LoneMember::note(member_->node(), member_->known);
+        if (!member_->check_disk() || !member_->start()) return false;
+        IsolatedMember::record_durable(member_->node(), member_->known);
         return true;
     }
-    void go_on(Random& random) override {
+    void do_work(Random& random) override {
         member_->run_for(milliseconds(1100 + static_cast<int64_t>(random.below(200))));
-        if (!member_->disk.dead()) LoneMember::note(member_->node(), member_->known);
+        if (!member_->disk.is_down()) IsolatedMember::record_durable(member_->node(), member_->known);
     }
-    void end() override { member_->end(); }
-    void lost_power(Random& random) override { member_->store.cut_power(random); }
+    void kill() override { member_->stop(); }
+    void on_power_loss(Random& random) override { member_->store.cut_power(random); }
 
 private:
-    std::unique_ptr<LoneMember> member_;
+    std::unique_ptr<IsolatedMember> member_;
 };
 
 /// A member of a running cluster: the script. Its copies are alone.
-class ClusterLife final : public Life {
+class ClusterSubject final : public Subject {
 public:
-    explicit ClusterLife(uint64_t seed, uint32_t members) : world(seed, small(members)) {
+    explicit ClusterSubject(uint64_t seed, uint32_t members) : world(seed, small_cluster_options(members)) {
         world.start_all();
         sim::ClientLoad load;
         load.appends_per_second = 100;
@@ -59,44 +59,44 @@ public:
         world.start_writer(load);
     }
     sim::SimStorage& disk() override { return world.cluster.storage(member); }
-    std::unique_ptr<Life> copy() override {
-        auto made = std::make_unique<LoneMember>(disk(), world.cluster.store(member),
-                                                 world.cluster.node_options(member));
+    std::unique_ptr<Subject> copy() override {
+        auto clone = std::make_unique<IsolatedMember>(disk(), world.cluster.store(member),
+                                                      world.cluster.node_options(member));
         if (const daemon::Node* node = world.cluster.node(member)) {
-            LoneMember::note(*node, known);
-            if (world.cluster.speaks(member)) known.boots = std::max(known.boots, made->boots_written());
+            IsolatedMember::record_durable(*node, known);
+            if (world.cluster.is_serving(member)) known.boots = std::max(known.boots, clone->boots_written());
         }
-        made->known = known;
-        return std::make_unique<MemberLife>(std::move(made));
+        clone->known = known;
+        return std::make_unique<MemberSubject>(std::move(clone));
     }
     bool start() override { return true; }
-    void go_on(Random&) override {}
-    void end() override {}
+    void do_work(Random&) override {}
+    void kill() override {}
 
     Index snapshot() const {
-        const auto* found = world.cluster.node(member)->snapshot();
-        return found == nullptr ? Index{} : found->at.index;
+        const auto* manifest = world.cluster.node(member)->snapshot();
+        return manifest == nullptr ? Index{} : manifest->at.index;
     }
 
     SimFixture world;
     uint32_t member = 1;
-    OnDisk known;
+    DurableState known;
 };
 
 // Two archives and their snapshots: each supersedes the one before, and segments go.
-Script take_script() {
+Script snapshot_script() {
     return {
         "take",
         [] {
-            auto life = std::make_unique<ClusterLife>(61, 1);
-            life->world.until([&] { return life->snapshot() > Index{100}; });
-            return life;
+            auto subject = std::make_unique<ClusterSubject>(61, 1);
+            subject->world.run_until([&] { return subject->snapshot() > Index{100}; });
+            return subject;
         },
-        [](Life& life) {
-            auto& it = static_cast<ClusterLife&>(life);
-            const Index before = it.snapshot();
-            it.world.until([&] { return it.snapshot() > before + 12; });
-            it.world.run_for(milliseconds(100));
+        [](Subject& subject) {
+            auto& cluster = static_cast<ClusterSubject&>(subject);
+            const Index before = cluster.snapshot();
+            cluster.world.run_until([&] { return cluster.snapshot() > before + 12; });
+            cluster.world.run_for(milliseconds(100));
         },
     };
 }
@@ -105,22 +105,22 @@ Script trim_script() {
     return {
         "trim",
         [] {
-            auto life = std::make_unique<ClusterLife>(62, 1);
-            life->world.until([&] { return life->snapshot() > Index{200}; });
-            life->world.writer->set_appending(false);
-            life->world.run_for(seconds(2));
-            return life;
+            auto subject = std::make_unique<ClusterSubject>(62, 1);
+            subject->world.run_until([&] { return subject->snapshot() > Index{200}; });
+            subject->world.writer->set_appending(false);
+            subject->world.run_for(seconds(2));
+            return subject;
         },
-        [](Life& life) {
-            auto& it = static_cast<ClusterLife&>(life);
-            const auto& node = *it.world.cluster.node(1);
+        [](Subject& subject) {
+            auto& cluster = static_cast<ClusterSubject&>(subject);
+            const auto& node = *cluster.world.cluster.node(1);
             const size_t archives = node.snapshot()->archives.size();
-            sim::Requester requester(it.world, 160);
+            sim::RequestClient requester(cluster.world, 160);
             pb::Request trim;
             trim.mutable_trim()->set_before(150);
-            requester.ask(trim);
-            it.world.until([&] { return node.snapshot()->archives.size() < archives; });
-            it.world.run_for(milliseconds(300));
+            requester.send(trim);
+            cluster.world.run_until([&] { return node.snapshot()->archives.size() < archives; });
+            cluster.world.run_for(milliseconds(300));
         },
     };
 }
@@ -130,57 +130,57 @@ Script install_script() {
     return {
         "install",
         [] {
-            auto life = std::make_unique<ClusterLife>(63, 3);
-            SimFixture& world = life->world;
-            world.until([&] { return world.cluster.truth().committed() > 150; });
-            life->member = world.follower();
-            const Index last = world.cluster.node(life->member)->core().last();
-            life->copy();  // what it knows goes with its process
-            world.cluster.kill(life->member);
-            world.until([&] {
+            auto subject = std::make_unique<ClusterSubject>(63, 3);
+            SimFixture& world = subject->world;
+            world.run_until([&] { return world.cluster.checker().committed() > 150; });
+            subject->member = world.follower();
+            const Index last = world.cluster.node(subject->member)->core().last();
+            subject->copy();  // what it knows goes with its process
+            world.cluster.kill(subject->member);
+            world.run_until([&] {
                 const uint32_t leader = world.leader();
-                return leader != 0 && world.cluster.node(leader)->core().view().base.index > last;
+                return leader != 0 && world.cluster.node(leader)->core().status().base.index > last;
             });
             world.writer->set_appending(false);
             world.run_for(seconds(1));
-            return life;
+            return subject;
         },
-        [](Life& life) {
-            auto& it = static_cast<ClusterLife&>(life);
-            SimFixture& world = it.world;
-            world.cluster.start(it.member);
-            world.until([&] { return world.reached[sim::Reach::snapshot_installed] == 1; });
+        [](Subject& subject) {
+            auto& cluster = static_cast<ClusterSubject&>(subject);
+            SimFixture& world = cluster.world;
+            world.cluster.start(cluster.member);
+            world.run_until([&] { return world.coverage[sim::CoveragePoint::snapshot_installed] == 1; });
             world.run_for(seconds(1));
         },
     };
 }
 
-TEST(CrashMember, Take) { look_at(take_script()); }
-TEST(CrashMember, Trim) { look_at(trim_script()); }
-TEST(CrashMember, Install) { look_at(install_script()); }
+TEST(CrashMember, Take) { run_crash_script(snapshot_script()); }
+TEST(CrashMember, Trim) { run_crash_script(trim_script()); }
+TEST(CrashMember, Install) { run_crash_script(install_script()); }
 
 /// Rests on nothing that is promised: what the log does without (log_test.cpp); the directory that holds a
 /// fetched file's new name (CURRENT's sync has it too); the note of what is being fetched; removals; and at a
 /// start that follows no power cut, the syncs of what was synced already. The second copy of the boots is
 /// only missed when the first is written over.
-bool can_do_without(const Sync& sync) {
+bool is_redundant_sync(const SyncCall& sync) {
     if (sync.path.find("/wal") != std::string::npos) {
-        const bool group = sync.before == sim::DiskOp::write && sync.before_path == sync.path &&
+        const bool group = sync.previous_op == sim::DiskOp::write && sync.previous_path == sync.path &&
                            sync.offset >= 8192 && sync.bytes % 4096 == 0;
-        return sync.offset != 0 || sync.before != sim::DiskOp::write || group;
+        return sync.offset != 0 || sync.previous_op != sim::DiskOp::write || group;
     }
-    if (sync.directory)
-        return sync.before_path.empty() || sync.before == sim::DiskOp::remove ||
-               sync.before_path.find(".part") != std::string::npos ||
-               sync.before_path.find("/incoming") != std::string::npos;
+    if (sync.is_directory)
+        return sync.previous_path.empty() || sync.previous_op == sim::DiskOp::remove ||
+               sync.previous_path.find(".part") != std::string::npos ||
+               sync.previous_path.find("/incoming") != std::string::npos;
     return sync.path.find("/incoming") != std::string::npos || sync.path.ends_with("/boots");
 }
 
 TEST(CrashMember, SlowNoSyncCanBeForgotten) {
-    for (const Script& it : {trim_script(), install_script()}) {
-        const Forgotten found = forget_each_sync(it, {.disks = 180});
-        for (const Sync& sync : found.unnoticed) EXPECT_TRUE(can_do_without(sync)) << text_of(sync);
-        EXPECT_GT(found.syncs, found.unnoticed.size());
+    for (const Script& script : {trim_script(), install_script()}) {
+        const SkippedSyncs skipped = skip_each_sync(script, {.disks = 180});
+        for (const SyncCall& sync : skipped.undetected) EXPECT_TRUE(is_redundant_sync(sync)) << text_of(sync);
+        EXPECT_GT(skipped.syncs, skipped.undetected.size());
     }
 }
 

@@ -3,7 +3,7 @@
 // something was written since the flush. Never anything else.
 #include <gtest/gtest.h>
 
-#include "snapshot/leveldb_store.h"
+#include "snapshot/state/leveldb_store.h"
 #include "tests/crash/totals.h"
 #include "tests/support/sim_env.h"
 #include "tests/support/store_content.h"
@@ -18,98 +18,98 @@ using Content = snapshot::StoreContent;
 constexpr const char* kDir = "d/state";
 
 /// Depends on `number` alone: some keys again and again, some gone.
-StoreBatch batch(uint64_t number) {
+StoreBatch make_batch(uint64_t number) {
     Random random(number);
-    StoreBatch made;
+    StoreBatch result;
     for (int i = 0; i < 4; ++i) {
         std::string key = "k/" + std::to_string(random.below(20));
         if (random.below(4) == 0)
-            made.keys[key] = std::nullopt;
+            result.keys[key] = std::nullopt;
         else
-            made.keys[key] =
+            result.keys[key] =
                 std::string(random.below(i == 0 ? 3000 : 100), static_cast<char>('a' + number % 26));
     }
-    made.mark = {{1, 2}, {3, 4}, LogPoint{Index{number}, Term{1}, number * 17, Lsn{number + 1}, 5}};
-    return made;
+    result.marker = {{1, 2}, {3, 4}, LogPoint{Index{number}, Term{1}, number * 17, Lsn{number + 1}, 5}};
+    return result;
 }
 
-Content content_after(uint64_t batches) { return snapshot::sum_of(batches, batch); }
+Content content_after(uint64_t batches) { return snapshot::apply_batches(batches, make_batch); }
 
-class StateLife final : public Life {
+class StoreSubject final : public Subject {
 public:
-    explicit StateLife(const sim::SimStorage& disk) : disk_(disk) {}
-    ~StateLife() override { end(); }
+    explicit StoreSubject(const sim::SimStorage& disk) : disk_(disk) {}
+    ~StoreSubject() override { kill(); }
 
     sim::SimStorage& disk() override { return disk_; }
-    std::unique_ptr<Life> copy() override {
-        auto made = std::make_unique<StateLife>(disk_);
-        made->written_ = written_, made->flushed_ = flushed_, made->clean_ = clean_;
-        made->new_dir_ = new_dir_, made->ever_ = ever_;
-        return made;
+    std::unique_ptr<Subject> copy() override {
+        auto clone = std::make_unique<StoreSubject>(disk_);
+        clone->written_ = written_, clone->flushed_ = flushed_, clone->is_flushed_ = is_flushed_;
+        clone->is_new_dir_ = is_new_dir_, clone->max_written_ = max_written_;
+        return clone;
     }
     bool start() override {
-        auto opened = maker_.open();
-        if (disk_.dead()) return false;
+        auto opened = factory_.open();
+        if (disk_.is_down()) return false;
         if (!opened) {
-            EXPECT_EQ(opened.error().code, Errc::damaged) << opened.error().what;
-            EXPECT_FALSE(clean_) << "damage behind a flush: " << opened.error().what;
-            return begin_again();
+            EXPECT_EQ(opened.error().code, Errc::damaged) << opened.error().message;
+            EXPECT_FALSE(is_flushed_) << "damage behind a flush: " << opened.error().message;
+            return recreate();
         }
         store_ = std::move(*opened);
-        check();
-        return !disk_.dead();
+        verify_content();
+        return !disk_.is_down();
     }
-    void go_on(Random& random) override {
+    void do_work(Random& random) override {
         write(1 + random.below(4));
         if (random.chance(0.5)) flush();
         if (random.chance(0.5)) write(1);
     }
-    void end() override { store_.reset(); }
+    void kill() override { store_.reset(); }
 
     void write(uint64_t count) {
         for (uint64_t i = 0; i < count; ++i) {
             const uint64_t number = written_ + 1;
             {
                 std::lock_guard lock(env_.mutex());
-                written_ = number, ever_ = std::max(ever_, number);
+                written_ = number, max_written_ = std::max(max_written_, number);
             }
-            const bool done = store_->write(batch(number)).has_value();
+            const bool done = store_->write(make_batch(number)).has_value();
             std::lock_guard lock(env_.mutex());
-            clean_ = false;
+            is_flushed_ = false;
             if (!done) return;
         }
     }
     void flush() {
         if (!store_->flush()) return;
         std::lock_guard lock(env_.mutex());
-        flushed_ = written_, clean_ = true;
+        flushed_ = written_, is_flushed_ = true;
     }
 
 private:
-    void check() {
-        auto mark = store_->mark();
+    void verify_content() {
+        auto mark = store_->marker();
         ASSERT_TRUE(mark);
-        const uint64_t held = *mark ? raw((*mark)->applied.index) : 0;
-        const bool gone = held == 0 && new_dir_;  // LevelDB doesn't sync where its directory is
-        EXPECT_TRUE(held >= flushed_ || gone) << held << " of " << flushed_;
-        EXPECT_LE(held, ever_);  // a removal that was cut may leave one that is whole
+        const uint64_t applied = *mark ? raw((*mark)->applied.index) : 0;
+        const bool is_lost = applied == 0 && is_new_dir_;  // LevelDB doesn't sync where its directory is
+        EXPECT_TRUE(applied >= flushed_ || is_lost) << applied << " of " << flushed_;
+        EXPECT_LE(applied, max_written_);  // a removal that was cut may leave one that is whole
         Content content;
         auto done = store_->for_each([&](auto key, auto value) { content.emplace(key, value); });
-        ASSERT_TRUE(done) << done.error().what;
-        EXPECT_TRUE(content == content_after(held)) << held;
+        ASSERT_TRUE(done) << done.error().message;
+        EXPECT_TRUE(content == content_after(applied)) << applied;
         std::lock_guard lock(env_.mutex());
-        written_ = held, flushed_ = std::min(flushed_, held);
+        written_ = applied, flushed_ = std::min(flushed_, applied);
     }
     /// As a start does with a damaged one: away with it, the log has it all.
-    bool begin_again() {
+    bool recreate() {
         {
             std::lock_guard lock(env_.mutex());
-            written_ = flushed_ = 0, new_dir_ = true;
+            written_ = flushed_ = 0, is_new_dir_ = true;
         }
-        (void)maker_.remove();
-        auto opened = maker_.open();
-        if (disk_.dead()) return false;
-        EXPECT_TRUE(opened) << opened.error().what;
+        (void)factory_.remove();
+        auto opened = factory_.open();
+        if (disk_.is_down()) return false;
+        EXPECT_TRUE(opened) << opened.error().message;
         if (!opened) return false;
         store_ = std::move(*opened);
         return true;
@@ -117,11 +117,11 @@ private:
 
     sim::SimStorage disk_;
     snapshot::SimEnv env_{disk_};
-    snapshot::LevelDbMaker maker_{kDir, &env_};
+    snapshot::LevelDbFactory factory_{kDir, &env_};
     std::unique_ptr<Store> store_;
-    uint64_t written_ = 0, flushed_ = 0, ever_ = 0;  // in batches; of the present store, and of all
-    bool clean_ = false;                             // nothing was written since the flush
-    bool new_dir_ = false;
+    uint64_t written_ = 0, flushed_ = 0, max_written_ = 0;  // in batches; of the present store, and of all
+    bool is_flushed_ = false;                               // nothing was written since the flush
+    bool is_new_dir_ = false;
 };
 
 Script flush_script() {
@@ -130,14 +130,14 @@ Script flush_script() {
                 sim::SimStorage disk;
                 disk.make_dir("d");
                 disk.sync_dir("");
-                auto life = std::make_unique<StateLife>(disk);
-                EXPECT_TRUE(life->start());
-                life->disk().sync_dir("d");
-                life->write(5);
-                return life;
+                auto subject = std::make_unique<StoreSubject>(disk);
+                EXPECT_TRUE(subject->start());
+                subject->disk().sync_dir("d");
+                subject->write(5);
+                return subject;
             },
-            [](Life& life) {
-                auto& state = static_cast<StateLife&>(life);
+            [](Subject& subject) {
+                auto& state = static_cast<StoreSubject&>(subject);
                 for (int round = 0; round < 3; ++round) {
                     state.write(2);
                     state.flush();
@@ -147,14 +147,14 @@ Script flush_script() {
             2};
 }
 
-TEST(CrashState, Flush) { look_at(flush_script()); }
+TEST(CrashState, Flush) { run_crash_script(flush_script()); }
 
 // Not missed: what a later sync of the same file has too.
 TEST(CrashState, NoSyncCanBeForgotten) {
-    const Forgotten found = forget_each_sync(flush_script(), {.disks = 300});
-    for (const Sync& sync : found.unnoticed) printf("%s\n", text_of(sync).c_str());
-    EXPECT_LE(found.unnoticed.size(), 0u);
-    EXPECT_GT(found.syncs, 10u);
+    const SkippedSyncs skipped = skip_each_sync(flush_script(), {.disks = 300});
+    for (const SyncCall& sync : skipped.undetected) printf("%s\n", text_of(sync).c_str());
+    EXPECT_LE(skipped.undetected.size(), 0u);
+    EXPECT_GT(skipped.syncs, 10u);
 }
 
 }  // namespace

@@ -7,13 +7,13 @@ namespace raftd::crash {
 
 struct Totals {
     Options options;
-    std::map<std::string, Tally> scripts;
-    Tally all() const;
+    std::map<std::string, Stats> scripts;
+    Stats sum() const;
 };
 Totals& totals();
 
 /// Enumerates the script within the budget. Every call of it that changes the disk is looked at: the counts
 /// are compared, and with `options.disks` at least as many as there are moments, none is left out.
-void look_at(const Script& script);
+void run_crash_script(const Script& script);
 
 }  // namespace raftd::crash

@@ -23,12 +23,12 @@ struct Call {
 
 /// Zeros may be written in pieces of any size. What is left of a segment once the log waits for it is
 /// allocated, and on a busy machine that can be all of it.
-void add(std::vector<Call>& calls, Call call) {
+void append_call(std::vector<Call>& calls, Call call) {
     Call* last = calls.empty() ? nullptr : &calls.back();
     if (call.kind == "allocate") call.kind = "fill";
-    const bool goes_on = last != nullptr && call.kind == "fill" && last->kind == "fill" &&
-                         last->path == call.path && last->offset + last->bytes == call.offset;
-    if (goes_on)
+    const bool continues_fill = last != nullptr && call.kind == "fill" && last->kind == "fill" &&
+                                last->path == call.path && last->offset + last->bytes == call.offset;
+    if (continues_fill)
         last->bytes += call.bytes;
     else
         calls.push_back(std::move(call));
@@ -36,9 +36,9 @@ void add(std::vector<Call>& calls, Call call) {
 
 /// What was allocated reads as zeros until something is written to it. Zeros that are written there later
 /// change nothing, and the simulator has no such call. Anywhere else they would be a difference.
-class Unwritten {
+class UnwrittenRanges {
 public:
-    bool merely_fills(const Call& call) {
+    bool is_redundant_fill(const Call& call) {
         auto& [from, to] = ranges_[call.path];
         const uint64_t end = call.offset + call.bytes;
         if (call.kind == "allocate") std::tie(from, to) = std::pair(call.offset, end);
@@ -66,62 +66,66 @@ bool fold_replacement(std::vector<Call>& calls, const Call& call) {
     return true;
 }
 
-std::vector<Call> on_the_simulator(bool files_only) {
+std::vector<Call> trace_simulator(bool files_only) {
     std::vector<Call> calls;
     sim::SimStorage disk;
-    disk.make_dir(kFolder);
-    disk.fault = [&](uint64_t, const sim::DiskCall& call) {
+    disk.make_dir(kWorkDir);
+    disk.fault_hook = [&](uint64_t, const sim::DiskCall& call) {
         using sim::DiskOp;
-        const bool looks = call.op == DiskOp::read || call.op == DiskOp::list;
-        if (looks || (call.op == DiskOp::open && !call.makes) || call.path.empty()) return sim::Verdict{};
+        const bool is_read_only = call.op == DiskOp::read || call.op == DiskOp::list;
+        if (is_read_only || (call.op == DiskOp::open && !call.creates) || call.path.empty())
+            return sim::DiskFault{};
         const char* kind = call.op == DiskOp::open ? "create" : sim::text_of(call.op);
-        add(calls, {kind, std::string(call.path), call.offset, call.bytes});
-        return sim::Verdict{};
+        append_call(calls, {kind, std::string(call.path), call.offset, call.bytes});
+        return sim::DiskFault{};
     };
     sim::SimWorld world(disk, 3);
     Script script(
         world.io(), [&] { return world.step(); }, [](const std::string&) {});
     world.on_event([&](io::Event& event) { script.handle(event); });
-    const bool up =
-        world.machine().run([&] { EXPECT_EQ(files_only ? script.files_only() : script.work(), End::done); });
-    EXPECT_TRUE(up) << (world.ended() ? world.ended()->why : "");
+    const bool survived = world.machine().run([&] {
+        EXPECT_EQ(files_only ? script.run_blocking_workload() : script.run_workload(), ScriptExit::done);
+    });
+    EXPECT_TRUE(survived) << (world.exit_status() ? world.exit_status()->message : "");
     return calls;
 }
 
-std::vector<Call> on_the_system(const char* mode) {
-    MemberFolder folder;
-    const Ended ended = folder.run(mode, "", 30'000);
-    EXPECT_EQ(ended.exit, 0) << (ended.said.empty() ? "" : ended.said.back());
+std::vector<Call> trace_real_disk(const char* mode) {
+    ChildRunner runner;
+    const ChildResult result = runner.run(mode, "", 30'000);
+    EXPECT_EQ(result.exit_code, 0) << (result.output.empty() ? "" : result.output.back());
     std::vector<Call> calls;
-    Unwritten unwritten;
-    for (const std::string& line : ended.calls) {
+    UnwrittenRanges unwritten;
+    for (const std::string& line : result.calls) {
         const size_t a = line.find('|'), b = line.find('|', a + 1), c = line.find('|', b + 1);
         Call call{line.substr(0, a), line.substr(a + 1, b - a - 1),
                   std::stoull(line.substr(b + 1, c - b - 1)), std::stoull(line.substr(c + 1))};
-        if (call.kind == "read" || unwritten.merely_fills(call) || fold_replacement(calls, call)) continue;
-        add(calls, std::move(call));
+        if (call.kind == "read" || unwritten.is_redundant_fill(call) || fold_replacement(calls, call))
+            continue;
+        append_call(calls, std::move(call));
     }
     return calls;
 }
 
-std::map<std::string, std::vector<Call>> by_path(const std::vector<Call>& calls) {
+std::map<std::string, std::vector<Call>> group_by_path(const std::vector<Call>& calls) {
     std::map<std::string, std::vector<Call>> paths;
-    for (const Call& call : calls) add(paths[call.path], call);
+    for (const Call& call : calls) append_call(paths[call.path], call);
     return paths;
 }
 
-void expect_same(const std::vector<Call>& simulated, const std::vector<Call>& real, const std::string& what) {
+void expect_same(const std::vector<Call>& simulated, const std::vector<Call>& real,
+                 const std::string& label) {
     for (size_t i = 0; i < std::max(simulated.size(), real.size()); ++i) {
         const std::string a = i < simulated.size() ? simulated[i].text() : "nothing more";
         const std::string b = i < real.size() ? real[i].text() : "nothing more";
-        EXPECT_EQ(a, b) << what << ", call " << i << " of the simulator and of the system";
+        EXPECT_EQ(a, b) << label << ", call " << i << " of the simulator and of the system";
         if (a != b) return;
     }
 }
 
 // One call after another, in the same order throughout.
 TEST(DiskCalls, BlockingWorkIsTheSame) {
-    const std::vector<Call> simulated = on_the_simulator(true), real = on_the_system("--files");
+    const std::vector<Call> simulated = trace_simulator(true), real = trace_real_disk("--files");
     expect_same(simulated, real, "first start and two snapshots");
     printf("first start, two snapshots: %zu calls, equal and in the same order\n", real.size());
     EXPECT_GT(real.size(), 50u);
@@ -129,14 +133,16 @@ TEST(DiskCalls, BlockingWorkIsTheSame) {
 
 // Two threads work beside each other here: what happens to each file and in each directory is the same.
 TEST(DiskCalls, TheLogIsTheSameOfEachFile) {
-    const auto simulated = by_path(on_the_simulator(false)), real = by_path(on_the_system("--work"));
+    const auto simulated = group_by_path(trace_simulator(false)),
+               real = group_by_path(trace_real_disk("--work"));
     size_t calls = 0;
-    for (const auto& [path, some] : simulated) {
+    for (const auto& [path, path_calls] : simulated) {
         const auto found = real.find(path);
-        expect_same(some, found == real.end() ? std::vector<Call>{} : found->second, path);
-        calls += some.size();
+        expect_same(path_calls, found == real.end() ? std::vector<Call>{} : found->second, path);
+        calls += path_calls.size();
     }
-    for (const auto& [path, some] : real) EXPECT_TRUE(simulated.contains(path)) << some.front().text();
+    for (const auto& [path, path_calls] : real)
+        EXPECT_TRUE(simulated.contains(path)) << path_calls.front().text();
     printf("a member's life: %zu files and directories, %zu calls, equal\n", real.size(), calls);
     EXPECT_GT(calls, 100u);
 }

@@ -7,12 +7,12 @@
 
 namespace raftd::disk_calls {
 
-struct Faults {
+struct FaultSweep {
     uint64_t step = 5;  // every so many-th N; 1: all
     uint64_t seed = 0;  // which N is the first
-    uint64_t runs = 0, kept = 0;
+    uint64_t runs = 0, intact = 0;
     std::map<std::string, std::map<std::string, uint64_t>> outcomes;  // by fault
 };
-Faults& faults();
+FaultSweep& fault_sweep();
 
 }  // namespace raftd::disk_calls

@@ -12,169 +12,178 @@
 
 namespace raftd::disk_calls {
 
-Faults& faults() {
-    static Faults made;
-    return made;
+FaultSweep& fault_sweep() {
+    static FaultSweep instance;
+    return instance;
 }
 
 namespace {
 
-constexpr int kTooLongMs = 20'000;  // no test waits for it but a failing one
-constexpr size_t kBeside = 4;
+constexpr int kTimeoutMs = 20'000;  // no test waits for it but a failing one
+constexpr size_t kParallelRuns = 4;
 
 /// In words, or what must not be.
-std::string outcome_of(const Ended& ended) {
-    if (ended.too_long) return "hangs";
-    if (ended.signal == 9) return "killed";
-    if (ended.signal != 0) return "SIGNAL " + std::to_string(ended.signal);
-    switch (ended.exit) {
+std::string outcome_of(const ChildResult& result) {
+    if (result.timed_out) return "hangs";
+    if (result.signal == 9) return "killed";
+    if (result.signal != 0) return "SIGNAL " + std::to_string(result.signal);
+    switch (result.exit_code) {
         case 0: return "goes on";
         case 20: return "exit 20";
-        case static_cast<int>(End::waits): return "waits";
-        case static_cast<int>(End::refused): return "refused";
-        default: return "EXIT " + std::to_string(ended.exit);
+        case static_cast<int>(ScriptExit::stalled): return "waits";
+        case static_cast<int>(ScriptExit::refused): return "refused";
+        default: return "EXIT " + std::to_string(result.exit_code);
     }
 }
 
 struct Fault {
-    std::string kind, what, how;
-    std::string at(uint64_t n) const { return kind + ":" + std::to_string(n) + ":" + what + ":" + how; }
+    std::string kind, effect, duration;
+    std::string spec_at(uint64_t n) const {
+        return kind + ":" + std::to_string(n) + ":" + effect + ":" + duration;
+    }
 };
 
 /// What may come of it (docs/durability.md).
 bool is_documented(const Fault& fault, const std::string& outcome) {
-    if (outcome == "goes on") return fault.what != "KILL";
-    if (outcome == "killed") return fault.what == "KILL";
-    if (outcome == "hangs") return fault.what == "HANG" && fault.how == "lasting";
-    const bool fails = fault.what == "EIO" || fault.what == "ENOSPC" || fault.what == "EINTR";
+    if (outcome == "goes on") return fault.effect != "KILL";
+    if (outcome == "killed") return fault.effect == "KILL";
+    if (outcome == "hangs") return fault.effect == "HANG" && fault.duration == "lasting";
+    const bool fails = fault.effect == "EIO" || fault.effect == "ENOSPC" || fault.effect == "EINTR";
     if (outcome == "exit 20") return fails && (fault.kind == "sync" || fault.kind == "rename");
     // A write that finds no room waits for it; what a first start or a start can't read or write it says.
-    return (outcome == "waits" || outcome == "refused") && (fails || fault.what == "HANG");
+    return (outcome == "waits" || outcome == "refused") && (fails || fault.effect == "HANG");
 }
 
-std::string last_words(const Ended& ended) { return ended.said.empty() ? "" : ended.said.back(); }
+std::string last_output_line(const ChildResult& result) {
+    return result.output.empty() ? "" : result.output.back();
+}
 
 /// One run with a fault, and the start behind it.
 struct Trial {
     uint64_t n = 0;
-    MemberFolder folder{true};
-    Ended ended{};
+    ChildRunner runner{true};
+    ChildResult result{};
 };
 
-void judge(const Fault& fault, Trial& trial, const Ended& after) {
-    SCOPED_TRACE(fault.at(trial.n));
-    const std::string outcome = outcome_of(trial.ended);
-    ++faults().outcomes[fault.kind + " " + fault.what + " " + fault.how][outcome];
-    EXPECT_TRUE(is_documented(fault, outcome)) << outcome << ": " << last_words(trial.ended);
-    const bool kept = after.exit == 0 || after.exit == static_cast<int>(End::refused);
-    EXPECT_TRUE(kept) << outcome << ", then " << outcome_of(after) << ": " << last_words(after);
-    ++faults().runs;
-    faults().kept += kept;
+void check_trial(const Fault& fault, Trial& trial, const ChildResult& after) {
+    SCOPED_TRACE(fault.spec_at(trial.n));
+    const std::string outcome = outcome_of(trial.result);
+    ++fault_sweep().outcomes[fault.kind + " " + fault.effect + " " + fault.duration][outcome];
+    EXPECT_TRUE(is_documented(fault, outcome)) << outcome << ": " << last_output_line(trial.result);
+    const bool is_intact = after.exit_code == 0 || after.exit_code == static_cast<int>(ScriptExit::refused);
+    EXPECT_TRUE(is_intact) << outcome << ", then " << outcome_of(after) << ": " << last_output_line(after);
+    ++fault_sweep().runs;
+    fault_sweep().intact += is_intact;
 }
 
 /// Some runs beside each other, since most of their time is waiting. Returns how many met their fault.
-size_t run_some(const Fault& fault, const std::vector<uint64_t>& places) {
-    const bool never_ends = fault.what == "HANG" && fault.how == "lasting";
+size_t run_trials(const Fault& fault, const std::vector<uint64_t>& call_numbers) {
+    const bool never_ends = fault.effect == "HANG" && fault.duration == "lasting";
     std::vector<std::unique_ptr<Trial>> trials;
-    for (uint64_t n : places) {
+    for (uint64_t n : call_numbers) {
         trials.push_back(std::make_unique<Trial>());
         trials.back()->n = n;
-        trials.back()->folder.begin("--work", fault.at(n));
+        trials.back()->runner.start("--work", fault.spec_at(n));
     }
-    for (auto& trial : trials) trial->ended = trial->folder.finish(kTooLongMs, never_ends);
-    std::erase_if(trials, [](const auto& trial) { return !trial->ended.faulty(); });
-    for (auto& trial : trials) trial->folder.begin("--check", "", trial->ended.said);
-    for (auto& trial : trials) judge(fault, *trial, trial->folder.finish(kTooLongMs));
+    for (auto& trial : trials) trial->result = trial->runner.wait(kTimeoutMs, never_ends);
+    std::erase_if(trials, [](const auto& trial) { return !trial->result.has_hit_fault(); });
+    for (auto& trial : trials) trial->runner.start("--check", "", trial->result.output);
+    for (auto& trial : trials) check_trial(fault, *trial, trial->runner.wait(kTimeoutMs));
     return trials.size();
 }
 
 std::vector<Fault> all_faults() {
     std::vector<Fault> all;
     for (const char* kind : {"create", "write", "sync", "rename", "remove", "read"})
-        for (const char* what : {"EIO", "ENOSPC", "EINTR", "SHORT", "HANG", "KILL"})
-            for (const char* how : {"once", "lasting"}) {
-                const std::string of = kind, is = what;
-                if (is == "SHORT" && of != "write" && of != "read") continue;
-                if (is == "KILL" && std::string(how) == "lasting") continue;  // there is no second call
-                all.push_back({of, is, how});
+        for (const char* effect : {"EIO", "ENOSPC", "EINTR", "SHORT", "HANG", "KILL"})
+            for (const char* duration : {"once", "lasting"}) {
+                const std::string kind_name = kind, effect_name = effect;
+                if (effect_name == "SHORT" && kind_name != "write" && kind_name != "read") continue;
+                if (effect_name == "KILL" && std::string(duration) == "lasting")
+                    continue;  // there is no second call
+                all.push_back({kind_name, effect_name, duration});
             }
     return all;
 }
 
 // A member's SIGTERM may come in the middle of a call that the shim is noting.
 TEST(DiskShim, SignalsMayInterruptAnyCall) {
-    const Ended ended = MemberFolder().run("--signals", "", 20'000);
-    EXPECT_EQ(ended.exit, 0);
-    EXPECT_FALSE(ended.too_long);
+    const ChildResult result = ChildRunner().run("--signals", "", 20'000);
+    EXPECT_EQ(result.exit_code, 0);
+    EXPECT_FALSE(result.timed_out);
 }
 
 /// The kinds of its calls, in order.
-std::string kinds_of(const Ended& ended) {
+std::string call_kinds(const ChildResult& result) {
     std::string kinds;
-    for (const std::string& call : ended.calls) kinds += call.substr(0, call.find('|')) + " ";
+    for (const std::string& call : result.calls) kinds += call.substr(0, call.find('|')) + " ";
     return kinds;
 }
 
 // It is repeated through the cache, so that the sync reports a failing disk and ends the process.
 TEST(DiskShortcuts, ADirectWriteThatFailsIsLeftToTheSync) {
-    const Ended ended = MemberFolder().run("--small-write", "write:1:EIO:once", kTooLongMs);
-    if (ended.exit == kNotHere) GTEST_SKIP() << "NOT TESTED: direct writes (not on this file system)";
-    EXPECT_EQ(ended.exit, 0);
-    EXPECT_EQ(kinds_of(ended), "create write fault write sync ");
-    EXPECT_EQ(MemberFolder().run("--small-write", "write:1:ENOSPC:once", kTooLongMs).exit, ENOSPC);
+    const ChildResult result = ChildRunner().run("--small-write", "write:1:EIO:once", kTimeoutMs);
+    if (result.exit_code == kExitUnsupported)
+        GTEST_SKIP() << "NOT TESTED: direct writes (not on this file system)";
+    EXPECT_EQ(result.exit_code, 0);
+    EXPECT_EQ(call_kinds(result), "create write fault write sync ");
+    EXPECT_EQ(ChildRunner().run("--small-write", "write:1:ENOSPC:once", kTimeoutMs).exit_code, ENOSPC);
 }
 
 // A power cut would bring the name back, with a part of the file.
 TEST(DiskShortcuts, ARemovedFileShrinksOnlyWhenItsNameIsGoneForGood) {
-    const Ended ended = MemberFolder().run("--removal", "", kTooLongMs);
-    if (ended.exit == kNotHere)
+    const ChildResult result = ChildRunner().run("--removal", "", kTimeoutMs);
+    if (result.exit_code == kExitUnsupported)
         GTEST_SKIP() << "NOT TESTED: files that shrink (no leases on this file system)";
-    EXPECT_EQ(ended.exit, 0);
-    EXPECT_EQ(kinds_of(ended), "create resize remove sync_dir resize ");
+    EXPECT_EQ(result.exit_code, 0);
+    EXPECT_EQ(call_kinds(result), "create resize remove sync_dir resize ");
 }
 
 // Without any one of these syncs, a power loss could leave the old header under the new name, or a cleared
 // header under the old name. Recovery would report either as corruption.
 TEST(DiskShortcuts, EachStepOfRecyclingASegmentIsSyncedBeforeTheNext) {
-    const Ended ended = MemberFolder().run("--recycle", "", kTooLongMs);
-    EXPECT_EQ(ended.exit, 0);
-    EXPECT_EQ(kinds_of(ended), "create resize rename sync_dir fill sync rename sync_dir ");
+    const ChildResult result = ChildRunner().run("--recycle", "", kTimeoutMs);
+    EXPECT_EQ(result.exit_code, 0);
+    EXPECT_EQ(call_kinds(result), "create resize rename sync_dir fill sync rename sync_dir ");
 }
 
 // A check that finds nothing proves nothing: it must see a write that is gone, and one that was never made.
 TEST(FaultCheck, SeesWhatIsLost) {
-    MemberFolder folder(true);
-    const Ended ended = folder.run("--work", "", kTooLongMs);
-    ASSERT_EQ(ended.exit, 0);
-    EXPECT_EQ(folder.run("--check", "", kTooLongMs, ended.said).exit, 0);
-    for (const char* more : {"ask 99 20 1 29 30:12345", "ask 99 20 1 3", "ask 99 20 3 29"}) {
-        std::vector<std::string> said = ended.said;
-        said.insert(said.end(), {more, "durable 99"});
-        EXPECT_EQ(folder.run("--check", "", kTooLongMs, said).exit, static_cast<int>(End::lost)) << more;
+    ChildRunner runner(true);
+    const ChildResult result = runner.run("--work", "", kTimeoutMs);
+    ASSERT_EQ(result.exit_code, 0);
+    EXPECT_EQ(runner.run("--check", "", kTimeoutMs, result.output).exit_code, 0);
+    for (const char* extra_line : {"ask 99 20 1 29 30:12345", "ask 99 20 1 3", "ask 99 20 3 29"}) {
+        std::vector<std::string> output = result.output;
+        output.insert(output.end(), {extra_line, "durable 99"});
+        EXPECT_EQ(runner.run("--check", "", kTimeoutMs, output).exit_code,
+                  static_cast<int>(ScriptExit::data_lost))
+            << extra_line;
     }
-    std::vector<std::string> said = ended.said;
-    said.push_back("snapshot 26:1");
-    EXPECT_EQ(folder.run("--check", "", kTooLongMs, said).exit, static_cast<int>(End::lost));
+    std::vector<std::string> output = result.output;
+    output.push_back("snapshot 26:1");
+    EXPECT_EQ(runner.run("--check", "", kTimeoutMs, output).exit_code,
+              static_cast<int>(ScriptExit::data_lost));
 }
 
 class FaultTest : public testing::TestWithParam<Fault> {};
 
 TEST_P(FaultTest, NothingAcknowledgedIsLost) {
     const Fault& fault = GetParam();
-    const uint64_t step = faults().step;
+    const uint64_t step = fault_sweep().step;
     uint64_t runs = 0;
-    for (uint64_t n = 1 + faults().seed % step; !HasFailure();) {
-        std::vector<uint64_t> places;
-        for (; places.size() < kBeside; n += step) places.push_back(n);
-        const size_t met = run_some(fault, places);
-        runs += met;
-        if (met < kBeside) break;  // beyond the last call
+    for (uint64_t n = 1 + fault_sweep().seed % step; !HasFailure();) {
+        std::vector<uint64_t> call_numbers;
+        for (; call_numbers.size() < kParallelRuns; n += step) call_numbers.push_back(n);
+        const size_t hit = run_trials(fault, call_numbers);
+        runs += hit;
+        if (hit < kParallelRuns) break;  // beyond the last call
     }
-    EXPECT_GT(runs + faults().step, 1u) << "no call of this kind was made";
+    EXPECT_GT(runs + fault_sweep().step, 1u) << "no call of this kind was made";
 }
 
 std::string name_of(const testing::TestParamInfo<Fault>& test) {
-    return test.param.kind + "_" + test.param.what + "_" + test.param.how;
+    return test.param.kind + "_" + test.param.effect + "_" + test.param.duration;
 }
 
 INSTANTIATE_TEST_SUITE_P(Disk, FaultTest, testing::ValuesIn(all_faults()), name_of);

@@ -16,11 +16,11 @@
 namespace {
 
 void print_outcomes() {
-    using raftd::disk_calls::faults;
-    if (faults().runs == 0) return;
+    using raftd::disk_calls::fault_sweep;
+    if (fault_sweep().runs == 0) return;
     std::printf("%-22s %8s %8s %8s %8s %8s %8s\n", "fault", "goes on", "waits", "refused", "exit 20",
                 "killed", "hangs");
-    for (const auto& [fault, outcomes] : faults().outcomes) {
+    for (const auto& [fault, outcomes] : fault_sweep().outcomes) {
         std::printf("%-22s", fault.c_str());
         for (const char* outcome : {"goes on", "waits", "refused", "exit 20", "killed", "hangs"}) {
             const auto found = outcomes.find(outcome);
@@ -28,14 +28,14 @@ void print_outcomes() {
         }
         std::printf("\n");
     }
-    std::printf("%lu faults; after %lu the next start had all that was acknowledged\n", faults().runs,
-                faults().kept);
+    std::printf("%lu faults; after %lu the next start had all that was acknowledged\n", fault_sweep().runs,
+                fault_sweep().intact);
 }
 
 }  // namespace
 
 int main(int argc, char** argv) {
-    using raftd::disk_calls::faults;
+    using raftd::disk_calls::fault_sweep;
     for (const char* mode : {"--work", "--files", "--signals", "--small-write", "--removal", "--recycle"})
         if (argc >= 2 && std::strcmp(argv[1], mode) == 0) return raftd::disk_calls::run_mode(mode);
     if (argc >= 3 && std::strcmp(argv[1], "--check") == 0)
@@ -44,9 +44,9 @@ int main(int argc, char** argv) {
     for (int at = 1; at + 1 < argc; at += 2) {
         const uint64_t number = std::strtoull(argv[at + 1], nullptr, 10);
         if (std::strcmp(argv[at], "--step") == 0)
-            faults().step = std::max<uint64_t>(1, number);
+            fault_sweep().step = std::max<uint64_t>(1, number);
         else if (std::strcmp(argv[at], "--seed") == 0)
-            faults().seed = number;
+            fault_sweep().seed = number;
         else
             return std::fprintf(stderr, "test_disk_calls: %s isn't known\n", argv[at]), 2;
     }

@@ -8,47 +8,47 @@
 #include <vector>
 
 #include "io/world.h"
-#include "snapshot/manifest.h"
+#include "snapshot/genesis.h"
 #include "wal/wal.h"
 
 namespace raftd::disk_calls {
 
-inline constexpr const char* kFolder = "d";  // where all files are, in the present directory
+inline constexpr const char* kWorkDir = "d";  // where all files are, in the present directory
 
 /// How a run ended by itself; others are those of raftd.
-enum class End : int { done = 0, waits = 40, refused = 41, lost = 42 };
+enum class ScriptExit : int { done = 0, stalled = 40, refused = 41, data_lost = 42 };
 
 class Script {
 public:
     /// `step`: lets the world go on; false when nothing more comes. `say`: one line without its end.
-    Script(io::World& world, std::function<bool()> step, std::function<void(const std::string&)> say);
+    Script(io::World& world, std::function<bool()> step, std::function<void(const std::string&)> print_line);
 
-    End work();
+    ScriptExit run_workload();
     /// Of a first start and two snapshots alone: blocking calls only, one after another.
-    End files_only();
+    ScriptExit run_blocking_workload();
     /// `said`: the lines of a run that ended somewhere. Starts, and compares.
-    End check(const std::vector<std::string>& said);
+    ScriptExit verify(const std::vector<std::string>& lines);
     void handle(io::Event& event);
 
 private:
     struct Plan;
-    Result<void> make();
-    Result<wal::Recovered> open();
+    Result<void> create_member();
+    Result<wal::RecoveryResult> open();
     bool write(const std::string& name, const LogPoint& before, const std::vector<LogPoint>& points,
                ByteView entries, HardState hard);
     bool write_all(const Plan& plan);
-    bool settle(const std::function<bool()>& done);
-    void take(const Plan& plan, size_t from, size_t upto);
-    Result<void> try_take(const Plan& plan, size_t from, size_t upto);
+    bool run_until(const std::function<bool()>& done);
+    void take_snapshot(const Plan& plan, size_t from, size_t upto);
+    Result<void> try_take_snapshot(const Plan& plan, size_t from, size_t upto);
     std::vector<LogPoint> read_all(const LogPoint& base, const LogPoint& last);
     wal::Options options() const;
 
     io::World& world_;
     std::function<bool()> step_;
-    std::function<void(const std::string&)> say_;
-    snapshot::Manifest genesis_;
+    std::function<void(const std::string&)> print_line_;
+    snapshot::Genesis genesis_;
     std::unique_ptr<wal::Wal> wal_;
-    WriteId asked_{}, durable_{};
+    WriteId submitted_{}, durable_{};
     LogPoint base_;
 };
 

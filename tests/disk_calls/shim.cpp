@@ -42,21 +42,21 @@ constexpr int kFilesMax = 4096;
 constexpr size_t kPathMax = 256;
 constexpr int kEintrMax = 50;  // a system that never stops to interrupt is none
 
-enum Kind { create, write_, sync_, rename_, remove_, read_, kinds };
-constexpr const char* kKindNames[kinds] = {"create", "write", "sync", "rename", "remove", "read"};
+enum Kind { create, write_, sync_, rename_, remove_, read_, kind_count };
+constexpr const char* kKindNames[kind_count] = {"create", "write", "sync", "rename", "remove", "read"};
 
 // Plain and zero, since calls come before any constructor has run.
 struct State {
     pthread_mutex_t mutex;
-    bool ready;
+    bool is_initialized;
     char dir[kPathMax];
     int trace;
     char paths[kFilesMax][kPathMax];
     bool directory[kFilesMax];
     // the fault
     int kind, number, error, hang_ms;
-    bool is_short = false, hangs = false, kills = false, skips = false, lasting = false;
-    int counts[kinds] = {}, interrupted = 0;
+    bool is_short = false, hangs = false, kills = false, skips = false, is_persistent = false;
+    int counts[kind_count] = {}, interrupted = 0;
     const char* awaited_line = nullptr;  // RAFTD_SHIM_FROM, until a call has matched it
     bool is_tracing_direct = false;
 };
@@ -72,38 +72,39 @@ struct Lock {
         if (!is_held) return;
         sigset_t all;
         sigfillset(&all);
-        pthread_sigmask(SIG_BLOCK, &all, &before);
+        pthread_sigmask(SIG_BLOCK, &all, &saved_mask);
         pthread_mutex_lock(&state.mutex);
     }
     ~Lock() {
         if (!is_held) return;
         pthread_mutex_unlock(&state.mutex);
-        pthread_sigmask(SIG_SETMASK, &before, nullptr);
+        pthread_sigmask(SIG_SETMASK, &saved_mask, nullptr);
     }
     const bool is_held = is_watching();
-    sigset_t before;
+    sigset_t saved_mask;
 };
 
 void parse_fault(const char* text) {
-    char kind[16] = {}, what[16] = {}, how[16] = {};
-    if (std::sscanf(text, "%15[a-z]:%d:%15[A-Z]:%15[a-z]", kind, &state.number, what, how) != 4) std::abort();
-    for (int i = 0; i < kinds; ++i)
+    char kind[16] = {}, effect[16] = {}, duration[16] = {};
+    if (std::sscanf(text, "%15[a-z]:%d:%15[A-Z]:%15[a-z]", kind, &state.number, effect, duration) != 4)
+        std::abort();
+    for (int i = 0; i < kind_count; ++i)
         if (std::strcmp(kind, kKindNames[i]) == 0) state.kind = i;
-    state.lasting = std::strcmp(how, "lasting") == 0;
-    state.is_short = std::strcmp(what, "SHORT") == 0;
-    state.hangs = std::strcmp(what, "HANG") == 0;
-    state.kills = std::strcmp(what, "KILL") == 0;
-    state.skips = std::strcmp(what, "SKIP") == 0;
-    if (std::strcmp(what, "EIO") == 0) state.error = EIO;
-    if (std::strcmp(what, "ENOSPC") == 0) state.error = ENOSPC;
-    if (std::strcmp(what, "EINTR") == 0) state.error = EINTR;
+    state.is_persistent = std::strcmp(duration, "lasting") == 0;
+    state.is_short = std::strcmp(effect, "SHORT") == 0;
+    state.hangs = std::strcmp(effect, "HANG") == 0;
+    state.kills = std::strcmp(effect, "KILL") == 0;
+    state.skips = std::strcmp(effect, "SKIP") == 0;
+    if (std::strcmp(effect, "EIO") == 0) state.error = EIO;
+    if (std::strcmp(effect, "ENOSPC") == 0) state.error = ENOSPC;
+    if (std::strcmp(effect, "EINTR") == 0) state.error = EINTR;
     const bool is_known = state.error != 0 || state.is_short || state.hangs || state.kills || state.skips;
     if (state.kind < 0 || !is_known || (state.skips && state.kind != sync_)) std::abort();
 }
 
-void begin_locked() {
-    if (!is_watching() || state.ready) return;
-    state.ready = true;
+void init_locked() {
+    if (!is_watching() || state.is_initialized) return;
+    state.is_initialized = true;
     std::snprintf(state.dir, sizeof state.dir, "%s", std::getenv("RAFTD_SHIM_DIR"));
     state.awaited_line = std::getenv("RAFTD_SHIM_FROM");
     state.is_tracing_direct = std::getenv("RAFTD_SHIM_DIRECT") != nullptr;
@@ -115,8 +116,8 @@ void begin_locked() {
 }
 
 /// How far the calendar's clock is ahead; the file is read where it is mapped.
-int64_t clock_ahead_ns() {
-    static const int64_t* const ahead = [] {
+int64_t clock_offset_ns() {
+    static const int64_t* const offset = [] {
         const char* path = std::getenv("RAFTD_SHIM_CLOCK");
         if (path == nullptr) return static_cast<int64_t*>(nullptr);
         const long file = syscall(SYS_openat, AT_FDCWD, path, O_RDONLY | O_CLOEXEC, 0);
@@ -125,23 +126,23 @@ int64_t clock_ahead_ns() {
         syscall(SYS_close, file);
         return static_cast<int64_t*>(mapped);
     }();
-    return ahead == nullptr ? 0 : *static_cast<const volatile int64_t*>(ahead);
+    return offset == nullptr ? 0 : *static_cast<const volatile int64_t*>(offset);
 }
 
-bool is_ours(const char* path) {
+bool is_watched_path(const char* path) {
     const size_t length = std::strlen(state.dir);
     if (length == 0 || std::strlen(path) >= kPathMax) return false;
     return std::strncmp(path, state.dir, length) == 0 && (path[length] == 0 || path[length] == '/');
 }
 
 const char* path_of(int descriptor) {
-    const bool ours = descriptor >= 0 && descriptor < kFilesMax && state.paths[descriptor][0] != 0;
-    return ours ? state.paths[descriptor] : nullptr;
+    const bool is_watched = descriptor >= 0 && descriptor < kFilesMax && state.paths[descriptor][0] != 0;
+    return is_watched ? state.paths[descriptor] : nullptr;
 }
 
-void note(const char* what, const char* path, uint64_t offset, uint64_t bytes) {
+void trace_call(const char* kind, const char* path, uint64_t offset, uint64_t bytes) {
     char line[kPathMax + 80];
-    const int length = std::snprintf(line, sizeof line, "%s|%s|%lu|%lu\n", what, path, offset, bytes);
+    const int length = std::snprintf(line, sizeof line, "%s|%s|%lu|%lu\n", kind, path, offset, bytes);
     if (state.trace >= 0) syscall(SYS_write, state.trace, line, static_cast<size_t>(length));
     if (state.awaited_line != nullptr && fnmatch(state.awaited_line, line, 0) == 0)
         state.awaited_line = nullptr;
@@ -149,16 +150,17 @@ void note(const char* what, const char* path, uint64_t offset, uint64_t bytes) {
 
 /// What becomes of the next call of this kind; < 0: it fails, with errno set. Else how many of `bytes` it
 /// has.
-int64_t decide(Kind kind, const char* path, uint64_t bytes) {
+int64_t apply_fault(Kind kind, const char* path, uint64_t bytes) {
     if (state.awaited_line != nullptr) return static_cast<int64_t>(bytes);
     const int count = ++state.counts[kind];
-    const bool hit = kind == state.kind && (count == state.number || (state.lasting && count > state.number));
+    const bool hit =
+        kind == state.kind && (count == state.number || (state.is_persistent && count > state.number));
     if (!hit || (state.error == EINTR && ++state.interrupted > kEintrMax)) return static_cast<int64_t>(bytes);
-    note("fault", path, 0, static_cast<uint64_t>(count));
+    trace_call("fault", path, 0, static_cast<uint64_t>(count));
     if (state.kills) kill(getpid(), SIGKILL);
     if (state.skips) return 0;
     if (state.hangs) {
-        const int ms = state.lasting ? 3'600'000 : state.hang_ms;
+        const int ms = state.is_persistent ? 3'600'000 : state.hang_ms;
         const timespec wait{ms / 1000, ms % 1000 * 1'000'000L};
         pthread_mutex_unlock(&state.mutex);  // the others go on
         syscall(SYS_nanosleep, &wait, nullptr);
@@ -176,29 +178,29 @@ bool is_zero(const void* bytes, size_t count) {
     return count >= 512 && at[0] == 0 && std::memcmp(at, at + 1, count - 1) == 0;
 }
 
-int open_any(const char* path, int flags, mode_t mode) {
+int intercept_open(const char* path, int flags, mode_t mode) {
     Lock lock;
-    begin_locked();
-    const bool ours = is_ours(path);
-    bool makes = false;
-    if (ours && (flags & O_CREAT) != 0) {
-        struct stat about {};
-        const bool there = fstatat(AT_FDCWD, path, &about, AT_SYMLINK_NOFOLLOW) == 0;
-        makes = there ? (flags & O_TRUNC) != 0 : true;
+    init_locked();
+    const bool is_watched = is_watched_path(path);
+    bool creates = false;
+    if (is_watched && (flags & O_CREAT) != 0) {
+        struct stat info {};
+        const bool exists = fstatat(AT_FDCWD, path, &info, AT_SYMLINK_NOFOLLOW) == 0;
+        creates = exists ? (flags & O_TRUNC) != 0 : true;
     }
-    if (makes) {
-        note("create", path, 0, 0);
-        if (decide(create, path, 1) < 0) return -1;
+    if (creates) {
+        trace_call("create", path, 0, 0);
+        if (apply_fault(create, path, 1) < 0) return -1;
     }
     const int opened = static_cast<int>(syscall(SYS_openat, AT_FDCWD, path, flags, mode));
-    if (ours && opened >= 0 && opened < kFilesMax) {
+    if (is_watched && opened >= 0 && opened < kFilesMax) {
         std::snprintf(state.paths[opened], kPathMax, "%s", path);
         state.directory[opened] = (flags & O_DIRECTORY) != 0;
     }
     return opened;
 }
 
-ssize_t write_any(int descriptor, const iovec* parts, int count, int64_t offset) {
+ssize_t intercept_write(int descriptor, const iovec* parts, int count, int64_t offset) {
     Lock lock;
     const char* path = path_of(descriptor);
     uint64_t bytes = 0;
@@ -210,8 +212,8 @@ ssize_t write_any(int descriptor, const iovec* parts, int count, int64_t offset)
     int64_t allowed = static_cast<int64_t>(bytes);
     if (path != nullptr) {
         const auto at = offset >= 0 ? offset : syscall(SYS_lseek, descriptor, 0, SEEK_CUR);
-        note(zero ? "fill" : "write", path, static_cast<uint64_t>(at), bytes);
-        allowed = decide(write_, path, bytes);
+        trace_call(zero ? "fill" : "write", path, static_cast<uint64_t>(at), bytes);
+        allowed = apply_fault(write_, path, bytes);
         if (allowed < 0) return -1;
     }
     iovec short_parts[1024];
@@ -225,36 +227,37 @@ ssize_t write_any(int descriptor, const iovec* parts, int count, int64_t offset)
     const ssize_t written = syscall(SYS_pwritev, descriptor, short_parts, used, offset, 0);
     if (path != nullptr && state.is_tracing_direct && written > 0 && !zero &&
         (fcntl(descriptor, F_GETFL) & O_DIRECT) != 0)
-        note("direct", path, static_cast<uint64_t>(offset), static_cast<uint64_t>(written));
+        trace_call("direct", path, static_cast<uint64_t>(offset), static_cast<uint64_t>(written));
     return written;
 }
 
-ssize_t read_any(int descriptor, void* into, size_t bytes, int64_t offset) {
+ssize_t intercept_read(int descriptor, void* buffer, size_t bytes, int64_t offset) {
     Lock lock;
     int64_t allowed = static_cast<int64_t>(bytes);
     if (const char* path = path_of(descriptor)) {
-        note("read", path, static_cast<uint64_t>(std::max<int64_t>(offset, 0)), bytes);
-        allowed = decide(read_, path, bytes);
+        trace_call("read", path, static_cast<uint64_t>(std::max<int64_t>(offset, 0)), bytes);
+        allowed = apply_fault(read_, path, bytes);
         if (allowed < 0) return -1;
     }
-    if (offset < 0) return syscall(SYS_read, descriptor, into, allowed);
-    return syscall(SYS_pread64, descriptor, into, allowed, offset);
+    if (offset < 0) return syscall(SYS_read, descriptor, buffer, allowed);
+    return syscall(SYS_pread64, descriptor, buffer, allowed, offset);
 }
 
-int sync_any(long call, int descriptor) {
+int intercept_sync(long call, int descriptor) {
     Lock lock;
     if (const char* path = path_of(descriptor)) {
-        note(state.directory[descriptor] ? "sync_dir" : "sync", path, 0, 0);
-        if (const int64_t allowed = decide(sync_, path, 1); allowed <= 0) return static_cast<int>(allowed);
+        trace_call(state.directory[descriptor] ? "sync_dir" : "sync", path, 0, 0);
+        if (const int64_t allowed = apply_fault(sync_, path, 1); allowed <= 0)
+            return static_cast<int>(allowed);
     }
     return static_cast<int>(syscall(call, descriptor));
 }
 
-int size_any(const char* what, int descriptor, uint64_t offset, uint64_t bytes, long call) {
+int intercept_resize(const char* kind, int descriptor, uint64_t offset, uint64_t bytes, long call) {
     Lock lock;
     if (const char* path = path_of(descriptor)) {
-        note(what, path, offset, bytes);
-        if (decide(write_, path, 1) < 0) return -1;
+        trace_call(kind, path, offset, bytes);
+        if (apply_fault(write_, path, 1) < 0) return -1;
     }
     return static_cast<int>(call == SYS_ftruncate ? syscall(call, descriptor, bytes)
                                                   : syscall(call, descriptor, 0, offset, bytes));
@@ -281,45 +284,45 @@ bool find_test_host(const char* hosts, const char* name, char (&address)[64]) {
 
 extern "C" {
 
-int getaddrinfo(const char* name, const char* service, const addrinfo* hints, addrinfo** found) {
+int getaddrinfo(const char* name, const char* service, const addrinfo* hints, addrinfo** results) {
     const auto real = reinterpret_cast<decltype(&getaddrinfo)>(dlsym(RTLD_NEXT, "getaddrinfo"));
     const char* hosts = std::getenv("RAFTD_SHIM_HOSTS");
     const bool is_numeric = hints != nullptr && (hints->ai_flags & AI_NUMERICHOST) != 0;
     if (hosts == nullptr || name == nullptr || is_numeric || std::strstr(name, ".test") == nullptr)
-        return real(name, service, hints, found);
+        return real(name, service, hints, results);
     char address[64];
-    return find_test_host(hosts, name, address) ? real(address, service, hints, found) : EAI_AGAIN;
+    return find_test_host(hosts, name, address) ? real(address, service, hints, results) : EAI_AGAIN;
 }
 
 int clock_gettime(clockid_t clock, timespec* now) noexcept {
     const long failed = syscall(SYS_clock_gettime, clock, now);
     if (failed != 0 || clock != CLOCK_REALTIME) return static_cast<int>(failed);
-    const int64_t ns = now->tv_sec * 1'000'000'000 + now->tv_nsec + clock_ahead_ns();
+    const int64_t ns = now->tv_sec * 1'000'000'000 + now->tv_nsec + clock_offset_ns();
     now->tv_sec = ns / 1'000'000'000;
     now->tv_nsec = ns % 1'000'000'000;
     return 0;
 }
 /// By this one OpenSSL judges certificates.
-time_t time(time_t* into) noexcept {
+time_t time(time_t* result) noexcept {
     timespec now{};
     clock_gettime(CLOCK_REALTIME, &now);
-    if (into != nullptr) *into = now.tv_sec;
+    if (result != nullptr) *result = now.tv_sec;
     return now.tv_sec;
 }
 
 int open(const char* path, int flags, ...) {
-    va_list more;
-    va_start(more, flags);
-    const mode_t mode = (flags & O_CREAT) != 0 ? va_arg(more, mode_t) : 0;
-    va_end(more);
-    return open_any(path, flags, mode);
+    va_list args;
+    va_start(args, flags);
+    const mode_t mode = (flags & O_CREAT) != 0 ? va_arg(args, mode_t) : 0;
+    va_end(args);
+    return intercept_open(path, flags, mode);
 }
 int open64(const char* path, int flags, ...) {
-    va_list more;
-    va_start(more, flags);
-    const mode_t mode = (flags & O_CREAT) != 0 ? va_arg(more, mode_t) : 0;
-    va_end(more);
-    return open_any(path, flags, mode);
+    va_list args;
+    va_start(args, flags);
+    const mode_t mode = (flags & O_CREAT) != 0 ? va_arg(args, mode_t) : 0;
+    va_end(args);
+    return intercept_open(path, flags, mode);
 }
 int close(int descriptor) {
     Lock lock;
@@ -328,37 +331,39 @@ int close(int descriptor) {
 }
 ssize_t write(int descriptor, const void* bytes, size_t count) {
     const iovec part{const_cast<void*>(bytes), count};
-    return write_any(descriptor, &part, 1, -1);
+    return intercept_write(descriptor, &part, 1, -1);
 }
 ssize_t pwrite(int descriptor, const void* bytes, size_t count, off_t offset) {
     const iovec part{const_cast<void*>(bytes), count};
-    return write_any(descriptor, &part, 1, offset);
+    return intercept_write(descriptor, &part, 1, offset);
 }
 ssize_t pwrite64(int descriptor, const void* bytes, size_t count, off_t offset) {
     return pwrite(descriptor, bytes, count, offset);
 }
 ssize_t pwritev(int descriptor, const iovec* parts, int count, off_t offset) {
-    return write_any(descriptor, parts, count, offset);
+    return intercept_write(descriptor, parts, count, offset);
 }
 ssize_t pwritev64(int descriptor, const iovec* parts, int count, off_t offset) {
-    return write_any(descriptor, parts, count, offset);
+    return intercept_write(descriptor, parts, count, offset);
 }
-ssize_t read(int descriptor, void* into, size_t bytes) { return read_any(descriptor, into, bytes, -1); }
-ssize_t pread(int descriptor, void* into, size_t bytes, off_t offset) {
-    return read_any(descriptor, into, bytes, offset);
+ssize_t read(int descriptor, void* buffer, size_t bytes) {
+    return intercept_read(descriptor, buffer, bytes, -1);
 }
-ssize_t pread64(int descriptor, void* into, size_t bytes, off_t offset) {
-    return read_any(descriptor, into, bytes, offset);
+ssize_t pread(int descriptor, void* buffer, size_t bytes, off_t offset) {
+    return intercept_read(descriptor, buffer, bytes, offset);
 }
-int fsync(int descriptor) { return sync_any(SYS_fsync, descriptor); }
-int fdatasync(int descriptor) { return sync_any(SYS_fdatasync, descriptor); }
+ssize_t pread64(int descriptor, void* buffer, size_t bytes, off_t offset) {
+    return intercept_read(descriptor, buffer, bytes, offset);
+}
+int fsync(int descriptor) { return intercept_sync(SYS_fsync, descriptor); }
+int fdatasync(int descriptor) { return intercept_sync(SYS_fdatasync, descriptor); }
 int ftruncate(int descriptor, off_t bytes) noexcept {
-    return size_any("resize", descriptor, 0, static_cast<uint64_t>(bytes), SYS_ftruncate);
+    return intercept_resize("resize", descriptor, 0, static_cast<uint64_t>(bytes), SYS_ftruncate);
 }
 int ftruncate64(int descriptor, off_t bytes) noexcept { return ftruncate(descriptor, bytes); }
 int posix_fallocate(int descriptor, off_t offset, off_t bytes) {
-    const int done = size_any("allocate", descriptor, static_cast<uint64_t>(offset),
-                              static_cast<uint64_t>(bytes), SYS_fallocate);
+    const int done = intercept_resize("allocate", descriptor, static_cast<uint64_t>(offset),
+                                      static_cast<uint64_t>(bytes), SYS_fallocate);
     return done == 0 ? 0 : errno;
 }
 int posix_fallocate64(int descriptor, off_t offset, off_t bytes) {
@@ -367,7 +372,7 @@ int posix_fallocate64(int descriptor, off_t offset, off_t bytes) {
 int posix_fadvise(int descriptor, off_t offset, off_t bytes, int advice) noexcept {
     Lock lock;
     if (const char* path = path_of(descriptor); path != nullptr && advice == POSIX_FADV_DONTNEED)
-        note("drop_cache", path, 0, 0);
+        trace_call("drop_cache", path, 0, 0);
     return syscall(SYS_fadvise64, descriptor, offset, bytes, advice) == 0 ? 0 : errno;
 }
 int posix_fadvise64(int descriptor, off_t offset, off_t bytes, int advice) noexcept {
@@ -375,20 +380,20 @@ int posix_fadvise64(int descriptor, off_t offset, off_t bytes, int advice) noexc
 }
 int renameat2(int from_dir, const char* from, int to_dir, const char* to, unsigned flags) noexcept {
     Lock lock;
-    begin_locked();
-    if (is_ours(from) && flags != RENAME_NOREPLACE) {
-        note("rename", from, 0, 0);
-        if (decide(rename_, from, 1) < 0) return -1;
+    init_locked();
+    if (is_watched_path(from) && flags != RENAME_NOREPLACE) {
+        trace_call("rename", from, 0, 0);
+        if (apply_fault(rename_, from, 1) < 0) return -1;
     }
     return static_cast<int>(syscall(SYS_renameat2, from_dir, from, to_dir, to, flags));
 }
 int rename(const char* from, const char* to) noexcept { return renameat2(AT_FDCWD, from, AT_FDCWD, to, 0); }
 int unlink(const char* path) noexcept {
     Lock lock;
-    begin_locked();
-    if (is_ours(path)) {
-        note("remove", path, 0, 0);
-        if (decide(remove_, path, 1) < 0) return -1;
+    init_locked();
+    if (is_watched_path(path)) {
+        trace_call("remove", path, 0, 0);
+        if (apply_fault(remove_, path, 1) < 0) return -1;
     }
     return static_cast<int>(syscall(SYS_unlink, path));
 }
@@ -396,10 +401,10 @@ int mkdir(const char* path, mode_t mode) noexcept {
     // A sanitizer makes the folder for its reports before it can serve a lock, and before `environ` is set.
     if (environ == nullptr) return static_cast<int>(syscall(SYS_mkdir, path, mode));
     Lock lock;
-    begin_locked();
-    if (is_ours(path)) {
-        note("make_dir", path, 0, 0);
-        if (decide(create, path, 1) < 0) return -1;
+    init_locked();
+    if (is_watched_path(path)) {
+        trace_call("make_dir", path, 0, 0);
+        if (apply_fault(create, path, 1) < 0) return -1;
     }
     return static_cast<int>(syscall(SYS_mkdir, path, mode));
 }

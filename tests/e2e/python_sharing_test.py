@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""One Log of python/raftd.py that is used from several threads, processes or signal handlers, or is interrupted."""
+"""One Log of client/python/raftd.py that is used from several threads, processes or signal handlers, or is interrupted."""
 
 import concurrent.futures
 import itertools

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""python/raftd.py as a program uses it: each record once and in order while leaders and gates are killed, and the three
+"""client/python/raftd.py as a program uses it: each record once and in order while leaders and gates are killed, and the three
 outcomes of an append, with a connection that loses answers or requests."""
 
 import concurrent.futures

@@ -3,91 +3,93 @@
 
 #include "base/codec.h"
 #include "tests/flips/readers.h"
-#include "wal/reader.h"
+#include "wal/read_job.h"
 #include "wal/segment_repair.h"
 
 namespace raftd::flips {
 namespace {
 
 std::string text_of(const wal::Hole& hole) {
-    return hole.what + " (" + std::to_string(raw(hole.from.index)) + ", " +
+    return hole.message + " (" + std::to_string(raw(hole.from.index)) + ", " +
            std::to_string(raw(hole.to.index)) + "] to byte " + std::to_string(hole.end_offset) + " behind " +
            std::to_string(hole.group_number) + " " + std::to_string(hole.hard_number) + "\n";
 }
 
 /// What a running log takes over from a start, beside what it tells.
-void describe(const wal::Recovered& found, const wal::RecoveredFiles& files, std::string& into) {
-    for (const std::string& note : files.notes) into += note + "\n";
-    for (const std::string& path : files.torn) into += path + " goes\n";
-    for (const wal::Hole& hole : files.holes) into += text_of(hole);
+void describe(const wal::RecoveryResult& recovered, const wal::RecoveredFiles& files, std::string& out) {
+    for (const std::string& note : files.warnings) out += note + "\n";
+    for (const std::string& path : files.leftover_paths) out += path + " goes\n";
+    for (const wal::Hole& hole : files.holes) out += text_of(hole);
     ByteWriter numbers;
     numbers.put(files.hard.number);
-    numbers.put(files.last_group_closes);
+    numbers.put(files.has_closing_marker);
     numbers.put(files.next_segment_id);
     numbers.put(files.spare_id);
     numbers.put(files.spare_bytes);
-    numbers.put(found.report.finished_roll);
+    numbers.put(recovered.stats.finished_roll);
     for (const wal::Segment& segment : files.segments) {
         numbers.put(segment.end_offset);
         numbers.put(segment.last_group);
         numbers.put(segment.footer.offset);
-        numbers.put(segment.sealed);
+        numbers.put(segment.is_sealed);
     }
-    into += as_text(numbers.view());
+    out += as_text(numbers.view());
 }
 
 }  // namespace
 
-bool Readers::is_true(const wal::Hole& hole) const {
-    const LogPoint *from = truth_.behind(hole.from.index), *to = truth_.behind(hole.to.index);
+bool Readers::matches_baseline(const wal::Hole& hole) const {
+    const LogPoint *from = baseline_.point_at(hole.from.index), *to = baseline_.point_at(hole.to.index);
     return from != nullptr && to != nullptr && *from == hole.from && *to == hole.to &&
            hole.from.index < hole.to.index;
 }
 
 /// Why this isn't the log that stood there; empty: it is.
-std::string Readers::differs(const wal::Recovered& found, const wal::RecoveredFiles& files) const {
-    if (found.hard != truth_.hard)
-        return "term " + std::to_string(raw(found.hard.term)) + ", vote " +
-               std::to_string(raw(found.hard.vote));
+std::string Readers::find_difference(const wal::RecoveryResult& recovered,
+                                     const wal::RecoveredFiles& files) const {
+    if (recovered.hard_state != baseline_.hard)
+        return "term " + std::to_string(raw(recovered.hard_state.term)) + ", vote " +
+               std::to_string(raw(recovered.hard_state.vote));
     // The segments that the snapshot replaces are discarded if one of them is corrupt.
-    const LogPoint* base = truth_.behind(found.base.index);
-    const bool is_shortened = found.base.index > truth_.base.index &&
-                              found.base.index <= log_options_.base.index && base != nullptr &&
-                              *base == found.base;
-    if ((found.base != truth_.base && !is_shortened) || found.last != truth_.last)
+    const LogPoint* base = baseline_.point_at(recovered.base.index);
+    const bool is_shortened = recovered.base.index > baseline_.base.index &&
+                              recovered.base.index <= log_options_.base.index && base != nullptr &&
+                              *base == recovered.base;
+    if ((recovered.base != baseline_.base && !is_shortened) || recovered.last != baseline_.last)
         return "the log begins or ends elsewhere";
     for (const wal::Hole& hole : files.holes)
-        if (!is_true(hole)) return "a hole with other ends: " + text_of(hole);
-    auto holed = [&](Index index) {
+        if (!matches_baseline(hole)) return "a hole with other ends: " + text_of(hole);
+    auto is_in_hole = [&](Index index) {
         return std::any_of(files.holes.begin(), files.holes.end(), [&](const wal::Hole& hole) {
             return index > hole.from.index && index <= hole.to.index;
         });
     };
     size_t at = 0;
-    for (const wal::Recovered::Config& config : truth_.configs) {
-        if (is_shortened && config.index <= found.base.index) continue;
-        const bool same = at < found.configs.size() && found.configs[at].index == config.index &&
-                          found.configs[at].body == config.body;
-        if (!same && !holed(config.index)) return "other configurations";
+    for (const wal::RecoveryResult::Config& config : baseline_.configs) {
+        if (is_shortened && config.index <= recovered.base.index) continue;
+        const bool same = at < recovered.configs.size() && recovered.configs[at].index == config.index &&
+                          recovered.configs[at].body == config.body;
+        if (!same && !is_in_hole(config.index)) return "other configurations";
         at += same;
     }
-    if (at != found.configs.size()) return "a configuration that never was";
-    return files.holes.empty() && !is_shortened && found.runs != truth_.runs ? "other terms" : "";
+    if (at != recovered.configs.size()) return "a configuration that never was";
+    return files.holes.empty() && !is_shortened && recovered.term_runs != baseline_.runs ? "other terms" : "";
 }
 
-Verdict Readers::look_at_log(const std::string& path) {
-    wal::Recovered found;
-    auto files = wal::recover(files_, log_options_, found, wal::Repair::no);
+Verdict Readers::check_log(const std::string& path) {
+    wal::RecoveryResult recovered;
+    auto files = wal::recover(files_, log_options_, recovered, wal::RecoveryMode::read_only);
     if (!files) {
-        const std::string& what = files.error().what;
-        if (files.error().code != Errc::damaged || what.find(" at byte ") == std::string::npos)
-            return {Verdict::wrong, "not told as damage: " + what};
-        return {Verdict::refused, what};
+        const std::string& message = files.error().message;
+        if (files.error().code != Errc::damaged || message.find(" at byte ") == std::string::npos)
+            return {Verdict::undetected, "not told as damage: " + message};
+        return {Verdict::refused, message};
     }
-    if (std::string why = differs(found, *files); !why.empty()) return {Verdict::wrong, why};
-    Verdict verdict{files->holes.empty() ? Verdict::equal : Verdict::damaged, {}};
-    describe(found, *files, verdict.text);
-    read_segment(*files, *wal::segment_id_of(path.substr(path.rfind('/') + 1)), verdict);
+    if (std::string difference = find_difference(recovered, *files); !difference.empty())
+        return {Verdict::undetected, difference};
+    Verdict verdict{files->holes.empty() ? Verdict::intact : Verdict::corrupt, {}};
+    describe(recovered, *files, verdict.text);
+    read_segment(*files, *wal::parse_segment_name(path.substr(path.rfind('/') + 1)), verdict);
     return verdict;
 }
 
@@ -96,65 +98,68 @@ bool Readers::read(const wal::Segment& segment, wal::ReadRequest::By by, uint64_
                    Verdict& verdict) {
     wal::ReadJob job;
     job.dir = log_options_.dir;
-    job.request = {by, value, memory_.size(), segment.logical_end.index};
+    job.request = {by, value, read_buffer_.size(), segment.logical_end.index};
     job.ranges.push_back(
         {segment.key, segment.base, segment.logical_end.index, segment.end_offset, segment.footer});
-    job.into = memory_;
+    job.buffer = read_buffer_;
     job.read(files_);
     if (job.code != wal::ReadCode::ok) {
-        verdict.text += job.what;
+        verdict.text += job.message;
         return false;
     }
-    const ByteView wanted = truth_.between(job.first - 1, job.last), got = memory_.view().first(job.bytes);
-    const bool same = job.first == next && as_text(wanted) == as_text(got);
-    if (!same) verdict = {Verdict::wrong, "other entries behind " + std::to_string(raw(next) - 1)};
+    const ByteView expected = baseline_.entries_between(job.first - 1, job.last),
+                   actual = read_buffer_.view().first(job.bytes);
+    const bool same = job.first == next && as_text(expected) == as_text(actual);
+    if (!same) verdict = {Verdict::undetected, "other entries behind " + std::to_string(raw(next) - 1)};
     next = job.last + 1;
     return same;
 }
 
 /// All of its entries, as a client's or a follower's read gets them; and the last batch by its LSN, for which
 /// a reader passes over those before.
-void Readers::read_segment(const wal::RecoveredFiles& found, uint64_t id, Verdict& verdict) {
+void Readers::read_segment(const wal::RecoveredFiles& files, uint64_t id, Verdict& verdict) {
     using By = wal::ReadRequest::By;
     size_t at = 0;
-    while (at < found.segments.size() && found.segments[at].key.id != id) ++at;
-    if (at == found.segments.size()) return;  // a spare, or it goes
-    const wal::Segment& segment = found.segments[at];
+    while (at < files.segments.size() && files.segments[at].key.id != id) ++at;
+    if (at == files.segments.size()) return;  // a spare, or it goes
+    const wal::Segment& segment = files.segments[at];
     const Index last = segment.logical_end.index;
     Index batch = last;
-    while (batch > segment.base.index && truth_.behind(batch)->lsn_next == truth_.behind(batch - 1)->lsn_next)
+    while (batch > segment.base.index &&
+           baseline_.point_at(batch)->lsn_next == baseline_.point_at(batch - 1)->lsn_next)
         batch = batch - 1;
     const uint64_t lsn = raw(segment.logical_end.lsn_next) - 1;
     if (batch > segment.base.index && !read(segment, By::lsn, lsn, batch, verdict) &&
-        verdict.kind == Verdict::wrong)
+        verdict.kind == Verdict::undetected)
         return;
     for (Index next = segment.base.index + 1; next <= last;) {
         if (read(segment, By::index, raw(next), next, verdict)) continue;
-        if (verdict.kind != Verdict::wrong) scan_damage(found, at, next, verdict);
+        if (verdict.kind != Verdict::undetected) scan_for_holes(files, at, next, verdict);
         return;
     }
 }
 
 /// What the member does about an entry that can't be read: it must come out as a hole.
-void Readers::scan_damage(const wal::RecoveredFiles& found, size_t segment, Index damaged, Verdict& verdict) {
-    auto job = std::make_unique<wal::DamageScanJob>();
+void Readers::scan_for_holes(const wal::RecoveredFiles& files, size_t segment, Index corrupt_index,
+                             Verdict& verdict) {
+    auto job = std::make_unique<wal::CorruptionScanJob>();
     job->dir = log_options_.dir;
-    job->segment = found.segments[segment];
-    if (segment + 1 < found.segments.size())
-        job->next = {found.segments[segment + 1].key.id, found.segments[segment + 1].base};
-    while (!job->finished) job->run(files_);
-    verdict.text += job->failure;
-    for (const std::string& note : job->notes) verdict.text += note + "\n";
-    bool known = false;
+    job->segment = files.segments[segment];
+    if (segment + 1 < files.segments.size())
+        job->successor = {files.segments[segment + 1].key.id, files.segments[segment + 1].base};
+    while (!job->is_finished) job->run(files_);
+    verdict.text += job->error_message;
+    for (const std::string& note : job->warnings) verdict.text += note + "\n";
+    bool is_covered = false;
     for (wal::Hole& hole : job->holes) {
         verdict.text += text_of(hole);
-        if (!is_true(hole)) {
-            verdict = {Verdict::wrong, "a hole with other ends: " + text_of(hole)};
+        if (!matches_baseline(hole)) {
+            verdict = {Verdict::undetected, "a hole with other ends: " + text_of(hole)};
             return;
         }
-        known |= damaged > hole.from.index && damaged <= hole.to.index;
+        is_covered |= corrupt_index > hole.from.index && corrupt_index <= hole.to.index;
     }
-    verdict.kind = known ? Verdict::damaged : Verdict::wrong;
+    verdict.kind = is_covered ? Verdict::corrupt : Verdict::undetected;
 }
 
 }  // namespace raftd::flips

@@ -6,40 +6,41 @@
 namespace raftd::flips {
 namespace {
 
-uint64_t number_in(const char* name, uint64_t otherwise) {
+uint64_t env_number(const char* name, uint64_t fallback) {
     const char* value = std::getenv(name);
-    return value != nullptr ? std::stoull(value) : otherwise;
+    return value != nullptr ? std::stoull(value) : fallback;
 }
 
 // RAFTD_FLIPS says how many.
 TEST(Flips, RandomBitsEndWellOrAreRefused) {
-    const uint64_t count = number_in("RAFTD_FLIPS", 1000);
+    const uint64_t count = env_number("RAFTD_FLIPS", 1000);
     Sweep sweep;
     Random random(23);
     for (uint64_t i = 0; i < count && !testing::Test::HasFailure(); ++i)
-        sweep.flip(sweep.directory().random(random), 1000 + i, true);
-    sweep.tally.print();
-    EXPECT_EQ(sweep.tally.flipped(), count);
-    EXPECT_EQ(sweep.tally.runs, count);
-    EXPECT_GT(sweep.tally.bits["wal"][static_cast<size_t>(Came::repaired)], 0u);
-    EXPECT_GT(sweep.tally.bits["archive"][static_cast<size_t>(Came::repaired)], 0u);
+        sweep.flip(sweep.bit_space().random(random), 1000 + i, true);
+    sweep.stats.print();
+    EXPECT_EQ(sweep.stats.flipped(), count);
+    EXPECT_EQ(sweep.stats.runs, count);
+    EXPECT_GT(sweep.stats.bits["wal"][static_cast<size_t>(Outcome::repaired)], 0u);
+    EXPECT_GT(sweep.stats.bits["archive"][static_cast<size_t>(Outcome::repaired)], 0u);
 }
 
 // Some of all there are, in their order: RAFTD_FLIP_COUNT from RAFTD_FLIP_FROM on, each RAFTD_FLIP_STEP-th.
 // scripts/flips flips each.
 TEST(Flips, EachBitInTurn) {
     Sweep sweep;
-    const uint64_t bits = sweep.directory().bits(), step = number_in("RAFTD_FLIP_STEP", 10007);
-    const uint64_t count = number_in("RAFTD_FLIP_COUNT", bits / step), from = number_in("RAFTD_FLIP_FROM", 0);
+    const uint64_t bits = sweep.bit_space().bits(), step = env_number("RAFTD_FLIP_STEP", 10007);
+    const uint64_t count = env_number("RAFTD_FLIP_COUNT", bits / step),
+                   from = env_number("RAFTD_FLIP_FROM", 0);
     EXPECT_GE(bits, 8'000'000u);
     for (uint64_t i = 0; i < count && !testing::Test::HasFailure(); ++i) {
         const uint64_t number = (from + i * step) % bits;
-        sweep.flip(sweep.directory().nth(number), number, false);
+        sweep.flip(sweep.bit_space().nth(number), number, false);
     }
-    sweep.tally.print();
-    EXPECT_EQ(sweep.tally.flipped(), count);
-    std::printf("flipped=%lu of=%lu classes=%lu runs=%lu directory=%016lx\n", sweep.tally.flipped(), bits,
-                sweep.tally.classes, sweep.tally.runs, sweep.directory().checksum());
+    sweep.stats.print();
+    EXPECT_EQ(sweep.stats.flipped(), count);
+    std::printf("flipped=%lu of=%lu classes=%lu runs=%lu directory=%016lx\n", sweep.stats.flipped(), bits,
+                sweep.stats.classes, sweep.stats.runs, sweep.bit_space().checksum());
 }
 
 }  // namespace

@@ -1,9 +1,9 @@
 // Any bytes as HTTP requests: whatever pieces they arrive in, they are the same requests, and each is refused
 // or understood. Then what the gate makes of their targets, hosts, visitors and bodies. And any bytes as its
 // file of tokens.
-#include "gate/entrance.h"
-#include "gate/routes.h"
-#include "io/asio/http_text.h"
+#include "gateway/api/routes.h"
+#include "gateway/http/auth.h"
+#include "io/asio/http_parser.h"
 #include "tests/fuzz/require.h"
 #include "view/records.h"
 
@@ -11,38 +11,39 @@ using namespace raftd;
 
 namespace {
 
-struct Understood {
+struct ParseSummary {
     std::string text;
     bool refused = false;
 };
 
-Understood read_requests(std::string_view bytes, size_t piece, std::vector<io::HttpRequest>* requests) {
-    io::asio::HttpReader reader(8192);
-    std::string all;
+ParseSummary read_requests(std::string_view bytes, size_t chunk_size,
+                           std::vector<io::HttpRequest>* requests) {
+    io::asio::HttpParser reader(8192);
+    std::string text;
     bool has_head = false;
     while (!bytes.empty()) {
-        reader.put(bytes.substr(0, piece));
-        bytes.remove_prefix(std::min(piece, bytes.size()));
+        reader.feed(bytes.substr(0, chunk_size));
+        bytes.remove_prefix(std::min(chunk_size, bytes.size()));
         for (;;) {
             if (!has_head) {
                 io::HttpRequest head;
-                if (!reader.take_head(head)) break;
-                if (head.fault != io::HttpFault::none) return {all, true};
-                all += head.method + " " + head.target + "\n";
+                if (!reader.parse_headers(head)) break;
+                if (head.parse_error != io::HttpParseError::none) return {text, true};
+                text += head.method + " " + head.target + "\n";
                 if (requests != nullptr) requests->push_back(head);
                 has_head = true;
             }
-            io::HttpBody body{};
-            if (!reader.take_body(body, 100)) break;
+            io::HttpBodyChunk body{};
+            if (!reader.parse_body(body, 100)) break;
             require(body.bytes.size() <= 100);
-            all += body.bytes;
-            if (body.fault != io::HttpFault::none) return {all, true};
-            if (!body.last) continue;
-            reader.next();
+            text += body.bytes;
+            if (body.parse_error != io::HttpParseError::none) return {text, true};
+            if (!body.is_last) continue;
+            reader.start_next_request();
             has_head = false;
         }
     }
-    return {all, false};
+    return {text, false};
 }
 
 }  // namespace
@@ -50,27 +51,28 @@ Understood read_requests(std::string_view bytes, size_t piece, std::vector<io::H
 extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
     const std::string_view bytes(reinterpret_cast<const char*>(data), size);
     std::vector<io::HttpRequest> requests;
-    const Understood whole = read_requests(bytes, SIZE_MAX, &requests);
-    for (size_t piece : {size_t{1}, size_t{7}}) {
-        const Understood same = read_requests(bytes, piece, nullptr);
-        require(same.text.starts_with(whole.text) || whole.text.starts_with(same.text));
-        require(same.text == whole.text || same.refused || whole.refused);
+    const ParseSummary at_once = read_requests(bytes, SIZE_MAX, &requests);
+    for (size_t chunk_size : {size_t{1}, size_t{7}}) {
+        const ParseSummary chunked = read_requests(bytes, chunk_size, nullptr);
+        require(chunked.text.starts_with(at_once.text) || at_once.text.starts_with(chunked.text));
+        require(chunked.text == at_once.text || chunked.refused || at_once.refused);
     }
     for (const io::HttpRequest& request : requests) {
-        gate::refusal_at_entrance(request, {});
-        gate::Call call;
-        const auto problem = gate::find_route(request.method, gate::path_of(request.target), call);
-        require(problem.has_value() || call.route != nullptr);
-        if (problem) continue;
+        gateway::check_host_and_origin(request, {});
+        gateway::ParsedRequest parsed;
+        const auto rejection =
+            gateway::parse_request(request.method, gateway::strip_authority(request.target), parsed);
+        require(rejection.has_value() || parsed.route != nullptr);
+        if (rejection) continue;
         conf::Token token;  // nobody has one
-        require(gate::refusal_of_visitor({}, request, call, token) || !call.route->needs);
+        require(gateway::authorize({}, request, parsed, token) || !parsed.route->permission);
     }
     if (const auto tokens = conf::parse_tokens(bytes)) {
-        const auto again = conf::parse_tokens(conf::render_tokens(*tokens));
-        require(again && *again == *tokens);
+        const auto reparsed = conf::parse_tokens(conf::render_tokens(*tokens));
+        require(reparsed && *reparsed == *tokens);
     }
     for (const auto framing : {view::Framing::lines, view::Framing::nul, view::Framing::length}) {
-        view::Splitter splitter(framing, 1000);
+        view::RecordSplitter splitter(framing, 1000);
         std::vector<ByteView> records;
         if (splitter.feed(as_bytes(bytes.substr(0, size / 2)), records)) records.clear();
         if (splitter.feed(as_bytes(bytes.substr(size / 2)), records)) records.clear();

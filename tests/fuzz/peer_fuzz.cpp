@@ -20,21 +20,22 @@ io::Frame frame_of(uint16_t type, Slice payload) {
 extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
     if (size == 0) return 0;
     const ByteView payload({reinterpret_cast<const std::byte*>(data) + 1, size - 1});
-    const auto read = daemon::decode_peer(frame_of(data[0], Slice::copy_of(payload)));
-    if (!read) return 0;
+    const auto decoded = daemon::decode_peer_message(frame_of(data[0], Slice::copy_of(payload)));
+    if (!decoded) return 0;
     uint64_t bytes = 0;
-    for (const raft::EntryMeta& entry : read->entries) {
+    for (const raft::EntryMeta& entry : decoded->entries) {
         bytes += entry.bytes;
-        if (entry.membership != nullptr) require(!entry.membership->now.empty());
+        if (entry.membership != nullptr) require(!entry.membership->current.empty());
     }
-    require(bytes == read->entry_bytes.size());
+    require(bytes == decoded->entry_bytes.size());
 
-    const Slice head = daemon::encode_peer(read->message, static_cast<uint32_t>(read->entries.size()), bytes,
-                                           read->trailer.value_or(proto::Trailer{}));
-    std::vector<std::byte> whole(head.view().begin() + proto::kFrameHeaderBytes, head.view().end());
-    whole.insert(whole.end(), read->entry_bytes.view().begin(), read->entry_bytes.view().end());
-    const auto again = daemon::decode_peer(frame_of(data[0], Slice::copy_of(whole)));
-    require(again && again->message.index() == read->message.index());
-    require(again->entries.size() == read->entries.size());
+    const Slice head =
+        daemon::encode_peer_message(decoded->message, static_cast<uint32_t>(decoded->entries.size()), bytes,
+                                    decoded->trailer.value_or(proto::Trailer{}));
+    std::vector<std::byte> encoded(head.view().begin() + proto::kFrameHeaderBytes, head.view().end());
+    encoded.insert(encoded.end(), decoded->entry_bytes.view().begin(), decoded->entry_bytes.view().end());
+    const auto redecoded = daemon::decode_peer_message(frame_of(data[0], Slice::copy_of(encoded)));
+    require(redecoded && redecoded->message.index() == decoded->message.index());
+    require(redecoded->entries.size() == decoded->entries.size());
     return 0;
 }

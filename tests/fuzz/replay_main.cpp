@@ -27,16 +27,16 @@ void run(Target target, const std::vector<uint8_t>& bytes) {
     target(copy.data(), copy.size());
 }
 
-void run_damaged(Target target, std::vector<uint8_t> bytes) {
+void run_with_corruptions(Target target, std::vector<uint8_t> bytes) {
     run(target, bytes);
     for (size_t at = 0; at < bytes.size(); ++at) {
         run(target, {bytes.begin(), bytes.begin() + static_cast<std::ptrdiff_t>(at)});
-        const uint8_t whole = bytes[at];
-        for (const int change : {0x01, 0x80, 0xff}) {
-            bytes[at] = static_cast<uint8_t>(whole ^ change);
+        const uint8_t original = bytes[at];
+        for (const int mask : {0x01, 0x80, 0xff}) {
+            bytes[at] = static_cast<uint8_t>(original ^ mask);
             run(target, bytes);
         }
-        bytes[at] = whole;
+        bytes[at] = original;
     }
 }
 
@@ -49,7 +49,7 @@ int main(int argc, char** argv) {
     for (const auto& entry : std::filesystem::directory_iterator(argv[2])) {
         std::ifstream in(entry.path(), std::ios::binary);
         const std::string text((std::istreambuf_iterator<char>(in)), {});
-        run_damaged(target->second, {text.begin(), text.end()});
+        run_with_corruptions(target->second, {text.begin(), text.end()});
         ++inputs;
     }
     std::printf("%d inputs, each damaged at every byte and cut at every length\n", inputs);

@@ -2,6 +2,6 @@
 #pragma once
 
 /// Ends the process by a signal, which a fuzzer takes for a finding.
-inline void require(bool good) {
-    if (!good) __builtin_trap();
+inline void require(bool condition) {
+    if (!condition) __builtin_trap();
 }

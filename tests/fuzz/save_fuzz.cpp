@@ -2,7 +2,7 @@
 // restore. The first byte says how: 1 puts the sums of the tar's headers and the manifest's right first, so
 // that the code after their check is reached.
 #include "base/checksum.h"
-#include "snapshot/restore.h"
+#include "snapshot/backup/restore.h"
 #include "tests/support/memory_files.h"
 
 using namespace raftd;
@@ -10,7 +10,7 @@ using namespace raftd::snapshot;
 
 namespace {
 
-void put_sums_right(std::string& tar) {
+void fix_tar_checksums(std::string& tar) {
     for (size_t at = 0; at + kTarBlockBytes <= tar.size(); at += kTarBlockBytes) {
         if (tar.compare(at + 257, 5, "ustar") != 0) continue;
         std::fill_n(tar.begin() + static_cast<std::ptrdiff_t>(at) + 148, 8, ' ');
@@ -23,7 +23,7 @@ void put_sums_right(std::string& tar) {
 }
 
 /// CURRENT, which is the first file, has the checksum of the manifest that it names.
-void put_manifest_right(std::string& tar) {
+void fix_manifest_checksum(std::string& tar) {
     const size_t space = tar.find(' ', kTarBlockBytes);
     if (space == std::string::npos || space > kTarBlockBytes + 99 || space + 17 > tar.size()) return;
     const std::string name = tar.substr(kTarBlockBytes, space - kTarBlockBytes);
@@ -42,22 +42,22 @@ void put_manifest_right(std::string& tar) {
 extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
     if (size == 0) return 0;
     std::string tar(reinterpret_cast<const char*>(data) + 1, size - 1);
-    if (data[0] == 1) put_manifest_right(tar), put_sums_right(tar);
+    if (data[0] == 1) fix_manifest_checksum(tar), fix_tar_checksums(tar);
     raftd::fakes::MemoryFiles files;
     files.put("/save", tar);
-    auto saved = Saved::open(files, "/save");
-    if (!saved || !saved->verify()) return 0;
-    auto id = next_id(*saved);
+    auto backup = BackupReader::open(files, "/save");
+    if (!backup || !backup->verify()) return 0;
+    auto id = next_member_id(*backup);
     if (!id) return 0;
     RestorePlan plan;
     plan.cluster_id = {1, 1};
     plan.members = {{*id, "m", "h:1", "h:2", {1, 2}, false, 0}};
-    if (auto made = make_restored(files, "/data", *saved, plan, *id)) {
+    if (auto restored = restore_data_dir(files, "/data", *backup, plan, *id)) {
         auto current = read_current(files, "/data/snapshot");
-        if (!current || current->base() != made->snapshot.at) __builtin_trap();
+        if (!current || current->base() != restored->snapshot.at) __builtin_trap();
     }
-    int failed = 0;
-    for (const std::string& name : files.list("/", failed))
+    int err = 0;
+    for (const std::string& name : files.list("/", err))
         if (name != "save" && name != "data") __builtin_trap();
     return 0;
 }

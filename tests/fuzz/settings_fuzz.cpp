@@ -5,8 +5,8 @@ using namespace raftd;
 
 extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
     const std::string_view text(reinterpret_cast<const char*>(data), size);
-    std::vector<conf::Problem> of_node, of_cluster;
-    conf::parse_node_settings(text, "/n1/raftd.toml", of_node);
-    conf::parse_cluster_spec(text, "/cluster.toml", of_cluster);
+    std::vector<conf::Problem> node_problems, cluster_problems;
+    conf::parse_node_settings(text, "/n1/raftd.toml", node_problems);
+    conf::parse_cluster_spec(text, "/cluster.toml", cluster_problems);
     return 0;
 }

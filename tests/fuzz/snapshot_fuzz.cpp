@@ -3,8 +3,8 @@
 #include "base/checksum.h"
 #include "base/codec.h"
 #include "base/uuid.h"
-#include "snapshot/boots.h"
-#include "snapshot/identity.h"
+#include "snapshot/datadir/boots.h"
+#include "snapshot/datadir/identity.h"
 #include "tests/fuzz/require.h"
 #include "tests/support/memory_files.h"
 
@@ -19,7 +19,7 @@ void check_state(std::string_view bytes) {
     auto file = StateFile::parse(std::string(bytes), "state");
     if (!file) return;
     fakes::MemoryFiles files;
-    files.make_dir("/s");
+    files.create_dir("/s");
     auto written = write_state_file(files, "/s", file->at(), *file);
     require(written && files.content("/s/" + written->name) == bytes);
 }
@@ -28,24 +28,25 @@ void check_identity(std::string text) {
     text += "checksum = \"" + to_hex(checksum(as_bytes(text))) + "\"\n";
     auto identity = parse_identity(text);
     if (!identity) return;
-    auto again = parse_identity(encode_identity(*identity));
-    require(again && again->id == identity->id && again->cluster_id == identity->cluster_id &&
-            again->incarnation == identity->incarnation);
+    auto reparsed = parse_identity(encode_identity(*identity));
+    require(reparsed && reparsed->id == identity->id && reparsed->cluster_id == identity->cluster_id &&
+            reparsed->incarnation == identity->incarnation);
 }
 
 void check_boots(ByteView file) {
-    auto found = parse_boots(file);
-    if (!found) return;
-    const Boots& read = found->boots;
-    auto again = parse_boots(encode_boots(read, found->version));
-    require(again && again->boots.before == read.before && again->boots.peers == read.peers);
+    auto parsed = parse_boots(file);
+    if (!parsed) return;
+    const BootState& boots = parsed->boots;
+    auto reparsed = parse_boots(encode_boots(boots, parsed->version));
+    require(reparsed && reparsed->boots.previous_nonces == boots.previous_nonces &&
+            reparsed->boots.peers == boots.peers);
 }
 
 /// Two copies, each `u16 bytes`, version and content: head and sum are put right.
-void check_copies(ByteReader reader) {
+void check_boots_copies(ByteReader reader) {
     std::vector<std::byte> file;
     for (int copy = 1; copy <= 2; ++copy) {
-        const ByteView content = reader.bytes(reader.get<uint16_t>());
+        const ByteView content = reader.get_bytes(reader.get<uint16_t>());
         ByteWriter writer;
         writer.put(kBootsMagic);
         writer.put(uint32_t{1});
@@ -65,14 +66,15 @@ extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
     const std::string_view bytes(reinterpret_cast<const char*>(data) + 1, size - 1);
     switch (data[0]) {
         case 0:
-            if (auto manifest = parse_snapshot(bytes)) require(encode_snapshot(*manifest) == bytes);
+            if (auto manifest = parse_snapshot_manifest(bytes))
+                require(encode_snapshot_manifest(*manifest) == bytes);
             break;
         case 1: check_state(bytes); break;
         case 2:
-            if (auto genesis = parse_manifest(bytes)) require(encode_manifest(*genesis) == bytes);
+            if (auto genesis = parse_genesis(bytes)) require(encode_genesis(*genesis) == bytes);
             break;
         case 4: check_identity(std::string(bytes)); break;
-        case 5: check_copies(ByteReader(as_bytes(bytes))); break;
+        case 5: check_boots_copies(ByteReader(as_bytes(bytes))); break;
         default: break;
     }
     return 0;

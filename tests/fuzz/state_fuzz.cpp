@@ -11,43 +11,43 @@ namespace {
 
 constexpr daemon::StateLimits kLimits{
     .producers_max = 4,
-    .answers_each_max = 8,
-    .answers_all_max = 70,
+    .results_each_max = 8,
+    .results_total_max = 70,
     .producer_idle_ms = 10,
     .archive = {.bytes = 1000, .entries = 5, .marks_max = 4},
-    .retain = {.cursors_max = 2, .checkpoints_max = 2, .uploads_max = 2, .upload_distance = 500},
-    .names_max = 3};
+    .retention = {.cursors_max = 2, .checkpoints_max = 2, .uploads_max = 2, .upload_idle_bytes_max = 500},
+    .evicted_max = 3};
 
 /// Loading what a state says of itself gives that state.
 void check_round_trip(const daemon::State& state) {
     snapshot::MemoryStore store;
-    if (!store.write(state.content())) __builtin_trap();
-    auto again = daemon::State::load(kLimits, store);
-    if (!again || again->digest() != state.digest()) __builtin_trap();
+    if (!store.write(state.encode())) __builtin_trap();
+    auto reloaded = daemon::State::load(kLimits, store);
+    if (!reloaded || reloaded->digest() != state.digest()) __builtin_trap();
 }
 
-void load(ByteReader& reader) {
+void fuzz_state_load(ByteReader& reader) {
     snapshot::MemoryStore store;
-    LogPoint& applied = store.newest.emplace().applied;
+    LogPoint& applied = store.last_marker.emplace().applied;
     applied.index = Index{reader.get<uint32_t>()};
     applied.lsn_next = Lsn{raw(applied.index) + 1};
     applied.timestamp_ms = 10'000;
-    while (!reader.done() && reader.ok()) {
-        auto key = reader.bytes(reader.get<uint8_t>());
-        auto value = reader.bytes(reader.get<uint16_t>());
+    while (!reader.is_at_end() && reader.ok()) {
+        auto key = reader.get_bytes(reader.get<uint8_t>());
+        auto value = reader.get_bytes(reader.get<uint16_t>());
         if (reader.ok()) store.keys[std::string(as_text(key))] = as_text(value);
     }
     auto state = daemon::State::load(kLimits, store);
     if (state) check_round_trip(*state);
 }
 
-void apply(ByteView entries) {
+void fuzz_state_apply(ByteView entries) {
     daemon::State state(kLimits, LogPoint{}, 3);
     EntryCursor cursor(entries);
-    while (const EntryHeader* found = cursor.next()) {
-        EntryHeader header = *found;
-        finish_header(header, state.point(), Term{1}, header.timestamp_ms);
-        if (check_form(header) == EntryFault::none) state.apply(header, cursor.body());
+    while (const EntryHeader* input_header = cursor.next()) {
+        EntryHeader header = *input_header;
+        finalize_header(header, state.point(), Term{1}, header.timestamp_ms);
+        if (check_header_format(header) == EntryError::none) state.apply(header, cursor.body());
     }
     check_round_trip(state);
 }
@@ -57,8 +57,8 @@ void apply(ByteView entries) {
 extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
     ByteReader reader({reinterpret_cast<const std::byte*>(data), size});
     if (reader.get<uint8_t>() == 0)
-        load(reader);
+        fuzz_state_load(reader);
     else
-        apply(reader.rest());
+        fuzz_state_apply(reader.remaining());
     return 0;
 }

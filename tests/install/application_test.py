@@ -1,5 +1,5 @@
 """The installed C++ library as an application meets it. Each header compiles alone, beside the application's own
-base/types.h, and gives it no macro: raftd's own words are macros in two headers only, which no other one includes.
+lib/base/types.h, and gives it no macro: raftd's own words are macros in two headers only, which no other one includes.
 pkg-config knows how to link with the static library and the shared one, which shows only what is ours; the program in
 docs/cpp.md compiles, and an endpoint that is none is refused at once. All that names the version names the same one.
 
@@ -13,7 +13,7 @@ import subprocess
 import sys
 import tempfile
 
-FOR_THOSE_WHO_ASK = {"base/try.h", "base/check.h"}
+FOR_THOSE_WHO_ASK = {"lib/base/try.h", "lib/base/check.h"}
 PREFIX, COMPILER, TREE = map(os.path.abspath, sys.argv[1:4])
 HEADERS = f"{PREFIX}/include/raftd/"
 SHARED = next(pathlib.Path(PREFIX).rglob("libraftd.so.*"))

@@ -67,23 +67,23 @@ def functions(tree):
 def events(tree):
     page = set(re.findall(r"`(\w+)[` ]", tree.text.get("docs/reference.md", "")))
     logged = re.compile(r'LogLevel::(?:info|warn|error),\s*(?:\w+ \? )?"(\w+)"(?: : "(\w+)")?')
-    for path, text in tree.matching("daemon/*", "io/*", "wal/*", "snapshot/*"):
+    for path, text in tree.matching("daemon/*", "lib/io/*", "wal/*", "snapshot/*"):
         for found in logged.finditer(text):
             for name in filter(None, found.groups()):
                 if name not in page:
                     yield path, text.count("\n", 0, found.start()) + 1, f"{name} isn't in docs/reference.md"
 
 
-@rule("alarms", "`raftctl why` and docs/reference.md explain each alarm: view/alarms.cpp has them all",
-      {"view/alarms.cpp": '// A.\n{AlarmKind::known, "is bad"},\n', "docs/reference.md": "| `known` | it is |\n",
-       "base/alarm.h": '// A.\ncase AlarmKind::unknown: return "unknown";\n'})
+@rule("alarms", "`raftctl why` and docs/reference.md explain each alarm: lib/view/alarms.cpp has them all",
+      {"lib/view/alarms.cpp": '// A.\n{AlarmKind::known, "is bad"},\n', "docs/reference.md": "| `known` | it is |\n",
+       "lib/base/alarm.h": '// A.\ncase AlarmKind::unknown: return "unknown";\n'})
 def alarms(tree):
-    table = set(re.findall(r"^ *\{AlarmKind::(\w+),", tree.text.get("view/alarms.cpp", ""), re.M))
+    table = set(re.findall(r"^ *\{AlarmKind::(\w+),", tree.text.get("lib/view/alarms.cpp", ""), re.M))
     page = set(re.findall(r"`(\w+)[` ]", tree.text.get("docs/reference.md", "")))
-    for number, line in enumerate(tree.text.get("base/alarm.h", "").splitlines(), 1):
+    for number, line in enumerate(tree.text.get("lib/base/alarm.h", "").splitlines(), 1):
         found = re.search(r'case AlarmKind::(\w+): return "(\w+)"', line)
         if found and (found.group(1) not in table or found.group(2) not in page):
-            yield "base/alarm.h", number, f"{found.group(2)} isn't in both"
+            yield "lib/base/alarm.h", number, f"{found.group(2)} isn't in both"
     for path, text in tree.matching("daemon/*"):
         for found in re.finditer(r'\balarms\.\w+_back\(\s*"', text):
             yield path, text.count("\n", 0, found.start()) + 1, "use format_alarm()"

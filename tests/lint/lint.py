@@ -30,29 +30,29 @@ LAYERS = {
     "proto": ["base"], "conf": ["base"],
     "daemon": ["raft", "wal", "snapshot", "proto", "conf", "io", "base"],
     "client": ["proto", "io", "base"],
-    "io/asio": ["io", "proto", "base"],
+    "lib/io/asio": ["io", "proto", "base"],
     "sim": ["daemon", "client", "view", "io", "raft", "wal", "snapshot", "proto", "conf", "base"],
     "view": ["conf", "proto", "base"],
     "gate": ["view", "client", "conf", "proto", "io", "base"],
-    "cli": ["view", "client", "proto", "io", "io/asio", "conf", "snapshot", "wal", "raft", "base"],
+    "cli": ["view", "client", "proto", "io", "lib/io/asio", "conf", "snapshot", "wal", "raft", "base"],
 }
 # The rooms of large folders, lowest first, and what of the folder itself they may include; it may include them all.
 ROOMS = {"daemon": ("state peers log files clients", "context events log_clock part"),
          "cli": ("text files cluster commands", ""),
          "sim": ("history world checks actors", "")}
 # The places where a world is chosen.
-LAYER_EXCEPTIONS = {"daemon/main.cpp": ["io/asio"], "gate/main.cpp": ["io/asio"], "client/asio_runner*": ["io/asio"]}
+LAYER_EXCEPTIONS = {"daemon/main.cpp": ["lib/io/asio"], "gateway/main.cpp": ["lib/io/asio"], "client/asio_runner*": ["lib/io/asio"]}
 
 # Headers that cost seconds a file: where they may be, and never two of them in one file.
 HEAVY = {
-    "boost/beast": ["io/asio/http_text.cpp"],
-    "boost/asio": ["io/asio/*", "client/asio_runner*"],
-    "CLI/": ["cli/text/flags.cpp", "sim/*main.cpp", "daemon/main.cpp", "examples/kv/*main.cpp"],
+    "boost/beast": ["lib/io/asio/http_parser.cpp"],
+    "boost/asio": ["lib/io/asio/*", "client/asio_runner*"],
+    "CLI/": ["cli/framework/flags.cpp", "sim/*main.cpp", "daemon/main.cpp", "examples/kv/*main.cpp"],
     "toml++/": ["conf/*", "examples/kv/cluster_file.cpp"],
     "nlohmann/": ["snapshot/*", "daemon/*", "cli/*", "examples/kv/*"],
-    "openssl/": ["snapshot/*", "base/*", "io/asio/tls*", "cli/files/authority.cpp", "conf/tokens.cpp",
-                 "io/asio/health_probe.cpp", "examples/kv/checkpoint.cpp"],
-    "leveldb/": ["snapshot/leveldb_store.cpp", "tests/*"],
+    "openssl/": ["snapshot/*", "lib/base/*", "lib/io/asio/tls*", "cli/files/authority.cpp", "conf/tokens.cpp",
+                 "lib/io/asio/health_probe.cpp", "examples/kv/checkpoint.cpp"],
+    "leveldb/": ["snapshot/state/leveldb_store.cpp", "tests/*"],
     "gtest/": ["tests/*"],
 }
 
@@ -68,7 +68,7 @@ IMPURE = (r"^(clock_gettime|gettimeofday|time|nanosleep|usleep|sleep|pthread_\w+
 
 
 def folder_of(path):
-    return "io/asio" if path.startswith("io/asio/") else path.split("/")[0]
+    return "lib/io/asio" if path.startswith("lib/io/asio/") else path.split("/")[0]
 
 
 def goes_up(path, included):
@@ -121,26 +121,26 @@ def heavy(tree):
                         yield path, number, f"a second heavy header: {' and '.join(sorted(seen))}"
 
 
-word_rule("threads", "one loop thread runs all logic; threads and locks live in io/asio/ only",
+word_rule("threads", "one loop thread runs all logic; threads and locks live in lib/io/asio/ only",
           {"daemon/a.cpp": "// A.\n#include <mutex>\nstd::mutex m;\n"},
           r"#include <(mutex|atomic|thread|shared_mutex|condition_variable|future|semaphore|latch)>"
           r"|\bstd::(mutex|recursive_mutex|shared_mutex|atomic\w*|jthread|thread\b|condition_variable"
           r"|async\b|future)|\bpthread_\w+|\bthread_local\b",
-          # base/bytes.cpp keeps per-thread statistics, and client/use_check detects the application's threads.
-          outside=["io/asio/*", "tests/*", "base/bytes.cpp", "client/use_check.*"])
+          # lib/base/bytes.cpp keeps per-thread statistics, and client/use_check detects the application's threads.
+          outside=["lib/io/asio/*", "tests/*", "lib/base/bytes.cpp", "client/use_check.*"])
 
 word_rule("foreign", "root may be at work in somebody else's folder, with links in its way: use cli/files/files.h",
           {"cli/a.cpp": "// A.\nvoid f(const char* p) { ::chmod(p, 0600); }\n"},
           r"\bofstream\b|::(l?chown|chmod|unlink|rename|mkdir|link|symlink|remove_all|create_dir\w*|permissions)\("
           r"|\bfs::remove\(|\b(O_CREAT|PosixFiles|DirectoryLock::take)\b",
-          outside=["[!c]*", "c[!l]*", "client/*", "cli/files/files.*", "cli/files/folders.*"])
+          outside=["[!c]*", "c[!l]*", "client/*", "cli/files/files.*", "cli/files/directories.*"])
 
 word_rule("clock", "time and randomness are data: they come in with events, so that a seed repeats a run",
           {"wal/a.cpp": "// A.\nauto t = std::chrono::steady_clock::now();\n"},
           r"\b(steady_clock|system_clock|high_resolution_clock)::now|\bclock_gettime\s*\("
           r"|\bgettimeofday\s*\(|\bstd::time\s*\(|\brandom_device\b|\bstd::rand\b|\bgetrandom\s*\("
           r"|\bgetentropy\s*\(",
-          outside=["io/asio/*", "tests/*", "client/asio_runner*", "sim/*main.cpp", "examples/*"])
+          outside=["lib/io/asio/*", "tests/*", "client/asio_runner*", "sim/*main.cpp", "examples/*"])
 
 
 @rule("order", "the order of an unordered container would leak into behaviour, and runs would not repeat",
@@ -184,7 +184,7 @@ def message_text(tree):
 def file_length(tree):
     for path, text in tree.matching("*.h", "*.cpp", "*.py"):
         length = text.count("\n")
-        limit = 750 if path == "python/raftd.py" else FILE_LINES_MAX  # Users copy this library as one file.
+        limit = 750 if path == "client/python/raftd.py" else FILE_LINES_MAX  # Users copy this library as one file.
         if length > limit:
             yield path, length, f"{length} lines, at most {limit}"
 

@@ -6,16 +6,16 @@ namespace raftd::raft::model {
 
 namespace {
 /// Hashes seen, in one block; 0 isn't kept.
-class Seen {
+class VisitedSet {
 public:
     bool insert(uint64_t hash) {
         if (hash == 0) hash = 1;
         if (count_ * 10 >= slots_.size() * 7) grow();
-        return place(hash);
+        return insert_slot(hash);
     }
 
 private:
-    bool place(uint64_t hash) {
+    bool insert_slot(uint64_t hash) {
         for (size_t at = hash & (slots_.size() - 1);; at = (at + 1) & (slots_.size() - 1)) {
             if (slots_[at] == hash) return false;
             if (slots_[at] != 0) continue;
@@ -29,69 +29,69 @@ private:
         old.swap(slots_);
         count_ = 0;
         for (uint64_t hash : old)
-            if (hash != 0) place(hash);
+            if (hash != 0) insert_slot(hash);
     }
     std::vector<uint64_t> slots_;
     size_t count_ = 0;
 };
 
 struct Step {
-    uint32_t before;
+    uint32_t parent;
     Action action;
 };
 
 /// Replays the way to a state and puts it into words.
-std::string way(Universe& universe, const std::vector<Step>& steps, uint32_t to, const Action* last) {
+std::string format_trace(StateSpace& space, const std::vector<Step>& steps, uint32_t to, const Action* last) {
     std::vector<Action> actions;
-    for (uint32_t at = to; at != 0; at = steps[at].before) actions.push_back(steps[at].action);
+    for (uint32_t at = to; at != 0; at = steps[at].parent) actions.push_back(steps[at].action);
     std::reverse(actions.begin(), actions.end());
-    World world = universe.first();
+    World world = space.initial_world();
     std::string out;
     for (const Action& action : actions) {
-        out += "  " + universe.text(world, action) + "\n";
-        world = universe.canonical(*universe.after(world, action));
-        out += universe.text(world);
+        out += "  " + space.text(world, action) + "\n";
+        world = space.canonical(*space.apply(world, action));
+        out += space.text(world);
     }
-    if (last != nullptr) out += "  " + universe.text(world, *last) + "\n";
+    if (last != nullptr) out += "  " + space.text(world, *last) + "\n";
     return out;
 }
 }  // namespace
 
-Explored explore(const Bounds& bounds, uint64_t states_max) {
-    Universe universe(bounds);
-    Explored found;
-    Seen seen;
+SearchResult explore(const Bounds& bounds, uint64_t states_max) {
+    StateSpace space(bounds);
+    SearchResult result;
+    VisitedSet visited;
     std::vector<Step> steps{{0, {}}};
-    std::vector<std::pair<World, uint32_t>> level{{universe.first(), 0}}, next;
+    std::vector<std::pair<World, uint32_t>> level{{space.initial_world(), 0}}, next;
     std::vector<Action> actions;
-    seen.insert(level.front().first.hash());
-    for (; !level.empty() && steps.size() < states_max; ++found.depth, level.swap(next), next.clear())
+    visited.insert(level.front().first.hash());
+    for (; !level.empty() && steps.size() < states_max; ++result.depth, level.swap(next), next.clear())
         for (const auto& [world, number] : level) {
-            universe.actions(world, actions);
+            space.enabled_actions(world, actions);
             for (const Action& action : actions) {
-                ++found.transitions;
+                ++result.transitions;
                 try {
-                    const std::optional<World> after = universe.after(world, action);
+                    const std::optional<World> after = space.apply(world, action);
                     if (!after) continue;
-                    const World canonical = universe.canonical(*after);
-                    if (!seen.insert(canonical.hash())) continue;
+                    const World canonical = space.canonical(*after);
+                    if (!visited.insert(canonical.hash())) continue;
                     steps.push_back({number, action});
                     next.emplace_back(canonical, static_cast<uint32_t>(steps.size() - 1));
                 } catch (const Violation& violation) {
-                    found.violation = std::string(violation.what()) + "\n" +
-                                      "(names change places where it makes no difference)\n" +
-                                      way(universe, steps, number, &action);
+                    result.violation = std::string(violation.what()) + "\n" +
+                                       "(names change places where it makes no difference)\n" +
+                                       format_trace(space, steps, number, &action);
                     level.clear(), next.clear();
                     break;
                 }
             }
-            if (!found.violation.empty() || steps.size() >= states_max) break;
+            if (!result.violation.empty() || steps.size() >= states_max) break;
         }
-    found.states = steps.size();
-    found.machines = universe.machine_count();
-    found.messages = universe.message_count();
-    found.complete = found.violation.empty() && level.empty() && steps.size() < states_max;
-    return found;
+    result.states = steps.size();
+    result.machines = space.machine_count();
+    result.messages = space.message_count();
+    result.is_complete = result.violation.empty() && level.empty() && steps.size() < states_max;
+    return result;
 }
 
 }  // namespace raftd::raft::model

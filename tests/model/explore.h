@@ -10,16 +10,16 @@
 
 namespace raftd::raft::model {
 
-struct Explored {
+struct SearchResult {
     uint64_t states = 0, transitions = 0;
     size_t depth = 0;
     size_t machines = 0, messages = 0;  // different ones that occurred
-    bool complete = false;              // nothing is left to be looked at
+    bool is_complete = false;           // nothing is left to be looked at
     std::string violation;              // with the way to it; empty: none
 };
 
 /// Ends at the first violation, or with `states_max` states.
-Explored explore(const Bounds& bounds, uint64_t states_max);
+SearchResult explore(const Bounds& bounds, uint64_t states_max);
 
 /// The bounds that have a name: small ones for each build, and larger ones for hours to spare.
 std::vector<std::string> profile_names();

@@ -4,7 +4,7 @@
 
 #include "base/checksum.h"
 #include "base/codec.h"
-#include "raft/record.h"
+#include "raft/recording.h"
 #include "raft/state.h"
 #include "raft/text.h"
 
@@ -13,7 +13,7 @@ namespace raftd::raft::model {
 namespace {
 constexpr Instant kNow{seconds(1000).ns};
 
-std::vector<EntryMeta> metas(const std::vector<Entry>& entries) {
+std::vector<EntryMeta> entry_metas(const std::vector<Entry>& entries) {
     std::vector<EntryMeta> out;
     for (const Entry& entry : entries)
         out.push_back({entry.id, 100, entry.members ? &*entry.members : nullptr});
@@ -22,11 +22,11 @@ std::vector<EntryMeta> metas(const std::vector<Entry>& entries) {
 
 // --- keys
 
-void put(ByteWriter& out, const Membership& members) {
-    out.put(uint64_t{members.leave_joint});
-    for (const auto* half : {&members.now, &members.next}) {
-        out.put(uint64_t{half->size()});
-        for (const Member& member : *half) {
+void put(ByteWriter& out, const Configuration& members) {
+    out.put(uint64_t{members.auto_leave});
+    for (const auto* voter_set : {&members.current, &members.incoming}) {
+        out.put(uint64_t{voter_set->size()});
+        for (const Member& member : *voter_set) {
             out.put(member.id);
             out.put(uint64_t{(member.learner ? 1u : 0u) + (member.promote ? 2u : 0u)});
         }
@@ -35,95 +35,98 @@ void put(ByteWriter& out, const Membership& members) {
 void put(ByteWriter& out, const std::vector<Entry>& entries) {
     out.put(uint64_t{entries.size()});
     for (const Entry& entry : entries) {
-        out.put(entry.id), out.put(entry.maker), out.put(entry.life);
+        out.put(entry.id), out.put(entry.creator), out.put(entry.boot);
         out.put(uint64_t{entry.members.has_value()});
         if (entry.members) put(out, *entry.members);
     }
 }
-void put(ByteWriter& out, std::string_view words) {
-    out.put(uint64_t{words.size()});
-    for (char c : words) out.put(c);
+void put(ByteWriter& out, std::string_view text_value) {
+    out.put(uint64_t{text_value.size()});
+    for (char c : text_value) out.put(c);
 }
-Key key_of(const ByteWriter& out) { return {checksum(out.view(), 1), checksum(out.view(), 2)}; }
+Fingerprint fingerprint_of(const ByteWriter& out) {
+    return {checksum(out.view(), 1), checksum(out.view(), 2)};
+}
 
 // --- what only counts up
 
 /// Reads don't take part, so rounds confirm nothing.
-void same_round(msg::Any& message) {
-    if (auto* append = std::get_if<msg::Append>(&message)) append->round = 1;
-    if (auto* ok = std::get_if<msg::AppendOk>(&message)) ok->round = 1;
-    if (auto* no = std::get_if<msg::AppendNo>(&message)) no->round = 1;
+void normalize_round(msg::Any& message) {
+    if (auto* append = std::get_if<msg::AppendEntries>(&message)) append->round = 1;
+    if (auto* ack = std::get_if<msg::AppendAck>(&message)) ack->round = 1;
+    if (auto* reject = std::get_if<msg::AppendReject>(&message)) reject->round = 1;
 }
 
-/// For Log::fields.
-struct LogFields {
-    const Renaming* names;
+/// For Log::serialize.
+struct LogNormalizer {
+    const Permutation* permutation;
     template <class... T>
     void operator()(T&... fields) {
-        (one(fields), ...);
+        (visit(fields), ...);
     }
-    void one(uint64_t& version) const { version = 1; }
-    void one(std::vector<ConfigAt>& configs) const {
-        for (ConfigAt& config : configs)
-            if (names != nullptr) config.members = renamed(config.members, *names);
+    void visit(uint64_t& version) const { version = 1; }
+    void visit(std::vector<ConfigEntry>& configs) const {
+        for (ConfigEntry& config : configs)
+            if (permutation != nullptr) config.members = permuted(config.members, *permutation);
     }
     template <class T>
-    void one(T&) const {}
+    void visit(T&) const {}
 };
 
-void timeless(Leader& leader, const Options& options) {
+void normalize_leader(Leader& leader, const Options& options) {
     leader.round = 1;
     leader.heartbeat_at = kNow + options.heartbeat;
-    leader.preference_at = kNever;
-    if (leader.handover) leader.handover->ends_at = kNow + options.election_timeout;
-    if (leader.write_check) leader.write_check->ends_at = kNever;
+    leader.priority_transfer_at = kNever;
+    if (leader.transfer) leader.transfer->deadline = kNow + options.election_timeout;
+    if (leader.write_check) leader.write_check->deadline = kNever;
     for (Progress& to : leader.followers) {
-        to.heard_at = to.owes_since = kNow;
+        to.last_contact = to.unacked_since = kNow;
         to.paused_until = to.paused_until > kNow ? kNow + options.heartbeat : Instant{0};
-        to.leaves_at = to.leaves_at == kNever ? kNever : kNow + options.election_timeout;
+        to.remove_at = to.remove_at == kNever ? kNever : kNow + options.election_timeout;
         to.round = std::min<uint64_t>(to.round, 1);
         to.match_round = 1;
-        to.near_rounds = std::min(to.near_rounds, 2u);
+        to.caught_up_rounds = std::min(to.caught_up_rounds, 2u);
     }
 }
 }  // namespace
 
-Membership renamed(const Membership& members, const Renaming& names) {
-    Membership out = members;
-    for (auto* half : {&out.now, &out.next}) {
-        for (Member& member : *half) member.id = names[raw(member.id)];
-        std::sort(half->begin(), half->end(), [](const Member& a, const Member& b) { return a.id < b.id; });
+Configuration permuted(const Configuration& members, const Permutation& permutation) {
+    Configuration out = members;
+    for (auto* voter_set : {&out.current, &out.incoming}) {
+        for (Member& member : *voter_set) member.id = permutation[raw(member.id)];
+        std::sort(voter_set->begin(), voter_set->end(),
+                  [](const Member& a, const Member& b) { return a.id < b.id; });
     }
     return out;
 }
-Entry renamed(Entry entry, const Renaming& names) {
-    entry.maker = names[raw(entry.maker)];
-    if (entry.members) entry.members = renamed(*entry.members, names);
+Entry permuted(Entry entry, const Permutation& permutation) {
+    entry.creator = permutation[raw(entry.creator)];
+    if (entry.members) entry.members = permuted(*entry.members, permutation);
     return entry;
 }
-SentMessage renamed(SentMessage sent, const Renaming& names) {
-    sent.from = names[raw(sent.from)];
-    sent.to = names[raw(sent.to)];
-    for (Entry& entry : sent.entries) entry = renamed(entry, names);
+SentMessage permuted(SentMessage sent, const Permutation& permutation) {
+    sent.from = permutation[raw(sent.from)];
+    sent.to = permutation[raw(sent.to)];
+    for (Entry& entry : sent.entries) entry = permuted(entry, permutation);
     return sent;
 }
-Key key_of(const SentMessage& sent) {
+Fingerprint fingerprint_of(const SentMessage& sent) {
     ByteWriter out;
     out.put(sent.from), out.put(sent.to);
-    put(out, text(sent.message));
+    put(out, to_text(sent.message));
     put(out, sent.entries);
-    return key_of(out);
+    return fingerprint_of(out);
 }
-Key key_of(const std::vector<Entry>& entries, const std::vector<uint64_t>& more) {
+Fingerprint fingerprint_of(const std::vector<Entry>& entries, const std::vector<uint64_t>& extra_words) {
     ByteWriter out;
     put(out, entries);
-    for (uint64_t word : more) out.put(word);
-    return key_of(out);
+    for (uint64_t word : extra_words) out.put(word);
+    return fingerprint_of(out);
 }
 
 // --- a member
 
-Machine::Machine(NodeId id, const Setting& setting) : id_(id), setting_(setting) {}
+Machine::Machine(NodeId id, const MachineConfig& config) : id_(id), config_(config) {}
 
 bool Machine::has_durable(const Entry& entry) const {
     const uint64_t at = raw(entry.id.index);
@@ -132,17 +135,17 @@ bool Machine::has_durable(const Entry& entry) const {
 
 void Machine::start(std::vector<SentMessage>& out) {
     std::vector<TermRun> runs;
-    std::vector<ConfigAt> configs{{Index{}, setting_.genesis}};
+    std::vector<ConfigEntry> configs{{Index{}, config_.genesis}};
     for (const Entry& entry : durable_) {
         if (runs.empty() || runs.back().term != entry.id.term)
             runs.push_back({entry.id.term, entry.id.index});
         if (entry.members) configs.push_back({entry.id.index, *entry.members});
     }
-    ++life_;
+    ++boot_;
     log_ = durable_;
-    const Restart restart{hard_, {}, runs, Index{durable_.size()}, configs, {}, 0, {}};
-    core_.emplace(setting_.options, id_, restart, 1, kNow);
-    core_->check_invariants(true);
+    const RecoveredState restart{hard_, {}, runs, Index{durable_.size()}, configs, {}, 0, {}};
+    core_.emplace(config_.options, id_, restart, 1, kNow);
+    core_->set_invariant_checks(true);
     turn(out);
 }
 
@@ -151,26 +154,26 @@ void Machine::crash() {
     log_.clear(), writes_.clear(), parked_.clear();
 }
 
-void Machine::step(decltype(Event::what) what, const std::vector<Entry>& entries) {
-    const std::vector<EntryMeta> known = metas(entries);
-    if (auto* message = std::get_if<ev::Message>(&what)) message->entries = known;
-    if (auto* proposal = std::get_if<ev::Propose>(&what)) proposal->entries = known;
-    const bool tick = std::holds_alternative<ev::Tick>(what);
-    const Core::Taken taken = core_->step({tick ? core_->deadline() : kNow, std::move(what)});
-    log_.resize(std::min<size_t>(log_.size(), raw(taken.keep_upto)));
+void Machine::step(decltype(Event::payload) event, const std::vector<Entry>& entries) {
+    const std::vector<EntryMeta> metas = entry_metas(entries);
+    if (auto* message = std::get_if<ev::Message>(&event)) message->entries = metas;
+    if (auto* proposal = std::get_if<ev::Propose>(&event)) proposal->entries = metas;
+    const bool tick = std::holds_alternative<ev::Tick>(event);
+    const Core::AppendResult result = core_->step({tick ? core_->deadline() : kNow, std::move(event)});
+    log_.resize(std::min<size_t>(log_.size(), raw(result.keep_upto)));
     for (const Entry& entry : entries)
-        if (entry.id.index > taken.keep_upto && entry.id.index <= taken.last) log_.push_back(entry);
+        if (entry.id.index > result.keep_upto && entry.id.index <= result.last) log_.push_back(entry);
     check();
 }
 
 void Machine::check() const {
     if (log_.size() != raw(core_->last())) throw Violation("log and core differ in length");
-    const Membership* newest = &setting_.genesis;
+    const Configuration* newest = &config_.genesis;
     for (const Entry& entry : log_)
         if (entry.members) newest = &*entry.members;
-    if (core_->view().membership.members != *newest)
-        throw Violation(text(id_) + " goes by " + text(core_->view().membership.members) + ", its log says " +
-                        text(*newest));
+    if (core_->status().membership.members != *newest)
+        throw Violation(to_text(id_) + " goes by " + to_text(core_->status().membership.members) +
+                        ", its log says " + to_text(*newest));
 }
 
 void Machine::tick(std::vector<SentMessage>& out) {
@@ -183,39 +186,39 @@ void Machine::deliver(const SentMessage& sent, std::vector<SentMessage>& out) {
     turn(out);
 }
 void Machine::propose(std::vector<SentMessage>& out) {
-    const Entry entry{core_->next_id(), id_, life_, std::nullopt};
+    const Entry entry{core_->next_id(), id_, boot_, std::nullopt};
     step(ev::Propose{}, {entry});
     turn(out);
 }
-void Machine::change(const Membership& target, std::vector<SentMessage>& out) {
+void Machine::propose_membership(const Configuration& target, std::vector<SentMessage>& out) {
     step(ev::ProposeMembership{target}, {});
     turn(out);
 }
 
 void Machine::turn(std::vector<SentMessage>& out) {
     Output output;
-    for (int again = 0;; ++again) {
-        if (again > 20) throw Violation("a turn never ends");
-        core_->collect(output);
+    for (int iteration = 0;; ++iteration) {
+        if (iteration > 20) throw Violation("a turn never ends");
+        core_->collect_output(output);
         perform(output, out);
-        if (output.diverged) throw Violation(text(id_) + " is contradicted below its commit index");
-        if (output.want) {
-            Entry entry{core_->next_id(), id_, life_, std::nullopt};
-            if (output.want->kind == EntryKind::membership) entry.members = output.want->membership;
+        if (output.diverged) throw Violation(to_text(id_) + " is contradicted below its commit index");
+        if (output.proposal) {
+            Entry entry{core_->next_id(), id_, boot_, std::nullopt};
+            if (output.proposal->kind == EntryKind::membership) entry.members = output.proposal->membership;
             step(ev::Propose{}, {entry});
             continue;
         }
-        for (const Output::Fetch& what : output.fetch)
-            step(ev::Fetched{what.id, what.to, what.first, core_->last(),
-                             100 * (core_->last() - what.first + 1), ev::Got::ok},
+        for (const Output::FetchRequest& fetch : output.fetch)
+            step(ev::Fetched{fetch.id, fetch.to, fetch.first, core_->last(),
+                             100 * (core_->last() - fetch.first + 1), ev::FetchStatus::ok},
                  {});
         if (!output.fetch.empty()) continue;
-        if (setting_.slow_disk || writes_.empty()) break;
+        if (config_.slow_disk || writes_.empty()) break;
         const WriteId upto = writes_.front().id;
-        write_down();
+        persist_oldest_write();
         step(ev::Durable{upto}, {});
     }
-    normalise();
+    normalize();
 }
 
 void Machine::perform(const Output& output, std::vector<SentMessage>& out) {
@@ -226,39 +229,40 @@ void Machine::perform(const Output& output, std::vector<SentMessage>& out) {
                            keep,
                            {log_.begin() + static_cast<std::ptrdiff_t>(raw(keep)), log_.end()}});
     }
-    for (const Send& said : output.send) {
-        if (said.after == WriteId{})
-            send(said, out);
+    for (const OutgoingMessage& outgoing : output.send) {
+        if (outgoing.after_write == WriteId{})
+            send(outgoing, out);
         else
-            parked_.push_back(said);
+            parked_.push_back(outgoing);
     }
-    while (!parked_.empty() && (writes_.empty() || parked_.front().after < writes_.front().id)) {
-        const Send ready = parked_.front();
+    while (!parked_.empty() && (writes_.empty() || parked_.front().after_write < writes_.front().id)) {
+        const OutgoingMessage ready = parked_.front();
         parked_.erase(parked_.begin());
-        const Term spoken = std::visit([](const auto& any) { return any.term; }, ready.message);
-        if (spoken >= core_->term()) send(ready, out);
+        const Term message_term = std::visit([](const auto& any) { return any.term; }, ready.message);
+        if (message_term >= core_->term()) send(ready, out);
     }
 }
 
-void Machine::send(const Send& said, std::vector<SentMessage>& out) const {
-    if (const auto* vote = std::get_if<msg::VoteOk>(&said.message))
-        if (vote->granted && !vote->pre &&
-            (hard_.term < vote->term || (hard_.term == vote->term && hard_.vote != said.to)))
-            throw Violation(text(id_) + " speaks of a vote that isn't durable");
-    if (const auto* ok = std::get_if<msg::AppendOk>(&said.message))
-        if (raw(ok->match) > durable_.size()) throw Violation(text(id_) + " acknowledges what isn't durable");
-    SentMessage sent{id_, said.to, said.message, {}};
-    same_round(sent.message);
-    if (const auto* append = std::get_if<msg::Append>(&said.message))
+void Machine::send(const OutgoingMessage& outgoing, std::vector<SentMessage>& out) const {
+    if (const auto* vote = std::get_if<msg::VoteResponse>(&outgoing.message))
+        if (vote->granted && !vote->pre_vote &&
+            (hard_.term < vote->term || (hard_.term == vote->term && hard_.vote != outgoing.to)))
+            throw Violation(to_text(id_) + " speaks of a vote that isn't durable");
+    if (const auto* ack = std::get_if<msg::AppendAck>(&outgoing.message))
+        if (raw(ack->match) > durable_.size())
+            throw Violation(to_text(id_) + " acknowledges what isn't durable");
+    SentMessage sent{id_, outgoing.to, outgoing.message, {}};
+    normalize_round(sent.message);
+    if (const auto* append = std::get_if<msg::AppendEntries>(&outgoing.message))
         sent.entries.assign(log_.begin() + static_cast<std::ptrdiff_t>(raw(append->prev.index)),
                             log_.begin() + static_cast<std::ptrdiff_t>(raw(append->last)));
     out.push_back(std::move(sent));
 }
 
-void Machine::write_down() {
+void Machine::persist_oldest_write() {
     const Write& write = writes_.front();
     if (write.hard.term < hard_.term || raw(write.keep) > durable_.size())
-        throw Violation(text(id_) + " writes out of order");
+        throw Violation(to_text(id_) + " writes out of order");
     hard_ = write.hard;
     durable_.resize(raw(write.keep));
     durable_.insert(durable_.end(), write.entries.begin(), write.entries.end());
@@ -267,86 +271,88 @@ void Machine::write_down() {
 
 void Machine::sync(std::vector<SentMessage>& out) {
     const WriteId upto = writes_.front().id;
-    write_down();
+    persist_oldest_write();
     step(ev::Durable{upto}, {});
     turn(out);
 }
 
-void Machine::normalise() {
+void Machine::normalize() {
     auto state = std::make_unique<Core::State>(core_->state());
     Core::State& s = *state;
     s.now = kNow;
     s.random = Random(1);
     s.fetch_counter = s.read_counter = 0;
-    const Duration half = s.half();
+    const Duration timeout = s.election_timeout_min();
     if (auto* follower = s.as<Follower>())
-        follower->heard_at = kNow, follower->timeout = half, follower->election_at = kNow + half;
-    if (auto* pre = s.as<PreCandidate>()) pre->retry_at = kNow + half;
-    if (auto* candidate = s.as<Candidate>()) candidate->retry_at = kNow + half;
-    if (auto* leader = s.as<Leader>()) timeless(*leader, s.options);
-    LogFields fields{nullptr};
-    s.log.fields(fields);
-    s.config_told = 1;
+        follower->last_contact = kNow, follower->timeout = timeout, follower->election_at = kNow + timeout;
+    if (auto* pre = s.as<PreCandidate>()) pre->retry_at = kNow + timeout;
+    if (auto* candidate = s.as<Candidate>()) candidate->retry_at = kNow + timeout;
+    if (auto* leader = s.as<Leader>()) normalize_leader(*leader, s.options);
+    LogNormalizer fields{nullptr};
+    s.log.serialize(fields);
+    s.reported_config_version = 1;
     // Write ids count from the last durable one.
     const uint64_t before = raw(s.durable_write);
-    auto less = [&](WriteId& id) { id = WriteId{raw(id) > before ? raw(id) - before : 0}; };
-    for (size_t at = 0; at < s.writes.size(); ++at) less(s.writes[at].id), s.writes[at].at = kNow;
-    less(s.hard_write), less(s.last_write), less(s.durable_write);
-    for (Write& write : writes_) less(write.id);
-    for (Send& said : parked_) less(said.after);
+    auto rebase = [&](WriteId& id) { id = WriteId{raw(id) > before ? raw(id) - before : 0}; };
+    for (size_t at = 0; at < s.pending_writes.size(); ++at)
+        rebase(s.pending_writes[at].id), s.pending_writes[at].started_at = kNow;
+    rebase(s.hard_write), rebase(s.last_write), rebase(s.durable_write);
+    for (Write& write : writes_) rebase(write.id);
+    for (OutgoingMessage& outgoing : parked_) rebase(outgoing.after_write);
     core_ = Core(std::move(state));
 }
 
-Key Machine::key() const {
+Fingerprint Machine::fingerprint() const {
     ByteWriter out;
-    out.put(id_), out.put(life_), out.put(hard_.term), out.put(hard_.vote);
+    out.put(id_), out.put(boot_), out.put(hard_.term), out.put(hard_.vote);
     put(out, durable_);
-    out.put(uint64_t{up()});
-    if (!up()) return key_of(out);
-    const std::vector<std::byte> state = save(*core_);
+    out.put(uint64_t{is_up()});
+    if (!is_up()) return fingerprint_of(out);
+    const std::vector<std::byte> state = save_core(*core_);
     out.put(checksum(state, 1)), out.put(checksum(state, 2));
     put(out, log_);
     for (const Write& write : writes_) {
         out.put(write.id), out.put(write.hard.term), out.put(write.hard.vote), out.put(write.keep);
         put(out, write.entries);
     }
-    for (const Send& said : parked_) {
-        out.put(said.after), out.put(said.to);
-        put(out, text(said.message));
+    for (const OutgoingMessage& outgoing : parked_) {
+        out.put(outgoing.after_write), out.put(outgoing.to);
+        put(out, to_text(outgoing.message));
     }
-    return key_of(out);
+    return fingerprint_of(out);
 }
 
-Machine Machine::renamed(const Renaming& names) const {
-    auto name = [&](NodeId& id) { id = names[raw(id)]; };
-    auto all = [&](std::vector<Entry>& entries) {
-        for (Entry& entry : entries) entry = model::renamed(entry, names);
+Machine Machine::permuted(const Permutation& permutation) const {
+    auto permute_id = [&](NodeId& id) { id = permutation[raw(id)]; };
+    auto permute_entries = [&](std::vector<Entry>& entries) {
+        for (Entry& entry : entries) entry = model::permuted(entry, permutation);
     };
     Machine out = *this;
-    name(out.id_), name(out.hard_.vote);
-    all(out.durable_), all(out.log_);
-    for (Write& write : out.writes_) name(write.hard.vote), all(write.entries);
-    for (Send& said : out.parked_) name(said.to);
-    if (!up()) return out;
+    permute_id(out.id_), permute_id(out.hard_.vote);
+    permute_entries(out.durable_), permute_entries(out.log_);
+    for (Write& write : out.writes_) permute_id(write.hard.vote), permute_entries(write.entries);
+    for (OutgoingMessage& outgoing : out.parked_) permute_id(outgoing.to);
+    if (!is_up()) return out;
     auto state = std::make_unique<Core::State>(core_->state());
     Core::State& s = *state;
-    name(s.self), name(s.hard.vote), name(s.role_told.leader);
-    LogFields fields{&names};
-    s.log.fields(fields);
-    auto votes = [&](Votes& given) {
-        for (auto& answer : given.answers) name(answer.from);
-        std::sort(given.answers.begin(), given.answers.end(),
+    permute_id(s.self), permute_id(s.hard.vote), permute_id(s.reported_role.leader);
+    LogNormalizer fields{&permutation};
+    s.log.serialize(fields);
+    auto votes = [&](Votes& tally) {
+        for (auto& vote : tally.received) permute_id(vote.from);
+        std::sort(tally.received.begin(), tally.received.end(),
                   [](const auto& a, const auto& b) { return a.from < b.from; });
     };
-    if (auto* follower = s.as<Follower>()) name(follower->leader);
+    if (auto* follower = s.as<Follower>()) permute_id(follower->leader);
     if (auto* pre = s.as<PreCandidate>()) votes(pre->votes);
     if (auto* candidate = s.as<Candidate>()) votes(candidate->votes);
     if (auto* leader = s.as<Leader>()) {
-        for (Progress& to : leader->followers) name(to.id);
+        for (Progress& to : leader->followers) permute_id(to.id);
         std::sort(leader->followers.begin(), leader->followers.end(),
                   [](const Progress& a, const Progress& b) { return a.id < b.id; });
-        if (leader->handover) name(leader->handover->to);
-        if (auto& pending = leader->write_check) pending->target = model::renamed(pending->target, names);
+        if (leader->transfer) permute_id(leader->transfer->to);
+        if (auto& pending = leader->write_check)
+            pending->target = model::permuted(pending->target, permutation);
     }
     out.core_ = Core(std::move(state));
     return out;

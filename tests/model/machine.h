@@ -20,9 +20,9 @@ struct Violation : std::runtime_error {
 /// `maker` and `life` stand for the payload: who made the entry, in which of its lives.
 struct Entry {
     EntryId id;
-    NodeId maker{};
-    uint64_t life = 0;
-    std::optional<Membership> members;
+    NodeId creator{};
+    uint64_t boot = 0;
+    std::optional<Configuration> members;
     bool operator==(const Entry&) const = default;
 };
 
@@ -33,37 +33,37 @@ struct SentMessage {
 };
 
 /// Which member takes whose place; by id.
-using Renaming = std::array<NodeId, 8>;
-Membership renamed(const Membership& members, const Renaming& names);
-Entry renamed(Entry entry, const Renaming& names);
-SentMessage renamed(SentMessage sent, const Renaming& names);
+using Permutation = std::array<NodeId, 8>;
+Configuration permuted(const Configuration& members, const Permutation& permutation);
+Entry permuted(Entry entry, const Permutation& permutation);
+SentMessage permuted(SentMessage sent, const Permutation& permutation);
 
 /// Two checksums with different seeds.
-struct Key {
+struct Fingerprint {
     uint64_t high, low;
-    bool operator==(const Key&) const = default;
+    bool operator==(const Fingerprint&) const = default;
 };
-struct KeyHash {
-    size_t operator()(const Key& key) const { return key.low; }
+struct FingerprintHash {
+    size_t operator()(const Fingerprint& key) const { return key.low; }
 };
-Key key_of(const SentMessage& sent);
-Key key_of(const std::vector<Entry>& entries, const std::vector<uint64_t>& more);
+Fingerprint fingerprint_of(const SentMessage& sent);
+Fingerprint fingerprint_of(const std::vector<Entry>& entries, const std::vector<uint64_t>& extra_words);
 
-struct Setting {
+struct MachineConfig {
     Options options;
-    Membership genesis;
+    Configuration genesis;
     bool slow_disk = false;  // writes become durable by an action of their own, and a crash loses the others
 };
 
 class Machine {
 public:
-    Machine(NodeId id, const Setting& setting);
+    Machine(NodeId id, const MachineConfig& config);
 
-    bool up() const { return core_.has_value(); }
-    bool writing() const { return !writes_.empty(); }
+    bool is_up() const { return core_.has_value(); }
+    bool has_pending_writes() const { return !writes_.empty(); }
     NodeId id() const { return id_; }
     const Core& core() const { return *core_; }
-    const std::vector<Entry>& log() const { return up() ? log_ : durable_; }
+    const std::vector<Entry>& log() const { return is_up() ? log_ : durable_; }
     const std::vector<Entry>& durable() const { return durable_; }
     Term durable_term() const { return hard_.term; }
     bool has_durable(const Entry& entry) const;
@@ -73,12 +73,12 @@ public:
     void tick(std::vector<SentMessage>& out);
     void deliver(const SentMessage& sent, std::vector<SentMessage>& out);
     void propose(std::vector<SentMessage>& out);
-    void change(const Membership& target, std::vector<SentMessage>& out);
+    void propose_membership(const Configuration& target, std::vector<SentMessage>& out);
     /// The oldest write becomes durable.
     void sync(std::vector<SentMessage>& out);
 
-    Key key() const;
-    Machine renamed(const Renaming& names) const;
+    Fingerprint fingerprint() const;
+    Machine permuted(const Permutation& permutation) const;
 
 private:
     struct Write {
@@ -88,22 +88,22 @@ private:
         std::vector<Entry> entries;
     };
 
-    void step(decltype(Event::what) what, const std::vector<Entry>& entries);
+    void step(decltype(Event::payload) event, const std::vector<Entry>& entries);
     void turn(std::vector<SentMessage>& out);
     void perform(const Output& output, std::vector<SentMessage>& out);
-    void send(const Send& send, std::vector<SentMessage>& out) const;
-    void write_down();
-    void normalise();
+    void send(const OutgoingMessage& send, std::vector<SentMessage>& out) const;
+    void persist_oldest_write();
+    void normalize();
     void check() const;
 
     NodeId id_;
-    Setting setting_;
+    MachineConfig config_;
     std::optional<Core> core_;
-    uint64_t life_ = 0;
+    uint64_t boot_ = 0;
     HardState hard_;
     std::vector<Entry> durable_, log_;
     std::vector<Write> writes_;
-    std::vector<Send> parked_;
+    std::vector<OutgoingMessage> parked_;
 };
 
 }  // namespace raftd::raft::model

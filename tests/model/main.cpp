@@ -19,20 +19,22 @@ struct Option {
 };
 
 bool run(const std::string& name, const std::vector<Option>& options, uint64_t states_max) {
-    const auto begun = std::chrono::steady_clock::now();
+    const auto started_at = std::chrono::steady_clock::now();
     Bounds bounds = profile(name);
     for (const Option& option : options)
         if (option.value) bounds.*option.bound = *option.value;
-    const Explored found = explore(bounds, states_max);
-    const double took = std::chrono::duration<double>(std::chrono::steady_clock::now() - begun).count();
+    const SearchResult result = explore(bounds, states_max);
+    const double elapsed_s =
+        std::chrono::duration<double>(std::chrono::steady_clock::now() - started_at).count();
     std::printf(
         "%s: %lu states, %lu transitions, depth %zu, %s; %zu different members, %zu messages; %.1f s, %.0f "
         "states/s\n",
-        name.c_str(), found.states, found.transitions, found.depth, found.complete ? "complete" : "cut off",
-        found.machines, found.messages, took, static_cast<double>(found.states) / took);
-    if (!found.violation.empty()) std::printf("violated: %s", found.violation.c_str());
+        name.c_str(), result.states, result.transitions, result.depth,
+        result.is_complete ? "complete" : "cut off", result.machines, result.messages, elapsed_s,
+        static_cast<double>(result.states) / elapsed_s);
+    if (!result.violation.empty()) std::printf("violated: %s", result.violation.c_str());
     std::fflush(stdout);
-    return found.violation.empty();
+    return result.violation.empty();
 }
 }  // namespace
 
@@ -42,7 +44,7 @@ int main(int argc, char** argv) {
                                 {"--entries", &Bounds::entries, {}},
                                 {"--messages", &Bounds::messages, {}},
                                 {"--crashes", &Bounds::crashes, {}},
-                                {"--doubles", &Bounds::doubles, {}}};
+                                {"--doubles", &Bounds::duplicates, {}}};
     std::vector<std::string> names;
     for (int at = 1; at < argc; ++at) {
         const bool value = argv[at][0] == '-' && at + 1 < argc;
@@ -60,12 +62,12 @@ int main(int argc, char** argv) {
         if (value) ++at;
     }
     if (names.empty()) names = profile_names();
-    bool good = true;
+    bool passed = true;
     try {
-        for (const std::string& name : names) good = run(name, options, states_max) && good;
-    } catch (const std::invalid_argument& wrong) {
-        std::fprintf(stderr, "raft_model: %s\n", wrong.what());
+        for (const std::string& name : names) passed = run(name, options, states_max) && passed;
+    } catch (const std::invalid_argument& exception) {
+        std::fprintf(stderr, "raft_model: %s\n", exception.what());
         return 2;
     }
-    return good ? 0 : 1;
+    return passed ? 0 : 1;
 }

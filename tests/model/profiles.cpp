@@ -7,52 +7,53 @@
 namespace raftd::raft::model {
 
 namespace {
-Membership members_of(std::initializer_list<int> voters, std::initializer_list<int> learners = {}) {
-    Membership out;
-    for (int id : voters) out.now.push_back({NodeId{static_cast<uint64_t>(id)}, false, false, 0});
-    for (int id : learners) out.now.push_back({NodeId{static_cast<uint64_t>(id)}, true, false, 0});
-    std::sort(out.now.begin(), out.now.end(), [](const Member& a, const Member& b) { return a.id < b.id; });
+Configuration members_of(std::initializer_list<int> voters, std::initializer_list<int> learners = {}) {
+    Configuration out;
+    for (int id : voters) out.current.push_back({NodeId{static_cast<uint64_t>(id)}, false, false, 0});
+    for (int id : learners) out.current.push_back({NodeId{static_cast<uint64_t>(id)}, true, false, 0});
+    std::sort(out.current.begin(), out.current.end(),
+              [](const Member& a, const Member& b) { return a.id < b.id; });
     return out;
 }
-Renaming naming(uint64_t one, uint64_t two, uint64_t three) {
+Permutation make_permutation(uint64_t one, uint64_t two, uint64_t three) {
     return {NodeId{0}, NodeId{one}, NodeId{two}, NodeId{three}, NodeId{4}, NodeId{5}, NodeId{6}, NodeId{7}};
 }
-std::vector<Renaming> all_alike() {
-    return {naming(1, 2, 3), naming(1, 3, 2), naming(2, 1, 3),
-            naming(2, 3, 1), naming(3, 1, 2), naming(3, 2, 1)};
+std::vector<Permutation> all_permutations() {
+    return {make_permutation(1, 2, 3), make_permutation(1, 3, 2), make_permutation(2, 1, 3),
+            make_permutation(2, 3, 1), make_permutation(3, 1, 2), make_permutation(3, 2, 1)};
 }
-Bounds base(std::string_view name) {
+Bounds default_bounds(std::string_view name) {
     Bounds bounds;
     bounds.name = name;
-    bounds.setting.options.pre_vote = false;
-    bounds.setting.options.check_quorum = false;
+    bounds.config.options.pre_vote = false;
+    bounds.config.options.check_quorum = false;
     // A write check only adds an ordinary entry and delays a change, so the spaces without it contain every
     // log that it can produce, and no entry of their bounds is spent on it.
-    bounds.setting.options.check_writes = false;
-    bounds.setting.genesis = members_of({1, 2, 3});
-    bounds.same = all_alike();
+    bounds.config.options.check_writes = false;
+    bounds.config.genesis = members_of({1, 2, 3});
+    bounds.symmetries = all_permutations();
     return bounds;
 }
 
-struct Named {
+struct Profile {
     const char* name;
-    void (*make)(Bounds&);
+    void (*configure)(Bounds&);
 };
 // Two messages on their way at once are what a leader of three says in one turn; older ones may be lost or
 // stay.
-const Named kProfiles[] = {
+const Profile kProfiles[] = {
     // Elections and replication: figures 7 and 8 of the paper live here.
     {"log", [](Bounds& b) { b.terms = 3, b.entries = 4, b.messages = 2; }},
     {"log-crash", [](Bounds& b) { b.terms = 2, b.entries = 3, b.messages = 2, b.crashes = 1; }},
     // Probes carry no entries: what they say of prev and commit stands alone.
     {"probe",
      [](Bounds& b) {
-         b.setting.options.batch_bytes_max = 200;
+         b.config.options.batch_bytes_max = 200;
          b.terms = 2, b.entries = 2, b.messages = 2, b.crashes = 1;
      }},
     {"pre-vote",
      [](Bounds& b) {
-         b.setting.options.pre_vote = b.setting.options.check_quorum = true;
+         b.config.options.pre_vote = b.config.options.check_quorum = true;
          b.terms = 2, b.entries = 3, b.messages = 2;
      }},
     // {1 2 3} to any two of them: the leader may be who goes.
@@ -64,38 +65,38 @@ const Named kProfiles[] = {
     // {1} to {2 3}: nobody is in both sets.
     {"replace",
      [](Bounds& b) {
-         b.setting.genesis = members_of({1}, {2, 3});
+         b.config.genesis = members_of({1}, {2, 3});
          b.targets = {members_of({2, 3})};
-         b.same = {naming(1, 2, 3), naming(1, 3, 2)};
+         b.symmetries = {make_permutation(1, 2, 3), make_permutation(1, 3, 2)};
          b.terms = 3, b.entries = 4, b.messages = 2;
      }},
     {"replace-crash",
      [](Bounds& b) {
-         b.setting.genesis = members_of({1}, {2, 3});
+         b.config.genesis = members_of({1}, {2, 3});
          b.targets = {members_of({2, 3})};
-         b.same = {naming(1, 2, 3), naming(1, 3, 2)};
+         b.symmetries = {make_permutation(1, 2, 3), make_permutation(1, 3, 2)};
          b.terms = 2, b.entries = 4, b.messages = 2, b.crashes = 1;
      }},
     // {1 2} and a learner: it takes somebody's place.
     {"swap",
      [](Bounds& b) {
-         b.setting.genesis = members_of({1, 2}, {3});
+         b.config.genesis = members_of({1, 2}, {3});
          b.targets = {members_of({1, 3}), members_of({2, 3}), members_of({1}), members_of({2}),
                       members_of({3})};
-         b.same = {naming(1, 2, 3), naming(2, 1, 3)};
+         b.symmetries = {make_permutation(1, 2, 3), make_permutation(2, 1, 3)};
          b.terms = 2, b.entries = 4, b.messages = 2;
      }},
     // Too large to finish in an hour, so they are cut off. Messages come twice and late, writes take time, a
     // crash loses what wasn't synced.
-    {"late", [](Bounds& b) { b.terms = 3, b.entries = 3, b.messages = 3, b.crashes = 1, b.doubles = 1; }},
+    {"late", [](Bounds& b) { b.terms = 3, b.entries = 3, b.messages = 3, b.crashes = 1, b.duplicates = 1; }},
     {"disk",
      [](Bounds& b) {
-         b.setting.slow_disk = true;
+         b.config.slow_disk = true;
          b.terms = 2, b.entries = 2, b.messages = 3, b.crashes = 1;
      }},
     {"write-check",
      [](Bounds& b) {
-         b.setting.options.check_writes = true;
+         b.config.options.check_writes = true;
          b.targets = {members_of({1, 2}), members_of({1, 3}), members_of({2, 3})};
          b.terms = 2, b.entries = 4, b.messages = 2;
      }},
@@ -109,15 +110,15 @@ const Named kProfiles[] = {
 
 std::vector<std::string> profile_names() {
     std::vector<std::string> names;
-    for (const Named& named : kProfiles) names.emplace_back(named.name);
+    for (const Profile& entry : kProfiles) names.emplace_back(entry.name);
     return names;
 }
 
 Bounds profile(std::string_view name) {
-    Bounds bounds = base(name);
-    for (const Named& named : kProfiles)
-        if (named.name == name) {
-            named.make(bounds);
+    Bounds bounds = default_bounds(name);
+    for (const Profile& entry : kProfiles)
+        if (entry.name == name) {
+            entry.configure(bounds);
             return bounds;
         }
     throw std::invalid_argument("no such bounds: " + std::string(name));

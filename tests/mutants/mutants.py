@@ -9,11 +9,12 @@ The files *.txt here hold the mutants of a folder, apart by empty lines:
     + the line as it would be          neither has to be one line
     > test_raft --gtest_filter=...     a program of the build folder, or: e2e FILE [CLASS.TEST]
 
-Spaces at the beginning of lines don't count. What no longer fits is an error (the test lint.mutants).
+White space and comments are ignored. What no longer fits is an error (the test lint.mutants).
 """
 
 import argparse
 import concurrent.futures
+import functools
 import json
 import os
 import pathlib
@@ -57,15 +58,26 @@ class Mutant:
         self.after = [line[2:] for line in body if line[0] != "-"]
 
     def broken(self):
-        """The text of its file with the lines changed."""
-        lines = (ROOT / self.file).read_text().split("\n")
-        bare = [line.strip() for line in lines]
-        size = len(self.before)
-        places = [at for at in range(len(lines)) if bare[at:at + size] == self.before]
-        if len(places) != 1:
-            raise Wrong(f"{self.name}: its lines stand in {self.file} {len(places)} times")
-        lines[places[0]:places[0] + size] = self.after
-        return "\n".join(lines)
+        """Returns the text of the source file with the mutation applied."""
+        text = (ROOT / self.file).read_text()
+        tokens = code_tokens(text)
+        words = [token[0] for token in tokens]
+        wanted = [token[0] for token in code_tokens("\n".join(self.before))]
+        spans = [(tokens[at].start(), tokens[at + len(wanted) - 1].end())
+                 for at, word in enumerate(words) if word == wanted[0] and words[at:at + len(wanted)] == wanted]
+        if len(spans) > 1:  # Prefer a match that consists of complete lines.
+            spans = [(begin, end) for begin, end in spans
+                     if not text[:begin].rpartition("\n")[2].strip() and re.match(r" *(//|\n)", text[end:])]
+        if len(spans) != 1:
+            raise Wrong(f"{self.name}: its original code occurs {len(spans)} times in {self.file}")
+        return text[:spans[0][0]] + "\n".join(["", *self.after, ""]) + text[spans[0][1]:]
+
+
+@functools.cache
+def code_tokens(text):
+    """Returns the C++ tokens of `text` as match objects, without comments."""
+    return [token for token in re.finditer(r"""//.*|'\\?"'|"(?:\\.|[^"\\\n])*"|\w+|\S""", text)
+            if not token[0].startswith("//")]
 
 
 def table():

@@ -11,13 +11,13 @@
 
 namespace raftd::raft::test {
 
-struct Shrunk {
+struct MinimalScenario {
     std::vector<std::string> commands;
-    std::string failure;   // what is wrong after the last one
-    size_t first_try = 0;  // how many commands there were at first
+    std::string failure;       // what is wrong after the last one
+    size_t original_size = 0;  // how many commands there were at first
 };
 
 /// Nothing when bare cores do nothing wrong: then the bug isn't in raft/, or needs what scenarios don't have.
-std::optional<Shrunk> shrink(const sim::History& history);
+std::optional<MinimalScenario> shrink(const sim::History& history);
 
 }  // namespace raftd::raft::test

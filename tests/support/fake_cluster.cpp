@@ -31,21 +31,24 @@ size_t FakeCluster::connections(uint64_t id) const {
         std::count_if(conns_.begin(), conns_.end(), [&](const auto& conn) { return conn.second == id; }));
 }
 
-void FakeCluster::later(std::function<void()> what) { queue_.emplace(now_ + latency, std::move(what)); }
+void FakeCluster::schedule(std::function<void()> action) {
+    queue_.emplace(now_ + latency, std::move(action));
+}
 
-void FakeCluster::to_client(io::Event event, io::ConnId conn) {
+void FakeCluster::deliver_to_client(io::Event event, io::ConnId conn) {
     event.now = now_;
     auto owner = owners_.find(conn);
-    bool beside =
-        owner != owners_.end() && std::find(others_.begin(), others_.end(), owner->second) != others_.end();
-    running_ = beside ? owner->second : handler_;
+    bool is_additional = owner != owners_.end() &&
+                         std::find(additional_handlers_.begin(), additional_handlers_.end(), owner->second) !=
+                             additional_handlers_.end();
+    running_ = is_additional ? owner->second : handler_;
     running_->handle(event);
 }
 
 void FakeCluster::end_turns() {
     running_ = handler_;
     handler_->end_turn(now_);
-    for (io::Handler* other : others_) {
+    for (io::Handler* other : additional_handlers_) {
         running_ = other;
         other->end_turn(now_);
     }
@@ -61,12 +64,12 @@ bool FakeCluster::turn(Instant until) {
     now_ = std::max(now_, next);
     if (wake_ <= now_) {
         wake_ = kNever;
-        to_client({now_, io::Woken{}}, io::kNoConn);
+        deliver_to_client({now_, io::Wakeup{}}, io::kNoConn);
     }
     while (!queue_.empty() && queue_.begin()->first <= now_) {
-        auto what = std::move(queue_.begin()->second);
+        auto action = std::move(queue_.begin()->second);
         queue_.erase(queue_.begin());
-        what();
+        action();
     }
     end_turns();
     return true;
@@ -89,21 +92,22 @@ io::ConnId FakeCluster::connect(io::ConnClass, std::string_view address) {
     owners_[conn] = running_ != nullptr ? running_ : handler_;
     auto found = std::find_if(members_.begin(), members_.end(),
                               [&](const FakeMember& member) { return member.address == address; });
-    auto reach = found == members_.end() ? FakeMember::Reach::refuses : found->reach;
-    if (reach == FakeMember::Reach::silent) {
+    auto reachability = found == members_.end() ? FakeMember::Reachability::refuses : found->reachability;
+    if (reachability == FakeMember::Reachability::silent) {
         conns_[conn] = 0;  // so that close() knows it
         return conn;
     }
     uint64_t id = found == members_.end() ? 0 : found->id;
     conns_[conn] = id;
-    later([this, conn, reach, text = std::string(address)] {
+    schedule([this, conn, reachability, text = std::string(address)] {
         if (!conns_.contains(conn)) return;
-        if (reach == FakeMember::Reach::up)
-            return to_client({now_, io::Opened{conn, io::ConnClass::client, false, text}}, conn);
+        if (reachability == FakeMember::Reachability::up)
+            return deliver_to_client({now_, io::Opened{conn, io::ConnClass::client, false, text}}, conn);
         conns_.erase(conn);
-        const bool denies = reach == FakeMember::Reach::denies;
-        to_client({now_, io::Closed{conn, denies ? io::CloseReason::unwelcome : io::CloseReason::refused}},
-                  conn);
+        const bool denies = reachability == FakeMember::Reachability::denies;
+        deliver_to_client({now_, io::Closed{conn, denies ? io::CloseReason::certificate_rejected
+                                                         : io::CloseReason::refused}},
+                          conn);
     });
     return conn;
 }
@@ -114,23 +118,23 @@ void FakeCluster::close(io::ConnId conn) {
         std::erase_if(member.streams, [&](const auto& tail) { return tail.conn == conn; });
 }
 
-void FakeCluster::cut(uint64_t id, FakeMember::Reach reach) {
-    member(id).reach = reach;
+void FakeCluster::disconnect(uint64_t id, FakeMember::Reachability reachability) {
+    member(id).reachability = reachability;
     member(id).streams.clear();
     std::vector<io::ConnId> ended;
     for (const auto& [conn, to] : conns_)
         if (to == id) ended.push_back(conn);
     for (io::ConnId conn : ended) {
         conns_.erase(conn);
-        if (reach == FakeMember::Reach::silent) continue;
-        later([this, conn] { to_client({now_, io::Closed{conn, io::CloseReason::reset}}, conn); });
+        if (reachability == FakeMember::Reachability::silent) continue;
+        schedule([this, conn] { deliver_to_client({now_, io::Closed{conn, io::CloseReason::reset}}, conn); });
     }
 }
 
-void FakeCluster::strand(uint64_t id, Duration after) {
+void FakeCluster::disconnect_with_late_delivery(uint64_t id, Duration delay) {
     for (const auto& [conn, to] : conns_)
-        if (to == id) stranded_[conn] = {id, after};
-    cut(id, FakeMember::Reach::up);
+        if (to == id) late_conns_[conn] = {id, delay};
+    disconnect(id, FakeMember::Reachability::up);
 }
 
 void FakeCluster::send(io::ConnId conn, std::span<const Slice> parts) {
@@ -143,72 +147,72 @@ void FakeCluster::send(io::ConnId conn, std::span<const Slice> parts) {
         Slice frame = Slice::copy_of(ByteView(bytes).first(header.length));
         bytes.erase(bytes.begin(), bytes.begin() + header.length);
         if (bytes_per_second == 0) {
-            later([this, conn, frame] { receive(conn, frame); });
+            schedule([this, conn, frame] { receive(conn, frame); });
             continue;
         }
-        Instant& by = sent_by_[conn];
-        by = std::max(by, now_) +
-             Duration{static_cast<int64_t>(uint64_t{header.length} * 1'000'000'000 / bytes_per_second)};
-        queue_.emplace(by + latency, [this, conn, frame] { receive(conn, frame); });
+        Instant& done_at = send_done_at_[conn];
+        done_at = std::max(done_at, now_) +
+                  Duration{static_cast<int64_t>(uint64_t{header.length} * 1'000'000'000 / bytes_per_second)};
+        queue_.emplace(done_at + latency, [this, conn, frame] { receive(conn, frame); });
     }
 }
 
 uint64_t FakeCluster::unacknowledged_bytes(io::ConnId conn) {
-    auto by = sent_by_.find(conn);
-    if (by == sent_by_.end() || !conns_.contains(conn))
-        return by == sent_by_.end() ? 0 : 1;  // it was cut: stays
-    const auto left = static_cast<uint64_t>(std::max<int64_t>((by->second - now_).ns, 0));
+    auto done_at = send_done_at_.find(conn);
+    if (done_at == send_done_at_.end() || !conns_.contains(conn))
+        return done_at == send_done_at_.end() ? 0 : 1;  // it was cut: stays
+    const auto left = static_cast<uint64_t>(std::max<int64_t>((done_at->second - now_).ns, 0));
     return left * bytes_per_second / 1'000'000'000;
 }
 
-void FakeCluster::answer(FakeMember& member, io::ConnId conn, const Slice& frame) {
+void FakeCluster::respond(FakeMember& member, io::ConnId conn, const Slice& frame) {
     if (member.mute) return;
-    later([this, conn, frame] {
+    schedule([this, conn, frame] {
         if (!conns_.contains(conn)) return;
         proto::FrameHeader header;
         std::memcpy(&header, frame.data(), sizeof header);
-        if (mangle) {
+        if (edit_frame) {
             ByteView sent = frame.view().subspan(sizeof header);
             std::vector<std::byte> payload(sent.begin(), sent.end());
-            mangle(header.type, header.stream, payload);
-            return to_client(
+            edit_frame(header.type, header.stream, payload);
+            return deliver_to_client(
                 {now_, io::Frame{conn, header.type, header.flags, header.stream, Slice::copy_of(payload)}},
                 conn);
         }
-        to_client(
-            {now_, io::Frame{conn, header.type, header.flags, header.stream, frame.from(sizeof header)}},
+        deliver_to_client(
+            {now_, io::Frame{conn, header.type, header.flags, header.stream, frame.suffix(sizeof header)}},
             conn);
     });
 }
 
 void FakeCluster::receive(io::ConnId conn, Slice frame) {
     auto found = conns_.find(conn);
-    auto stranded = stranded_.find(conn);
-    if (found == conns_.end() && stranded == stranded_.end()) return;
-    if (found == conns_.end() && stranded->second.second.ns > 0) {
-        queue_.emplace(now_ + stranded->second.second, [this, conn, frame] {
-            stranded_[conn].second = {};
+    auto late = late_conns_.find(conn);
+    if (found == conns_.end() && late == late_conns_.end()) return;
+    if (found == conns_.end() && late->second.second.ns > 0) {
+        queue_.emplace(now_ + late->second.second, [this, conn, frame] {
+            late_conns_[conn].second = {};
             receive(conn, frame);
         });
         return;
     }
-    FakeMember& to = member(found != conns_.end() ? found->second : stranded->second.first);
+    FakeMember& to = member(found != conns_.end() ? found->second : late->second.first);
     if (to.mute) return;
     proto::FrameHeader header;
     std::memcpy(&header, frame.data(), sizeof header);
     ByteView payload = frame.view().subspan(sizeof header);
-    if (proto::check_payload(header, payload) != proto::FrameFault::none) std::abort();
+    if (proto::check_payload(header, payload) != proto::FrameError::none) std::abort();
     switch (static_cast<FrameType>(header.type)) {
-        case FrameType::hello: return hello(to, conn, payload);
-        case FrameType::append: return append(to, conn, header.stream, payload);
-        case FrameType::tail_open: return tail_open(to, conn, header.stream, payload);
+        case FrameType::hello: return on_hello(to, conn, payload);
+        case FrameType::append: return on_append(to, conn, header.stream, payload);
+        case FrameType::tail_open: return on_tail_open(to, conn, header.stream, payload);
         case FrameType::tail_credit: {
             proto::TailCredit credit;
             proto::read_fixed(payload, credit);
             for (auto& tail : to.streams)
                 if (tail.conn == conn && tail.stream == header.stream) {
                     tail.credit += static_cast<int64_t>(credit.bytes);
-                    serve(to, tail);
+                    serve_tail(to, tail);
                 }
             return;
         }
@@ -217,202 +221,205 @@ void FakeCluster::receive(io::ConnId conn, Slice frame) {
                 return tail.conn == conn && tail.stream == header.stream;
             });
             return;
-        case FrameType::request: return request(to, conn, header.stream, payload);
+        case FrameType::request: return on_request(to, conn, header.stream, payload);
         default: std::abort();
     }
 }
 
-void FakeCluster::request(FakeMember& to, io::ConnId conn, uint32_t stream, ByteView payload) {
-    pb::Request asked;
-    pb::Answer said;
-    ByteView message = proto::message_in(payload);
-    asked.ParseFromArray(message.data(), static_cast<int>(message.size()));
+void FakeCluster::on_request(FakeMember& to, io::ConnId conn, uint32_t stream, ByteView payload) {
+    pb::Request request;
+    pb::Response response;
+    ByteView message = proto::extract_message(payload);
+    request.ParseFromArray(message.data(), static_cast<int>(message.size()));
     const FakeProducer* producer = nullptr;
-    if (asked.has_status()) {
+    if (request.has_status()) {
         ++to.pings;
-        said.mutable_status()->set_node_id(to.id);
-        said.mutable_status()->set_leader(to.leader);
-    } else if (asked.has_list_members()) {
-        said.mutable_member_list()->set_leader(to.leader);
-        said.mutable_member_list()->set_next_id(to.id);  // tells who said it
+        response.mutable_status()->set_node_id(to.id);
+        response.mutable_status()->set_leader(to.leader);
+    } else if (request.has_list_members()) {
+        response.mutable_member_list()->set_leader(to.leader);
+        response.mutable_member_list()->set_next_id(to.id);  // tells who said it
     } else if (to.leader != to.id) {
-        said.mutable_error()->set_code(static_cast<uint32_t>(Errc::unavailable));
-        said.mutable_error()->set_what("doesn't lead");
-        said.mutable_error()->set_leader(to.leader);
-    } else if (asked.has_open_producer()) {
+        response.mutable_error()->set_code(static_cast<uint32_t>(Errc::unavailable));
+        response.mutable_error()->set_message("doesn't lead");
+        response.mutable_error()->set_leader(to.leader);
+    } else if (request.has_open_producer()) {
         ++to.opens;
-        const auto& open = asked.open_producer();
+        const auto& open = request.open_producer();
         producer = to.log->find_producer(open.name(), open.id());
         bool fenced = producer != nullptr && open.epoch() != 0 && open.epoch() != producer->epoch;
         if (!fenced) producer = to.log->open_producer(open.name(), open.id());
-        said.mutable_producer()->set_fenced(fenced);
+        response.mutable_producer()->set_fenced(fenced);
         if (producer == nullptr) {
-            said.mutable_error()->set_code(static_cast<uint32_t>(Errc::not_found));
-            said.mutable_error()->set_what("no such producer");
+            response.mutable_error()->set_code(static_cast<uint32_t>(Errc::not_found));
+            response.mutable_error()->set_message("no such producer");
         }
-    } else if (asked.has_close_producer()) {
+    } else if (request.has_close_producer()) {
         ++to.closes;
-        producer = to.log->find_producer({}, asked.close_producer().id());
-        if (producer != nullptr && producer->epoch == asked.close_producer().epoch())
+        producer = to.log->find_producer({}, request.close_producer().id());
+        if (producer != nullptr && producer->epoch == request.close_producer().epoch())
             to.log->producers.erase(std::exchange(producer, nullptr)->id);
-        said.mutable_producer();
-    } else if (asked.has_query_producer()) {
+        response.mutable_producer();
+    } else if (request.has_query_producer()) {
         ++to.queries;
-        const auto& query = asked.query_producer();
+        const auto& query = request.query_producer();
         producer = to.log->find_producer(query.name(), query.id());
-        said.mutable_producer();
-        if (producer != nullptr && producer->answers.contains(query.sequence())) {
-            const EntryHeader& header = producer->answers.at(query.sequence());
-            auto& facts = *said.mutable_producer()->mutable_sequence();
-            facts.set_index(header.index);
-            facts.set_lsn_first(header.lsn_first);
-            facts.set_record_count(header.record_count);
-            facts.set_term(header.term);
-            facts.set_timestamp_ms(header.timestamp_ms);
-            facts.set_body_checksum(header.body_checksum);
+        response.mutable_producer();
+        if (producer != nullptr && producer->batches.contains(query.sequence())) {
+            const EntryHeader& header = producer->batches.at(query.sequence());
+            auto& info = *response.mutable_producer()->mutable_sequence();
+            info.set_index(header.index);
+            info.set_lsn_first(header.lsn_first);
+            info.set_record_count(header.record_count);
+            info.set_term(header.term);
+            info.set_timestamp_ms(header.timestamp_ms);
+            info.set_body_checksum(header.body_checksum);
         }
     }
     if (producer != nullptr) {
-        said.mutable_producer()->set_id(producer->id);
-        said.mutable_producer()->set_epoch(producer->epoch);
-        said.mutable_producer()->set_last_sequence(producer->last);
-        said.mutable_producer()->set_records(producer->records);
-        said.mutable_producer()->set_name(producer->name);
+        response.mutable_producer()->set_id(producer->id);
+        response.mutable_producer()->set_epoch(producer->epoch);
+        response.mutable_producer()->set_last_sequence(producer->last);
+        response.mutable_producer()->set_records(producer->records);
+        response.mutable_producer()->set_name(producer->name);
     }
-    if (asked.has_open_producer() && std::exchange(to.opens_unknown, false)) {
-        said.mutable_error()->set_code(static_cast<uint32_t>(Errc::unknown));
-        said.mutable_error()->set_what("stepped down");
+    if (request.has_open_producer() && std::exchange(to.next_open_unknown, false)) {
+        response.mutable_error()->set_code(static_cast<uint32_t>(Errc::unknown));
+        response.mutable_error()->set_message("stepped down");
     }
-    if (to.deaf_to_requests && !said.has_status()) return;
-    answer(to, conn,
-           proto::make_message_frame(FrameType::answer, stream, as_bytes(said.SerializeAsString())));
+    if (to.drops_responses && !response.has_status()) return;
+    respond(to, conn,
+            proto::make_message_frame(FrameType::response, stream, as_bytes(response.SerializeAsString())));
 }
 
-void FakeCluster::hello(FakeMember& to, io::ConnId conn, ByteView payload) {
+void FakeCluster::on_hello(FakeMember& to, io::ConnId conn, ByteView payload) {
     ++to.hellos;
     pb::Hello hello;
-    ByteView message = proto::message_in(payload);
+    ByteView message = proto::extract_message(payload);
     hello.ParseFromArray(message.data(), static_cast<int>(message.size()));
     if (hello.has_cluster_id() &&
         ClusterId{hello.cluster_id().high(), hello.cluster_id().low()} != to.cluster) {
-        pb::HelloNo no;
-        no.set_code(pb::HelloNo::OTHER_CLUSTER);
-        no.set_what("this is another cluster");
-        return answer(to, conn,
-                      proto::make_message_frame(FrameType::hello_no, 0, as_bytes(no.SerializeAsString())));
+        pb::HelloReject reject;
+        reject.set_code(pb::HelloReject::WRONG_CLUSTER);
+        reject.set_message("this is another cluster");
+        return respond(
+            to, conn,
+            proto::make_message_frame(FrameType::hello_reject, 0, as_bytes(reject.SerializeAsString())));
     }
     to.run_ended[conn] = true;
-    answer(to, conn, hello_ok(to));
+    respond(to, conn, make_hello_accept(to));
 }
 
-void FakeCluster::tell_members(uint64_t id) {
+void FakeCluster::announce_members(uint64_t id) {
     for (const auto& [conn, to] : conns_)
-        if (to == id) answer(member(id), conn, hello_ok(member(id)));
+        if (to == id) respond(member(id), conn, make_hello_accept(member(id)));
 }
 
-Slice FakeCluster::hello_ok(const FakeMember& to) const {
-    pb::HelloOk ok;
-    ok.set_version(1);
-    ok.mutable_cluster_id()->set_high(to.cluster.high);
-    ok.mutable_cluster_id()->set_low(to.cluster.low);
-    ok.set_node_id(to.id);
-    ok.set_name(to.name);
-    ok.set_leader(to.leader);
-    ok.set_leader_term(leader_term);
-    ok.set_election_timeout_ms(election_timeout_ms);
-    ok.set_record_bytes_max(to.record_bytes_max);
-    ok.set_batch_bytes_max(1u << 20);
-    ok.set_config_index(to.config_index);
+Slice FakeCluster::make_hello_accept(const FakeMember& to) const {
+    pb::HelloAccept accept;
+    accept.set_version(1);
+    accept.mutable_cluster_id()->set_high(to.cluster.high);
+    accept.mutable_cluster_id()->set_low(to.cluster.low);
+    accept.set_node_id(to.id);
+    accept.set_name(to.name);
+    accept.set_leader(to.leader);
+    accept.set_leader_term(leader_term);
+    accept.set_election_timeout_ms(election_timeout_ms);
+    accept.set_record_bytes_max(to.record_bytes_max);
+    accept.set_batch_bytes_max(1u << 20);
+    accept.set_config_index(to.config_index);
     for (const FakeMember& other : members_) {
-        bool told = to.members.empty() ||
-                    std::find(to.members.begin(), to.members.end(), other.id) != to.members.end();
-        if (!told) continue;
-        pb::MemberInfo* info = ok.add_members();
+        bool is_listed = to.members.empty() ||
+                         std::find(to.members.begin(), to.members.end(), other.id) != to.members.end();
+        if (!is_listed) continue;
+        pb::MemberInfo* info = accept.add_members();
         info->set_id(other.id);
         info->set_name(other.name);
         info->set_client(other.address);
         info->set_voter(true);
     }
-    return proto::make_message_frame(FrameType::hello_ok, 0, as_bytes(ok.SerializeAsString()));
+    return proto::make_message_frame(FrameType::hello_accept, 0, as_bytes(accept.SerializeAsString()));
 }
 
-void FakeCluster::done(FakeMember& to, io::ConnId conn, const proto::AppendDoneItem& item) {
-    if (to.answers_left == 0) return;
-    --to.answers_left;
-    std::vector<std::byte> fixed(sizeof(proto::AppendDone) + sizeof item);
-    proto::AppendDone head{static_cast<uint32_t>(fixed.size()), 1, to.leader, 0};
+void FakeCluster::send_append_done(FakeMember& to, io::ConnId conn, const proto::AppendResponseItem& item) {
+    if (to.responses_left == 0) return;
+    --to.responses_left;
+    std::vector<std::byte> fixed(sizeof(proto::AppendResponse) + sizeof item);
+    proto::AppendResponse head{static_cast<uint32_t>(fixed.size()), 1, to.leader, 0};
     std::memcpy(fixed.data(), &head, sizeof head);
     std::memcpy(fixed.data() + sizeof head, &item, sizeof item);
-    answer(to, conn, proto::make_frame(FrameType::append_done, 0, fixed));
+    respond(to, conn, proto::make_frame(FrameType::append_response, 0, fixed));
 }
 
-void FakeCluster::append(FakeMember& to, io::ConnId conn, uint32_t stream, ByteView payload) {
+void FakeCluster::on_append(FakeMember& to, io::ConnId conn, uint32_t stream, ByteView payload) {
     ++to.appends;
-    proto::Append append;
+    proto::AppendRequest append;
     if (!proto::read_fixed(payload, append)) std::abort();
     ByteView body = payload.subspan(proto::fixed_size(payload));
-    bool begins = (append.flags & proto::kAppendRun) != 0;
+    bool starts_run = (append.flags & proto::kAppendResume) != 0;
     AppendCode code = to.leader == to.id ? AppendCode::committed : AppendCode::not_leader;
-    if (code == AppendCode::committed && to.run_ended[conn] && !begins) code = AppendCode::retry;
-    if (!to.script.empty() && (begins || !to.run_ended[conn])) {
-        code = to.script.front();
-        to.script.erase(to.script.begin());
+    if (code == AppendCode::committed && to.run_ended[conn] && !starts_run) code = AppendCode::retry;
+    if (!to.scripted_codes.empty() && (starts_run || !to.run_ended[conn])) {
+        code = to.scripted_codes.front();
+        to.scripted_codes.erase(to.scripted_codes.begin());
     }
-    if (check_form(append.draft) != EntryFault::none || check_body(append.draft, body) != EntryFault::none)
+    if (check_header_format(append.draft) != EntryError::none ||
+        check_body(append.draft, body) != EntryError::none)
         code = AppendCode::bad_batch;
-    proto::AppendDoneItem item{stream, code, 0, 1, 0};
+    proto::AppendResponseItem item{stream, code, 0, 1, 0};
     uint64_t end = raw(to.log->end().lsn_next);
     if (code == AppendCode::committed && append.expect_lsn != 0 && append.expect_lsn != end &&
-        to.log->fresh(append.draft)) {
+        to.log->is_next_in_sequence(append.draft)) {
         code = AppendCode::condition_failed;
         item = {stream, code, end, 1, 0};
     }
-    bool lands = code == AppendCode::committed || (code == AppendCode::unknown && to.unknown_lands);
-    if (lands) {
+    bool is_appended = code == AppendCode::committed || (code == AppendCode::unknown && to.commits_unknown);
+    if (is_appended) {
         EntryHeader header;
-        AppendCode found = code;
+        AppendCode log_code = code;
         if (append.draft.producer == 0)
             header = to.log->add(append.draft, body);
         else
-            found = to.log->add_numbered(append.draft, body, header, end);
-        if (code == AppendCode::committed) code = found;
-        bool in = code == AppendCode::committed || code == AppendCode::repeated;
-        item = {stream, code, in ? header.lsn_first : end, header.term, header.timestamp_ms};
+            log_code = to.log->add_sequenced(append.draft, body, header, end);
+        if (code == AppendCode::committed) code = log_code;
+        bool is_in_log = code == AppendCode::committed || code == AppendCode::repeated;
+        item = {stream, code, is_in_log ? header.lsn_first : end, header.term, header.timestamp_ms};
         serve_tails();
     }
-    bool taken = code == AppendCode::committed || code == AppendCode::unknown ||
-                 code == AppendCode::refused || code == AppendCode::repeated ||
-                 code == AppendCode::repeated_forgotten;
+    bool is_accepted = code == AppendCode::committed || code == AppendCode::unknown ||
+                       code == AppendCode::refused || code == AppendCode::repeated ||
+                       code == AppendCode::repeated_forgotten;
     bool bad = code == AppendCode::bad_batch || code == AppendCode::too_large;
-    if (!bad || append.draft.producer != 0) to.run_ended[conn] = !taken;
-    bool rests = code >= AppendCode::fenced && code <= AppendCode::condition_failed;
-    if (rests && to.refusal_delay.ns > 0) {
+    if (!bad || append.draft.producer != 0) to.run_ended[conn] = !is_accepted;
+    bool depends_on_log = code >= AppendCode::fenced && code <= AppendCode::condition_failed;
+    if (depends_on_log && to.refusal_delay.ns > 0) {
         queue_.emplace(now_ + to.refusal_delay, [this, id = to.id, conn, item] {
-            if (conns_.contains(conn)) done(member(id), conn, item);
+            if (conns_.contains(conn)) send_append_done(member(id), conn, item);
         });
         return;
     }
-    if (to.hold)
+    if (to.holds_responses)
         to.held.emplace_back(conn, item);
     else
-        done(to, conn, item);
+        send_append_done(to, conn, item);
 }
 
 void FakeCluster::release(uint64_t id) {
-    for (const auto& [conn, item] : std::exchange(member(id).held, {})) done(member(id), conn, item);
-    member(id).hold = false;
+    for (const auto& [conn, item] : std::exchange(member(id).held, {}))
+        send_append_done(member(id), conn, item);
+    member(id).holds_responses = false;
 }
 
-void FakeCluster::tail_open(FakeMember& to, io::ConnId conn, uint32_t stream, ByteView payload) {
+void FakeCluster::on_tail_open(FakeMember& to, io::ConnId conn, uint32_t stream, ByteView payload) {
     ++to.tails;
     proto::TailOpen open;
     if (!proto::read_fixed(payload, open)) std::abort();
-    to.opened.push_back(open);
+    to.tail_requests.push_back(open);
     if (to.tail_code) {
         const uint64_t last = raw(to.log->end().lsn_next) - 1;
         proto::TailEnd end{sizeof end, *to.tail_code,
                            *to.tail_code == proto::TailCode::end ? last : to.tail_lsn};
-        return answer(to, conn, proto::make_frame(FrameType::tail_end, stream, proto::fixed_bytes(end)));
+        return respond(to, conn, proto::make_frame(FrameType::tail_end, stream, proto::fixed_bytes(end)));
     }
     const FakeLog& log = *to.log;
     uint64_t commit_lsn = raw(log.end().lsn_next) - 1;
@@ -426,9 +433,9 @@ void FakeCluster::tail_open(FakeMember& to, io::ConnId conn, uint32_t stream, By
     switch (open.from) {
         case proto::TailFrom::lsn:
             if (open.value > commit_lsn && !follow) {
-                proto::TailEnd end{sizeof end, proto::TailCode::beyond, commit_lsn};
-                return answer(to, conn,
-                              proto::make_frame(FrameType::tail_end, stream, proto::fixed_bytes(end)));
+                proto::TailEnd end{sizeof end, proto::TailCode::beyond_end, commit_lsn};
+                return respond(to, conn,
+                               proto::make_frame(FrameType::tail_end, stream, proto::fixed_bytes(end)));
             }
             next = at_lsn(open.value);
             break;
@@ -439,9 +446,9 @@ void FakeCluster::tail_open(FakeMember& to, io::ConnId conn, uint32_t stream, By
             break;
         case proto::TailFrom::index:
             if (open.value == 0 || open.value > log.entries.size() + 1) {
-                proto::TailEnd end{sizeof end, proto::TailCode::beyond, commit_lsn};
-                return answer(to, conn,
-                              proto::make_frame(FrameType::tail_end, stream, proto::fixed_bytes(end)));
+                proto::TailEnd end{sizeof end, proto::TailCode::beyond_end, commit_lsn};
+                return respond(to, conn,
+                               proto::make_frame(FrameType::tail_end, stream, proto::fixed_bytes(end)));
             }
             next = open.value - 1;
             break;
@@ -451,25 +458,25 @@ void FakeCluster::tail_open(FakeMember& to, io::ConnId conn, uint32_t stream, By
     }
     size_t stop = follow ? SIZE_MAX : log.entries.size();
     to.streams.push_back({conn, stream, next, stop, static_cast<int64_t>(open.credit), commit_lsn, false});
-    serve(to, to.streams.back());
+    serve_tail(to, to.streams.back());
 }
 
 void FakeCluster::serve_tails() {
     for (FakeMember& to : members_)
-        for (auto& tail : to.streams) serve(to, tail);
+        for (auto& tail : to.streams) serve_tail(to, tail);
 }
 
-void FakeCluster::serve(FakeMember& to, FakeMember::Tail& tail) {
+void FakeCluster::serve_tail(FakeMember& to, FakeMember::Tail& tail) {
     const FakeLog& log = *to.log;
     size_t stop = std::min(tail.stop, log.entries.size());
     while (tail.credit > 0 && (tail.next < stop || !tail.announced)) {
         proto::TailData data{};
         data.size = sizeof data;
         const LogPoint& before = log.points[tail.next];
-        data.before_index = raw(before.index);
-        data.before_term = raw(before.term);
-        data.before_chain = before.chain;
-        data.before_lsn_next = raw(before.lsn_next);
+        data.prev_index = raw(before.index);
+        data.prev_term = raw(before.term);
+        data.prev_chain = before.chain;
+        data.prev_lsn_next = raw(before.lsn_next);
         data.commit_lsn = tail.announced ? raw(log.end().lsn_next) - 1 : tail.commit_lsn;
         data.commit_index = log.entries.size();
         std::vector<std::byte> entries;
@@ -482,14 +489,14 @@ void FakeCluster::serve(FakeMember& to, FakeMember::Tail& tail) {
         if (tail.credit < 0)
             to.uncredited_max = std::max(to.uncredited_max, static_cast<uint64_t>(-tail.credit));
         data.flags = tail.next == log.entries.size() ? proto::kTailCaughtUp : 0;
-        if (to.spoil && !entries.empty()) to.spoil(entries);
-        if (to.misplace) to.misplace(data);
-        answer(to, tail.conn,
-               proto::make_frame(FrameType::tail_data, tail.stream, proto::fixed_bytes(data), entries));
+        if (to.edit_entries && !entries.empty()) to.edit_entries(entries);
+        if (to.edit_tail_header) to.edit_tail_header(data);
+        respond(to, tail.conn,
+                proto::make_frame(FrameType::tail_data, tail.stream, proto::fixed_bytes(data), entries));
     }
     if (tail.next < tail.stop || tail.stop == SIZE_MAX) return;
     proto::TailEnd end{sizeof end, proto::TailCode::end, 0};
-    answer(to, tail.conn, proto::make_frame(FrameType::tail_end, tail.stream, proto::fixed_bytes(end)));
+    respond(to, tail.conn, proto::make_frame(FrameType::tail_end, tail.stream, proto::fixed_bytes(end)));
     tail.stop = SIZE_MAX;
     tail.credit = 0;
 }

@@ -13,7 +13,7 @@ EntryHeader FakeLog::add(const EntryHeader& draft, ByteView body, Term term) {
     header.producer = draft.producer;
     header.producer_epoch = draft.producer_epoch;
     header.sequence = draft.sequence;
-    finish_header(header, end(), term, 5000 + entries.size() * 1000);
+    finalize_header(header, end(), term, 5000 + entries.size() * 1000);
     std::vector<std::byte> bytes(sizeof header);
     std::memcpy(bytes.data(), &header, sizeof header);
     bytes.insert(bytes.end(), body.begin(), body.end());
@@ -31,23 +31,23 @@ void FakeLog::add_text(const std::vector<std::string>& texts, Term term) {
     }
     std::vector<std::byte> body(body_bytes_for(views.size(), payload));
     encode_body(views, body);
-    add(draft_batch(static_cast<uint32_t>(views.size()), body), body, term);
+    add(make_batch_header(static_cast<uint32_t>(views.size()), body), body, term);
 }
 
 void FakeLog::add_noop(Term term) {
-    EntryHeader draft = draft_batch(0, {});
+    EntryHeader draft = make_batch_header(0, {});
     draft.kind = EntryKind::noop;
     add(draft, {}, term);
 }
 
-bool FakeLog::fresh(const EntryHeader& draft) const {
+bool FakeLog::is_next_in_sequence(const EntryHeader& draft) const {
     auto found = producers.find(draft.producer);
     return draft.producer == 0 || (found != producers.end() && found->second.epoch == draft.producer_epoch &&
                                    found->second.last + 1 == draft.sequence);
 }
 
-AppendCode FakeLog::add_numbered(const EntryHeader& draft, ByteView body, EntryHeader& header,
-                                 uint64_t& value) {
+AppendCode FakeLog::add_sequenced(const EntryHeader& draft, ByteView body, EntryHeader& header,
+                                  uint64_t& value) {
     auto found = producers.find(draft.producer);
     if (found == producers.end()) return AppendCode::expired;
     FakeProducer& producer = found->second;
@@ -56,16 +56,16 @@ AppendCode FakeLog::add_numbered(const EntryHeader& draft, ByteView body, EntryH
     value = producer.last;
     if (draft.sequence == 0 || draft.sequence > producer.last + 1) return AppendCode::out_of_order;
     if (draft.sequence <= producer.last) {
-        auto answer = producer.answers.find(draft.sequence);
-        if (answer == producer.answers.end()) return AppendCode::repeated_forgotten;
-        header = answer->second;
+        auto batch = producer.batches.find(draft.sequence);
+        if (batch == producer.batches.end()) return AppendCode::repeated_forgotten;
+        header = batch->second;
         return header.body_checksum == draft.body_checksum ? AppendCode::repeated
                                                            : AppendCode::sequence_reused;
     }
     header = add(draft, body);
     producer.last = draft.sequence;
     producer.records += draft.record_count;
-    producer.answers[draft.sequence] = header;
+    producer.batches[draft.sequence] = header;
     return AppendCode::committed;
 }
 
@@ -78,7 +78,7 @@ FakeProducer* FakeLog::find_producer(const std::string& name, uint64_t id) {
 FakeProducer* FakeLog::open_producer(const std::string& name, uint64_t id) {
     FakeProducer* producer = find_producer(name, id);
     if (producer == nullptr && id != 0) return nullptr;
-    EntryHeader draft = draft_batch(0, {});
+    EntryHeader draft = make_batch_header(0, {});
     draft.kind = EntryKind::command;
     uint64_t index = add(draft, {}).index;
     if (producer == nullptr) return &(producers[index] = {index, 1, 0, 0, name, {}});

@@ -16,7 +16,7 @@ struct FakeProducer {
     uint32_t epoch = 1;
     uint64_t last = 0, records = 0;
     std::string name;
-    std::map<uint64_t, EntryHeader> answers;  // by sequence
+    std::map<uint64_t, EntryHeader> batches;  // by sequence
 };
 
 struct FakeLog {
@@ -29,11 +29,11 @@ struct FakeLog {
     void add_text(const std::vector<std::string>& records, Term term = Term{1});
     void add_noop(Term term);
     /// Neither a repetition nor out of place.
-    bool fresh(const EntryHeader& draft) const;
+    bool is_next_in_sequence(const EntryHeader& draft) const;
     /// What a leader makes of a numbered batch: `committed` means that it is now in the log. The header is
     /// that of the batch in the log, if it is there.
-    proto::AppendCode add_numbered(const EntryHeader& draft, ByteView body, EntryHeader& header,
-                                   uint64_t& value);
+    proto::AppendCode add_sequenced(const EntryHeader& draft, ByteView body, EntryHeader& header,
+                                    uint64_t& value);
     /// nullptr: no such id.
     FakeProducer* open_producer(const std::string& name, uint64_t id);
     FakeProducer* find_producer(const std::string& name, uint64_t id);

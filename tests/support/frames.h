@@ -17,9 +17,9 @@ Slice message_frame(proto::FrameType type, uint32_t stream, const Message& messa
     return proto::make_message_frame(type, stream, as_bytes(text));
 }
 template <class Message>
-Message message_of(ByteView payload) {
+Message parse_message(ByteView payload) {
     Message message;
-    ByteView bytes = proto::message_in(payload);
+    ByteView bytes = proto::extract_message(payload);
     message.ParseFromArray(bytes.data(), static_cast<int>(bytes.size()));
     return message;
 }
@@ -33,60 +33,60 @@ inline pb::Hello client_hello() {
 }
 
 /// A batch to be appended, with all that a client may get wrong.
-struct Draft {
+struct AppendDraft {
     EntryHeader header;
     std::vector<std::byte> body;
     uint64_t expect_lsn = 0;
-    uint32_t flags = proto::kAppendRun;
+    uint32_t flags = proto::kAppendResume;
 
-    static Draft of(const std::vector<std::string>& records) {
+    static AppendDraft of(const std::vector<std::string>& records) {
         std::vector<ByteView> views;
         size_t payload = 0;
         for (const std::string& record : records) views.push_back(as_bytes(record)), payload += record.size();
-        Draft draft;
+        AppendDraft draft;
         draft.body.resize(body_bytes_for(views.size(), payload));
         encode_body(views, draft.body);
-        draft.header = draft_batch(static_cast<uint32_t>(views.size()), draft.body);
+        draft.header = make_batch_header(static_cast<uint32_t>(views.size()), draft.body);
         return draft;
     }
-    Draft& numbered(uint64_t producer, uint32_t epoch, uint64_t sequence) {
+    AppendDraft& with_producer(uint64_t producer, uint32_t epoch, uint64_t sequence) {
         header.producer = producer, header.producer_epoch = epoch, header.sequence = sequence;
         return *this;
     }
-    Draft& expecting(uint64_t lsn) {
+    AppendDraft& with_expected_lsn(uint64_t lsn) {
         expect_lsn = lsn;
         return *this;
     }
     Slice frame(uint32_t stream) const {
-        proto::Append fixed{sizeof fixed, flags, expect_lsn, header};
+        proto::AppendRequest fixed{sizeof fixed, flags, expect_lsn, header};
         return proto::make_frame(proto::FrameType::append, stream, proto::fixed_bytes(fixed), body);
     }
 };
 
 /// What a client was answered, by stream.
-struct Heard {
-    std::map<uint32_t, pb::Answer> answers;
-    std::map<uint32_t, proto::AppendDoneItem> done;
-    std::map<uint32_t, uint64_t> leader;  // named beside the item
-    std::vector<uint32_t> order;          // streams of `done`, as they came
-    Duration held{};                      // as the newest frame with items says
+struct Responses {
+    std::map<uint32_t, pb::Response> control;
+    std::map<uint32_t, proto::AppendResponseItem> appends;
+    std::map<uint32_t, uint64_t> leader_hints;  // named beside the item
+    std::vector<uint32_t> append_order;         // streams of `done`, as they came
+    Duration held{};                            // as the newest frame with items says
 
     /// False when the frame is none of these.
-    bool take(uint16_t type, uint32_t stream, ByteView payload) {
-        if (type == static_cast<uint16_t>(proto::FrameType::answer)) {
-            answers[stream] = message_of<pb::Answer>(payload);
+    bool on_frame(uint16_t type, uint32_t stream, ByteView payload) {
+        if (type == static_cast<uint16_t>(proto::FrameType::response)) {
+            control[stream] = parse_message<pb::Response>(payload);
             return true;
         }
-        if (type != static_cast<uint16_t>(proto::FrameType::append_done)) return false;
-        proto::AppendDone fixed;
+        if (type != static_cast<uint16_t>(proto::FrameType::append_response)) return false;
+        proto::AppendResponse fixed;
         if (!proto::read_fixed(payload, fixed)) return false;
-        held = Duration{static_cast<int64_t>(fixed.held_ns)};
+        held = Duration{static_cast<int64_t>(fixed.commit_latency_ns)};
         for (uint32_t i = 0; i < fixed.count; ++i) {
-            proto::AppendDoneItem item;
+            proto::AppendResponseItem item;
             std::memcpy(&item, payload.data() + sizeof fixed + i * sizeof item, sizeof item);
-            done[item.stream] = item;
-            leader[item.stream] = fixed.leader;
-            order.push_back(item.stream);
+            appends[item.stream] = item;
+            leader_hints[item.stream] = fixed.leader;
+            append_order.push_back(item.stream);
         }
         return true;
     }

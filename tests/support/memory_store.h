@@ -1,8 +1,8 @@
 // The simplest possible store: it keeps what was written in memory. For tests of the state alone; it fulfils
-// tests/support/store_contract.h only as long as nothing fails.
+// tests/unit/snapshot/store_contract.h only as long as nothing fails.
 #pragma once
 
-#include "snapshot/store.h"
+#include "snapshot/state/store.h"
 
 namespace raftd::snapshot {
 
@@ -15,11 +15,11 @@ public:
             else
                 keys.erase(key);
         }
-        newest = batch.mark;
+        last_marker = batch.marker;
         return {};
     }
     Result<void> flush() override { return {}; }
-    Result<std::optional<StoreMark>> mark() const override { return newest; }
+    Result<std::optional<AppliedMarker>> marker() const override { return last_marker; }
     Result<void> for_each(
         const std::function<void(std::string_view, std::string_view)>& visit) const override {
         for (const auto& [key, value] : keys) visit(key, value);
@@ -27,7 +27,7 @@ public:
     }
 
     std::map<std::string, std::string> keys;
-    std::optional<StoreMark> newest;
+    std::optional<AppliedMarker> last_marker;
 };
 
 }  // namespace raftd::snapshot

@@ -26,7 +26,7 @@ struct Entry {
     EntryId id;
     uint32_t bytes = 0;
     uint64_t value = 0;  // stands for the payload
-    std::optional<Membership> membership;
+    std::optional<Configuration> membership;
 };
 
 struct Packet {
@@ -36,43 +36,43 @@ struct Packet {
 };
 
 /// What survives a crash.
-struct Image {
+struct DiskImage {
     HardState hard;
     EntryId base;
-    ConfigAt base_config;
+    ConfigEntry base_config;
     std::vector<Entry> entries;  // behind base
     EntryId snapshot;            // what CURRENT names: wins over a log that ends before it or contradicts it
-    ConfigAt snapshot_config;
+    ConfigEntry snapshot_config;
     std::optional<Entry> at(Index index) const;
     Index last() const { return base.index + entries.size(); }
     /// All that a start would find.
     Index end() const { return std::max(last(), snapshot.index); }
 };
 
-struct Member_ {
+struct TestNode {
     struct Write {
-        Output::Write what;
+        Output::Write request;
         std::optional<EntryId> reset;
-        ConfigAt reset_config;
+        ConfigEntry reset_config;
         std::vector<Entry> entries;
     };
     NodeId id;
     Options options;
-    Image disk;              // synced
+    DiskImage disk;          // synced
     std::vector<Entry> log;  // in memory, behind disk.base or the newest reset
     EntryId log_base;
-    ConfigAt base_config;
-    std::deque<Write> writes;  // asked for, not synced
-    std::deque<Send> parked;   // wait for a write
-    std::optional<Core> core;  // nothing: down
+    ConfigEntry base_config;
+    std::deque<Write> writes;            // asked for, not synced
+    std::deque<OutgoingMessage> parked;  // wait for a write
+    std::optional<Core> core;            // nothing: down
     bool healthy = true;
     uint64_t boot = 0;
     Health health;
-    Index commit_seen;                    // of this life
-    std::map<ReadId, Index> reads_begun;  // with what was committed by anyone then
+    Index commit_seen;                      // of this life
+    std::map<ReadId, Index> reads_pending;  // with what was committed by anyone then
     std::vector<std::pair<ReadId, Index>> reads_done;
     std::vector<ReadId> reads_failed;
-    std::optional<Output::TransferEnd> transfer;
+    std::optional<Output::TransferResult> transfer;
     std::optional<Index> lost_after, diverged;
     const Entry& at(Index index) const;
     Index last() const { return log_base.index + log.size(); }
@@ -101,7 +101,7 @@ public:
     /// Calls collect and performs it.
     void turn(NodeId id);
     /// Nobody fails, nothing is lost: runs until all is quiet or `longest` has passed.
-    void settle(Duration longest);
+    void settle(Duration timeout);
     /// A turn of the whole cluster: delivers and persists all there is at this instant.
     bool flush();
     /// Moves the clock to the next deadline, at most to `until`.
@@ -110,21 +110,23 @@ public:
     /// A disk that isn't empty at the first start.
     void set_log(NodeId id, const std::vector<Term>& terms, HardState hard);
     /// The entry of that id, made now if nobody did.
-    Entry known(EntryId id);
-    void fetch(NodeId id, const Output::Fetch& what);
+    Entry entry_for(EntryId id);
+    void fetch(NodeId id, const Output::FetchRequest& request);
 
-    Member_& member(NodeId id) { return *members_.at(id); }
+    TestNode& member(NodeId id) { return *members_.at(id); }
     std::deque<Packet>& link(NodeId from, NodeId to) { return links_[{from, to}]; }
     std::vector<NodeId> ids() const;
     std::optional<NodeId> leader() const;  // of the newest term, if up
-    Index committed() const { return Index{truth_.empty() ? first_truth_ : first_truth_ + truth_.size()}; }
+    Index committed() const {
+        return Index{committed_log_.empty() ? committed_base_ : committed_base_ + committed_log_.size()};
+    }
     void check_log_matching() const;
 
     Instant now{0};
-    std::set<std::pair<NodeId, NodeId>> cut;  // packets vanish when sent
+    std::set<std::pair<NodeId, NodeId>> blocked_links;  // packets vanish when sent
     bool hold_fetches = false;
     bool checks_vote_durability = true;
-    std::deque<std::pair<NodeId, Output::Fetch>> fetches;
+    std::deque<std::pair<NodeId, Output::FetchRequest>> fetches;
     std::vector<std::string>* trace = nullptr;              // texts of outputs go here
     std::function<void(NodeId, const Event&)> on_step;      // before each
     std::function<void(NodeId, const Output&)> on_collect;  // after each
@@ -132,30 +134,30 @@ public:
     uint64_t append_messages = 0;
     uint64_t changes_committed = 0;  // configurations that aren't joint
     /// The newest committed configuration.
-    const Membership& committed_members() const { return truth_members_.members; }
-    size_t uncommitted_configs(const Member_& member) const;
+    const Configuration& committed_members() const { return committed_config_.members; }
+    size_t uncommitted_configs(const TestNode& member) const;
 
 private:
-    void perform(Member_& member, Output& output);
-    void send(Member_& member, const Send& send);
-    void check_leader(Member_& member);
-    void check_commit(Member_& member, Index commit);
-    void check_change(const Member_& member, const ConfigAt& before, const Entry& change) const;
-    void check_config(const Member_& member) const;
-    void note(const Member_& member, const std::string& line);
-    void install(Member_& member, const Output::Install& what);
-    bool durable_on(NodeId id, const Entry& entry) const;
+    void perform(TestNode& member, Output& output);
+    void send(TestNode& member, const OutgoingMessage& send);
+    void check_leader(TestNode& member);
+    void check_commit(TestNode& member, Index commit);
+    void check_change(const TestNode& member, const ConfigEntry& before, const Entry& change) const;
+    void check_config(const TestNode& member) const;
+    void add_trace(const TestNode& member, const std::string& line);
+    void install(TestNode& member, const Output::InstallRequest& request);
+    bool is_durable_on(NodeId id, const Entry& entry) const;
 
     uint64_t seed_;
-    std::map<NodeId, std::unique_ptr<Member_>> members_;
+    std::map<NodeId, std::unique_ptr<TestNode>> members_;
     std::map<std::pair<NodeId, NodeId>, std::deque<Packet>> links_;
     std::map<Term, NodeId> leaders_;
     std::map<std::pair<NodeId, Term>, NodeId> votes_;  // said aloud
     std::map<EntryId, uint64_t> values_;
-    std::vector<Entry> truth_;       // committed, from first_truth_ + 1 on
-    std::vector<Term> truth_terms_;  // of the leaders that committed them
-    uint64_t first_truth_ = 0;
-    ConfigAt truth_members_;          // the newest in truth_, else the genesis'
+    std::vector<Entry> committed_log_;  // committed, from committed_base_ + 1 on
+    std::vector<Term> commit_terms_;    // of the leaders that committed them
+    uint64_t committed_base_ = 0;
+    ConfigEntry committed_config_;    // the newest in truth_, else the genesis'
     std::set<NodeId> ids_committed_;  // of any committed configuration
     uint64_t next_value_ = 1;
     Output output_;

@@ -5,16 +5,16 @@
 #include "raft/quorum.h"
 #include "raft/text.h"
 #include "tests/support/raft_cluster.h"
-#include "tests/support/raft_words.h"
+#include "tests/support/raft_script_parser.h"
 
 namespace raftd::raft::test {
 
-struct ScriptRun::Body {
+struct ScriptRun::Impl {
     std::vector<std::string> run(const std::string& line) {
         trace_.clear();
         const Command command(line);
         const auto found = commands_.find(command.word(0));
-        if (found == commands_.end()) throw Wrong("no such command: " + command.word(0));
+        if (found == commands_.end()) throw ScriptError("no such command: " + command.word(0));
         (this->*found->second)(command);
         if (cluster_) cluster_->check_log_matching();
         return trace_;
@@ -23,38 +23,38 @@ struct ScriptRun::Body {
     // Whatever the script did: once nothing fails any more, the cluster works.
     void converge() {
         Cluster& c = cluster();
-        c.cut.clear();
+        c.blocked_links.clear();
         c.hold_fetches = false;
         for (NodeId id : c.ids()) {
-            Member_& member = c.member(id);
+            TestNode& member = c.member(id);
             if (gone_.count(id) != 0) {
                 if (member.core) c.crash(id, 0);
                 continue;
             }
             if (!member.core) c.start(id);
             c.step(id, {}, {c.now, Health{}});
-            for (NodeId peer : c.ids()) c.step(id, {}, {c.now, ev::Peer{peer, true}});
+            for (NodeId peer : c.ids()) c.step(id, {}, {c.now, ev::PeerHealth{peer, true}});
             c.turn(id);
         }
         c.settle(seconds(10));
         const auto leader = c.leader();
-        if (!leader) throw Wrong("no leader after all healed");
-        if (!c.propose(*leader, 1, 100)) throw Wrong("the leader takes nothing");
+        if (!leader) throw ScriptError("no leader after all healed");
+        if (!c.propose(*leader, 1, 100)) throw ScriptError("the leader takes nothing");
         c.turn(*leader);
         c.settle(seconds(2));
         c.check_log_matching();
-        const Membership members = c.member(*leader).core->view().membership.members;
+        const Configuration members = c.member(*leader).core->status().membership.members;
         for (NodeId id : c.ids()) {
             if (gone_.count(id) != 0 || !is_member(members, id)) continue;  // removed ones hear no more
-            const Member_& member = c.member(id);
+            const TestNode& member = c.member(id);
             if (member.core->commit() != c.member(*leader).core->last())
-                throw Wrong(text(id) + " doesn't catch up: " + text(member.core->view()));
-            if (!member.reads_begun.empty()) throw Wrong(text(id) + " has a read that never ends");
+                throw ScriptError(to_text(id) + " doesn't catch up: " + to_text(member.core->status()));
+            if (!member.reads_pending.empty()) throw ScriptError(to_text(id) + " has a read that never ends");
         }
     }
-    bool made() const { return cluster_ != nullptr; }
+    bool has_cluster() const { return cluster_ != nullptr; }
     Cluster& cluster() {
-        if (!cluster_) throw Wrong("no cluster yet");
+        if (!cluster_) throw ScriptError("no cluster yet");
         return *cluster_;
     }
 
@@ -62,7 +62,7 @@ private:
     void print(const std::string& line) { trace_.push_back(line); }
     std::vector<NodeId> nodes(const Command& command, size_t from) {
         std::vector<NodeId> out;
-        for (size_t at = from; at < command.words.size(); ++at) out.push_back(node(command.words[at]));
+        for (size_t at = from; at < command.words.size(); ++at) out.push_back(parse_node(command.words[at]));
         return out.empty() ? cluster().ids() : out;
     }
 
@@ -80,34 +80,34 @@ private:
         options.voters_max = static_cast<uint32_t>(command.number("voters_max", options.voters_max));
         for (uint64_t id = 1; id <= voters + learners; ++id)
             members.push_back({NodeId{id}, id > voters, false, 0});
-        if (command.named.count("members") != 0) members = members_of(command.named.at("members"));
+        if (command.options.count("members") != 0) members = parse_members(command.options.at("members"));
         cluster_ = std::make_unique<Cluster>(members, options, command.number("seed", 1),
                                              command.number("spares", 0));
         cluster_->trace = &trace_;
     }
     void do_log(const Command& command) {
         std::vector<Term> terms;
-        for (const std::string& term : split(command.named.at("terms"), ','))
+        for (const std::string& term : split(command.options.at("terms"), ','))
             terms.push_back(Term{std::stoull(term)});
         const Term last = terms.empty() ? Term{} : terms.back();
-        cluster().set_log(node(command.word(1)), terms,
+        cluster().set_log(parse_node(command.word(1)), terms,
                           {Term{command.number("term", raw(last))}, NodeId{command.number("vote", 0)}});
     }
     void do_option(const Command& command) {
-        Options& options = cluster().member(node(command.word(1))).options;
+        Options& options = cluster().member(parse_node(command.word(1))).options;
         options.pre_vote = command.number("pre_vote", options.pre_vote ? 1 : 0) != 0;
         options.check_quorum = command.number("check_quorum", options.check_quorum ? 1 : 0) != 0;
     }
     void do_start(const Command& command) {
         for (NodeId id : nodes(command, 1)) {
-            if (cluster().member(id).core) throw Wrong(text(id) + " is up");
+            if (cluster().member(id).core) throw ScriptError(to_text(id) + " is up");
             cluster().start(id);
         }
     }
     void do_crash(const Command& command) {
-        cluster().crash(node(command.word(1)), command.number("keep", 0));
+        cluster().crash(parse_node(command.word(1)), command.number("keep", 0));
     }
-    void do_gone(const Command& command) { gone_.insert(node(command.word(1))); }
+    void do_gone(const Command& command) { gone_.insert(parse_node(command.word(1))); }
     void do_wait(const Command& command) {
         cluster().now = cluster().now + milliseconds(static_cast<int64_t>(std::stoull(command.word(1))));
     }
@@ -116,24 +116,24 @@ private:
     }
     /// Its timer fires now, nobody else's.
     void do_campaign(const Command& command) {
-        const NodeId id = node(command.word(1));
-        if (!cluster().member(id).core) throw Wrong(text(id) + " is down");
+        const NodeId id = parse_node(command.word(1));
+        if (!cluster().member(id).core) throw ScriptError(to_text(id) + " is down");
         cluster().now = std::max(cluster().now, cluster().member(id).core->deadline());
         cluster().tick(id);
     }
     void do_elect(const Command& command) {
         do_campaign(command);
         do_stabilize(Command("stabilize"));
-        if (cluster().member(node(command.word(1))).core->role() != Role::leader)
-            throw Wrong(command.word(1) + " wasn't elected");
+        if (cluster().member(parse_node(command.word(1))).core->role() != Role::leader)
+            throw ScriptError(command.word(1) + " wasn't elected");
     }
     void do_heartbeat(const Command& command) { do_campaign(command); }
     void do_persist(const Command& command) {
         const uint64_t count = command.words.size() > 2 ? std::stoull(command.word(2)) : SIZE_MAX;
-        if (cluster().persist(node(command.word(1)), count) == 0) print("nothing to persist");
+        if (cluster().persist(parse_node(command.word(1)), count) == 0) print("nothing to persist");
     }
     void do_deliver(const Command& command) {
-        const NodeId from = node(command.word(1)), to = node(command.word(2));
+        const NodeId from = parse_node(command.word(1)), to = parse_node(command.word(2));
         uint64_t count = command.words.size() > 3 ? std::stoull(command.word(3)) : 1;
         const bool all = command.number("all", 0) != 0;
         if (all) count = cluster().link(from, to).size();
@@ -142,23 +142,25 @@ private:
                 print("nothing to deliver");
     }
     void do_drop(const Command& command) {
-        auto& packets = cluster().link(node(command.word(1)), node(command.word(2)));
+        auto& packets = cluster().link(parse_node(command.word(1)), parse_node(command.word(2)));
         uint64_t count = command.number("all", 0) != 0 ? packets.size()
                          : command.words.size() > 3    ? std::stoull(command.word(3))
                                                        : 1;
         for (; count > 0 && !packets.empty(); --count) {
             const size_t at = command.number("at", 0);
-            if (at >= packets.size()) throw Wrong("no such message");
-            print("lost: " + text(packets[at].message));
+            if (at >= packets.size()) throw ScriptError("no such message");
+            print("lost: " + to_text(packets[at].message));
             packets.erase(packets.begin() + static_cast<std::ptrdiff_t>(at));
         }
     }
     /// Messages and disks until nothing moves, time standing still; only among those named.
     void do_stabilize(const Command& command) {
         const std::vector<NodeId> among = nodes(command, 1);
-        auto in = [&](NodeId id) { return std::find(among.begin(), among.end(), id) != among.end(); };
+        auto is_included = [&](NodeId id) {
+            return std::find(among.begin(), among.end(), id) != among.end();
+        };
         for (int rounds = 0;; ++rounds) {
-            if (rounds > 1000) throw Wrong("messages never end");
+            if (rounds > 1000) throw ScriptError("messages never end");
             bool moved = false;
             for (NodeId from : among)
                 for (NodeId to : among)
@@ -167,13 +169,13 @@ private:
             for (NodeId id : among) moved |= cluster().persist(id, SIZE_MAX) > 0;
             auto& fetches = cluster().fetches;
             for (size_t left = fetches.size(); left > 0; --left) {
-                const auto asked = fetches.front();
+                const auto pending = fetches.front();
                 fetches.pop_front();
-                if (!in(asked.first)) {
-                    fetches.push_back(asked);
+                if (!is_included(pending.first)) {
+                    fetches.push_back(pending);
                     continue;
                 }
-                cluster().fetch(asked.first, asked.second);
+                cluster().fetch(pending.first, pending.second);
                 moved = true;
             }
             if (!moved) return;
@@ -183,226 +185,234 @@ private:
         cluster().settle(milliseconds(static_cast<int64_t>(std::stoull(command.word(1)))));
     }
     void do_propose(const Command& command) {
-        const NodeId id = node(command.word(1));
+        const NodeId id = parse_node(command.word(1));
         const uint64_t count = command.words.size() > 2 ? std::stoull(command.word(2)) : 1;
         if (!cluster().propose(id, count, static_cast<uint32_t>(command.number("bytes", 100))))
             print("refused");
         cluster().turn(id);
     }
     void do_read(const Command& command) {
-        const NodeId id = node(command.word(1));
+        const NodeId id = parse_node(command.word(1));
         cluster().read(id, ReadId{std::stoull(command.word(2))});
         cluster().turn(id);
     }
-    void event(const Command& command, decltype(Event::what) what) {
-        const NodeId id = node(command.word(1));
-        cluster().step(id, {}, {cluster().now, std::move(what)});
+    void send_event(const Command& command, decltype(Event::payload) payload) {
+        const NodeId id = parse_node(command.word(1));
+        cluster().step(id, {}, {cluster().now, std::move(payload)});
         cluster().turn(id);
     }
     void do_link(const Command& command) {
-        event(command, ev::Link{node(command.word(2)), command.has("up")});
+        send_event(command, ev::LinkChanged{parse_node(command.word(2)), command.has("up")});
     }
-    void do_readers(const Command& command) { event(command, ev::Readers{command.has("on")}); }
+    void do_readers(const Command& command) { send_event(command, ev::ReadersWaiting{command.has("on")}); }
     void do_peer(const Command& command) {
-        event(command, ev::Peer{node(command.word(2)), command.has("fit")});
+        send_event(command, ev::PeerHealth{parse_node(command.word(2)), command.has("fit")});
     }
-    void do_transfer(const Command& command) { event(command, ev::Transfer{node(command.word(2))}); }
+    void do_transfer(const Command& command) {
+        send_event(command, ev::TransferLeadership{parse_node(command.word(2))});
+    }
     void do_health(const Command& command) {
         Health health;
-        health.may_vote = command.number("vote", 1) != 0;
-        health.may_lead = command.number("lead", 1) != 0;
-        health.may_ack = command.number("ack", 1) != 0;
+        health.can_vote = command.number("vote", 1) != 0;
+        health.can_lead = command.number("lead", 1) != 0;
+        health.can_ack = command.number("ack", 1) != 0;
         health.can_accept_appends = command.number("appends", 1) != 0;
         health.hole_first = Index{command.number("hole", 0)};
-        health.known_from = Index{command.number("known", 0)};
-        cluster().member(node(command.word(1))).health = health;
-        event(command, health);
+        health.terms_known_from = Index{command.number("known", 0)};
+        cluster().member(parse_node(command.word(1))).health = health;
+        send_event(command, health);
     }
     void do_change(const Command& command) {
-        Membership target;
-        target.now = members_of(command.named.at("to"));
-        if (!cluster().member(node(command.word(1))).core) throw Wrong(command.word(1) + " is down");
-        if (const auto refused = cluster().member(node(command.word(1))).core->may_change(target))
-            return print("refused: " + text(*refused));
-        event(command, ev::ProposeMembership{target});
+        Configuration target;
+        target.current = parse_members(command.options.at("to"));
+        if (!cluster().member(parse_node(command.word(1))).core)
+            throw ScriptError(command.word(1) + " is down");
+        if (const auto refused = cluster().member(parse_node(command.word(1))).core->check_change(target))
+            return print("refused: " + to_text(*refused));
+        send_event(command, ev::ProposeMembership{target});
     }
-    void do_compact(const Command& command) { cluster().compact(node(command.word(1))); }
+    void do_compact(const Command& command) { cluster().compact(parse_node(command.word(1))); }
     void do_cut(const Command& command) {
-        const NodeId a = node(command.word(1)), b = node(command.word(2));
-        cluster().cut.insert({a, b});
-        if (!command.has("oneway")) cluster().cut.insert({b, a});
+        const NodeId a = parse_node(command.word(1)), b = parse_node(command.word(2));
+        cluster().blocked_links.insert({a, b});
+        if (!command.has("oneway")) cluster().blocked_links.insert({b, a});
     }
     /// Cuts a member from all others.
     void do_isolate(const Command& command) {
-        const NodeId a = node(command.word(1));
-        for (NodeId b : cluster().ids()) cluster().cut.insert({a, b}), cluster().cut.insert({b, a});
+        const NodeId a = parse_node(command.word(1));
+        for (NodeId b : cluster().ids())
+            cluster().blocked_links.insert({a, b}), cluster().blocked_links.insert({b, a});
         for (NodeId b : cluster().ids()) cluster().link(a, b).clear(), cluster().link(b, a).clear();
     }
-    void do_heal(const Command&) { cluster().cut.clear(); }
+    void do_heal(const Command&) { cluster().blocked_links.clear(); }
     /// Answers the oldest question of a member for entries.
     void do_fetch(const Command& command) {
-        const NodeId id = node(command.word(1));
+        const NodeId id = parse_node(command.word(1));
         auto& fetches = cluster().fetches;
         const auto found = std::find_if(fetches.begin(), fetches.end(),
-                                        [&](const auto& asked) { return asked.first == id; });
+                                        [&](const auto& pending) { return pending.first == id; });
         if (found == fetches.end()) return print("nothing is asked for");
-        const auto asked = *found;
+        const auto pending = *found;
         fetches.erase(found);
-        cluster().fetch(asked.first, asked.second);
+        cluster().fetch(pending.first, pending.second);
     }
     void do_hold_fetches(const Command&) { cluster().hold_fetches = true; }
     void do_state(const Command& command) {
         for (NodeId id : nodes(command, 1)) {
             const auto& core = cluster().member(id).core;
-            print(text(id) + " " + (core ? text(core->view()) : "down"));
+            print(to_text(id) + " " + (core ? to_text(core->status()) : "down"));
         }
     }
     /// Logs as runs of terms, committed part first.
     void do_logs(const Command& command) {
         for (NodeId id : nodes(command, 1)) {
-            const Member_& member = cluster().member(id);
+            const TestNode& member = cluster().member(id);
             std::vector<EntryMeta> entries;
             for (const Entry& entry : member.log) entries.push_back({entry.id, entry.bytes, nullptr});
-            print(text(id) + " " + text(std::span<const EntryMeta>(entries)));
+            print(to_text(id) + " " + to_text(std::span<const EntryMeta>(entries)));
         }
     }
     void do_queue(const Command&) {
         for (NodeId from : cluster().ids())
             for (NodeId to : cluster().ids())
                 for (const Packet& packet : cluster().link(from, to))
-                    print(text(from) + " -> " + text(to) + " " + text(packet.message));
+                    print(to_text(from) + " -> " + to_text(to) + " " + to_text(packet.message));
     }
     /// Holds whatever RAFTD_REWRITE says.
     void do_expect(const Command& command) {
-        const NodeId id = node(command.word(1));
+        const NodeId id = parse_node(command.word(1));
         const auto& core = cluster().member(id).core;
-        if (!core) throw Wrong(text(id) + " is down");
-        const View view = core->view();
-        for (const auto& [name, value] : command.named) {
-            std::string is;
-            if (name == "role") is = text(view.role);
-            if (name == "term") is = std::to_string(raw(view.term));
-            if (name == "vote") is = std::to_string(raw(view.vote));
-            if (name == "leader") is = std::to_string(raw(view.leader));
-            if (name == "commit") is = std::to_string(raw(view.commit));
-            if (name == "durable") is = std::to_string(raw(view.durable));
-            if (name == "last") is = std::to_string(raw(view.last));
-            if (name == "accepting") is = view.accepting ? "1" : "0";
-            if (name == "members") is = compact_text(view.membership.members);
-            if (is != value) throw Wrong(text(id) + " has " + name + "=" + is + ", not " + value);
+        if (!core) throw ScriptError(to_text(id) + " is down");
+        const Status view = core->status();
+        for (const auto& [name, value] : command.options) {
+            std::string actual;
+            if (name == "role") actual = to_text(view.role);
+            if (name == "term") actual = std::to_string(raw(view.term));
+            if (name == "vote") actual = std::to_string(raw(view.vote));
+            if (name == "leader") actual = std::to_string(raw(view.leader));
+            if (name == "commit") actual = std::to_string(raw(view.commit));
+            if (name == "durable") actual = std::to_string(raw(view.durable));
+            if (name == "last") actual = std::to_string(raw(view.last));
+            if (name == "accepting") actual = view.accepts_proposals ? "1" : "0";
+            if (name == "members") actual = compact_text(view.membership.members);
+            if (actual != value)
+                throw ScriptError(to_text(id) + " has " + name + "=" + actual + ", not " + value);
         }
     }
-    static std::string compact_text(const Membership& members) {
+    static std::string compact_text(const Configuration& members) {
         std::string out;
-        for (char c : text(members))
+        for (char c : to_text(members))
             if (c != '{' && c != '}') out += c == ' ' ? ',' : c;
         return out;
     }
     /// `contradicted n1 n2 5`: n2 holds other bytes at 5 than n1.
     void do_contradicted(const Command& command) {
-        event(command, ev::Contradicted{node(command.word(2)), Index{std::stoull(command.word(3))}});
+        send_event(command,
+                   ev::ChainMismatch{parse_node(command.word(2)), Index{std::stoull(command.word(3))}});
     }
     /// Puts a message on a link that nobody sent: `forge n1 n2 append term=1 prev=0@0 entries=1@1,2@1
     /// commit=0`.
     void do_forge(const Command& command) {
-        Packet packet{node(command.word(1)), node(command.word(2)), {}, {}};
+        Packet packet{parse_node(command.word(1)), parse_node(command.word(2)), {}, {}};
         const std::string& kind = command.word(3);
         const Term term{command.number("term", 0)};
         auto id_of = [&](const char* name) {
-            const auto found = command.named.find(name);
-            return found == command.named.end() ? EntryId{} : entry_id(found->second);
+            const auto found = command.options.find(name);
+            return found == command.options.end() ? EntryId{} : parse_entry_id(found->second);
         };
         const Index index{command.number("index", 0)};
         const uint64_t round = command.number("round", 1);
         if (kind == "append") {
             const EntryId prev = id_of("prev");
-            if (command.named.count("entries") != 0)
-                for (const std::string& word : split(command.named.at("entries"), ','))
-                    packet.entries.push_back(cluster().known(entry_id(word)));
-            packet.message = msg::Append{term, prev, prev.index + packet.entries.size(),
-                                         Index{command.number("commit", 0)}, round};
+            if (command.options.count("entries") != 0)
+                for (const std::string& word : split(command.options.at("entries"), ','))
+                    packet.entries.push_back(cluster().entry_for(parse_entry_id(word)));
+            packet.message = msg::AppendEntries{term, prev, prev.index + packet.entries.size(),
+                                                Index{command.number("commit", 0)}, round};
         } else if (kind == "append-ok") {
             packet.message =
-                msg::AppendOk{term, Index{command.number("match", 0)}, round, command.has("readers")};
+                msg::AppendAck{term, Index{command.number("match", 0)}, round, command.has("readers")};
         } else if (kind == "append-no") {
-            packet.message = msg::AppendNo{term, id_of("hint"), Index{command.number("last", 0)}, round,
-                                           command.has("no-room") ? msg::Why::no_room : msg::Why::conflict};
+            packet.message = msg::AppendReject{
+                term, id_of("hint"), Index{command.number("last", 0)}, round,
+                command.has("no-room") ? msg::RejectReason::disk_full : msg::RejectReason::conflict};
         } else if (kind == "vote" || kind == "pre-vote") {
-            packet.message = msg::Vote{term, id_of("last"), kind == "pre-vote", command.has("transfer")};
+            packet.message =
+                msg::RequestVote{term, id_of("last"), kind == "pre-vote", command.has("transfer")};
         } else if (kind == "vote-ok" || kind == "pre-vote-ok") {
-            packet.message = msg::VoteOk{term, command.has("granted"), kind == "pre-vote-ok", index};
+            packet.message = msg::VoteResponse{term, command.has("granted"), kind == "pre-vote-ok", index};
         } else if (kind == "snapshot") {
-            packet.message = msg::Snapshot{term, id_of("at")};
+            packet.message = msg::InstallSnapshot{term, id_of("at")};
         } else if (kind == "timeout-now") {
             packet.message = msg::TimeoutNow{term};
         } else if (kind == "read-index-ok") {
-            packet.message = msg::ReadIndexOk{term, ReadId{command.number("id", 0)}, index, true};
+            packet.message = msg::ReadIndexResponse{term, ReadId{command.number("id", 0)}, index, true};
         } else {
-            throw Wrong("can't forge " + kind);
+            throw ScriptError("can't forge " + kind);
         }
         cluster().link(packet.from, packet.to).push_back(packet);
     }
 
-    using Do = void (Body::*)(const Command&);
-    static const std::map<std::string, Do> commands_;
+    using CommandHandler = void (Impl::*)(const Command&);
+    static const std::map<std::string, CommandHandler> commands_;
     std::unique_ptr<Cluster> cluster_;
     std::set<NodeId> gone_;
     std::vector<std::string> trace_;
 };
 
-const std::map<std::string, ScriptRun::Body::Do> ScriptRun::Body::commands_ = {
-    {"cluster", &ScriptRun::Body::do_cluster},
-    {"log", &ScriptRun::Body::do_log},
-    {"option", &ScriptRun::Body::do_option},
-    {"start", &ScriptRun::Body::do_start},
-    {"restart", &ScriptRun::Body::do_start},
-    {"crash", &ScriptRun::Body::do_crash},
-    {"gone", &ScriptRun::Body::do_gone},
-    {"wait", &ScriptRun::Body::do_wait},
-    {"tick", &ScriptRun::Body::do_tick},
-    {"campaign", &ScriptRun::Body::do_campaign},
-    {"elect", &ScriptRun::Body::do_elect},
-    {"heartbeat", &ScriptRun::Body::do_heartbeat},
-    {"persist", &ScriptRun::Body::do_persist},
-    {"deliver", &ScriptRun::Body::do_deliver},
-    {"drop", &ScriptRun::Body::do_drop},
-    {"stabilize", &ScriptRun::Body::do_stabilize},
-    {"settle", &ScriptRun::Body::do_settle},
-    {"propose", &ScriptRun::Body::do_propose},
-    {"read", &ScriptRun::Body::do_read},
-    {"link", &ScriptRun::Body::do_link},
-    {"readers", &ScriptRun::Body::do_readers},
-    {"peer", &ScriptRun::Body::do_peer},
-    {"transfer", &ScriptRun::Body::do_transfer},
-    {"health", &ScriptRun::Body::do_health},
-    {"change", &ScriptRun::Body::do_change},
-    {"compact", &ScriptRun::Body::do_compact},
-    {"cut", &ScriptRun::Body::do_cut},
-    {"isolate", &ScriptRun::Body::do_isolate},
-    {"heal", &ScriptRun::Body::do_heal},
-    {"state", &ScriptRun::Body::do_state},
-    {"logs", &ScriptRun::Body::do_logs},
-    {"queue", &ScriptRun::Body::do_queue},
-    {"expect", &ScriptRun::Body::do_expect},
-    {"forge", &ScriptRun::Body::do_forge},
-    {"fetch", &ScriptRun::Body::do_fetch},
-    {"hold-fetches", &ScriptRun::Body::do_hold_fetches},
-    {"contradicted", &ScriptRun::Body::do_contradicted},
+const std::map<std::string, ScriptRun::Impl::CommandHandler> ScriptRun::Impl::commands_ = {
+    {"cluster", &ScriptRun::Impl::do_cluster},
+    {"log", &ScriptRun::Impl::do_log},
+    {"option", &ScriptRun::Impl::do_option},
+    {"start", &ScriptRun::Impl::do_start},
+    {"restart", &ScriptRun::Impl::do_start},
+    {"crash", &ScriptRun::Impl::do_crash},
+    {"gone", &ScriptRun::Impl::do_gone},
+    {"wait", &ScriptRun::Impl::do_wait},
+    {"tick", &ScriptRun::Impl::do_tick},
+    {"campaign", &ScriptRun::Impl::do_campaign},
+    {"elect", &ScriptRun::Impl::do_elect},
+    {"heartbeat", &ScriptRun::Impl::do_heartbeat},
+    {"persist", &ScriptRun::Impl::do_persist},
+    {"deliver", &ScriptRun::Impl::do_deliver},
+    {"drop", &ScriptRun::Impl::do_drop},
+    {"stabilize", &ScriptRun::Impl::do_stabilize},
+    {"settle", &ScriptRun::Impl::do_settle},
+    {"propose", &ScriptRun::Impl::do_propose},
+    {"read", &ScriptRun::Impl::do_read},
+    {"link", &ScriptRun::Impl::do_link},
+    {"readers", &ScriptRun::Impl::do_readers},
+    {"peer", &ScriptRun::Impl::do_peer},
+    {"transfer", &ScriptRun::Impl::do_transfer},
+    {"health", &ScriptRun::Impl::do_health},
+    {"change", &ScriptRun::Impl::do_change},
+    {"compact", &ScriptRun::Impl::do_compact},
+    {"cut", &ScriptRun::Impl::do_cut},
+    {"isolate", &ScriptRun::Impl::do_isolate},
+    {"heal", &ScriptRun::Impl::do_heal},
+    {"state", &ScriptRun::Impl::do_state},
+    {"logs", &ScriptRun::Impl::do_logs},
+    {"queue", &ScriptRun::Impl::do_queue},
+    {"expect", &ScriptRun::Impl::do_expect},
+    {"forge", &ScriptRun::Impl::do_forge},
+    {"fetch", &ScriptRun::Impl::do_fetch},
+    {"hold-fetches", &ScriptRun::Impl::do_hold_fetches},
+    {"contradicted", &ScriptRun::Impl::do_contradicted},
 };
 
-ScriptRun::ScriptRun() : body_(std::make_unique<Body>()) {}
+ScriptRun::ScriptRun() : impl_(std::make_unique<Impl>()) {}
 ScriptRun::~ScriptRun() = default;
-std::vector<std::string> ScriptRun::run(const std::string& command) { return body_->run(command); }
-bool ScriptRun::made() const { return body_->made(); }
-void ScriptRun::converge() { body_->converge(); }
-Cluster& ScriptRun::cluster() { return body_->cluster(); }
+std::vector<std::string> ScriptRun::run(const std::string& command) { return impl_->run(command); }
+bool ScriptRun::has_cluster() const { return impl_->has_cluster(); }
+void ScriptRun::converge() { impl_->converge(); }
+Cluster& ScriptRun::cluster() { return impl_->cluster(); }
 
-ScriptResult run_script(const std::string& source, ScriptWatcher* watcher) {
+ScriptResult run_script(const std::string& source, ScriptObserver* observer) {
     ScriptResult result;
     ScriptRun script;
     std::vector<std::string> lines = split(source, '\n');
     size_t number = 0;
-    std::vector<std::string> had;
+    std::vector<std::string> actual_lines;
     try {
         for (; number < lines.size(); ++number) {
             const std::string& line = lines[number];
@@ -411,49 +421,51 @@ ScriptResult run_script(const std::string& source, ScriptWatcher* watcher) {
                 size_t at = 0;
                 while (number + 1 < lines.size() && !lines[number + 1].empty()) {
                     const std::string& expected = lines[++number];
-                    if (result.failure.empty() && (at >= had.size() || had[at] != expected))
+                    if (result.failure.empty() && (at >= actual_lines.size() || actual_lines[at] != expected))
                         result.failure = "line " + std::to_string(number + 1) + ": expected\n  " + expected +
-                                         "\ngot\n  " + (at < had.size() ? had[at] : "nothing more");
+                                         "\ngot\n  " +
+                                         (at < actual_lines.size() ? actual_lines[at] : "nothing more");
                     ++at;
                 }
-                if (result.failure.empty() && at < had.size())
-                    result.failure = "line " + std::to_string(number + 1) + ": more came:\n  " + had[at];
-                for (const std::string& out : had) result.rewritten += out + "\n";
-                had.clear();
+                if (result.failure.empty() && at < actual_lines.size())
+                    result.failure =
+                        "line " + std::to_string(number + 1) + ": more came:\n  " + actual_lines[at];
+                for (const std::string& out : actual_lines) result.rewritten += out + "\n";
+                actual_lines.clear();
                 continue;
             }
-            if (line.empty() && !had.empty()) result.rewritten += "----\n";
+            if (line.empty() && !actual_lines.empty()) result.rewritten += "----\n";
             if (line.empty())
-                for (const std::string& out : had) result.rewritten += out + "\n";
+                for (const std::string& out : actual_lines) result.rewritten += out + "\n";
             result.rewritten += line + "\n";
             if (line.empty() || line[0] == '#') {
-                if (watcher != nullptr && !line.empty()) watcher->comment(number + 1, line.substr(1));
-                if (line.empty() && !had.empty() && result.failure.empty())
+                if (observer != nullptr && !line.empty()) observer->on_comment(number + 1, line.substr(1));
+                if (line.empty() && !actual_lines.empty() && result.failure.empty())
                     result.failure = "line " + std::to_string(number + 1) + ": output without ----";
-                if (line.empty()) had.clear();
+                if (line.empty()) actual_lines.clear();
                 continue;
             }
             const size_t comment = line.find(" #");
             std::string command = comment == std::string::npos ? line : line.substr(0, comment);
             const bool hidden = command.front() == '(';
             if (hidden) command = command.substr(1, command.rfind(')') - 1);
-            if (watcher != nullptr) watcher->begins(number + 1, command);
+            if (observer != nullptr) observer->before_command(number + 1, command);
             const std::vector<std::string> out = script.run(command);
-            if (watcher != nullptr) watcher->done(script.cluster());
-            if (!hidden) had.insert(had.end(), out.begin(), out.end());
+            if (observer != nullptr) observer->after_command(script.cluster());
+            if (!hidden) actual_lines.insert(actual_lines.end(), out.begin(), out.end());
         }
-        if (!had.empty()) {
+        if (!actual_lines.empty()) {
             if (result.failure.empty()) result.failure = "at the end: output without ----";
             result.rewritten += "----\n";
-            for (const std::string& out : had) result.rewritten += out + "\n";
+            for (const std::string& out : actual_lines) result.rewritten += out + "\n";
         }
-        if (!script.made()) throw Wrong("an empty script");
-        if (watcher != nullptr)
+        if (!script.has_cluster()) throw ScriptError("an empty script");
+        if (observer != nullptr)
             script.cluster().on_step = {}, script.cluster().on_collect = {}, script.cluster().on_send = {};
         script.converge();
-    } catch (const std::exception& why) {
-        result.failure = "line " + std::to_string(number + 1) + ": " + why.what();
-        if (number >= lines.size()) result.failure = std::string("after the last line: ") + why.what();
+    } catch (const std::exception& failure) {
+        result.failure = "line " + std::to_string(number + 1) + ": " + failure.what();
+        if (number >= lines.size()) result.failure = std::string("after the last line: ") + failure.what();
         result.rewritten.clear();
     }
     return result;

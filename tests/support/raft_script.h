@@ -24,25 +24,25 @@ public:
     std::vector<std::string> run(const std::string& command);
     /// Requires: the command `cluster` was run.
     Cluster& cluster();
-    bool made() const;
+    bool has_cluster() const;
     /// All heals, and the members come to agree; throws Wrong when they don't.
     void converge();
 
 private:
-    struct Body;
-    std::unique_ptr<Body> body_;
+    struct Impl;
+    std::unique_ptr<Impl> impl_;
 };
 
 /// Sees a script run, up to its last line: not how everything heals after it.
-class ScriptWatcher {
+class ScriptObserver {
 public:
-    virtual ~ScriptWatcher() = default;
-    virtual void comment(size_t line, const std::string& text) = 0;
+    virtual ~ScriptObserver() = default;
+    virtual void on_comment(size_t line, const std::string& text) = 0;
     /// Before each command; line numbers begin with 1.
-    virtual void begins(size_t line, const std::string& command) = 0;
-    virtual void done(Cluster& cluster) = 0;
+    virtual void before_command(size_t line, const std::string& command) = 0;
+    virtual void after_command(Cluster& cluster) = 0;
 };
 
-ScriptResult run_script(const std::string& text, ScriptWatcher* watcher = nullptr);
+ScriptResult run_script(const std::string& text, ScriptObserver* observer = nullptr);
 
 }  // namespace raftd::raft::test

@@ -11,41 +11,42 @@ namespace raftd::raft::test {
 using Commands = std::vector<std::string>;
 /// How many commands it takes until something breaks; 0: nothing does. A command that makes no sense without
 /// others is to be passed over.
-using Breaks = std::function<size_t(const Commands&)>;
+using FailureProbe = std::function<size_t(const Commands&)>;
 
 /// Leaves out halves, then quarters and so on, down to single commands. The first one stays: it makes the
 /// cluster. Requires: something breaks.
-inline void leave_out(Commands& commands, const Breaks& breaks) {
+inline void remove_commands(Commands& commands, const FailureProbe& probe) {
     for (size_t size = std::max<size_t>(commands.size() / 2, 1);; size = std::max<size_t>(size / 2, 1)) {
-        bool less = false;
+        bool shrunk = false;
         for (size_t from = 1; from < commands.size();) {
             Commands rest = commands;
             const auto begin = rest.begin() + static_cast<std::ptrdiff_t>(from);
             rest.erase(begin, begin + static_cast<std::ptrdiff_t>(std::min(size, rest.size() - from)));
-            const size_t used = breaks(rest);
+            const size_t used = probe(rest);
             if (used == 0) {
                 from += size;
                 continue;
             }
             rest.resize(used);
             commands = std::move(rest);
-            less = true;
+            shrunk = true;
         }
-        if (size == 1 && !less) return;
+        if (size == 1 && !shrunk) return;
     }
 }
 
 /// Tries commands that do what many others do, which can be left out then.
-inline void put_together(Commands& commands, const Breaks& breaks) {
+inline void merge_commands(Commands& commands, const FailureProbe& probe) {
     for (size_t at = 1; at < commands.size(); ++at) {
         const size_t word = commands[at].find(' ');
-        const std::string who = word == std::string::npos ? " n1" : commands[at].substr(word, 3);
-        for (const std::string& instead : {std::string("start"), "elect" + who, std::string("stabilize")}) {
+        const std::string node = word == std::string::npos ? " n1" : commands[at].substr(word, 3);
+        for (const std::string& replacement :
+             {std::string("start"), "elect" + node, std::string("stabilize")}) {
             if (at >= commands.size()) return;
             Commands shorter = commands;
-            shorter[at] = instead;
-            if (breaks(shorter) == 0) continue;
-            leave_out(shorter, breaks);
+            shorter[at] = replacement;
+            if (probe(shorter) == 0) continue;
+            remove_commands(shorter, probe);
             if (shorter.size() < commands.size()) commands = shorter;
         }
     }

@@ -36,10 +36,10 @@ public:
     }
     Status Read(uint64_t offset, size_t bytes, leveldb::Slice* result, char* scratch) const override {
         std::lock_guard lock(env_.mutex_);
-        uint64_t got = 0;
+        uint64_t bytes_read = 0;
         const int error =
-            env_.disk_.read(*file_, offset, {reinterpret_cast<std::byte*>(scratch), bytes}, got);
-        *result = leveldb::Slice(scratch, error == 0 ? got : 0);
+            env_.disk_.read(*file_, offset, {reinterpret_cast<std::byte*>(scratch), bytes}, bytes_read);
+        *result = leveldb::Slice(scratch, error == 0 ? bytes_read : 0);
         return status_of(error, file_->path);
     }
 
@@ -59,8 +59,8 @@ public:
     }
     // As there: what is appended is kept back until it is flushed, synced or closed.
     Status Append(const leveldb::Slice& bytes) override {
-        kept_.append(bytes.data(), bytes.size());
-        return kept_.size() < kKeptMax ? Status::OK() : Flush();
+        buffer_.append(bytes.data(), bytes.size());
+        return buffer_.size() < kBufferBytesMax ? Status::OK() : Flush();
     }
     Status Close() override { return Flush(); }
     Status Flush() override {
@@ -79,15 +79,15 @@ public:
     }
 
 private:
-    static constexpr size_t kKeptMax = 65536;
+    static constexpr size_t kBufferBytesMax = 65536;
 
     Status flush_locked() {
-        if (kept_.empty()) return Status::OK();
-        uint64_t put = 0;
-        int error = env_.disk_.write(*file_, at_, as_bytes(kept_), put);
-        if (error == 0 && put != kept_.size()) error = ENOSPC;
-        at_ += put;
-        kept_.clear();
+        if (buffer_.empty()) return Status::OK();
+        uint64_t written = 0;
+        int error = env_.disk_.write(*file_, at_, as_bytes(buffer_), written);
+        if (error == 0 && written != buffer_.size()) error = ENOSPC;
+        at_ += written;
+        buffer_.clear();
         return status_of(error, name_);
     }
 
@@ -95,7 +95,7 @@ private:
     InodeRef file_;
     const std::string name_;
     uint64_t at_;
-    std::string kept_;
+    std::string buffer_;
 };
 
 template <class Made>

@@ -30,17 +30,17 @@ inline ClusterOptions no_log_kept() {
     return options;
 }
 
-struct SimFixture : Run {
+struct SimFixture : SimContext {
     Cluster cluster;
-    Ledger ledger{cluster.truth(), reached};
+    ClientOracle oracle{cluster.checker(), coverage};
     std::unique_ptr<SimClient> writer;
 
     explicit SimFixture(uint64_t seed, const ClusterOptions& options = {})
-        : Run(seed, seed + 1), cluster(*this, options) {}
+        : SimContext(seed, seed + 1), cluster(*this, options) {}
 
     template <class Done>
-    void until(Done&& done, Duration at_most = seconds(90)) {
-        Instant end = kernel.now() + at_most;
+    void run_until(Done&& done, Duration timeout = seconds(90)) {
+        Instant end = kernel.now() + timeout;
         while (!done() && kernel.now() < end) kernel.run_until(kernel.now() + milliseconds(1));
         ASSERT_TRUE(done());
     }
@@ -48,7 +48,7 @@ struct SimFixture : Run {
 
     void start_all() {
         for (uint32_t i = 1; i <= cluster.count(); ++i) cluster.start(i);
-        until([&] { return leader() != 0 && cluster.truth().committed() > 0; });
+        run_until([&] { return leader() != 0 && cluster.checker().committed() > 0; });
     }
     /// All members, and a client that appends 200 records a second, for so long.
     void start_loaded(Duration time, uint32_t record_bytes_max = 64) {
@@ -61,43 +61,44 @@ struct SimFixture : Run {
         run_for(time);
     }
     void start_writer(const ClientLoad& load) {
-        writer = std::make_unique<SimClient>(*this, ledger, 1, cluster.names(), load);
+        writer = std::make_unique<SimClient>(*this, oracle, 1, cluster.names(), load);
         writer->start();
     }
 
     /// Everybody applies all there is, and then has the same state.
     void expect_states_equal() {
         writer->set_appending(false);
-        until([&] {
+        run_until([&] {
             for (uint32_t i = 1; i <= cluster.count(); ++i)
-                if (!cluster.up(i) || state(i).applied() != Index{cluster.truth().committed()}) return false;
+                if (!cluster.is_up(i) || state(i).applied() != Index{cluster.checker().committed()})
+                    return false;
             return writer->outstanding() == 0;
         });
         for (uint32_t i = 1; i <= cluster.count(); ++i) {
-            cluster.truth().check_state(i, state(i));
+            cluster.checker().check_state(i, state(i));
             EXPECT_EQ(state(i).digest(), state(1).digest());
         }
     }
     /// Each member gives out all records.
-    void expect_read_whole() {
-        const auto wanted = static_cast<int64_t>(raw(cluster.truth().committed_lsn_end()) - 1);
+    void expect_full_reads() {
+        const auto expected = static_cast<int64_t>(raw(cluster.checker().committed_lsn_end()) - 1);
         for (uint32_t i = 1; i <= cluster.count(); ++i) {
             writer->read_all(Cluster::name_of(i));
-            until([&] { return writer->whole_read() >= 0; });
-            EXPECT_EQ(writer->whole_read(), wanted) << "n" << i;
+            run_until([&] { return writer->full_read_end() >= 0; });
+            EXPECT_EQ(writer->full_read_end(), expected) << "n" << i;
         }
     }
 
     /// 0: nobody leads.
-    uint32_t leader() { return cluster.truth().leader(); }
+    uint32_t leader() { return cluster.checker().leader(); }
     uint32_t follower() { return leader() == 1 ? 2 : 1; }
     const daemon::State& state(uint32_t member) const { return cluster.node(member)->state(); }
     /// Cuts every way between this member and the others, or heals them.
     void isolate(uint32_t member, bool on) {
         for (uint32_t other = 1; other <= cluster.count(); ++other) {
             if (other == member) continue;
-            network.cut(member, other, on);
-            network.cut(other, member, on);
+            network.block_link(member, other, on);
+            network.block_link(other, member, on);
         }
     }
 };

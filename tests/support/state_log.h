@@ -25,7 +25,7 @@ public:
         draft.kind = kind;
         draft.body_bytes = static_cast<uint32_t>(body.size());
         if (draft.body_checksum == 0) draft.body_checksum = checksum(body);
-        finish_header(draft, end, term, now_ms);
+        finalize_header(draft, end, term, now_ms);
         end = point_after(draft);
         return {draft, std::move(body)};
     }
@@ -34,21 +34,21 @@ public:
         const ByteView body = as_bytes(text);
         return add(EntryKind::command, {body.begin(), body.end()});
     }
-    LoggedEntry ask(const pb::Request& request) { return add(command_of(request)); }
-    LoggedEntry open(const std::string& name = {}, const std::vector<uint64_t>& forget = {}, uint64_t id = 0,
-                     uint64_t last = 0) {
+    LoggedEntry add_request(const pb::Request& request) { return add(command_of(request)); }
+    LoggedEntry open_producer(const std::string& name = {}, const std::vector<uint64_t>& forget = {},
+                              uint64_t id = 0, uint64_t last = 0) {
         pb::Command command;
         command.mutable_request()->mutable_open_producer()->set_name(name);
         command.mutable_request()->mutable_open_producer()->set_id(id);
-        for (uint64_t one : forget) command.add_forget(one);
+        for (uint64_t evicted : forget) command.add_evict(evicted);
         command.set_last_sequence(last);
         return add(command);
     }
-    LoggedEntry close(uint64_t id, uint32_t epoch) {
+    LoggedEntry close_producer(uint64_t id, uint32_t epoch) {
         pb::Request request;
         request.mutable_close_producer()->set_id(id);
         request.mutable_close_producer()->set_epoch(epoch);
-        return ask(request);
+        return add_request(request);
     }
     /// A batch as the state sees it: its header only.
     LoggedEntry batch(uint64_t producer, uint32_t epoch, uint64_t sequence, uint32_t records = 1) {
@@ -60,15 +60,15 @@ public:
         draft.body_checksum = sequence * 7919 + producer;
         return add(EntryKind::batch, {}, draft);
     }
-    LoggedEntry feature(uint32_t level) {
+    LoggedEntry raise_feature(uint32_t level) {
         pb::Request request;
         request.mutable_raise_feature()->set_to(level);
-        return ask(request);
+        return add_request(request);
     }
-    LoggedEntry cut() {
+    LoggedEntry take_snapshot() {
         pb::Request request;
         request.mutable_take_snapshot();
-        return ask(request);
+        return add_request(request);
     }
     LoggedEntry trim(uint64_t before, TrimReason reason = TrimReason::asked) {
         pb::Command command;
@@ -76,18 +76,18 @@ public:
         command.set_trim_reason(static_cast<pb::Command::TrimReason>(reason));
         return add(command);
     }
-    LoggedEntry retention(const pb::RetentionChange& change) {
+    LoggedEntry change_retention(const pb::RetentionChange& change) {
         pb::Request request;
         *request.mutable_change_retention() = change;
-        return ask(request);
+        return add_request(request);
     }
     LoggedEntry keep_records(uint64_t records) {
         pb::RetentionChange change;
         change.set_records(records);
-        return retention(change);
+        return change_retention(change);
     }
-    LoggedEntry cursor(const std::string& name, uint64_t lsn, bool hold = false, uint64_t hold_bytes_max = 0,
-                       pb::CursorChange::Op op = pb::CursorChange::SET) {
+    LoggedEntry set_cursor(const std::string& name, uint64_t lsn, bool hold = false,
+                           uint64_t hold_bytes_max = 0, pb::CursorChange::Op op = pb::CursorChange::SET) {
         pb::Request request;
         pb::CursorChange& change = *request.mutable_change_cursor();
         change.set_op(op);
@@ -95,24 +95,24 @@ public:
         change.set_lsn(lsn);
         change.set_hold(hold);
         change.set_hold_bytes_max(hold_bytes_max);
-        return ask(request);
+        return add_request(request);
     }
-    LoggedEntry advance(const std::string& name, uint64_t lsn) {
-        return cursor(name, lsn, false, 0, pb::CursorChange::ADVANCE);
+    LoggedEntry advance_cursor(const std::string& name, uint64_t lsn) {
+        return set_cursor(name, lsn, false, 0, pb::CursorChange::ADVANCE);
     }
     LoggedEntry remove_cursor(const std::string& name) {
-        return cursor(name, 0, false, 0, pb::CursorChange::REMOVE);
+        return set_cursor(name, 0, false, 0, pb::CursorChange::REMOVE);
     }
     /// A part of a checkpoint of `size` bytes.
-    LoggedEntry put(uint64_t upto, uint64_t size, uint64_t offset, uint64_t bytes) {
+    LoggedEntry put_checkpoint(uint64_t upto, uint64_t size, uint64_t offset, uint64_t bytes) {
         pb::Request request;
-        pb::CheckpointPart& part = *request.mutable_put_checkpoint();
+        pb::CheckpointChunk& part = *request.mutable_put_checkpoint();
         part.set_upto(upto);
         part.set_size(size);
         part.set_sha256(std::string(32, '\0'));
         part.set_offset(offset);
         part.set_data(std::string(bytes, '\0'));
-        return ask(request);
+        return add_request(request);
     }
     /// A batch that nobody numbered, of so many records.
     LoggedEntry records(uint32_t count, uint32_t body_bytes = 0) {
@@ -120,15 +120,15 @@ public:
         draft.record_count = count;
         return add(EntryKind::batch, std::vector<std::byte>(body_bytes), draft);
     }
-    LoggedEntry members(const std::vector<uint64_t>& ids) {
-        Configuration config = configuration(ids);
-        return add(EntryKind::membership, encode_configuration(config.membership, config.infos));
+    LoggedEntry change_members(const std::vector<uint64_t>& ids) {
+        ClusterConfig config = configuration(ids);
+        return add(EntryKind::membership, encode_cluster_config(config.membership, config.infos));
     }
     /// Of voters with these ids, in order.
-    static Configuration configuration(const std::vector<uint64_t>& ids) {
-        Configuration config;
+    static ClusterConfig configuration(const std::vector<uint64_t>& ids) {
+        ClusterConfig config;
         for (uint64_t id : ids) {
-            config.membership.now.push_back({.id = NodeId{id}});
+            config.membership.current.push_back({.id = NodeId{id}});
             MemberInfo& info = config.infos[NodeId{id}];
             info.id = NodeId{id};
             info.name = "n" + std::to_string(id);
@@ -137,6 +137,8 @@ public:
     }
 };
 
-inline Effects apply(State& state, const LoggedEntry& entry) { return state.apply(entry.header, entry.body); }
+inline ApplyResult apply(State& state, const LoggedEntry& entry) {
+    return state.apply(entry.header, entry.body);
+}
 
 }  // namespace raftd::daemon

@@ -1,79 +1,79 @@
 // A machine with a stopped member's data directory, and a new cluster made of it.
 #pragma once
 
-#include "tests/support/restored_cluster.h"
+#include "tests/support/restore_fixture.h"
 
 namespace raftd::cli {
 
 /// What its log holds: everything, as no snapshot was taken; also what archives hold; only what follows them.
-enum class Log : uint8_t { alone, beside_archives, behind_archives };
+enum class LogLayout : uint8_t { no_snapshot, overlaps_archives, after_archives };
 
 struct StoppedMember {
     sim::SimStorage storage;
-    SavedCluster cluster;
+    BackupSource cluster;
     LogPoint at;                  // of the snapshot; else of the genesis
     std::vector<std::byte> tail;  // of the log, behind that
 
-    explicit StoppedMember(Log log, const std::vector<uint64_t>& members = {1, 2, 3, 8},
-                           SavedCluster archived_part = SavedCluster())
+    explicit StoppedMember(LogLayout log, const std::vector<uint64_t>& members = {1, 2, 3, 8},
+                           BackupSource archived_part = BackupSource())
         : cluster(std::move(archived_part)) {
         const LogPoint genesis = snapshot::genesis_point(cluster.genesis);
-        at = log == Log::alone ? genesis : cluster.log.end;
+        at = log == LogLayout::no_snapshot ? genesis : cluster.log.end;
         storage.make_dir("/old");
         storage.sync_dir("/");
         sim::SimFiles files(storage);
-        EXPECT_TRUE(snapshot::create(files, "/old/data", cluster.genesis, NodeId{1}));
-        if (log != Log::alone) cluster.put_snapshot(files, "/old/data/snapshot");
-        const size_t archived = log == Log::alone ? 0 : cluster.entries.size();
+        EXPECT_TRUE(snapshot::create_data_dir(files, "/old/data", cluster.genesis, NodeId{1}));
+        if (log != LogLayout::no_snapshot) cluster.write_snapshot(files, "/old/data/snapshot");
+        const size_t archived = log == LogLayout::no_snapshot ? 0 : cluster.entries.size();
         for (int i = 0; i < 30; ++i) cluster.write_records(3, 0, 0);
-        cluster.take(cluster.log.members(members));
-        cluster.take(cluster.log.cursor("late", 100));
+        cluster.apply_entry(cluster.log.change_members(members));
+        cluster.apply_entry(cluster.log.set_cursor("late", 100));
         const ByteView all(cluster.entries);
         tail.assign(all.begin() + static_cast<std::ptrdiff_t>(archived), all.end());
         wal::Options options;
         options.dir = "/old/data/wal";
         options.cluster_id = cluster.genesis.cluster_id;
         options.incarnation = cluster.genesis.members[0].incarnation;
-        options.base = log == Log::behind_archives ? at : genesis;
+        options.base = log == LogLayout::after_archives ? at : genesis;
         options.first_segment_bytes = options.segment_bytes = 64 << 10;
-        wal::LogMaker maker(files, options, {Term{9}, NodeId{2}});
-        EXPECT_TRUE(maker.append(log == Log::behind_archives ? ByteView(tail) : all));
-        EXPECT_TRUE(maker.finish());
+        wal::OfflineWriter writer(files, options, {Term{9}, NodeId{2}});
+        EXPECT_TRUE(writer.append(log == LogLayout::after_archives ? ByteView(tail) : all));
+        EXPECT_TRUE(writer.finish());
         EXPECT_FALSE(storage.has_unsynced());
     }
 };
 
 /// Read whole, as a restore does.
-inline Result<Source> examine(io::Files& files, const std::string& data_dir) {
-    TRY(member, open_member(files, data_dir));
-    TRY_VOID(verify(files, member));
+inline Result<RestoreSource> open_and_verify(io::Files& files, const std::string& data_dir) {
+    TRY(member, open_member_source(files, data_dir));
+    TRY_VOID(verify_source(files, member));
     return member;
 }
 
-inline Result<snapshot::Manifest> recover(io::Files& files, RestoredCluster cluster,
-                                          const std::string& data_dir = "/old/data",
-                                          std::optional<RestoreUpto> upto = {}) {
-    TRY(member, examine(files, data_dir));
-    if (upto) TRY_VOID(cut_back(files, member, *upto));
-    raise_ids(cluster.spec, member.next_id);
-    return make_restored_cluster(files, member, cluster);
+inline Result<snapshot::Genesis> recover(io::Files& files, RestoredCluster cluster,
+                                         const std::string& data_dir = "/old/data",
+                                         std::optional<RestoreTarget> upto = {}) {
+    TRY(member, open_and_verify(files, data_dir));
+    if (upto) TRY_VOID(truncate_source(files, member, *upto));
+    renumber_members(cluster.spec, member.next_id);
+    return create_restored_cluster(files, member, cluster);
 }
 
 /// The new member has all that the old one had, and last the configuration of the new cluster.
-inline void expect_taken_over(io::Files& files, const std::string& data_dir, const StoppedMember& old) {
-    auto made = examine(files, data_dir);
-    ASSERT_TRUE(made) << made.error().what;
+inline void expect_recovered(io::Files& files, const std::string& data_dir, const StoppedMember& old) {
+    auto recovered = open_and_verify(files, data_dir);
+    ASSERT_TRUE(recovered) << recovered.error().message;
     const LogPoint& end = old.cluster.log.end;
-    EXPECT_EQ(made->dir.identity.cluster_id, (ClusterId{7, 8}));
-    EXPECT_EQ(made->dir.base, old.at);
-    EXPECT_EQ(made->last.index, end.index + 1);
-    EXPECT_EQ(made->last.lsn_next, end.lsn_next);
-    EXPECT_EQ(made->last.term, end.term);
-    EXPECT_EQ(made->config.index, made->last.index);
-    EXPECT_EQ(made->config.membership, snapshot::membership_of(made->dir.manifest));
-    EXPECT_EQ(made->dir.manifest.min_members, 0u) << "a rule of the former membership";
+    EXPECT_EQ(recovered->dir.identity.cluster_id, (ClusterId{7, 8}));
+    EXPECT_EQ(recovered->dir.base, old.at);
+    EXPECT_EQ(recovered->last.index, end.index + 1);
+    EXPECT_EQ(recovered->last.lsn_next, end.lsn_next);
+    EXPECT_EQ(recovered->last.term, end.term);
+    EXPECT_EQ(recovered->config.index, recovered->last.index);
+    EXPECT_EQ(recovered->config.membership, snapshot::genesis_membership(recovered->dir.genesis));
+    EXPECT_EQ(recovered->dir.genesis.min_members, 0u) << "a rule of the former membership";
     std::vector<std::byte> entries;
-    ASSERT_TRUE(for_each_part(files, *made, [&](ByteView part) {
+    ASSERT_TRUE(for_each_log_chunk(files, *recovered, [&](ByteView part) {
         entries.insert(entries.end(), part.begin(), part.end());
         return Result<void>();
     }));

@@ -19,18 +19,18 @@
 namespace raftd::wal {
 
 /// One write as it was asked for, and the log that it made.
-struct Asked {
+struct ModelWrite {
     WriteId id;
     HardState hard;
     Index keep;
     std::vector<LogPoint> log;  // behind entry 1, 2, ...
 };
 
-struct Model {
-    std::vector<Asked> asked;  // since the last recovery; the first is what it found
+struct WalModel {
+    std::vector<ModelWrite> writes;  // since the last recovery; the first is what it found
     std::map<uint64_t, std::vector<std::byte>> entries;  // every entry ever made, by its chain
     WriteId acked{};
-    const std::vector<LogPoint>& log() const { return asked.back().log; }
+    const std::vector<LogPoint>& log() const { return writes.back().log; }
     LogPoint end() const { return log().empty() ? LogPoint{} : log().back(); }
     LogPoint at(uint64_t index) const { return index == 0 ? LogPoint{} : log().at(index - 1); }
 };
@@ -51,80 +51,80 @@ public:
     }
 
     void init() {
-        sim::SimWorld maker(storage);
-        ASSERT_TRUE(create_first(maker.machine().files(), options));
-        model.asked = {{WriteId{}, {}, {}, {}}};
+        sim::SimWorld setup(storage);
+        ASSERT_TRUE(create_first_segment(setup.machine().files(), options));
+        model.writes = {{WriteId{}, {}, {}, {}}};
     }
     /// The same disk and model; no process runs on it.
     std::unique_ptr<WalRig> copy() const {
-        auto made = std::make_unique<WalRig>();
-        made->storage = storage;
-        made->options = options;
-        made->create_time = create_time;
-        made->model = model;
-        made->random_ = random_;
-        made->next_id_ = next_id_;
-        return made;
+        auto clone = std::make_unique<WalRig>();
+        clone->storage = storage;
+        clone->options = options;
+        clone->create_time = create_time;
+        clone->model = model;
+        clone->random_ = random_;
+        clone->next_id_ = next_id_;
+        return clone;
     }
     /// Why there is no log, for messages of failed tests.
-    std::string why() const {
-        if (!refused.what.empty()) return refused.what;
-        return world && world->ended() ? world->ended()->why : "";
+    std::string failure_message() const {
+        if (!open_error.message.empty()) return open_error.message;
+        return world && world->exit_status() ? world->exit_status()->message : "";
     }
     /// A new process. Compares what it finds with the model, byte by byte. False: the process ended or
     /// refused.
     bool start() {
         if (!start_unchecked()) return false;
-        std::function<sim::Verdict(uint64_t, const sim::DiskCall&)> fault;
-        std::swap(fault, storage.fault);  // faults are for the log, not for the reads of this check
-        check_found();
-        std::swap(fault, storage.fault);
+        std::function<sim::DiskFault(uint64_t, const sim::DiskCall&)> hook;
+        std::swap(hook, storage.fault_hook);  // faults are for the log, not for the reads of this check
+        check_recovered();
+        std::swap(hook, storage.fault_hook);
         return true;
     }
     bool start_unchecked() {
         EXPECT_EQ(wal, nullptr);
         world = std::make_unique<sim::SimWorld>(storage, random_.next());
-        world->on_event([this](io::Event& event) { take(event); });
-        world->disk_model().create = create_time;
-        refused = Error{};
+        world->on_event([this](io::Event& event) { on_event(event); });
+        world->disk_model().create_latency = create_time;
+        open_error = Error{};
         bool up = world->machine().run([&] {
-            Result<Recovered> opened = open(world->io(), options);
+            Result<RecoveryResult> opened = open(world->io(), options);
             if (!opened)
-                refused = opened.error();
+                open_error = opened.error();
             else
-                found = std::move(*opened);
+                recovered = std::move(*opened);
         });
-        if (!up || refused.code != Errc::failed || storage.dead()) {
-            found.wal.reset();
+        if (!up || open_error.code != Errc::failed || storage.is_down()) {
+            recovered.wal.reset();
             return false;
         }
-        wal = std::move(found.wal);
+        wal = std::move(recovered.wal);
         return true;
     }
     /// The same for a log with holes: what is known of it is compared, but for what it holds.
     bool start_with_holes() {
         if (!start_unchecked()) return false;
-        std::function<sim::Verdict(uint64_t, const sim::DiskCall&)> fault;
-        std::swap(fault, storage.fault);
+        std::function<sim::DiskFault(uint64_t, const sim::DiskCall&)> hook;
+        std::swap(hook, storage.fault_hook);
         if (wal->holes().empty())
-            check_found();
+            check_recovered();
         else
             check_end(), check_terms();
-        std::swap(fault, storage.fault);
+        std::swap(hook, storage.fault_hook);
         return true;
     }
     /// What isn't damaged has the term it had, and so has the last entry of a hole: by these terms the core
     /// judges what it is sent.
     void check_terms() const {
-        for (uint64_t i = raw(found.base.index) + 1; i <= raw(found.last.index); ++i) {
-            const bool guessed = std::any_of(wal->holes().begin(), wal->holes().end(), [i](const Hole& hole) {
-                return i > raw(hole.from.index) && i < raw(hole.to.index);
-            });
-            const auto behind = std::find_if(found.runs.begin(), found.runs.end(),
-                                             [i](const TermRun& run) { return raw(run.first) > i; });
-            ASSERT_NE(behind, found.runs.begin()) << i;
-            if (guessed) continue;
-            EXPECT_EQ(std::prev(behind)->term, model.at(i).term) << "entry " << i;
+        for (uint64_t i = raw(recovered.base.index) + 1; i <= raw(recovered.last.index); ++i) {
+            const bool is_in_hole = std::any_of(
+                wal->holes().begin(), wal->holes().end(),
+                [i](const Hole& hole) { return i > raw(hole.from.index) && i < raw(hole.to.index); });
+            const auto next_run = std::find_if(recovered.term_runs.begin(), recovered.term_runs.end(),
+                                               [i](const TermRun& run) { return raw(run.first) > i; });
+            ASSERT_NE(next_run, recovered.term_runs.begin()) << i;
+            if (is_in_hole) continue;
+            EXPECT_EQ(std::prev(next_run)->term, model.at(i).term) << "entry " << i;
         }
     }
     /// The process is gone, as by SIGKILL.
@@ -134,60 +134,61 @@ public:
     }
     void crash(const sim::CrashPolicy& policy) {
         kill();
-        storage.fault = nullptr;
+        storage.fault_hook = nullptr;
         storage.crash(random_, policy);
     }
-    void crash() { crash(sim::CrashPolicy::draw(random_)); }
+    void crash() { crash(sim::CrashPolicy::sample(random_)); }
 
     /// What the log must hold by what was acknowledged, and may hold by what was asked for.
-    void check_found() {
+    void check_recovered() {
         check_end();
         if (testing::Test::HasFatalFailure()) return;
         check_runs(model.log());
         check_content();
     }
     void check_end() {
-        const Asked* acked = nullptr;
-        for (const Asked& asked : model.asked)
-            if (asked.id <= model.acked) acked = &asked;
+        const ModelWrite* acked = nullptr;
+        for (const ModelWrite& requested : model.writes)
+            if (requested.id <= model.acked) acked = &requested;
         ASSERT_NE(acked, nullptr);
         uint64_t kept = acked->log.size();
         bool hard_known = false, log_known = false;
-        std::vector<LogPoint> found_log;
-        const uint64_t last = raw(found.last.index);
-        for (const Asked& asked : model.asked) {
-            if (asked.id < acked->id) continue;
-            if (asked.id > acked->id) kept = std::min(kept, raw(asked.keep));
-            hard_known |= asked.hard == found.hard;
-            bool same =
-                last <= asked.log.size() && (last == 0 ? LogPoint{} : asked.log[last - 1]) == found.last;
+        std::vector<LogPoint> recovered_log;
+        const uint64_t last = raw(recovered.last.index);
+        for (const ModelWrite& requested : model.writes) {
+            if (requested.id < acked->id) continue;
+            if (requested.id > acked->id) kept = std::min(kept, raw(requested.keep));
+            hard_known |= requested.hard == recovered.hard_state;
+            bool same = last <= requested.log.size() &&
+                        (last == 0 ? LogPoint{} : requested.log[last - 1]) == recovered.last;
             if (same && !log_known)
-                found_log.assign(asked.log.begin(), asked.log.begin() + static_cast<long>(last));
+                recovered_log.assign(requested.log.begin(), requested.log.begin() + static_cast<long>(last));
             log_known |= same;
         }
-        EXPECT_TRUE(hard_known) << "term " << raw(found.hard.term) << " vote " << raw(found.hard.vote);
+        EXPECT_TRUE(hard_known) << "term " << raw(recovered.hard_state.term) << " vote "
+                                << raw(recovered.hard_state.vote);
         ASSERT_TRUE(log_known) << "last " << last;
         ASSERT_GE(last, kept) << "acknowledged entries are gone";
         if (kept != 0) {
-            EXPECT_EQ(found_log[kept - 1], acked->log[kept - 1]);
+            EXPECT_EQ(recovered_log[kept - 1], acked->log[kept - 1]);
         }
-        EXPECT_GE(found.hard.term, acked->hard.term);
-        model.asked = {{model.acked, found.hard, {}, std::move(found_log)}};
+        EXPECT_GE(recovered.hard_state.term, acked->hard.term);
+        model.writes = {{model.acked, recovered.hard_state, {}, std::move(recovered_log)}};
     }
     void check_runs(const std::vector<LogPoint>& log) {
         std::vector<TermRun> runs;
         std::vector<Index> configs;
         for (const LogPoint& point : log) {
-            if (point.index <= found.base.index) continue;
+            if (point.index <= recovered.base.index) continue;
             if (runs.empty() || runs.back().term != point.term) runs.push_back({point.term, point.index});
             if (kind_of(point) == EntryKind::membership) configs.push_back(point.index);
         }
-        EXPECT_EQ(found.runs, runs);
-        ASSERT_EQ(found.configs.size(), configs.size());
+        EXPECT_EQ(recovered.term_runs, runs);
+        ASSERT_EQ(recovered.configs.size(), configs.size());
         for (size_t i = 0; i < configs.size(); ++i) {
-            EXPECT_EQ(found.configs[i].index, configs[i]);
+            EXPECT_EQ(recovered.configs[i].index, configs[i]);
             const auto& bytes = model.entries.at(log[raw(configs[i]) - 1].chain);
-            EXPECT_TRUE(std::equal(found.configs[i].body.begin(), found.configs[i].body.end(),
+            EXPECT_TRUE(std::equal(recovered.configs[i].body.begin(), recovered.configs[i].body.end(),
                                    bytes.begin() + kEntryHeaderBytes, bytes.end()));
         }
     }
@@ -201,33 +202,33 @@ public:
     void check_content() {
         uint64_t next = raw(wal->base().index) + 1;
         while (next <= model.log().size()) {
-            ReadResult got = read({ReadRequest::By::index, next, 20'000, Index{UINT64_MAX}});
-            if (got.code == ReadCode::beyond) break;  // not on disk yet
-            ASSERT_EQ(got.code, ReadCode::ok) << got.what;
-            ASSERT_EQ(got.first, Index{next});
-            expect_entries(got);
-            next = raw(got.last) + 1;
+            ReadResult result = read({ReadRequest::By::index, next, 20'000, Index{UINT64_MAX}});
+            if (result.code == ReadCode::past_end) break;  // not on disk yet
+            ASSERT_EQ(result.code, ReadCode::ok) << result.message;
+            ASSERT_EQ(result.first, Index{next});
+            expect_entries(result);
+            next = raw(result.last) + 1;
         }
-        if (model.acked == model.asked.back().id) {
+        if (model.acked == model.writes.back().id) {
             EXPECT_EQ(next, model.log().size() + 1);
         }
     }
-    void expect_entries(const ReadResult& got) {
-        EXPECT_EQ(got.before, model.at(raw(got.first) - 1));
-        std::vector<std::byte> wanted;
-        for (uint64_t i = raw(got.first); i <= raw(got.last); ++i) {
+    void expect_entries(const ReadResult& result) {
+        EXPECT_EQ(result.before, model.at(raw(result.first) - 1));
+        std::vector<std::byte> expected;
+        for (uint64_t i = raw(result.first); i <= raw(result.last); ++i) {
             const auto& bytes = model.entries.at(model.at(i).chain);
-            wanted.insert(wanted.end(), bytes.begin(), bytes.end());
+            expected.insert(expected.end(), bytes.begin(), bytes.end());
         }
-        ASSERT_EQ(wanted.size(), got.entries.size());
-        EXPECT_EQ(std::memcmp(wanted.data(), got.entries.data(), wanted.size()), 0);
+        ASSERT_EQ(expected.size(), result.entries.size());
+        EXPECT_EQ(std::memcmp(expected.data(), result.entries.data(), expected.size()), 0);
     }
     ReadResult read(const ReadRequest& request) {
         wal->read(request, 5);
         for (;;) {
-            if (auto got = wal->take_read()) {
-                EXPECT_EQ(got->cookie, 5u);
-                return std::move(*got);
+            if (auto result = wal->take_read_result()) {
+                EXPECT_EQ(result->cookie, 5u);
+                return std::move(*result);
             }
             if (!world->step()) return {};
         }
@@ -252,9 +253,9 @@ public:
         }
         if (!run.empty()) slices.push_back(Slice::copy_of(run));
         WriteRequest request{WriteId{++next_id_}, hard, before, at.index, slices};
-        model.asked.push_back({request.id, hard, Index{keep}, std::move(log)});
+        model.writes.push_back({request.id, hard, Index{keep}, std::move(log)});
         world->machine().run([&] { wal->write(request); });
-        note_durable();
+        poll_durable();
         return request.id;
     }
     /// A point that only a snapshot has: behind entries that this log never held.
@@ -265,7 +266,7 @@ public:
     void install(const LogPoint& base) {
         options.base = base;
         std::vector<LogPoint> log(raw(base.index), base);
-        for (Asked& asked : model.asked) asked.log = log, asked.keep = base.index;
+        for (ModelWrite& requested : model.writes) requested.log = log, requested.keep = base.index;
     }
     /// The log follows it; returns the write that vouches for that.
     WriteId reset(const LogPoint& base, HardState hard) {
@@ -279,21 +280,22 @@ public:
         const ByteView view = as_bytes(record);
         encode_body({&view, 1}, body);
         LogPoint before = model.end(), at = before;
-        std::vector<std::byte> entry = finish(draft_batch(1, body), body, at, model.asked.back().hard.term);
+        std::vector<std::byte> entry =
+            encode_entry(make_batch_header(1, body), body, at, model.writes.back().hard.term);
         Slice bytes = Slice::copy_of(entry);
         model.entries[at.chain] = std::move(entry);
         std::vector<LogPoint> log = model.log();
         log.push_back(at);
-        WriteRequest request{WriteId{++next_id_}, model.asked.back().hard, before, at.index, {&bytes, 1}};
-        model.asked.push_back({request.id, request.hard, before.index, std::move(log)});
+        WriteRequest request{WriteId{++next_id_}, model.writes.back().hard, before, at.index, {&bytes, 1}};
+        model.writes.push_back({request.id, request.hard_state, before.index, std::move(log)});
         world->machine().run([&] { wal->write(request); });
-        note_durable();
+        poll_durable();
         return request.id;
     }
     /// Ids of this rig begin above those of the one its model was copied from.
     void skip_ids(uint64_t count) { next_id_ += count; }
     WriteId append(uint64_t count, uint64_t body_max = 300) {
-        return write(model.log().size(), count, model.asked.back().hard, body_max);
+        return write(model.log().size(), count, model.writes.back().hard, body_max);
     }
     std::vector<std::byte> make_entry(LogPoint& at, Term term, uint64_t body_max) {
         EntryHeader header{};
@@ -311,12 +313,12 @@ public:
             if (random_.chance(0.3)) records.push_back(as_bytes("second"));
             body.resize(body_bytes_for(records.size(), record.size() + (records.size() == 2 ? 6 : 0)));
             encode_body(records, body);
-            header = draft_batch(static_cast<uint32_t>(records.size()), body);
+            header = make_batch_header(static_cast<uint32_t>(records.size()), body);
         }
-        return finish(header, body, at, term);
+        return encode_entry(header, body, at, term);
     }
-    std::vector<std::byte> finish(EntryHeader header, ByteView body, LogPoint& at, Term term) {
-        finish_header(header, at, term, at.timestamp_ms + random_.below(3));
+    std::vector<std::byte> encode_entry(EntryHeader header, ByteView body, LogPoint& at, Term term) {
+        finalize_header(header, at, term, at.timestamp_ms + random_.below(3));
         at = point_after(header);
         std::vector<std::byte> bytes(sizeof header);
         std::memcpy(bytes.data(), &header, sizeof header);
@@ -324,45 +326,45 @@ public:
         return bytes;
     }
 
-    void take(io::Event& event) {
-        if (auto* done = std::get_if<io::Completed>(&event.what)) {
-            done->job ? done->job->done() : wal->completed(*done);
-            note_durable();
+    void on_event(io::Event& event) {
+        if (auto* done = std::get_if<io::Completed>(&event.payload)) {
+            done->job ? done->job->on_done() : wal->on_completion(*done);
+            poll_durable();
         }
-        if (std::holds_alternative<io::Woken>(event.what)) wal->tick(world->io().clock.now());
-        arm();
+        if (std::holds_alternative<io::Wakeup>(event.payload)) wal->tick(world->io().clock.now());
+        arm_timer();
     }
-    void arm() {
+    void arm_timer() {
         if (wal != nullptr && wal->deadline() != kNever) world->io().clock.wake_at(wal->deadline());
     }
-    void note_durable() {
+    void poll_durable() {
         if (auto id = wal->take_durable()) {
             EXPECT_GT(*id, model.acked);
             model.acked = *id;
         }
     }
     /// False: the process ended first, or time is up.
-    bool until_durable(WriteId id, Duration limit = seconds(10)) {
-        arm();
+    bool run_until_durable(WriteId id, Duration limit = seconds(10)) {
+        arm_timer();
         Instant until = world->kernel().now() + limit;
         while (model.acked < id && world->kernel().now() <= until)
             if (!world->step()) return false;
         return model.acked >= id;
     }
-    void until_quiet() {
-        arm();
+    void run_until_idle() {
+        arm_timer();
         world->run_until_idle(seconds(5));
     }
-    uint64_t term() const { return raw(model.asked.back().hard.term); }
+    uint64_t term() const { return raw(model.writes.back().hard.term); }
 
     sim::SimStorage storage;
     Options options;
     Duration create_time = milliseconds(2);  // that a new segment takes
     std::unique_ptr<sim::SimWorld> world;
-    Recovered found;
+    RecoveryResult recovered;
     std::unique_ptr<Wal> wal;
-    Error refused;
-    Model model;
+    Error open_error;
+    WalModel model;
 
 private:
     Random random_;

@@ -1,0 +1,365 @@
+#include "cli/cluster/gateways.h"
+
+#include <algorithm>
+#include <array>
+#include <cerrno>
+#include <filesystem>
+
+#include "cli/files/initial_members.h"
+#include "cli/files/owner.h"
+#include "cli/files/ports.h"
+#include "cli/files/tls_files.h"
+#include "cli/framework/deadline.h"
+#include "cli/local/launch.h"
+#include "cli/local/preflight.h"
+#include "cli/local/stop_members.h"
+#include "cli/membership/readdress.h"
+#include "conf/http_address.h"
+#include "conf/units.h"
+#include "io/asio/health_probe.h"
+#include "io/asio/resolver.h"
+#include "view/events.h"
+
+namespace raftd::cli {
+namespace fs = std::filesystem;
+namespace {
+
+constexpr Duration kGatewayStartTimeout = seconds(5), kGatewayPollInterval = milliseconds(10);
+constexpr Duration kProbeInterval = milliseconds(1), kSilentMachineTimeout = milliseconds(250);
+constexpr size_t kGatewayLogLines = 5;
+
+/// Returns the member's directory of certificates, or an empty string if the member does not use TLS.
+std::string tls_directory(const LocalMember& member) {
+    const auto settings = conf::load_node_settings(member.config_file());
+    return settings ? settings->tls.folder : std::string();
+}
+
+/// Returns the gateway's URL. A wildcard address is replaced by the first host in the certificate.
+std::string gateway_url(const LocalMember& member) {
+    const std::string tls = tls_directory(member);
+    if (tls.empty()) return "http://" + member.spec.http;
+    const auto holder = load_gateway_holder(tls);
+    auto address = conf::parse_host_port(member.spec.http);
+    if (conf::is_wildcard_host(address->host) && holder && !holder->hosts.empty())
+        address->host = holder->hosts.front();
+    return "https://" + conf::format_host_port(*address);
+}
+
+/// Runs the health checks in parallel and records their results. `timeout_of` returns the timeout for a
+/// gateway.
+void probe_gateways(std::vector<GatewayView>& gateways,
+                    const std::function<Duration(const GatewayView&)>& timeout_of) {
+    std::map<GatewayView*, io::asio::HealthProbe> probes;
+    for (GatewayView& gateway : gateways)
+        if (!gateway.address.empty())
+            probes.try_emplace(&gateway, gateway.address, gateway.url.starts_with("https:"));
+    for (const Deadline clock(seconds(3600)); !probes.empty();) {
+        for (auto entry = probes.begin(); entry != probes.end();) {
+            const Duration timeout = timeout_of(*entry->first);
+            std::optional<std::string> result = entry->second.poll();
+            if (!result && clock.elapsed() >= timeout)
+                result = "no response within " + format_duration(timeout);
+            if (result) entry->first->set_result(*result);
+            entry = result ? probes.erase(entry) : std::next(entry);
+        }
+        if (!probes.empty() && !sleep_interruptibly(kProbeInterval)) return;
+    }
+}
+
+/// Returns true if `process` listens on `address`, as opposed to another host with the same port.
+bool is_bound_to(pid_t pid, const std::string& address) {
+    const auto bound = bound_address(pid, address);
+    io::asio::Address parsed;
+    if (!bound || !io::asio::parse_address(address, parsed)) return false;
+    const auto candidates = io::asio::resolve_blocking(parsed, kGatewayCheckTimeout).addresses;
+    return candidates.empty() ||
+           std::ranges::any_of(candidates, [&](const io::asio::SocketAddress& candidate) {
+               return io::asio::host_of(candidate) == io::asio::host_of(*bound);
+           });
+}
+
+bool is_gateway_listening(const LocalMember& member) {
+    return actual_http_address(member) == member.spec.http;
+}
+
+/// Waits for systemd, which starts the gateway of a service once the member is ready.
+bool wait_for_systemd_gateway(const LocatedCluster& cluster, const LocalMember& member) {
+    const LocalMember gateway = gateway_process_of(member);
+    const auto unit = find_unit(gateway);
+    if (!unit || !*unit) return false;
+    for (const Deadline deadline(kGatewayStartTimeout);
+         !deadline.has_expired() && sleep_interruptibly(kGatewayPollInterval);)
+        if (is_gateway_listening(member)) return is_gateway_serving(cluster, member);
+    return false;
+}
+
+/// Issues the gateway's certificate if the cluster's certificate authority is on this machine and the
+/// certificate is missing or lacks the host of `http`. Elsewhere, raftgate itself reports a missing
+/// certificate.
+Result<void> provide_gateway_certificate(const Context& context, const LocatedCluster& cluster,
+                                         const LocalMember& member) {
+    const std::string tls = tls_directory(member);
+    if (tls.empty() || locate_ca(cluster.dir, *cluster.spec) != CaLocation::local ||
+        !can_redirect_to(member.dir, tls))
+        return {};
+    const std::optional<CertificateHolder> existing = load_gateway_holder(tls);
+    if (existing && existing->hosts == gateway_holder(cluster.dir, tls, *cluster.spec, member.spec).hosts)
+        return {};
+    TRY(lock, ClusterDirLock::acquire(cluster.dir, context.timeout));
+    TRY(cas, load_cas(cluster.dir, cluster.spec->name));
+    DirectoryBuilder builder;
+    WrittenPaths written;
+    TRY_VOID(ensure_gateway_certificate(builder, cas, tls, *cluster.spec, member.spec, {}, written));
+    builder.commit();
+    print_note(context, "issued a certificate for the gateway of " + member.spec.name);
+    return {};
+}
+
+/// Waits for a gateway whose directory was removed and created again. Such a gateway has lost its lock and
+/// pid file, so raftctl cannot stop it, but it exits within two seconds.
+void wait_for_orphan(const LocalMember& gateway) {
+    if (probe_listen_errno(gateway.spec.http) != EADDRINUSE) return;
+    const pid_t pid = find_listener(list_processes(), gateway.spec.http);
+    if (pid == 0 || process_config_file(pid) != gateway.config_file()) return;
+    for (const Deadline deadline(kGatewayStartTimeout);
+         !deadline.has_expired() && sleep_interruptibly(kGatewayPollInterval);)
+        if (probe_listen_errno(gateway.spec.http) != EADDRINUSE) return;
+}
+
+/// Prepares for a new gateway process and returns its command line.
+Result<std::vector<std::string>> prepare_gateway(const Context& context, const LocatedCluster& cluster,
+                                                 const LocalMember& member) {
+    const LocalMember gateway = gateway_process_of(member);
+    TRY(program, find_program(gateway.program));
+    // A running gateway is better than none, so it is not stopped if its successor could not start.
+    if (running_pid(gateway) != 0) TRY_VOID(check_gateway_address(cluster, member.spec, member.spec.http));
+    TRY_VOID(provide_gateway_certificate(context, cluster, member));
+    TRY_VOID(stop_members(context, {gateway}));
+    wait_for_orphan(gateway);
+    return std::vector<std::string>{program, "--config", gateway.config_file()};
+}
+
+/// Starts or restarts the member's gateway, and returns once it listens.
+Result<void> start_gateway(const Context& context, const LocatedCluster& cluster, const LocalMember& member) {
+    TRY(args, prepare_gateway(context, cluster, member));
+    TRY(launched, launch(context, std::move(args), gateway_process_of(member)));
+    const Deadline deadline(std::max(kGatewayStartTimeout, context.timeout));
+    while (true) {
+        poll_exit(launched);
+        const std::vector<std::string> lines = read_log_since_launch(launched, kGatewayLogLines);
+        const auto has_logged = [&](std::string_view name) {
+            return std::ranges::any_of(
+                lines, [&](const std::string& line) { return event_name(parse_log_event(line)) == name; });
+        };
+        if ((launched.unit ? is_gateway_listening(member) : has_logged("started")) && !launched.exit_code)
+            return {};
+        if (launched.exit_code || deadline.has_expired() ||
+            (!launched.unit && has_logged("listen_waiting"))) {
+            std::string text = launched.exit_code ? "exited immediately" : "is not listening yet";
+            for (const std::string& line : lines) text += "\n    " + escape_unprintable(line);
+            return error(Errc::failed, text);
+        }
+        if (!sleep_interruptibly(kGatewayPollInterval)) return error(Errc::failed, "interrupted");
+    }
+}
+
+/// Prints a warning if `result` is an error. Returns true otherwise.
+template <class Value>
+bool warn_if_failed(const Context& context, const LocalMember& member, const Result<Value>& result) {
+    if (result) return true;
+    print_note(context, "warning: " + gateway_process_of(member).spec.name + ": " + result.error().message);
+    if (!result.error().hint.empty()) print_hint(context, result.error().hint);
+    return false;
+}
+
+std::vector<LocalMember> local_members_named(const LocatedCluster& cluster,
+                                             const std::vector<std::string>& names) {
+    auto members = local_members(cluster, {});
+    if (!members) return {};
+    std::erase_if(*members, [&](const LocalMember& member) {
+        return !names.empty() && std::ranges::find(names, member.spec.name) == names.end();
+    });
+    return std::move(*members);
+}
+
+}  // namespace
+
+LocalMember gateway_process_of(const LocalMember& member) {
+    LocalMember gateway = member;
+    gateway.program = "raftgate";
+    gateway.data_dir = member.dir;
+    gateway.spec.name = "the gateway of " + member.spec.name;
+    return gateway;
+}
+
+GatewayUrls start_gateways(const Context& context, const LocatedCluster& cluster,
+                           const std::vector<std::string>& names, const std::vector<std::string>& running) {
+    GatewayUrls urls;
+    for (const LocalMember& member : local_members_named(cluster, names)) {
+        if (!conf::has_gateway(member.spec)) continue;
+        if (!is_gateway_serving(cluster, member) && !wait_for_systemd_gateway(cluster, member)) {
+            if (!warn_if_failed(context, member, start_gateway(context, cluster, member))) continue;
+            if (std::ranges::find(running, member.spec.name) != running.end())
+                print_note(context, "started the gateway of " + member.spec.name);
+        }
+        urls.push_back(gateway_url(member));
+    }
+    return urls;
+}
+
+void print_gateway_urls(const Context& context, const GatewayUrls& urls) {
+    std::string line;
+    for (const std::string& url : urls) line += " " + url;
+    if (!line.empty()) print_note(context, "also over HTTP:" + line);
+}
+
+void supervise_gateway(const Context& context, const LocatedCluster& cluster, const LocalMember& member) {
+    if (!conf::has_gateway(member.spec)) return;
+    const auto unit = find_unit(gateway_process_of(member));
+    if (unit && *unit) return;  // the gateway has a unit of its own
+    const auto args = prepare_gateway(context, cluster, member);
+    if (warn_if_failed(context, member, args))
+        warn_if_failed(context, member, launch_supervised(*args, gateway_process_of(member)));
+}
+
+void reconcile_gateways(const Context& context, LocatedCluster cluster,
+                        const std::vector<std::string>& names) {
+    auto spec = conf::load_cluster_spec(cluster.file);
+    if (!spec) return;
+    cluster.spec = std::move(*spec);
+    GatewayUrls started;
+    for (const LocalMember& member : local_members_named(cluster, names)) {
+        if (running_pid(member) == 0) continue;
+        if (conf::has_gateway(member.spec)) {
+            if (!is_gateway_serving(cluster, member) &&
+                warn_if_failed(context, member, start_gateway(context, cluster, member)))
+                started.push_back(gateway_url(member));
+        } else if (running_pid(gateway_process_of(member)) != 0 &&
+                   warn_if_failed(context, member, stop_gateways(context, {member}))) {
+            print_note(context, "stopped the gateway of " + member.spec.name);
+        }
+    }
+    print_gateway_urls(context, started);
+}
+
+Result<std::vector<std::string>> stop_gateways(const Context& context,
+                                               const std::vector<LocalMember>& members, bool kill) {
+    std::vector<LocalMember> processes;
+    for (const LocalMember& member : members) processes.push_back(gateway_process_of(member));
+    return stop_members(context, processes, kill);
+}
+
+Result<void> stop_former_gateways(const Context& context, const LocatedCluster& cluster,
+                                  const pb::MemberList& list) {
+    const auto spec = conf::load_cluster_spec(cluster.file);  // the change has updated the file
+    std::error_code ignored;
+    for (const auto& entry : fs::directory_iterator(cluster.dir, ignored)) {
+        LocalMember member{{}, entry.path().string(), {}};
+        const auto settings = conf::load_node_settings(member.config_file());
+        if (!spec || !settings || !can_redirect_to(cluster.dir, member.dir) ||
+            !fs::equivalent(conf::resolve_relative_to_file(member.config_file(), settings->cluster),
+                            cluster.file, ignored))
+            continue;
+        member.spec.name = settings->name;
+        const conf::MemberSpec* listed = conf::find_member(*spec, settings->name);
+        const bool is_current =
+            listed == nullptr ? find_by_name(list, settings->name) != nullptr
+                              : fs::equivalent(conf::resolve_relative_to_file(cluster.file, listed->data),
+                                               member.dir, ignored);
+        if (!is_current && running_pid(gateway_process_of(member)) > 0)
+            TRY_VOID(stop_gateways(context, {member}));
+    }
+    return {};
+}
+
+bool is_gateway_serving(const LocatedCluster& cluster, const LocalMember& member) {
+    if (!is_gateway_listening(member)) return false;
+    conf::ClusterSpec single_member;
+    single_member.members = {member.spec};
+    std::vector<GatewayView> gateways =
+        list_gateways(single_member, cluster.dir, !tls_directory(member).empty());
+    probe_gateways(gateways, [](const GatewayView&) { return kGatewayCheckTimeout; });
+    return !gateways.empty() && gateways.front().state == GatewayView::State::up;
+}
+
+std::string actual_http_address(const LocalMember& member) {
+    const pid_t pid = running_pid(gateway_process_of(member));
+    if (pid == 0) return conf::kHttpOff;
+    if (pid < 0) return conf::has_gateway(member.spec) ? member.spec.http : "unknown";
+    if (is_bound_to(pid, member.spec.http)) return member.spec.http;
+    const std::string address = listening_address(pid);
+    return address.empty() ? "starting" : address;
+}
+
+Result<void> check_gateway_address(const LocatedCluster& cluster, const conf::MemberSpec& member,
+                                   const std::string& address) {
+    const std::optional<LocalMember> local = find_local_member(cluster, member.name);
+    if (!conf::is_loopback(address) && (local ? tls_directory(*local) : cluster.tls_dir).empty())
+        return error(Errc::bad_input,
+                     "the gateway cannot listen on " + address +
+                         ": without TLS it cannot authenticate callers, so it needs a loopback address",
+                     "raftctl tls init && raftctl tls gate " + member.name + " --host HOST");
+    const std::string hint = "raftctl member set " + member.name + " --http HOST:PORT";
+    const bool is_per_machine =
+        conf::is_loopback(address) || conf::is_wildcard_host(conf::parse_host_port(address)->host);
+    for (const conf::MemberSpec& other :
+         cluster.spec ? cluster.spec->members : std::vector<conf::MemberSpec>()) {
+        if (is_per_machine && !conf::is_loopback(other.peer)) continue;
+        if (other.peer == address || other.client == address ||
+            (other.http == address && other.name != member.name))
+            return error(Errc::conflict, address + " is already an address of " + other.name, hint);
+    }
+    if (member.data.empty() || (member.id != NodeId{} && !local)) return {};
+    const int err = probe_listen_errno(address);
+    const pid_t own_pid = local ? running_pid(gateway_process_of(*local)) : 0;
+    if (err == 0 || own_pid < 0 || (err == EADDRINUSE && own_pid > 0 && bound_address(own_pid, address)))
+        return {};
+    return error(Errc::conflict, "the gateway cannot listen: " + describe_listen_error(address, err), hint);
+}
+
+std::vector<conf::MemberSpec> discover_gateways(const LocatedCluster& cluster,
+                                                std::vector<conf::MemberSpec> members) {
+    if (!cluster.spec) return {};
+    const std::vector<LocalMember> local = scan_member_dirs(cluster);
+    std::erase_if(members, [&](const conf::MemberSpec& member) {
+        const conf::MemberSpec* listed = conf::find_member(*cluster.spec, member.name);
+        return (listed != nullptr && !listed->http.empty()) ||
+               std::ranges::any_of(
+                   local, [&](const LocalMember& candidate) { return candidate.spec.id == member.id; });
+    });
+    conf::ClusterSpec candidates;
+    std::vector<conf::MemberSpec> known = cluster.spec->members;
+    for (conf::MemberSpec& member : members) {
+        member.http = default_http_address(member, known, !cluster.tls_dir.empty(), false);
+        known.push_back(member);
+    }
+    candidates.members = members;
+    std::vector<GatewayView> gateways = list_gateways(candidates, cluster.dir, !cluster.tls_dir.empty());
+    probe_gateways(gateways, [](const GatewayView&) { return kGatewayCheckTimeout; });
+    std::erase_if(members, [&](const conf::MemberSpec& member) {
+        const auto gateway = std::ranges::find(gateways, member.name, &GatewayView::member);
+        return gateway == gateways.end() || gateway->state != GatewayView::State::up;
+    });
+    return members;
+}
+
+void check_gateways(const LocatedCluster& cluster, ClusterView& view, Duration timeout) {
+    if (!cluster.spec) return;
+    std::vector<GatewayView> gateways = list_gateways(*cluster.spec, cluster.dir, !cluster.tls_dir.empty());
+    probe_gateways(gateways, [&](const GatewayView& gateway) {
+        // Do not wait a second time for a machine that is probably down.
+        const MemberView* member = view.find(gateway.member);
+        const bool has_responded =
+            member != nullptr && (member->status || member->is_denied || is_stopped(*member));
+        return has_responded ? timeout : std::min(timeout, kSilentMachineTimeout);
+    });
+    add_gateways(view, std::move(gateways));
+}
+
+ClusterView observe_with_gateways(const LocatedCluster& cluster, Duration timeout) {
+    ClusterView view = observe(cluster, timeout);
+    check_gateways(cluster, view, timeout);
+    return view;
+}
+
+}  // namespace raftd::cli

@@ -1,0 +1,202 @@
+#include "cli/cluster/observe.h"
+
+#include <algorithm>
+#include <filesystem>
+#include <set>
+
+#include "cli/framework/deadline.h"
+#include "cli/local/local_member.h"
+#include "conf/load.h"
+#include "conf/units.h"
+#include "view/diagnosis.h"
+
+namespace raftd::cli {
+namespace {
+
+constexpr Duration kNewTermTimeout = seconds(1), kNewTermPollInterval = milliseconds(20);
+constexpr Duration kRestartGracePeriod = seconds(2), kGracePollInterval = milliseconds(50);
+constexpr Duration kVoterTimeout = milliseconds(500);
+
+bool has_alarms(const ClusterView& view) {
+    return std::any_of(view.members.begin(), view.members.end(), [](const MemberView& member) {
+        return member.status && member.status->alarms_size() != 0;
+    });
+}
+
+}  // namespace
+
+ClusterView observe(const LocatedCluster& cluster, const StatusQuery& query) {
+    std::vector<MemberResponse> replies = query(cluster.endpoints);
+    auto query_also = [&](const std::vector<std::string>& endpoints) {
+        if (endpoints.empty()) return;
+        for (MemberResponse& reply : query(endpoints)) replies.push_back(std::move(reply));
+    };
+    std::vector<std::string> more;
+    for (const MemberView& member : build_cluster_view(replies, cluster.spec).members) {
+        bool is_queried = member.status.has_value() || member.client.empty() ||
+                          std::find(cluster.endpoints.begin(), cluster.endpoints.end(), member.client) !=
+                              cluster.endpoints.end();
+        if (!is_queried) more.push_back(member.client);
+    }
+    query_also(more);
+
+    // While we waited for members that hang, the others, which answered at the beginning, may have elected
+    // another leader, or have noticed that too few are left.
+    if (const ClusterView first = build_cluster_view(replies, cluster.spec);
+        first.leader == nullptr || first.count_up() * 2 <= first.members.size()) {
+        std::vector<std::string> up;
+        for (const MemberResponse& reply : replies)
+            if (reply.has_status()) up.push_back(reply.endpoint);
+        query_also(up);
+    }
+    ClusterView view = build_cluster_view(replies, cluster.spec);
+    // A leader that was elected just now knows in a moment how far the log is committed.
+    Deadline deadline(kNewTermTimeout);
+    while (view.refusal() == Reason::new_term && !deadline.has_expired() &&
+           sleep_interruptibly(kNewTermPollInterval)) {
+        std::vector<std::string> endpoints;
+        for (const MemberResponse& reply : replies) endpoints.push_back(reply.endpoint);
+        replies = query(endpoints);
+        view = build_cluster_view(replies, cluster.spec);
+    }
+    return view;
+}
+
+ClusterView observe(const LocatedCluster& cluster, Duration timeout) {
+    pb::Request request;
+    request.mutable_status();
+    std::optional<ClusterId> id;
+    if (cluster.spec) id = cluster.spec->id;
+    return observe(cluster, [&](const std::vector<std::string>& endpoints) {
+        return query_each(endpoints, request, timeout, id);
+    });
+}
+
+bool poll_briefly_until(const LocatedCluster& cluster,
+                        const std::function<bool(const ClusterView&, const DownPredicate&)>& condition) {
+    std::set<std::string> running;  // perhaps without listening yet: they read their log
+    if (cluster.spec)
+        if (auto local = local_members(cluster, {}))
+            for (const LocalMember& member : *local)
+                if (running_pid(member) != 0) running.insert(member.spec.name);
+    const DownPredicate is_down = [&](const MemberView& member) {
+        return is_stopped(member) && !running.contains(member.name);
+    };
+    for (const Deadline deadline(kRestartGracePeriod);
+         !deadline.has_expired() && sleep_interruptibly(kGracePollInterval);)
+        if (condition(observe(cluster, kVoterTimeout), is_down)) return true;
+    return is_interrupted();
+}
+
+bool is_election_impossible(const LocatedCluster& cluster) {
+    const auto reaches_leader = [](const MemberView& member) {  // though we may not: through a tunnel, say
+        return member.status && std::ranges::any_of(member.status->links(), [&](const pb::LinkStatus& link) {
+                   return link.id() == member.status->leader() && link.connected();
+               });
+    };
+    return !poll_briefly_until(cluster, [&](const ClusterView& view, const DownPredicate& is_down) {
+        const VoterCount may_vote =
+            view.count_voters([&](const MemberView& member) { return !is_down(member); });
+        return view.leader != nullptr || view.members.empty() || may_vote.has_quorum() ||
+               std::ranges::any_of(view.members, reaches_leader);
+    });
+}
+
+std::string describe_impairment(const ClusterView& view, const MemberView& member) {
+    if (!member.is_connected) return member.name + " is not connected to the leader";
+    if (!member.status) return {};
+    for (const std::string& text : member.status->alarms()) {
+        const AlarmInfo* alarm = find_alarm(text);
+        if (alarm == nullptr || (alarm->kind == AlarmKind::disk_full && view.refusal() == Reason::disk_full))
+            continue;
+        if (alarm->write_failure != nullptr || alarm->kind == AlarmKind::damaged ||
+            alarm->kind == AlarmKind::chain_mismatch)
+            return member.name + " " + alarm->description;
+    }
+    return {};
+}
+
+std::string restart_obstacle(const ClusterView& view, uint64_t id, bool can_pause) {
+    constexpr size_t kSurvivesOne = 3;
+    if (view.leader == nullptr) return "the cluster has no leader";
+    std::string problems;
+    VoterCount others;
+    for (const MemberView& member : view.members) {
+        if (!member.is_voter) continue;
+        std::string problem = describe_impairment(view, member);
+        for (const pb::FollowerStatus& follower : view.leader->status->followers())
+            if (problem.empty() && follower.id() == member.id && !follower.caught_up())
+                problem = member.name + " has not caught up";
+        ++others.total;
+        others.matching += problem.empty() && member.id != id;
+        if (!problem.empty()) problems += (problems.empty() ? "" : "; ") + problem;
+    }
+    if (others.has_quorum() || (can_pause && others.total < kSurvivesOne && problems.empty())) return {};
+    return problems.empty() ? "the cluster has fewer than three voters" : problems;
+}
+
+Errc cluster_error_code(const ClusterView& view) {
+    const auto any = [&](bool MemberView::*field) { return std::ranges::any_of(view.members, field); };
+    switch (view.state) {
+        case ClusterState::healthy: return Errc::ok;
+        case ClusterState::degraded: return Errc::degraded;
+        case ClusterState::unavailable: return Errc::unavailable;
+        case ClusterState::unknown:
+            return any(&MemberView::is_denied)          ? Errc::denied
+                   : any(&MemberView::is_wrong_cluster) ? Errc::conflict
+                                                        : Errc::unreachable;
+    }
+    return Errc::failed;
+}
+
+Reason error_reason(const ClusterView& view) {
+    return view.state == ClusterState::unavailable ? Reason::no_leader : Reason::none;
+}
+
+NextStep choose_next_step(const ClusterView& view, const LocatedCluster& cluster) {
+    if (cluster_error_code(view) == Errc::denied)
+        return {access_denied_hint(std::ranges::find_if(view.members, &MemberView::is_denied)->reason)};
+    if (cluster_error_code(view) == Errc::conflict) return {kWrongClusterHint};
+    if (!cluster.spec || (view.state == ClusterState::healthy && !has_alarms(view))) return {};
+    auto local = local_members(cluster, {});
+    if (!local) return {};
+    std::string names;
+    size_t down = 0;
+    for (const LocalMember& member : *local) {
+        const bool is_member = view.leader == nullptr || view.find(member.spec.name) != nullptr;
+        if (!is_member || running_pid(member) != 0) continue;
+        std::error_code ec;
+        if (!std::filesystem::exists(member.data_dir + "/identity.toml", ec)) return {"raftctl why"};
+        names += " " + member.spec.name, ++down;
+    }
+    for (const GatewayView* gateway : failed_gateways(view))
+        if (std::ranges::any_of(
+                *local, [&](const LocalMember& candidate) { return candidate.spec.name == gateway->member; }))
+            names += " " + gateway->member, ++down;
+    if (down == 0) return {"raftctl why"};
+    return {down == cluster.spec->members.size() ? "raftctl start" : "raftctl start" + names, true};
+}
+
+std::string next_step_hint(const ClusterView& view, const LocatedCluster& cluster) {
+    return choose_next_step(view, cluster).hint;
+}
+
+Error unknown_member_error(const ClusterView& view, const std::string& node) {
+    std::vector<std::string_view> names;
+    for (const MemberView& member : view.members) names.push_back(member.name);
+    auto closest = conf::closest_match(node, names);
+    return error(
+        Errc::not_found, Reason::unknown_member, "no member is called `" + node + "`",
+        closest ? "did you mean " + std::string(*closest) + "?" : "raftctl status lists the members");
+}
+
+Result<std::string> find_client_address(const Context& context, const LocatedCluster& cluster,
+                                        const std::string& node) {
+    if (cluster.spec)
+        if (const conf::MemberSpec* member = conf::find_member(*cluster.spec, node)) return member->client;
+    ClusterView view = observe(cluster, context.timeout);
+    if (const MemberView* member = view.find(node)) return member->client;
+    return unknown_member_error(view, node);
+}
+
+}  // namespace raftd::cli

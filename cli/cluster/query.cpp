@@ -1,0 +1,160 @@
+#include "cli/cluster/query.h"
+
+#include <algorithm>
+#include <map>
+
+#include "cli/cluster/member_call.h"
+#include "cli/framework/command.h"
+#include "cli/framework/deadline.h"
+#include "cli/local/credentials.h"
+#include "client/asio_runner.h"
+#include "io/asio/resolver.h"
+#include "io/network.h"
+#include "proto/errors.h"
+#include "view/diagnosis.h"
+
+namespace raftd::cli {
+namespace {
+
+constexpr Duration kLeaderWaitBeforeCheck = milliseconds(500), kHungTimeout = milliseconds(250);
+constexpr Duration kFirstConnectTimeout = seconds(1), kHungExpiry = seconds(10);
+
+std::optional<Error> last_denial;  // the last one
+/// A member that let a whole time-out pass, and what was said of it. A command with many questions waits that
+/// long once. One that goes on looking tries again: a member far away may need more than kHungTimeout.
+struct HungEndpoint {
+    explicit HungEndpoint(Error cause) : failure(std::move(cause)) {}
+    Error failure;
+    Deadline expiry{kHungExpiry};
+};
+std::map<std::string, HungEndpoint> hung_endpoints;  // by endpoint
+
+client::Client make_client(const std::vector<std::string>& endpoints, std::optional<ClusterId> cluster_id,
+                           Duration timeout) {
+    auto runner =
+        client::make_asio_runner(current_credentials(), timeout * 2);  // the client's own time-out counts
+    client::ClientOptions options;
+    options.endpoints = endpoints;
+    options.cluster = cluster_id;
+    options.timeout = timeout;
+    options.seed = static_cast<uint64_t>(runner->clock().now().ns);
+    return {std::move(runner), std::move(options)};
+}
+
+void remember_denial(const pb::Response& response) {
+    const pb::Error& reported = response.error();
+    if (static_cast<Errc>(reported.code()) == Errc::denied) last_denial = raftd::decode_error(reported);
+}
+
+/// Describes a request that timed out. Names the lookup as the cause if the endpoint was never resolved.
+Error timeout_error(const std::string& endpoint, const std::string& failure, Duration timeout) {
+    if (io::asio::Address address; io::asio::parse_address(endpoint, address) && !address.is_unix)
+        if (const auto resolution = io::asio::last_resolution(address);
+            resolution.addresses.empty() && !resolution.error.empty())
+            return error(Errc::unavailable, Reason::name_unresolved,
+                         std::string(io::text_of(io::CloseReason::unresolved)) + ": " + resolution.error);
+    return error(Errc::unavailable, Reason::response_timeout,
+                 failure + " within " + format_duration(timeout));
+}
+
+MemberResponse convert_reply(const std::string& endpoint, client::Reply reply, Duration timeout) {
+    MemberResponse result;
+    result.endpoint = endpoint;
+    result.response = std::move(reply.response);
+    result.failure = std::move(reply.failure);
+    result.cluster_name = std::move(reply.cluster_name);
+    result.node_id = raw(reply.member);
+    result.rtt_ms = static_cast<double>(reply.rtt.ns) / 1e6;
+    result.is_wrong_cluster = reply.code == Errc::conflict;
+    result.is_denied = reply.code == Errc::denied;
+    if (!reply.timed_out) {
+        hung_endpoints.erase(endpoint);
+        result.reason = reply.reason;
+    } else if (is_interrupted()) {
+        result.failure = "interrupted";
+    } else {
+        const Error& first_error =
+            hung_endpoints.try_emplace(endpoint, timeout_error(endpoint, result.failure, timeout))
+                .first->second.failure;
+        result.failure = first_error.message;
+        result.reason = first_error.reason;
+    }
+    record_endpoint_result(endpoint, result.response ? "ok" : result.failure);
+    if (result.response) remember_denial(*result.response);
+    if (reply.code == Errc::denied)
+        last_denial = error(Errc::denied, result.reason, endpoint + " " + result.failure,
+                            access_denied_hint(result.reason));
+    return result;
+}
+
+}  // namespace
+
+Error denial_or(Error fallback) { return last_denial ? *last_denial : std::move(fallback); }
+
+std::vector<MemberResponse> query_each(const std::vector<std::string>& endpoints, const pb::Request& request,
+                                       Duration timeout, std::optional<ClusterId> cluster_id) {
+    std::vector<MemberResponse> results(endpoints.size());
+    std::erase_if(hung_endpoints, [](const auto& entry) { return entry.second.expiry.has_expired(); });
+    std::vector<size_t> order[2];  // places of the others, and of those that hung
+    for (size_t i = 0; i < endpoints.size(); ++i) order[hung_endpoints.contains(endpoints[i])].push_back(i);
+    for (const std::vector<size_t>& indexes : order) {
+        if (indexes.empty()) continue;
+        const Duration attempt_timeout = &indexes == order ? timeout : std::min(timeout, kHungTimeout);
+        std::vector<std::string> subset;
+        for (const size_t index : indexes) subset.push_back(endpoints[index]);
+        std::vector<client::Reply> replies =
+            make_client(subset, cluster_id, attempt_timeout).call_each(request, is_interrupted);
+        for (size_t i = 0; i < indexes.size(); ++i)
+            results[indexes[i]] = convert_reply(subset[i], std::move(replies[i]), attempt_timeout);
+    }
+    return results;
+}
+
+Result<pb::Response> send_to_leader(const std::vector<std::string>& endpoints, const pb::Request& request,
+                                    Duration timeout, std::optional<ClusterId> cluster_id,
+                                    const std::function<bool()>& should_give_up) {
+    const Deadline check_after(kLeaderWaitBeforeCheck);
+    std::optional<bool> gave_up;
+    auto response = make_client(endpoints, cluster_id, timeout).call_leader(request, [&] {
+        if (!gave_up && check_after.has_expired()) gave_up = should_give_up();
+        return is_interrupted() || gave_up.value_or(false);
+    });
+    if (response) remember_denial(*response);
+    return response;
+}
+
+Result<MemberCall> MemberCall::open(const std::string& endpoint, std::optional<ClusterId> cluster_id,
+                                    Duration timeout) {
+    MemberCall call(make_client({endpoint}, cluster_id, timeout), endpoint, timeout);
+    pb::Request request;
+    request.mutable_status();
+    auto status = call.query(request);
+    if (status) return call;
+    if (status.error().code != Errc::unavailable) return status.error();
+    return wrap_error(status.error(), Errc::unreachable, status.error().message, "raftctl status");
+}
+
+Result<pb::Response> MemberCall::receive() {
+    client::Reply reply = client_.wait(*call_, is_interrupted);
+    const Errc code = reply.timed_out && is_interrupted() ? Errc::failed : reply.code;
+    MemberResponse result = convert_reply(endpoint_, std::move(reply), timeout_);
+    if (result.response) return std::move(*result.response);
+    if (code == Errc::denied) return *last_denial;
+    return error(code, result.reason,
+                 endpoint_ + (result.is_wrong_cluster ? " is of another cluster: " : ": ") + result.failure);
+}
+
+Result<std::string> find_responsive_endpoint(const std::vector<std::string>& endpoints,
+                                             std::optional<ClusterId> cluster_id, Duration timeout) {
+    std::optional<Error> first_error;
+    for (const Duration attempt_timeout : {std::min(timeout, kFirstConnectTimeout), timeout})
+        for (const std::string& endpoint : endpoints) {
+            auto call = MemberCall::open(endpoint, cluster_id, attempt_timeout);
+            if (call) return endpoint;
+            if (!first_error) first_error = call.error();
+            if (is_interrupted()) return *first_error;
+        }
+    return *first_error;
+}
+
+}  // namespace raftd::cli

@@ -1,0 +1,124 @@
+#include "cli/files/directories.h"
+
+#include <fcntl.h>
+#include <sys/file.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <cerrno>
+#include <cstring>
+#include <memory>
+#include <vector>
+
+#include "cli/files/owner.h"
+#include "cli/framework/command.h"
+#include "cli/framework/deadline.h"
+
+namespace raftd::cli {
+namespace fs = std::filesystem;
+namespace {
+
+constexpr Duration kLockPollInterval = milliseconds(50);
+
+std::vector<ino_t> locked_dir_inodes;  // of this process
+
+Error directory_error(const char* verb, const fs::path& path) {
+    const int err = errno;
+    return os_error(err == EACCES || err == EPERM ? Errc::denied : Errc::io,
+                    std::string("can't ") + verb + " " + path.string(), err);
+}
+
+struct stat stat_fd(int fd) {
+    struct stat st {};
+    ::fstat(fd, &st);
+    return st;
+}
+
+bool is_same_time(const timespec& a, const timespec& b) {
+    return a.tv_sec == b.tv_sec && a.tv_nsec == b.tv_nsec;
+}
+
+}  // namespace
+
+Result<PinnedDirectory> PinnedDirectory::open(const fs::path& parent, const char* name, bool create) {
+    const fs::path path = parent / name;
+    const std::optional<User> user = find_path_owner(parent);
+    if (!user) {
+        if (create && ::mkdir(path.c_str(), 0700) != 0 && errno != EEXIST)
+            return directory_error("make folder", path);
+        return PinnedDirectory(path, -1);
+    }
+    const Error wrong_owner =
+        error(Errc::denied, path.string() + " isn't a folder that root or " + user->name + " owns",
+              "check who created it before you sign anything");
+    int parent_fd = -1;
+    {
+        const ScopedImpersonation as_owner(parent);
+        parent_fd = ::open(parent.c_str(), O_PATH | O_DIRECTORY | O_NOFOLLOW | O_CLOEXEC);
+    }
+    if (parent_fd < 0) return directory_error("open", parent);
+    int dir_fd = -1, err = 0;
+    const bool is_user_owned = stat_fd(parent_fd).st_uid == user->id;  // else a link led out of what they own
+    if (is_user_owned && create && ::mkdirat(parent_fd, name, 0700) != 0 && errno != EEXIST) err = errno;
+    if (is_user_owned && err == 0) {
+        dir_fd = ::openat(parent_fd, name, O_RDONLY | O_DIRECTORY | O_NOFOLLOW | O_CLOEXEC);
+        if (dir_fd < 0) err = errno;
+    }
+    ::close(parent_fd);
+    if (!is_user_owned) return wrong_owner;
+    if (dir_fd < 0) {
+        if (err == ENOENT) return PinnedDirectory(path, -1);
+        if (err == ELOOP || err == ENOTDIR) return wrong_owner;
+        errno = err;
+        return directory_error("open", path);
+    }
+    PinnedDirectory pinned("/proc/self/fd/" + std::to_string(dir_fd), dir_fd);
+    const uid_t owner = stat_fd(dir_fd).st_uid;
+    if (owner == user->id) return PinnedDirectory(path, -1);
+    if (owner != 0) return wrong_owner;
+    return pinned;
+}
+
+PinnedDirectory::~PinnedDirectory() {
+    if (fd_ >= 0) ::close(fd_);
+}
+
+Result<ClusterDirLock> ClusterDirLock::acquire(const fs::path& dir, Duration timeout) {
+    int fd = -1;
+    {
+        const ScopedImpersonation as_owner(dir);
+        fd = ::open(dir.c_str(), O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    }
+    if (fd < 0) return directory_error("open", dir);
+    const ino_t inode = stat_fd(fd).st_ino;
+    if (std::find(locked_dir_inodes.begin(), locked_dir_inodes.end(), inode) != locked_dir_inodes.end()) {
+        ::close(fd);
+        return ClusterDirLock(-1);
+    }
+    timespec last_mtime = stat_fd(fd).st_mtim;
+    auto deadline = std::make_unique<Deadline>(timeout);
+    // Where folders can't be locked (NFS), nothing protects two calls from each other.
+    while (::flock(fd, LOCK_EX | LOCK_NB) != 0 && errno == EWOULDBLOCK) {
+        if (const timespec mtime = stat_fd(fd).st_mtim; !is_same_time(mtime, last_mtime)) {
+            last_mtime = mtime;  // the other one makes progress
+            deadline = std::make_unique<Deadline>(timeout);
+        }
+        const bool timed_out = deadline->has_expired();
+        if (!timed_out && sleep_interruptibly(kLockPollInterval)) continue;
+        ::close(fd);
+        if (!timed_out) return error(Errc::failed, "interrupted; nothing was changed");
+        return error(Errc::conflict, "another raftctl is changing " + dir.string(),
+                     "run the command again once that one has finished");
+    }
+    locked_dir_inodes.push_back(inode);
+    return ClusterDirLock(fd);
+}
+
+ClusterDirLock::~ClusterDirLock() {
+    if (fd_ < 0) return;
+    std::erase(locked_dir_inodes, stat_fd(fd_).st_ino);
+    ::close(fd_);
+}
+
+}  // namespace raftd::cli

@@ -1,0 +1,71 @@
+#include "cli/files/initial_members.h"
+
+#include <algorithm>
+
+#include "cli/files/ports.h"
+#include "conf/http_address.h"
+#include "conf/units.h"
+
+namespace raftd::cli {
+namespace {
+
+constexpr uint32_t kVotersMax = 9, kMembersMax = 16;
+
+}  // namespace
+
+Result<void> add_local_members(const InitialMembers& options, conf::ClusterSpec& spec) {
+    uint32_t count = options.voters + options.learners;
+    if (options.voters == 0 || options.voters > kVotersMax)
+        return error(Errc::bad_input,
+                     "--nodes " + std::to_string(options.voters) + ": a cluster has 1 to 9 voters",
+                     "3 survive the loss of one, 5 of two");
+    if (count > kMembersMax)
+        return error(Errc::bad_input, std::to_string(count) + " members: a cluster has at most 16");
+    PortAllocator ports(options.host, options.parent_directory, options.replaced_cluster);
+    PortAllocator other_host_ports(options.http_host, options.parent_directory, options.replaced_cluster);
+    PortAllocator& http_ports = options.http_host == options.host ? ports : other_host_ports;
+    uint32_t peer = options.base_port, client = options.base_port + kClientPortOffset;
+    for (uint32_t i = 1; i <= count; ++i) {
+        TRY(peer_port, ports.allocate(peer));
+        TRY(client_port, ports.allocate(client));
+        peer = peer_port + 1u, client = client_port + 1u;
+        conf::MemberSpec member;
+        member.id = NodeId{i};
+        member.name = member.data = "n" + std::to_string(i);
+        member.peer = conf::format_host_port(conf::HostPort{options.host, peer_port});
+        member.client = conf::format_host_port(conf::HostPort{options.host, client_port});
+        member.learner = i > options.voters;
+        member.http = conf::kHttpOff;
+        if (!options.http_host.empty()) {
+            TRY(http_port, http_ports.allocate(client_port + kClientPortOffset));
+            member.http = conf::format_host_port(conf::HostPort{options.http_host, http_port});
+        }
+        spec.members.push_back(std::move(member));
+    }
+    return {};
+}
+
+std::string default_http_address(const conf::MemberSpec& member, const std::vector<conf::MemberSpec>& others,
+                                 bool uses_tls, bool is_local) {
+    const auto client = conf::parse_host_port(member.client);
+    if (!client) return conf::kHttpOff;
+    std::set<uint32_t> used_ports;
+    const auto reserve = [&](const conf::MemberSpec& other) {
+        const auto other_client = conf::parse_host_port(other.client);
+        const bool shares_machine = (other_client && other_client->host == client->host) ||
+                                    (conf::is_loopback(other.client) && conf::is_loopback(member.client));
+        for (const std::string& text : {other.peer, other.client, other.http})
+            if (const auto address = conf::parse_host_port(text); address && shares_machine)
+                used_ports.insert(address->port);
+    };
+    reserve(member);
+    std::ranges::for_each(others, reserve);
+    const std::string host = uses_tls || conf::is_loopback(member.client) ? client->host : "127.0.0.1";
+    for (uint32_t port = uint32_t{client->port} + kClientPortOffset; port <= UINT16_MAX; ++port) {
+        const std::string address = conf::format_host_port(conf::HostPort{host, static_cast<uint16_t>(port)});
+        if (!used_ports.contains(port) && (!is_local || can_listen(address))) return address;
+    }
+    return conf::kHttpOff;
+}
+
+}  // namespace raftd::cli

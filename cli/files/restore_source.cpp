@@ -1,0 +1,189 @@
+#include "cli/files/restore_source.h"
+
+#include <algorithm>
+
+#include "snapshot/backup/restored_state.h"
+#include "snapshot/incoming.h"
+#include "wal/offline.h"
+
+namespace raftd::cli {
+namespace {
+
+constexpr uint64_t kLogChunkBytes = 8u << 20;
+
+Result<wal::OfflineReader> open_member_log(io::Files& files, const snapshot::DataDir& dir) {
+    wal::Options options;
+    options.dir = dir.path + "/wal";
+    options.cluster_id = dir.identity.cluster_id;
+    options.incarnation = dir.identity.incarnation;
+    options.base = dir.base;
+    options.durable_end = dir.boots.durable_end;
+    options.was_installing = snapshot::is_installing(files, dir.path);
+    options.allow_lost_end = true;
+    options.allow_holes = true;  // reading them fails, but the records before them can still be recovered
+    return wal::OfflineReader::open(files, options);
+}
+
+/// The newest configuration, and the highest id of all that ever were.
+Result<void> load_membership(const wal::RecoveryResult& log, RestoreSource& source) {
+    source.config = snapshot::cluster_config_at(source.dir.current, source.dir.base.index);
+    NodeId highest = source.dir.identity.id;
+    auto track_ids = [&](const snapshot::ClusterConfig& config) {
+        for (const auto& [id, info] : config.infos) highest = std::max(highest, id);
+    };
+    track_ids(source.config);
+    for (const auto& entry : log.configs) {
+        auto config = snapshot::decode_cluster_config(entry.index, entry.body);
+        if (!config)
+            return error(Errc::damaged, source.dir.path + ": the membership entry " +
+                                            std::to_string(raw(entry.index)) + " can't be read");
+        track_ids(*config);
+        if (config->index >= source.config.index) source.config = std::move(*config);
+    }
+    source.next_id = highest + 1;
+    return {};
+}
+
+Result<void> check_still_member(const RestoreSource& member) {
+    if (member.config.infos.contains(member.dir.identity.id)) return {};
+    return error(Errc::conflict,
+                 member.dir.path + ": " + member.dir.identity.name +
+                     " was removed from its cluster by entry " + std::to_string(raw(member.config.index)) +
+                     ", so its log may end before the others'",
+                 "take the data directory of a member that belonged to the cluster to the end");
+}
+
+Result<RestoreSource> read_member_log(io::Files& files, snapshot::DataDir dir) {
+    RestoreSource member;
+    member.dir = std::move(dir);
+    member.has_log = true;
+    member.first_lsn = member.dir.base.lsn_next;
+    const auto warn_of_loss = [&](const std::string& loss) {
+        if (!loss.empty())
+            member.warnings.push_back(
+                loss + "; the new cluster will lack any later records and will reuse their LSNs");
+    };
+    const auto walk = open_member_log(files, member.dir);
+    if (!walk && walk.error().code == Errc::not_found) {  // only the snapshot is left
+        member.last = member.dir.base;
+        warn_of_loss(walk.error().message);
+        TRY_VOID(load_membership(wal::RecoveryResult{}, member));
+        return member;
+    }
+    if (!walk) return walk.error();
+    member.last = walk->recovery_result().last;
+    member.warnings = walk->warnings();
+    warn_of_loss(walk->recovery_result().lost_end);
+    TRY_VOID(load_membership(walk->recovery_result(), member));
+    return member;
+}
+
+/// What archives and state say of ids and records.
+Result<void> attach_backup(snapshot::BackupReader backup, RestoreSource& source) {
+    TRY(first, snapshot::read_first_lsn(backup));
+    TRY(min_next_id, snapshot::next_member_id(backup));
+    source.first_lsn =
+        std::max(first, backup.snapshot().log_start().lsn_next);  // a trim after S frees archives too
+    source.next_id = std::max(source.next_id, min_next_id);
+    source.backup = std::move(backup);
+    return {};
+}
+
+}  // namespace
+
+Result<RestoreSource> open_backup_source(io::Files& files, const std::string& path) {
+    TRY(backup, snapshot::BackupReader::open(files, path));
+    RestoreSource source;
+    source.dir.genesis = backup.genesis();
+    source.last = backup.snapshot().at;
+    source.config.membership = backup.snapshot().configs.back().membership;
+    TRY_VOID(attach_backup(std::move(backup), source));
+    return source;
+}
+
+Result<RestoreSource> open_member_source(io::Files& files, const std::string& data_dir) {
+    TRY(dir, snapshot::inspect_data_dir(files, data_dir));
+    if (dir.genesis.is_restored() && !dir.current.snapshot)
+        return error(Errc::conflict, data_dir + ": it never received the restored data, so it has no log",
+                     "take the data directory of a member that had caught up");
+    TRY(member, read_member_log(files, std::move(dir)));
+    TRY_VOID(check_still_member(member));
+    if (!member.dir.current.snapshot) return member;
+    TRY(backup, snapshot::BackupReader::open_directory(files, data_dir + "/snapshot"));
+    TRY_VOID(attach_backup(std::move(backup), member));
+    return member;
+}
+
+Result<void> for_each_log_chunk(io::Files& files, const RestoreSource& source,
+                                const std::function<Result<void>(ByteView entries)>& visit) {
+    if (!source.has_log || source.last.index == source.dir.base.index) return {};
+    TRY(walk, open_member_log(files, source.dir));
+    walk.seek_after(source.dir.base.index);  // archives have all that comes before
+    walk.set_last_index(source.last.index);
+    for (Lsn next = source.dir.base.lsn_next;;) {
+        Result<Slice> entries = walk.next(kLogChunkBytes);
+        if (!entries && entries.error().code == Errc::damaged && next > source.first_lsn)
+            return wrap_error(entries.error(), Errc::damaged, entries.error().message,
+                              "use another survivor, or add --to " + std::to_string(raw(next) - 1) +
+                                  " to keep only the records before the corruption");
+        if (!entries) return entries.error();
+        if (entries->empty()) return {};
+        TRY_VOID(visit(entries->view()));
+        EntryCursor cursor(entries->view());
+        while (const EntryHeader* header = cursor.next()) next = point_after(*header).lsn_next;
+    }
+}
+
+void ignore_log_after(io::Files& files, RestoreSource& source, Lsn lsn) {
+    std::optional<LogPoint> end;
+    if (source.has_log && lsn < source.dir.base.lsn_next) end = source.dir.base;
+    // If this fails before it reaches `lsn`, verify() reports the error.
+    const Result<void> read = for_each_log_chunk(files, source, [&](ByteView entries) {
+        EntryCursor cursor(entries);
+        while (const EntryHeader* header = cursor.next())
+            if (!end && point_after(*header).lsn_next > lsn) end = point_after(*header);
+        return Result<void>();
+    });
+    if (!read && end) source.last = *end;
+}
+
+Result<void> verify_source(io::Files& files, const RestoreSource& source,
+                           const std::function<bool(size_t archive)>& should_continue) {
+    if (source.backup) TRY_VOID(source.backup->verify(should_continue));
+    return for_each_log_chunk(files, source, [](ByteView) { return Result<void>(); });
+}
+
+Result<void> truncate_source(io::Files& files, RestoreSource& source, const snapshot::RestoreTarget& upto) {
+    if (source.has_log && source.backup) {
+        // The first record alone doesn't tell: an archive may have been kept only for a checkpoint.
+        if (source.backup->has_trimmed_archives())
+            return error(Errc::conflict,
+                         source.dir.path +
+                             ": a trim since its last snapshot removed archives, which a log that ends "
+                             "earlier wouldn't know",
+                         "restore all of it, start it, and restore a backup of that with --to");
+    }
+    std::optional<LogPoint> last_kept;
+    TRY_VOID(for_each_log_chunk(files, source, [&](ByteView entries) {
+        EntryCursor cursor(entries);
+        while (const EntryHeader* header = cursor.next())
+            if (snapshot::is_batch_within_target(upto, *header)) last_kept = point_after(*header);
+        return Result<void>();
+    }));
+    const bool is_past_end =
+        upto.by == snapshot::RestoreTarget::By::lsn && upto.value >= raw(source.last.lsn_next);
+    if (last_kept && !is_past_end) {
+        source.last = *last_kept;
+        return {};
+    }
+    if (last_kept || !source.backup)
+        return error(Errc::not_found, "no whole batch ends there; the last record is " +
+                                          std::to_string(raw(source.last.lsn_next) - 1));
+    TRY(truncation, snapshot::find_restore_point(*source.backup, upto));
+    source.truncation = truncation;
+    source.last = truncation.at;
+    source.has_log = false;
+    return {};
+}
+
+}  // namespace raftd::cli

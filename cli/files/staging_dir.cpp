@@ -1,0 +1,71 @@
+#include "cli/files/staging_dir.h"
+
+#include <cerrno>
+#include <cstring>
+#include <filesystem>
+
+#include "cli/framework/command.h"
+
+namespace raftd::cli {
+namespace {
+
+Error staging_error(const char* verb, const std::string& path, int err) {
+    return os_error(Errc::io, std::string("can't ") + verb + " " + path, err);
+}
+
+}  // namespace
+
+std::string staging_dir_path(const std::string& dir) { return dir + ".unfinished"; }
+
+std::string parent_dir(const std::string& path) {
+    std::string parent = std::filesystem::path(path).parent_path().string();
+    return parent.empty() ? "." : parent;
+}
+
+Result<void> create_dir(io::Files& files, const std::string& path) {
+    if (int err = files.create_dir(path).error; err != 0) return staging_error("make", path, err);
+    return {};
+}
+
+Result<void> write_text_file(io::Files& files, const std::string& dir, const char* name,
+                             const std::string& text) {
+    io::FileResult result = io::write_file_atomically(files, dir, name, as_bytes(text));
+    if (result.error != 0) return staging_error("write", dir + "/" + name, result.error);
+    return {};
+}
+
+Result<void> create_staging_dir(io::Files& files, const std::string& dir, const std::string& command,
+                                const std::string& hint) {
+    int err = 0;
+    const std::vector<std::string> entries = files.list(dir, err);
+    if (err != ENOENT && (err != 0 || !entries.empty()))
+        return error(Errc::conflict, dir + " exists already", hint);
+    const std::string staging = staging_dir_path(dir);
+    // Making it is the check: after a separate look, another call could make it first.
+    err = files.create_dir(staging).error;
+    if (err == EEXIST)
+        return error(
+            Errc::conflict,
+            staging + " exists: another " + command + " is writing it, or an interrupted one left it behind",
+            "if no other one runs: rm -r " + shell_quote(staging));
+    if (err != 0) return staging_error("make", staging, err);
+    return {};
+}
+
+Result<void> commit_staging_dir(io::Files& files, const std::string& dir,
+                                const std::vector<std::string>& dirs_to_sync, const std::string& hint) {
+    const std::string staging = staging_dir_path(dir);
+    for (const std::string& path : dirs_to_sync)
+        if (int err = files.sync_dir(path).error; err != 0) return staging_error("sync", path, err);
+    for (const std::string& path : {staging, parent_dir(staging)})
+        if (int err = files.sync_dir(path).error; err != 0) return staging_error("sync", path, err);
+    const int rename_err = files.rename(staging, dir).error;  // in place of an empty one at most
+    if (rename_err == ENOTEMPTY || rename_err == EEXIST || rename_err == ENOTDIR)
+        return error(Errc::conflict, dir + " exists already", hint);
+    if (rename_err != 0) return staging_error("rename", staging, rename_err);
+    if (int err = files.sync_dir(parent_dir(dir)).error; err != 0)
+        return staging_error("sync", parent_dir(dir), err);
+    return {};
+}
+
+}  // namespace raftd::cli

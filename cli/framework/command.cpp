@@ -1,0 +1,292 @@
+#include "cli/framework/command.h"
+
+#include <fcntl.h>
+#include <poll.h>
+#include <signal.h>
+#include <sys/socket.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <cctype>
+#include <cerrno>
+#include <cstdio>
+#include <cstdlib>
+#include <cstring>
+#include <sstream>
+
+namespace raftd::cli {
+namespace {
+
+volatile sig_atomic_t interrupt_signal = 0;  // the signal
+int interrupt_pipe[2] = {-1, -1};
+int stdout_errno = 0;  // errno of the first failed write to standard output
+bool has_written_stdout = false;
+std::string* captured_output = nullptr;  // of the OutputCapture that lives
+std::vector<EndpointAttempt> endpoint_results;
+
+void on_interrupt(int signal) {
+    interrupt_signal = signal;
+    char byte = 0;
+    [[maybe_unused]] ssize_t written = ::write(interrupt_pipe[1], &byte, 1);
+}
+
+/// `between` stands between lines that are ours.
+std::string escape_lines(std::string_view text, std::string_view separator) {
+    std::string out;
+    for (;;) {
+        const size_t end = text.find(separator);
+        out += escape_unprintable(text.substr(0, end));
+        if (end == std::string_view::npos) return out;
+        out += separator;
+        text.remove_prefix(end + separator.size());
+    }
+}
+
+/// Further lines of a message are indented, so that none passes for another message.
+std::string escape_message(std::string_view text) { return escape_lines(text, "\n    "); }
+
+bool is_progress_visible = false;  // on a terminal: what comes next takes its place
+
+void clear_progress() {
+    constexpr std::string_view kClear = "\r\x1b[K";
+    if (!std::exchange(is_progress_visible, false)) return;
+    [[maybe_unused]] ssize_t written = ::write(STDERR_FILENO, kClear.data(), kClear.size());
+}
+
+void write_stderr_line(std::string_view line, bool is_transient = false) {
+    clear_progress();
+    is_progress_visible = is_transient && captured_output == nullptr && ::isatty(STDERR_FILENO) == 1;
+    std::string text = std::string(line) + (is_progress_visible ? "" : "\n");
+    if (captured_output != nullptr) {
+        captured_output->append(text);
+        return;
+    }
+    [[maybe_unused]] ssize_t written = ::write(STDERR_FILENO, text.data(), text.size());
+}
+
+}  // namespace
+
+bool is_progress_enabled(const Context& context) {
+    if (context.quiet || context.progress == AutoMode::never) return false;
+    return context.progress == AutoMode::always || isatty(STDERR_FILENO) == 1;
+}
+
+bool is_color_enabled(const Context& context, int fd) {
+    if (context.color != AutoMode::automatic) return context.color == AutoMode::always;
+    auto is_set = [](const char* name) {
+        const char* value = std::getenv(name);
+        return value != nullptr && *value != '\0';
+    };
+    if (is_set("NO_COLOR")) return false;
+    if (is_set("CLICOLOR_FORCE") && std::strcmp(std::getenv("CLICOLOR_FORCE"), "0") != 0) return true;
+    const char* term = std::getenv("TERM");
+    return isatty(fd) == 1 && term != nullptr && std::strcmp(term, "dumb") != 0;
+}
+
+namespace {
+/// Commands in a hint name the same cluster as the command line, so that they work when they are copied.
+std::string add_cluster_flag(const Context& context, const std::string& hint) {
+    // lint: allow message-text. Only shell syntax is matched.
+    constexpr std::string_view kProgram = "raftctl ";
+    if (context.cluster.empty() || hint.find("--cluster") != std::string::npos ||
+        hint.find("cd ") != std::string::npos)
+        return hint;
+    std::string result;
+    for (size_t pos = 0; pos < hint.size();) {
+        const size_t match = hint.find(kProgram, pos);
+        const size_t end = match == std::string::npos ? hint.size() : match + kProgram.size();
+        result.append(hint, pos, end - pos);
+        if (match != std::string::npos) result += "--cluster " + shell_quote(context.cluster) + " ";
+        pos = end;
+    }
+    return result;
+}
+
+/// Returns `tried`, completed with the recorded results for the endpoints that it has no result for.
+std::vector<EndpointAttempt> add_recorded_results(std::vector<EndpointAttempt> tried) {
+    for (const EndpointAttempt& recorded : endpoint_results) {
+        const auto existing = std::ranges::find(tried, recorded.endpoint, &EndpointAttempt::endpoint);
+        if (existing == tried.end())
+            tried.push_back(recorded);
+        else if (existing->result.empty())
+            *existing = recorded;
+    }
+    return tried;
+}
+}  // namespace
+
+std::string (*denied_hint_callback)() = [] { return std::string(); };
+
+Errc effective_error_code(const Error& error) {
+    return error.reason == Reason::permission_denied ? Errc::denied : error.code;
+}
+
+void record_endpoint_result(const std::string& endpoint, std::string result) {
+    const auto existing = std::ranges::find(endpoint_results, endpoint, &EndpointAttempt::endpoint);
+    if (existing == endpoint_results.end())
+        endpoint_results.push_back({endpoint, std::move(result)});
+    else
+        existing->result = std::move(result);
+}
+
+ExitCode fail(const Context& context, const Error& original, const std::vector<EndpointAttempt>& tried) {
+    Error error = original;
+    error.code = effective_error_code(original);
+    error.hint = add_cluster_flag(context, error.hint);
+    if (error.hint.empty() && error.reason == Reason::permission_denied) error.hint = denied_hint_callback();
+    ExitCode exit = to_exit_code(error.code);
+    if (exit == ExitCode::failed && is_interrupted()) exit = ExitCode::interrupted;
+    if (context.output == Output::text) {
+        bool color = is_color_enabled(context, STDERR_FILENO);
+        write_stderr_line((color ? "raftctl: \x1b[31m" : "raftctl: ") + escape_message(error.message) +
+                          (color ? "\x1b[0m" : ""));
+        if (!error.hint.empty()) write_stderr_line("hint: " + escape_message(error.hint));
+        return exit;
+    }
+    Json endpoints = Json::array();
+    for (const EndpointAttempt& attempt : add_recorded_results(tried))
+        endpoints.add(Json::object()
+                          .add("endpoint", attempt.endpoint)
+                          .add("result", attempt.result.empty() ? "not asked" : attempt.result));
+    print_json(Json::object().add("error", Json::object()
+                                               .add("code", cli_error_code(error))
+                                               .add("message", error.message)
+                                               .add("hint", null_if_empty(error.hint))
+                                               .add("exit", static_cast<int>(exit))
+                                               .add("endpoints", endpoints)));
+    return exit;
+}
+
+void print_note(const Context& context, std::string_view line) {
+    if (!context.quiet) write_stderr_line(escape_message(line));
+}
+void print_hint(const Context& context, const std::string& hint) {
+    print_note(context, "hint: " + add_cluster_flag(context, hint));
+}
+void print_progress(const Context& context, std::string_view line) {
+    if (is_progress_enabled(context)) write_stderr_line(escape_message(line), true);
+}
+void print_verbose(const Context& context, std::string_view line) {
+    if (context.verbose) write_stderr_line(escape_message(line));
+}
+
+OutputCapture::OutputCapture() { captured_output = &text_; }
+OutputCapture::~OutputCapture() { captured_output = nullptr; }
+
+bool write_stdout(std::string_view bytes) {
+    if (captured_output != nullptr) {
+        captured_output->append(bytes);
+        return true;
+    }
+    clear_progress();
+    has_written_stdout |= !bytes.empty();
+    while (!bytes.empty() && stdout_errno == 0) {
+        ssize_t written = ::write(STDOUT_FILENO, bytes.data(), bytes.size());
+        if (written >= 0) {
+            bytes.remove_prefix(static_cast<size_t>(written));
+        } else if (errno == EAGAIN) {
+            pollfd fds{STDOUT_FILENO, POLLOUT, 0};
+            ::poll(&fds, 1, 100);
+            if (is_interrupted()) return false;
+        } else if (errno != EINTR || is_interrupted()) {
+            stdout_errno = errno == ECONNRESET ? EPIPE : errno;
+        }
+    }
+    return stdout_errno == 0;
+}
+
+bool print_json(const Json& object) { return write_stdout(object.to_line()); }
+Json interrupted_json() {
+    return Json::object().add("error", Json::object()
+                                           .add("code", "interrupted")
+                                           .add("message", "interrupted")
+                                           .add_null("hint")
+                                           .add("exit", static_cast<int>(ExitCode::interrupted))
+                                           .add("endpoints", Json::array()));
+}
+void finish_interrupted(const Context& context) {
+    if (context.output == Output::json && !has_written_stdout) print_json(interrupted_json());
+}
+bool write_text(std::string_view text) { return write_stdout(escape_lines(text, "\n")); }
+void write_summary(const Context& context, std::string_view text) {
+    if (!context.quiet) write_text(text);
+}
+
+ExitCode finish_output(const Context&, ExitCode exit) {
+    clear_progress();
+    if (stdout_errno == 0 || stdout_errno == EINTR || stdout_errno == EPIPE) return exit;
+    write_stderr_line("raftctl: " + output_error_message());
+    return ExitCode::failed;
+}
+
+std::string output_error_message() {
+    if (stdout_errno == EPIPE) return "the reader of the output is gone";
+    return std::string("can't write to standard output: ") + std::strerror(stdout_errno);
+}
+
+short stdout_hangup_events() {
+    int domain = AF_UNIX;
+    socklen_t size = sizeof domain;
+    ::getsockopt(STDOUT_FILENO, SOL_SOCKET, SO_DOMAIN, &domain, &size);
+    // An error or hang-up comes unasked. A TCP socket has neither before it is written to. Of others, one
+    // half may be shut down while somebody reads: systemd's journal does that.
+    return domain == AF_UNIX ? 0 : POLLRDHUP;
+}
+
+bool is_interrupted() { return interrupt_signal != 0; }
+int interrupt_fd() { return interrupt_pipe[0]; }
+void reraise_interrupt() {
+    ::signal(interrupt_signal, SIG_DFL);
+    ::raise(interrupt_signal);
+}
+
+void init_process() {
+    // Opened the wrong way round: using a closed standard stream fails as it did before.
+    for (int fd : {STDIN_FILENO, STDOUT_FILENO, STDERR_FILENO})
+        if (::fcntl(fd, F_GETFD) == -1) ::open("/dev/null", fd == STDIN_FILENO ? O_WRONLY : O_RDONLY);
+    if (::pipe2(interrupt_pipe, O_CLOEXEC | O_NONBLOCK) != 0) return;
+    struct sigaction action {};
+    action.sa_handler = on_interrupt;
+    ::sigaction(SIGINT, &action, nullptr);
+    ::sigaction(SIGTERM, &action, nullptr);
+    ::signal(SIGPIPE, SIG_IGN);
+}
+
+std::string wrap_help_text(const std::string& text, size_t column) {
+    constexpr size_t kColumns = 80;
+    std::istringstream lines(text);
+    std::string out;
+    for (std::string line; std::getline(lines, line); out += line + "\n") {
+        const size_t indent = line.starts_with("  ") ? column : 0;
+        while (line.size() > kColumns && !line.starts_with("  raftctl ")) {
+            const size_t end = line.rfind(' ', kColumns);
+            if (end == std::string::npos || end <= indent) break;
+            out += line.substr(0, end) + "\n";
+            line = std::string(indent, ' ') + line.substr(end + 1);
+        }
+    }
+    return out;
+}
+
+std::string command_line_with_flag(const Context& context, const std::string& flag) {
+    std::string line = context.command_line;
+    return line.insert(std::min(line.find(" -- "), line.size()), " " + flag);  // what follows `--` is no flag
+}
+
+std::string shell_quote(std::string_view text) {
+    auto is_safe_char = [](char c) {
+        return std::isalnum(static_cast<unsigned char>(c)) != 0 || std::strchr("_-./:=@%+,", c) != nullptr;
+    };
+    if (!text.empty() && std::all_of(text.begin(), text.end(), is_safe_char)) return std::string(text);
+    const bool is_printable =
+        escape_unprintable(text) == text;  // else in the way that bash and zsh read \xNN
+    std::string escaped;
+    for (char c : text) {
+        if (c == '\'') escaped += is_printable ? "'\\'" : "\\";
+        if (c == '\\' && !is_printable) escaped += "\\";
+        escaped += c;
+    }
+    return is_printable ? "'" + escaped + "'" : "$'" + escape_unprintable(escaped) + "'";
+}
+
+}  // namespace raftd::cli

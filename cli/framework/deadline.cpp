@@ -1,0 +1,46 @@
+#include "cli/framework/deadline.h"
+
+#include <poll.h>
+#include <sys/timerfd.h>
+#include <unistd.h>
+
+#include "base/check.h"
+#include "cli/framework/command.h"
+
+namespace raftd::cli {
+
+Deadline::Deadline(Duration duration)
+    : duration_(duration), timer_fd_(::timerfd_create(CLOCK_MONOTONIC, TFD_CLOEXEC)) {
+    CHECK(timer_fd_ >= 0);
+    itimerspec timer_spec{};
+    if (duration.ns <= 0) duration_.ns = 1;  // 0 would disarm it
+    timer_spec.it_value.tv_sec = duration_.ns / 1'000'000'000;
+    timer_spec.it_value.tv_nsec = duration_.ns % 1'000'000'000;
+    CHECK_EQ(::timerfd_settime(timer_fd_, 0, &timer_spec, nullptr), 0);
+}
+
+Deadline::~Deadline() { ::close(timer_fd_); }
+
+Duration Deadline::remaining() const {
+    itimerspec timer_spec{};
+    CHECK_EQ(::timerfd_gettime(timer_fd_, &timer_spec), 0);
+    return {timer_spec.it_value.tv_sec * 1'000'000'000 + timer_spec.it_value.tv_nsec};
+}
+
+int Deadline::remaining_ms() const {
+    int64_t ms = (remaining().ns + 999'999) / 1'000'000;
+    return ms > 3'600'000 ? 3'600'000 : static_cast<int>(ms);
+}
+
+static bool sleep_and_watch(Duration duration, int output_fd) {
+    pollfd fds[] = {{interrupt_fd(), POLLIN, 0}, {output_fd, stdout_hangup_events(), 0}};
+    Deadline deadline(duration);
+    while (!is_interrupted() && fds[1].revents == 0 && !deadline.has_expired())
+        ::poll(fds, 2, deadline.remaining_ms());
+    return !is_interrupted() && fds[1].revents == 0;
+}
+
+bool sleep_interruptibly(Duration duration) { return sleep_and_watch(duration, -1); }
+bool sleep_while_following(Duration duration) { return sleep_and_watch(duration, STDOUT_FILENO); }
+
+}  // namespace raftd::cli

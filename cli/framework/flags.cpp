@@ -1,0 +1,399 @@
+#include "cli/framework/flags.h"
+
+#include <CLI/CLI.hpp>
+
+#include <charconv>
+
+#include "cli/framework/aliases.h"
+#include "conf/units.h"
+
+namespace raftd::cli {
+namespace {
+
+/// What a command's help says first: examples, then what it does.
+std::string format_description(const CommandHelp& help) {
+    std::string text = "  " + help.examples;
+    text.insert(text.find('\n') + 1, "  ");
+    return text + "\n\n" + help.summary + "\n";
+}
+
+class HelpFormatter final : public CLI::Formatter {
+    /// In the list of its parent, without its examples.
+    std::string make_subcommand(const CLI::App* subcommand) const override {
+        std::string summary = subcommand->get_description();
+        // lint: allow message-text. Only line breaks are matched.
+        while (summary.ends_with('\n')) summary.pop_back();
+        summary.erase(0, summary.rfind('\n') + 1);
+        std::stringstream text;
+        CLI::detail::format_help(text, subcommand->get_display_name(true), summary, get_column_width());
+        return text.str();
+    }
+    /// Only what is typed: `--nodes N`, `NODE...`. What a flag needs or excludes is said when it is missed.
+    std::string make_option_opts(const CLI::Option* option) const override {
+        if (option->get_type_size() == 0) return "";
+        const std::string type = option->get_type_name();
+        const bool is_repeated = option->get_expected_max() == CLI::detail::expected_max_vector_size;
+        return (type.empty() ? "" : " " + type) + (is_repeated ? " ..." : "") +
+               (option->get_required() && !option->get_positional() ? " (required)" : "");
+    }
+};
+
+/// The parser takes `[a,b]` for a list, `++` for the end of the command and `--name=` for a flag whose value
+/// is the next word, and after an argument and `--` it still looks for flags. A zero byte, which no word from
+/// a shell can hold, marks what is data, so that it is taken as it is.
+constexpr char kDataMark = '\0';
+
+std::vector<std::string> mark_data_arguments(const std::vector<std::string>& args) {
+    std::vector<std::string> marked;
+    bool in_flags = true;
+    for (const std::string& word : args) {
+        if (in_flags && word == "--")
+            in_flags = false;
+        else if (!in_flags || word.starts_with('[') || word == "++")
+            marked.push_back(kDataMark + word);
+        else if (word.starts_with("--") && word.find('=') == word.size() - 1)
+            marked.push_back(word + kDataMark);
+        else
+            marked.push_back(word);
+    }
+    return marked;
+}
+std::string strip_data_mark(std::string word) {
+    std::erase(word, kDataMark);
+    return word;
+}
+
+constexpr size_t kDescriptionColumn = 30;  // the column of what a flag does
+constexpr const char* kFlagCharacters = "-abcdefghijklmnopqrstuvwxyz";
+
+/// As the parser wants them.
+std::vector<std::string> to_parser_arguments(const std::vector<std::string>& args) {
+    std::vector<std::string> marked = mark_data_arguments(args);
+    std::reverse(marked.begin(), marked.end());
+    return marked;
+}
+
+/// `name` is split into the spellings and the word that stands for the value. `take` gets the mark, too.
+CLI::Option* add_cli_option(CLI::App& app, const std::string& name, const std::string& description,
+                            Command::ValueParser parser) {
+    const size_t end = std::min(name.find(' '), name.size());
+    CLI::Option* option = app.add_option(
+        name.substr(0, end), CLI::callback_t([](const CLI::results_t&) { return true; }), description);
+    return option->check(std::move(parser))->type_name(name.substr(std::min(end + 1, name.size())));
+}
+
+Command::ValueParser make_appender(std::vector<std::string>& target) {
+    return [&target](const std::string& word) {
+        target.push_back(strip_data_mark(word));
+        return std::string();
+    };
+}
+
+std::string join_with_commas(const std::vector<std::string>& items) {
+    std::string text;
+    for (const std::string& word : items) text += (text.empty() ? "" : ", ") + word;
+    return text;
+}
+
+std::vector<std::string> command_names(const std::vector<std::unique_ptr<Command>>& commands) {
+    std::vector<std::string> names;
+    for (const auto& command : commands) names.push_back(command->help().name);
+    return names;
+}
+
+std::string closest_match(const std::string& word, const std::vector<std::string>& candidates) {
+    std::vector<std::string_view> views(candidates.begin(), candidates.end());
+    auto closest = conf::closest_match(word, views);
+    return closest ? std::string(*closest) : "";
+}
+
+/// The parser's messages in plain words.
+std::string describe_parse_error(const CLI::ParseError& e) {
+    static constexpr std::string_view kNoValue = ": 1 required ", kMissing = " missing",
+                                      kExcludes = " excludes ", kConversionPrefix = "Could not convert: ";
+    // lint: allow message-text. These are CLI11's messages, and its exceptions have no fields.
+    std::string message = e.what();
+    if (message.starts_with(kConversionPrefix))
+        return message.substr(kConversionPrefix.size(), message.find(" = ") - kConversionPrefix.size()) +
+               " takes no value";
+    if (const size_t repeat_pos = message.find(": At Most 1 required"); repeat_pos != std::string::npos)
+        return message.substr(0, repeat_pos) + " is given more than once";
+    if (const size_t excludes_pos = message.find(kExcludes); excludes_pos != std::string::npos)
+        return message.replace(excludes_pos, kExcludes.size(), " and ") + " can't be used together";
+    const size_t no_value_pos = message.find(kNoValue);
+    if (no_value_pos == std::string::npos || !message.ends_with(kMissing)) return message;
+    std::string type = message.substr(no_value_pos + kNoValue.size());
+    return message.substr(0, no_value_pos) +
+           " needs a value: " + type.substr(0, type.size() - kMissing.size());
+}
+
+}  // namespace
+
+Flag Flag::required() const { return Flag(option_->required()); }
+Flag Flag::needs(Flag other) const { return Flag(option_->needs(other.option_)); }
+Flag Flag::excludes(Flag other) const { return Flag(option_->excludes(other.option_)); }
+
+Command::Command(const std::string& program) : app_(std::make_shared<CLI::App>("", program)) {
+    help_.name = program;
+    app_->formatter(std::make_shared<HelpFormatter>());
+    app_->get_formatter()->column_width(kDescriptionColumn);
+    app_->fallthrough();
+    app_->require_subcommand(0, 1);
+}
+
+Command::Command(CLI::App& parent, const CommandHelp& help)
+    : help_(help),
+      app_(std::shared_ptr<void>(), parent.add_subcommand(help.name, format_description(help))) {}
+
+Command& Command::add_subcommand(const CommandHelp& help) {
+    if (app_->get_parent() != nullptr) app_->require_subcommand(1);
+    subcommands_.push_back(std::unique_ptr<Command>(new Command(*app_, help)));
+    return *subcommands_.back();
+}
+
+Flag Command::add_flag(const std::string& name, bool& target, const std::string& description) {
+    return Flag(app_->add_flag(name, target, description));
+}
+
+Flag Command::add_custom(const std::string& name, const std::string& description, ValueParser parser) {
+    return Flag(add_cli_option(
+        *app_, name, description,
+        [parser = std::move(parser)](const std::string& word) { return parser(strip_data_mark(word)); }));
+}
+
+Flag Command::add_string(const std::string& name, std::string& target, const std::string& description) {
+    return add_custom(name, description, [&target](const std::string& text) {
+        target = text;
+        // As of `--node "$NODE"` without a NODE: it isn't as if nothing was said.
+        return text.empty() ? "the value is empty" : std::string();
+    });
+}
+
+Flag Command::add_string(const std::string& name, std::vector<std::string>& target,
+                         const std::string& description) {
+    CLI::Option* option = add_cli_option(*app_, name, description, make_appender(target));
+    option->expected(CLI::detail::expected_max_vector_size);
+    return Flag(name.starts_with('-') ? option->allow_extra_args(false) : option);
+}
+
+Flag Command::add_data(const std::string& name, std::vector<std::string>& target, bool& use_stdin,
+                       const std::string& description) {
+    CLI::Option* option =
+        add_cli_option(*app_, name, description, [&target, &use_stdin](const std::string& word) {
+            use_stdin |= word == "-";
+            return make_appender(target)(word);
+        });
+    return Flag(option->expected(CLI::detail::expected_max_vector_size));
+}
+
+Flag Command::add_list(const std::string& name, std::vector<std::string>& target,
+                       const std::string& description) {
+    const auto parser = [&target](const std::string& text) {
+        const size_t before = target.size();
+        std::istringstream args(strip_data_mark(text));
+        for (std::string word; std::getline(args, word, ',');)
+            if (!word.empty()) target.push_back(word);
+        return target.size() == before ? "`" + strip_data_mark(text) + "` names none" : std::string();
+    };
+    return Flag(add_cli_option(*app_, name, description, parser)
+                    ->expected(CLI::detail::expected_max_vector_size)
+                    ->allow_extra_args(false));
+}
+
+Flag Command::add_duration(const std::string& name, Duration& target, const std::string& description,
+                           Duration minimum) {
+    return add_custom(name, description, [&target, minimum](const std::string& text) {
+        auto duration = conf::parse_duration(text);
+        if (!duration) return "`" + text + "` is not a duration like 150ms, 2s or 5m";
+        if (*duration < minimum) return "`" + text + "` is too short: at least " + format_duration(minimum);
+        target = *duration;
+        return std::string();
+    });
+}
+
+Flag Command::add_double(const std::string& name, double& target, const std::string& description) {
+    return add_custom(name, description, [&target](const std::string& text) {
+        char* end = nullptr;
+        target = std::strtod(text.c_str(), &end);
+        return text.empty() || *end != '\0' ? "`" + text + "` is not a number" : std::string();
+    });
+}
+
+Flag Command::add_integer(const std::string& name, const std::string& description, Bounds bounds,
+                          uint64_t type_max, std::function<void(uint64_t)> store) {
+    // The end of the larger types is out of reach: "0 or more" says it better.
+    const uint64_t high = std::min(bounds.high, type_max);
+    return add_custom(name, description, [=, store = std::move(store)](const std::string& text) {
+        uint64_t value = 0;
+        const char* end = text.data() + text.size();
+        auto [parsed_end, ec] = std::from_chars(text.data(), end, value);
+        if (ec != std::errc() || parsed_end != end || value < bounds.low || value > high)
+            return "`" + text + "` is not a number " +
+                   (high >= INT32_MAX ? "of " + std::to_string(bounds.low) + " or more"
+                                      : "from " + std::to_string(bounds.low) + " to " + std::to_string(high));
+        store(value);
+        return std::string();
+    });
+}
+
+Flag Command::add_enum(const std::string& name, const std::string& description,
+                       const std::vector<std::string>& choices, std::function<void(size_t)> store) {
+    std::string value;
+    for (const std::string& word : choices) value += (value.empty() ? " " : "|") + word;
+    return this->add_custom(name + value, description,
+                            [choices, store = std::move(store)](const std::string& text) {
+                                const auto match = std::find(choices.begin(), choices.end(), text);
+                                if (match == choices.end())
+                                    return "`" + text + "` is not one of: " + join_with_commas(choices);
+                                store(static_cast<size_t>(match - choices.begin()));
+                                return std::string();
+                            });
+}
+
+void Command::add_version_flag() { app_->set_version_flag("-V,--version", "", "print the version"); }
+
+void Command::add_confirm_flags(ConfirmOptions& target) {
+    add_flag("--yes", target.yes, "don't ask for confirmation; needed where there is no terminal");
+    add_flag("--dry-run", target.dry_run, "only say what would be lost");
+}
+
+const Command* Command::find_subcommand(const std::string& name) const {
+    for (const auto& subcommand : subcommands_)
+        if (subcommand->help_.name == name) return subcommand.get();
+    return nullptr;
+}
+
+const Command& Command::selected() const {
+    const auto parsed = app_->get_subcommands();
+    return parsed.empty() ? *this : find_subcommand(parsed.front()->get_name())->selected();
+}
+
+std::string Command::path() const {
+    std::string path = help_.name;
+    for (const CLI::App* parent = app_->get_parent(); parent != nullptr; parent = parent->get_parent())
+        path = parent->get_name() + " " + path;
+    return path;
+}
+
+std::string Command::help_text() const {
+    const std::string path = this->path();
+    std::string text = app_->help(path.substr(0, path.rfind(' ')));
+    while (text.ends_with('\n')) text.pop_back();  // releases of the parser differ in how many they leave
+    return wrap_help_text(text, kDescriptionColumn) + "\nFlags of every command: raftctl help all\n";
+}
+
+std::vector<Command::Parameter> Command::parameters() const {
+    std::vector<Parameter> result;
+    for (const CLI::Option* option : std::as_const(*app_).get_options()) {
+        if (option == app_->get_version_ptr()) continue;  // it is in place of a command
+        Parameter word{
+            {}, option->get_items_expected_max() > 0, option->get_type_name(), option->get_description()};
+        for (const std::string& name : option->get_snames()) word.spellings.push_back("-" + name);
+        for (const std::string& name : option->get_lnames()) word.spellings.push_back("--" + name);
+        if (word.spellings.empty()) word.spellings.push_back(option->get_name());
+        result.push_back(std::move(word));
+    }
+    return result;
+}
+
+std::string Command::suggest(const std::string& word, const Command& program) const {
+    if (!word.starts_with('-')) {
+        const std::vector<std::string> names = command_names(subcommands_);
+        if (std::string suggestion = resolve_alias(word, names); !suggestion.empty()) return suggestion;
+        for (const auto& subcommand : subcommands_)  // `apply` for `member apply`
+            if (subcommand->find_subcommand(word) != nullptr) return subcommand->help_.name + " " + word;
+        return closest_match(word, names);
+    }
+    std::vector<std::string> flags, long_names;
+    for (const Command* command : {this, &program})
+        for (const Parameter& parameter : command->parameters())
+            for (const std::string& spelling : parameter.spellings) {
+                flags.push_back(spelling);
+                // Without the dashes: all flags have them, and they would make any two look similar.
+                if (spelling.starts_with("--")) long_names.push_back(spelling.substr(2));
+            }
+    if (std::string suggestion = resolve_alias(word, flags); !suggestion.empty()) return suggestion;
+    const std::string closest =
+        closest_match(word.substr(std::min(word.find_first_not_of('-'), word.size())), long_names);
+    return closest.empty() ? closest : "--" + closest;
+}
+
+bool Command::can_parse(const std::vector<std::string>& args) {
+    try {
+        app_->parse(to_parser_arguments(args));
+    } catch (const CLI::ParseError& e) {
+        return dynamic_cast<const CLI::Success*>(&e) != nullptr;
+    }
+    return true;
+}
+
+Error Command::unknown_argument_error(const std::vector<std::string>& args, const std::string& word) {
+    const Command& command = selected();
+    const bool is_flag = word.starts_with('-');
+    const std::string name = is_flag ? word.substr(0, word.find('=')) : word;
+    std::string message = is_flag                        ? "unknown flag `"
+                          : command.subcommands_.empty() ? "unexpected argument `"
+                                                         : "unknown command `";
+    message += name + "`";
+    std::string hint = &command == this ? "raftctl help all" : command.path() + " --help";
+    const std::string suggestion = command.suggest(name, *this);
+    if (!suggestion.empty())
+        message += ": did you mean " + suggestion + (suggestion.ends_with(':') ? "PORT?" : "?");
+
+    std::vector<std::string> line = args, replacement;
+    const auto match = std::find(line.begin(), line.end(), word);
+    const auto position = match == line.end() ? match : line.erase(match);  // one flag of several in a word
+    std::istringstream split(suggestion);
+    for (std::string token; split >> token;) replacement.push_back(token);
+    const bool is_data =
+        suggestion.empty() && is_flag && name.find_first_not_of(kFlagCharacters) != std::string::npos;
+    if (is_data)
+        replacement = {"--", word};
+    else if (name.size() < word.size())
+        replacement.push_back(word.substr(name.size() + 1));  // --since=@TIME
+    const auto next = line.insert(position, replacement.begin(), replacement.end()) +
+                      static_cast<ptrdiff_t>(replacement.size());
+    if (suggestion.ends_with(':') && next != line.end()) {
+        next[-1] += *next;
+        line.erase(next);
+    }
+    if ((is_data || !suggestion.empty()) && can_parse(line)) {
+        hint = "raftctl";
+        for (const std::string& token : line) hint += " " + shell_quote(token);
+    } else if (!suggestion.empty() && !is_flag) {
+        hint = command.path() + " " + suggestion.substr(0, suggestion.find(" -")) + " --help";
+    }
+    return error(Errc::bad_input, message, hint);
+}
+
+ExitCode Command::run(const Context& context, const std::vector<std::string>& args) {
+    try {
+        app_->parse(to_parser_arguments(args));
+    } catch (const CLI::CallForHelp&) {
+        if (const Command& command = selected(); &command != this) {
+            write_stdout(command.help_text());
+            return finish_output(context, ExitCode::success);
+        }
+    } catch (const CLI::CallForVersion&) {
+        return find_subcommand("version")->handler_(context);
+    } catch (const CLI::ParseError& e) {
+        const Command& command = selected();
+        const std::vector<std::string> extras = app_->remaining(true);
+        const bool required = dynamic_cast<const CLI::RequiredError*>(&e) != nullptr;
+        if ((required || dynamic_cast<const CLI::ExtrasError*>(&e) != nullptr) && !extras.empty()) {
+            const Context saved_context = context;  // its flags are among the options
+            Error failure = unknown_argument_error(args, strip_data_mark(extras.front()));
+            failure.reason = Reason::usage;
+            return fail(saved_context, failure);
+        }
+        std::string message = describe_parse_error(e);
+        if (required && &command != this && !command.subcommands_.empty())
+            message = "`" + command.help_.name +
+                      "` needs one of: " + join_with_commas(command_names(command.subcommands_));
+        const std::string hint = &command == this ? "raftctl help all" : command.path() + " --help";
+        return fail(context, error(Errc::bad_input, Reason::usage, message, hint));
+    }
+    return selected().handler_(context);
+}
+
+}  // namespace raftd::cli

@@ -1,0 +1,91 @@
+#include "cli/local/address_check.h"
+
+#include <algorithm>
+
+#include "cli/files/ports.h"
+#include "conf/load.h"
+#include "io/asio/resolver.h"
+
+namespace raftd::cli {
+namespace {
+
+constexpr Duration kAddressLookupTimeout = seconds(2);
+
+/// Returns the peer and client address that a member listens on. Its raftd.toml overrides cluster.toml.
+std::vector<std::string> listen_addresses(const LocalMember& member) {
+    std::vector<std::string> addresses{member.spec.peer, member.spec.client};
+    if (const auto settings = conf::load_node_settings(member.config_file())) {
+        if (!settings->listen_peer.empty()) addresses[0] = settings->listen_peer;
+        if (!settings->listen_client.empty()) addresses[1] = settings->listen_client;
+    }
+    return addresses;
+}
+
+/// Returns true if the peer address of any member resolves to something other than loopback.
+bool is_multi_machine(const conf::ClusterSpec& spec) {
+    return std::ranges::any_of(spec.members, [](const conf::MemberSpec& member) {
+        io::asio::Address address;
+        if (!io::asio::parse_address(member.peer, address)) return false;
+        const auto resolution = io::asio::resolve_blocking(address, kAddressLookupTimeout);
+        return !resolution.addresses.empty() && !io::asio::is_loopback(resolution.addresses.front());
+    });
+}
+
+std::optional<AddressProblem> check_listen_address(const conf::ClusterSpec& spec, const LocalMember& member,
+                                                   const std::string& text) {
+    using Kind = AddressProblem::Kind;
+    io::asio::Address address;
+    if (!io::asio::parse_address(text, address) || address.is_unix) return std::nullopt;
+    const std::string& name = member.spec.name;
+    const io::asio::Resolution resolution = io::asio::resolve_blocking(address, kAddressLookupTimeout);
+    const auto local_address = std::ranges::find_if(resolution.addresses, io::asio::is_own_address);
+
+    // A running daemon keeps the address that it bound, whatever the name resolves to now.
+    const pid_t pid = pid_from_pid_file(member);
+    auto bound = pid > 0 ? bound_address(pid, text) : std::nullopt;
+    if (!bound && local_address != resolution.addresses.end()) bound = *local_address;
+    if (bound && io::asio::is_loopback_alias(address, *bound))
+        return AddressProblem{
+            Kind::loopback, name,
+            "other machines cannot reach " + name + " at " + text + ": on its machine, " + address.host +
+                " resolves to the loopback address " + io::asio::host_of(*bound),
+            "on each member's machine, map the member's host name to its network address in /etc/hosts (or "
+            "set peer and client to 0.0.0.0:PORT under [listen] in raftd.toml), then restart the member",
+            !is_multi_machine(spec)};
+
+    const std::string prefix = name + " cannot listen on " + text + ": ";
+    const std::string retry = "; a member that was started waits and retries automatically";
+    if (resolution.addresses.empty())
+        return AddressProblem{Kind::unresolved, name,
+                              prefix + "cannot resolve " + address.host + ": " + resolution.error,
+                              "check the name, the name server and /etc/hosts" + retry};
+    if (local_address == resolution.addresses.end())
+        return AddressProblem{
+            Kind::not_local, name,
+            prefix + io::asio::host_of(resolution.addresses.front()) + " is not an address of this machine",
+            "check the address and the network interface" + retry};
+    return std::nullopt;
+}
+
+}  // namespace
+
+std::vector<AddressProblem> find_address_problems(const LocatedCluster& cluster,
+                                                  const std::vector<LocalMember>& members) {
+    std::vector<AddressProblem> problems;
+    if (members.empty()) return problems;
+    const auto prefetch = [](const std::string& text) {
+        if (io::asio::Address address; io::asio::parse_address(text, address) && !address.is_unix)
+            io::asio::start_lookup(address);
+    };
+    for (const conf::MemberSpec& member : cluster.spec->members) prefetch(member.peer);
+    for (const LocalMember& member : members) std::ranges::for_each(listen_addresses(member), prefetch);
+    for (const LocalMember& member : members)
+        for (const std::string& address : listen_addresses(member))
+            if (auto problem = check_listen_address(*cluster.spec, member, address)) {
+                problems.push_back(std::move(*problem));
+                break;
+            }
+    return problems;
+}
+
+}  // namespace raftd::cli

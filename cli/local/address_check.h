@@ -1,0 +1,26 @@
+// Finds problems with the addresses that local members listen on, for `start`, `doctor` and `why`.
+#pragma once
+
+#include <vector>
+
+#include "cli/local/local_member.h"
+
+namespace raftd::cli {
+
+struct AddressProblem {
+    enum class Kind : uint8_t {
+        unresolved,  // the host name does not resolve, so the daemon waits at startup
+        not_local,   // this machine does not have the address, so the daemon waits at startup
+        loopback,    // the host name leads to a loopback address, so other machines cannot connect
+    };
+    Kind kind;
+    std::string member, message, hint;
+    bool is_harmless = false;  // for `loopback`: all members use loopback, so they still reach each other
+};
+
+/// Checks the listen addresses of `members` and returns at most one problem for each member. Blocks for up to
+/// 2 s while all host names are looked up concurrently.
+std::vector<AddressProblem> find_address_problems(const LocatedCluster& cluster,
+                                                  const std::vector<LocalMember>& members);
+
+}  // namespace raftd::cli

@@ -1,0 +1,49 @@
+#include "cli/local/credentials.h"
+
+#include <cstdlib>
+#include <filesystem>
+
+namespace raftd::cli {
+namespace {
+
+std::shared_ptr<const io::asio::TlsKeys> loaded_tls_keys;
+
+struct CredentialsSource {
+    std::string dir, origin;
+};
+
+CredentialsSource find_credentials(const Context& context, const std::string& cluster_dir) {
+    if (!context.credentials.empty()) return {context.credentials, "--credentials"};
+    const char* from_env = std::getenv("RAFTCTL_CREDENTIALS");
+    if (from_env != nullptr && *from_env != '\0') return {from_env, "$RAFTCTL_CREDENTIALS"};
+    const std::string default_dir = cluster_dir + "/tls";
+    std::error_code ec;
+    if (cluster_dir.empty() || !std::filesystem::exists(default_dir + "/client.pem", ec)) return {};
+    return {default_dir, default_dir};
+}
+
+}  // namespace
+
+const std::shared_ptr<const io::asio::TlsKeys>& current_credentials() { return loaded_tls_keys; }
+
+Result<std::string> load_credentials(const Context& context, const std::string& cluster_dir) {
+    const CredentialsSource source = find_credentials(context, cluster_dir);
+    loaded_tls_keys.reset();
+    if (source.dir.empty()) return std::string();
+    auto loaded = io::asio::TlsKeys::load(io::asio::client_tls_files(source.dir));
+    if (!loaded) {
+        Error failure = loaded.error();
+        failure.message = source.origin + ": " + failure.message;
+        failure.hint = source.dir == source.origin ? "raftctl tls init repairs it"
+                                                   : "raftctl tls client NAME --rights append+read makes a "
+                                                     "folder with a certificate, where the cluster's "
+                                                     "authority is";
+        return failure;
+    }
+    loaded_tls_keys = std::move(*loaded);
+    print_verbose(context,
+                  "certificate found by " + source.origin + ": " + uri_of(loaded_tls_keys->principal()));
+    return source.dir;
+}
+
+}  // namespace raftd::cli

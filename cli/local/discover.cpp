@@ -1,0 +1,186 @@
+#include "cli/local/discover.h"
+
+#include <sys/stat.h>
+
+#include <array>
+#include <cstdlib>
+#include <filesystem>
+
+#include "cli/files/ports.h"
+#include "cli/local/credentials.h"
+#include "cli/local/local_member.h"
+#include "conf/load.h"
+#include "conf/units.h"
+
+namespace raftd::cli {
+namespace fs = std::filesystem;
+namespace {
+
+constexpr const char* kClusterFileName = "cluster.toml";
+
+Result<LocatedCluster> cluster_from_endpoints(const std::vector<std::string>& endpoints,
+                                              const std::string& origin) {
+    LocatedCluster cluster;
+    cluster.origin = origin;
+    for (const std::string& endpoint : endpoints) {
+        bool is_unix_socket = endpoint.starts_with("unix:") && endpoint.size() > 5;
+        if (!is_unix_socket && !conf::parse_host_port(endpoint))
+            return error(Errc::bad_input, origin + ": `" + endpoint + "` is not HOST:PORT or unix:PATH",
+                         "raftctl --endpoint 127.0.0.1:7201 status");
+        cluster.endpoints.push_back(endpoint);
+    }
+    if (cluster.endpoints.empty()) return error(Errc::bad_input, origin + " names no endpoint");
+    return cluster;
+}
+
+/// Users often name a member's folder instead of its cluster's.
+std::string missing_cluster_file_hint(const fs::path& missing) {
+    std::error_code ec;
+    fs::path parent = fs::absolute(missing, ec).lexically_normal().parent_path().parent_path();
+    if (ec || !fs::exists(parent / kClusterFileName, ec)) return "raftctl init DIR makes a cluster";
+    return "--cluster " + shell_quote(parent.string());
+}
+
+Result<LocatedCluster> cluster_from_file(const fs::path& path, const std::string& origin) {
+    std::error_code ec;
+    fs::path file = fs::is_directory(path, ec) ? path / kClusterFileName : path;
+    auto spec = conf::load_cluster_spec(file.string());
+    if (!spec && spec.error().code == Errc::not_found)
+        return error(Errc::not_found, origin + ": there is no " + file.string(),
+                     missing_cluster_file_hint(file));
+    if (!spec) return spec.error();
+    LocatedCluster cluster;
+    cluster.origin = origin;
+    cluster.file = file.string();
+    cluster.dir = fs::absolute(file, ec).parent_path().lexically_normal().string();
+    for (const conf::MemberSpec& member : spec->members) cluster.endpoints.push_back(member.client);
+    cluster.spec = std::move(*spec);
+    return cluster;
+}
+
+std::vector<std::string> split_at_commas(std::string_view text) {
+    std::vector<std::string> parts;
+    while (!text.empty()) {
+        text.remove_prefix(std::min(text.find_first_not_of(' '), text.size()));  // "a, b" is a list, too
+        size_t comma = std::min(text.find(','), text.size());
+        if (comma != 0) parts.emplace_back(text.substr(0, comma));
+        text.remove_prefix(std::min(comma + 1, text.size()));
+    }
+    return parts;
+}
+
+const char* nonempty_env(const char* name) {
+    const char* value = std::getenv(name);
+    return value == nullptr || *value == '\0' ? nullptr : value;
+}
+
+struct ClusterPath {
+    fs::path path;
+    std::string origin;
+};
+
+/// In the working folder, or above it.
+Result<ClusterPath> search_parent_dirs() {
+    std::error_code ec;
+    for (fs::path dir = fs::current_path(ec);; dir = dir.parent_path()) {
+        fs::path file = dir / kClusterFileName;
+        if (fs::exists(file, ec)) return ClusterPath{file, file.string()};
+        if (ec == std::errc::permission_denied)
+            return os_error(Errc::denied, "can't look into " + dir.string(), EACCES,
+                            "run it as the owner of that folder, or as root");
+        if (dir == dir.parent_path()) break;
+    }
+    return error(Errc::not_found, "no cluster: there is no cluster.toml in this folder or one above it",
+                 "raftctl init DIR makes a cluster; --cluster PATH or --endpoint HOST:PORT names one");
+}
+
+/// The cluster.toml that the user named, or one found above.
+Result<ClusterPath> find_cluster_path(const Context& context) {
+    if (!context.cluster.empty()) return ClusterPath{context.cluster, "--cluster"};
+    if (const char* value = nonempty_env("RAFTCTL_CLUSTER")) return ClusterPath{value, "$RAFTCTL_CLUSTER"};
+    return search_parent_dirs();
+}
+
+Result<LocatedCluster> search_cluster(const Context& context, bool local_only) {
+    if (!context.endpoints.empty() && !local_only)
+        return cluster_from_endpoints(context.endpoints, "--endpoint");
+    const char* value = context.cluster.empty() && !local_only ? nonempty_env("RAFTCTL_ENDPOINTS") : nullptr;
+    if (value != nullptr) return cluster_from_endpoints(split_at_commas(value), "$RAFTCTL_ENDPOINTS");
+    TRY(location, find_cluster_path(context));
+    return cluster_from_file(location.path, location.origin);
+}
+
+/// Moved here counts as changed.
+bool has_changed_since(const std::string& file, const std::string& other) {
+    struct stat a {};
+    struct stat b {};
+    if (::stat(file.c_str(), &a) != 0 || ::stat(other.c_str(), &b) != 0) return true;
+    return std::pair(a.st_ctim.tv_sec, a.st_ctim.tv_nsec) >= std::pair(b.st_mtim.tv_sec, b.st_mtim.tv_nsec);
+}
+
+/// Members that run here, but not where the file has them: an edit that isn't applied yet may have moved or
+/// replaced them all, and then nobody else could be asked.
+void add_unlisted_endpoints(LocatedCluster& cluster) {
+    if (!cluster.spec) return;
+    for (const LocalMember& member : scan_member_dirs(cluster)) {
+        const pid_t pid = pid_from_pid_file(member);
+        if (pid == 0) continue;
+        const conf::MemberSpec* listed = conf::find_member(*cluster.spec, member.spec.name);
+        const bool is_listed = listed != nullptr && listed->data == member.spec.data;
+        if (is_listed && !has_changed_since(cluster.file, member.pid_file()))
+            continue;  // it took its addresses from there
+        if (!is_listed || find_listener(std::array{pid}, listed->client) == 0)
+            cluster.endpoints.push_back("unix:" + member.data_dir + "/admin.sock");
+    }
+}
+
+Result<LocatedCluster> locate_cluster(const Context& context, bool local_only) {
+    TRY(cluster, search_cluster(context, local_only));
+    add_unlisted_endpoints(cluster);
+    print_verbose(context, "cluster found by " + cluster.origin);
+    auto tls = load_credentials(context, cluster.dir);
+    if (tls) cluster.tls_dir = std::move(*tls);
+    if (tls || !local_only) return tls ? Result<LocatedCluster>(std::move(cluster)) : tls.error();
+    // Commands for processes and files work without it.
+    print_note(context, "warning: " + tls.error().message + " (" + tls.error().hint + ")");
+    return cluster;
+}
+
+}  // namespace
+
+Result<LocatedCluster> find_cluster(const Context& context) { return locate_cluster(context, false); }
+Result<LocatedCluster> find_local_cluster(const Context& context) { return locate_cluster(context, true); }
+
+Result<ClusterDirLock> lock_cluster(const Context& context, LocatedCluster& cluster) {
+    TRY(lock, ClusterDirLock::acquire(cluster.dir, context.timeout));
+    TRY(reloaded, load_cluster_file(context));
+    cluster = std::move(reloaded);
+    return lock;
+}
+
+Result<LocatedCluster> load_cluster_file(const Context& context) {
+    TRY(file, find_cluster_file(context));
+    auto spec = conf::load_cluster_spec(file);
+    if (!spec) return find_local_cluster(context);  // which gives a better error
+    LocatedCluster cluster;
+    cluster.file = file;
+    cluster.dir = fs::absolute(file).parent_path().lexically_normal().string();
+    cluster.spec = std::move(*spec);
+    const char* env_value = std::getenv("RAFTCTL_CLUSTER");
+    const bool is_from_env = context.cluster.empty() && env_value != nullptr && *env_value != '\0';
+    cluster.origin = is_from_env ? "$RAFTCTL_CLUSTER" : file;
+    return cluster;
+}
+
+Result<LocatedCluster> find_enclosing_cluster() {
+    TRY(location, search_parent_dirs());
+    return cluster_from_file(location.path, location.origin);
+}
+
+Result<std::string> find_cluster_file(const Context& context) {
+    TRY(location, find_cluster_path(context));
+    std::error_code ec;
+    return (fs::is_directory(location.path, ec) ? location.path / kClusterFileName : location.path).string();
+}
+
+}  // namespace raftd::cli

@@ -1,0 +1,346 @@
+#include "cli/local/local_member.h"
+
+#include <fcntl.h>
+#include <signal.h>
+#include <sys/file.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <cerrno>
+#include <cstring>
+#include <deque>
+#include <filesystem>
+#include <fstream>
+#include <iterator>
+#include <set>
+#include <sstream>
+
+#include "cli/files/owner.h"
+#include "conf/load.h"
+#include "conf/units.h"
+#include "snapshot/datadir/identity.h"
+
+namespace raftd::cli {
+namespace fs = std::filesystem;
+namespace {
+
+constexpr std::streamsize kIdentityBytesMax = 64 << 10;  // a real one has some hundred
+
+bool has_file_open(pid_t pid, const struct stat& target) {
+    std::error_code ec;
+    for (const auto& entry : fs::directory_iterator("/proc/" + std::to_string(pid) + "/fd", ec)) {
+        struct stat st {};
+        if (::stat(entry.path().c_str(), &st) == 0 && st.st_ino == target.st_ino &&
+            st.st_dev == target.st_dev)
+            return true;
+    }
+    return false;
+}
+
+bool uses_config_file(pid_t pid, const std::string& config_file) {
+    std::error_code ec;
+    const std::string config = process_config_file(pid);
+    return config == config_file || (!config.empty() && fs::equivalent(config, config_file, ec));
+}
+
+bool is_run_by_user(pid_t pid, uid_t user) {
+    std::ifstream file("/proc/" + std::to_string(pid) + "/status");
+    for (std::string line; std::getline(file, line);)
+        if (line.starts_with("Uid:")) return std::strtoul(line.c_str() + 4, nullptr, 10) == user;
+    return false;
+}
+
+/// Holders of write locks on a file with this inode number, as the kernel lists them:
+/// `1: FLOCK  ADVISORY  WRITE 4101 fe:01:1311 0 EOF`.
+std::vector<pid_t> list_lock_holders(const struct stat& file) {
+    std::vector<pid_t> holders;
+    std::ifstream locks("/proc/locks");
+    for (std::string line; std::getline(locks, line);) {
+        std::istringstream fields(line);
+        std::string number, kind, advisory, access, pid_text, where;
+        fields >> number >> kind >> advisory >> access >> pid_text >> where;
+        if (access != "WRITE" || !where.ends_with(":" + std::to_string(file.st_ino))) continue;
+        holders.push_back(static_cast<pid_t>(std::atoi(pid_text.c_str())));
+    }
+    return holders;
+}
+
+/// Somebody else may have replaced the file by a pipe, on which a reader would wait for ever.
+std::ifstream open_regular_file(const std::string& path) {
+    std::error_code ec;
+    return fs::is_regular_file(path, ec) ? std::ifstream(path, std::ios::binary) : std::ifstream();
+}
+
+pid_t read_pid_file(const std::string& pid_file) {
+    std::ifstream file = open_regular_file(pid_file);
+    pid_t pid = 0;
+    file >> pid;
+    return file ? pid : 0;
+}
+
+bool is_locked(const std::string& path) {
+    int file = ::open(path.c_str(), O_RDONLY | O_CLOEXEC | O_NOFOLLOW | O_NONBLOCK);
+    if (file < 0) return false;
+    bool locked = ::flock(file, LOCK_SH | LOCK_NB) != 0 && errno == EWOULDBLOCK;
+    ::close(file);
+    return locked;
+}
+
+/// 0: none; -1: a process that we can't see.
+pid_t find_lock_holder(const std::string& path, pid_t recorded_pid) {
+    struct stat file {};
+    if (::stat(path.c_str(), &file) != 0) return 0;
+    for (pid_t holder : list_lock_holders(file))
+        if (holder > 0 && has_file_open(holder, file)) return holder;
+    // The list may be hidden from us (another process namespace); the lock itself never is.
+    if (!is_locked(path)) return 0;
+    return recorded_pid > 0 && has_file_open(recorded_pid, file) ? recorded_pid : -1;
+}
+
+std::string configured_data_dir(const LocalMember& member) {
+    auto settings = conf::load_node_settings(member.config_file());
+    return settings ? settings->data_dir : member.dir + "/data";
+}
+
+/// As in proc(5): R, S, T, Z ...; 0: unknown.
+char process_state(pid_t pid) {
+    std::ifstream stat("/proc/" + std::to_string(pid) + "/stat");
+    std::string line;
+    std::getline(stat, line);
+    const size_t name_end = line.rfind(") ");
+    return name_end == std::string::npos || name_end + 2 >= line.size() ? '\0' : line[name_end + 2];
+}
+
+/// Otherwise a member's user could make root stop, start or remove another cluster.
+Error foreign_owner_error(const std::string& file, const std::string& dir) {
+    return error(Errc::denied,
+                 file + " points to " + dir + ", which belongs to another user; nothing was changed",
+                 "check who edited " + file + "; if it is right, chown both to the same user");
+}
+
+std::string missing_dir_message(const conf::MemberSpec& member) {
+    return member.name + " has no folder " + member.data + " here";
+}
+std::string missing_dir_hint(const conf::MemberSpec& member) {
+    return "put it back, or mount its disk; if it is lost: raftctl member replace " + member.name;
+}
+
+}  // namespace
+
+void warn_of_missing_dirs(const Context& context, const LocatedCluster& cluster) {
+    std::error_code ec;
+    for (const conf::MemberSpec& member : cluster.spec->members)
+        if (!member.data.empty() && member.id != NodeId{} &&
+            !fs::exists(conf::resolve_relative_to_file(cluster.file, member.data), ec))
+            print_note(context, "warning: " + missing_dir_message(member) + ": " + missing_dir_hint(member));
+}
+
+Result<std::vector<LocalMember>> local_members(const LocatedCluster& cluster,
+                                               const std::vector<std::string>& names) {
+    std::vector<std::string_view> known;
+    for (const conf::MemberSpec& member : cluster.spec->members) known.push_back(member.name);
+    for (const std::string& name : names)
+        if (std::find(known.begin(), known.end(), name) == known.end()) {
+            auto closest = conf::closest_match(name, known);
+            return error(
+                Errc::not_found, "no member of " + cluster.spec->name + " is called `" + name + "`",
+                closest ? "did you mean " + std::string(*closest) + "?" : "raftctl status lists the members");
+        }
+    std::vector<LocalMember> members;
+    std::error_code ec;
+    for (const conf::MemberSpec& spec : cluster.spec->members) {
+        bool is_named = std::find(names.begin(), names.end(), spec.name) != names.end();
+        if (!names.empty() && !is_named) continue;
+        LocalMember member{spec, conf::resolve_relative_to_file(cluster.file, spec.data), {}};
+        if (spec.data.empty() || !fs::is_directory(member.dir, ec)) {
+            if (!is_named) continue;
+            if (!spec.data.empty())
+                return error(Errc::not_found, missing_dir_message(spec), missing_dir_hint(spec));
+            return error(Errc::not_found, spec.name + " isn't on this machine",
+                         "run this command on the machine of " + spec.peer);
+        }
+        if (!can_redirect_to(cluster.dir, member.dir)) return foreign_owner_error(cluster.file, member.dir);
+        member.data_dir = configured_data_dir(member);
+        if (fs::exists(member.data_dir, ec) && !can_redirect_to(member.dir, member.data_dir))
+            return foreign_owner_error(member.config_file(), member.data_dir);
+        members.push_back(std::move(member));
+    }
+    if (members.empty())
+        return error(Errc::not_found, "no member of " + cluster.spec->name + " is on this machine",
+                     "see `data` in " + cluster.file);
+    return members;
+}
+
+Result<std::string> resolve_data_path(const Context& context, const std::string& argument) {
+    const auto exists = [](const fs::path& path) {
+        std::error_code ec;  // a path that cannot be examined may exist
+        return fs::exists(path, ec) || ec;
+    };
+    const fs::path path = argument;
+    const bool has_data = exists(path / "identity.toml") || exists(path / "data");
+    if (argument.empty() || path.is_absolute() || (has_data && context.cluster.empty())) return argument;
+    const auto cluster = load_cluster_file(context);
+    if (!cluster && !context.cluster.empty() && !exists(path)) return cluster.error();
+    if (!cluster) return argument;
+    std::error_code ec;
+    if (conf::find_member(*cluster->spec, argument) != nullptr && !fs::is_regular_file(path, ec)) {
+        TRY(members, local_members(*cluster, {argument}));
+        return members.front().data_dir;
+    }
+    const fs::path in_cluster = cluster->dir / path;
+    return !exists(path) && exists(in_cluster) ? in_cluster.string() : argument;
+}
+
+std::vector<LocalMember> scan_member_dirs(const LocatedCluster& cluster) {
+    std::set<std::string> dirs;
+    for (const conf::MemberSpec& spec : cluster.spec->members)
+        if (!spec.data.empty()) dirs.insert(spec.data);
+    std::error_code ec;
+    for (const auto& entry : fs::directory_iterator(cluster.dir, ec))
+        if (entry.is_directory(ec)) dirs.insert(entry.path().filename().string());
+    std::vector<LocalMember> members;
+    for (const std::string& dir : dirs) {
+        LocalMember member{{}, conf::resolve_relative_to_file(cluster.file, dir), {}};
+        if (!can_redirect_to(cluster.dir, member.dir)) continue;
+        member.data_dir = configured_data_dir(member);
+        if (!can_redirect_to(member.dir, member.data_dir)) continue;
+        std::ifstream file = open_regular_file(member.data_dir + "/identity.toml");
+        std::string text(size_t{kIdentityBytesMax}, '\0');
+        text.resize(static_cast<size_t>(file.read(text.data(), kIdentityBytesMax).gcount()));
+        const auto identity = snapshot::parse_identity(text);
+        if (!identity || identity->cluster_id != cluster.spec->id) continue;
+        member.spec.id = identity->id;
+        member.spec.name = identity->name;
+        member.spec.data = dir;
+        members.push_back(std::move(member));
+    }
+    return members;
+}
+
+Result<void> check_member_dirs(const LocatedCluster& cluster, const std::vector<std::string>& names) {
+    if (!cluster.spec) return {};
+    const std::vector<LocalMember> on_disk = scan_member_dirs(cluster);
+    const auto make_error = [&](std::string message) {
+        return error(Errc::bad_input, std::move(message) + "; nothing was changed",
+                     "correct it in " + cluster.file);
+    };
+    for (const conf::MemberSpec& member : cluster.spec->members) {
+        if (member.data.empty() || (!names.empty() && std::ranges::find(names, member.name) == names.end()))
+            continue;
+        const std::string data = "data = \"" + member.data + "\" of " + member.name;
+        // Ids only rise: a higher one is of a replacement that was interrupted, and the same command ends
+        // that.
+        const auto is_same_member = [&](const LocalMember& local) {
+            return local.spec.name == member.name && (member.id == NodeId{} || local.spec.id >= member.id);
+        };
+        const auto in_dir =
+            std::ranges::find(on_disk, member.data, [](const LocalMember& local) { return local.spec.data; });
+        if (in_dir == on_disk.end()) {
+            if (const auto other = std::ranges::find_if(on_disk, is_same_member); other != on_disk.end())
+                return make_error(data + ": the folder of " + member.name + " is " + other->spec.data);
+        } else if (in_dir->spec.name != member.name) {
+            return make_error(data + " is the folder of " + in_dir->spec.name +
+                              ", and a member keeps its name");
+        } else if (!is_same_member(*in_dir)) {
+            return make_error(member.name + " has the id " + std::to_string(raw(in_dir->spec.id)) + ", not " +
+                              std::to_string(raw(member.id)));
+        }
+    }
+    return {};
+}
+
+Result<void> check_accessible(const std::vector<LocalMember>& members) {
+    for (const LocalMember& member : members)
+        if (::eaccess(member.data_dir.c_str(), X_OK) != 0 && errno == EACCES)
+            return os_error(Errc::denied, "can't look into " + member.data_dir, EACCES,
+                            "run it as the owner of " + member.dir + ", or as root");
+    return {};
+}
+
+pid_t running_pid(const LocalMember& member) {
+    pid_t recorded_pid = read_pid_file(member.pid_file());
+    pid_t pid = find_lock_holder(member.data_dir + "/LOCK", recorded_pid);
+    // Its directory may have been removed or replaced under it: then it holds a lock without a name.
+    if (pid == 0 && recorded_pid > 0 && uses_config_file(recorded_pid, member.config_file()))
+        pid = recorded_pid;
+    // The folder's owner could have put the lock of somebody else's daemon there, and root would end that.
+    if (pid <= 0) return pid;
+    const std::optional<User> owner = find_path_owner(member.dir);
+    if (!owner || is_run_by_user(pid, owner->id)) return pid;
+    // A gateway may have its own user. Unlike a file, the directory that it names cannot be a hard link.
+    std::error_code ignored;
+    const bool is_own_gateway =
+        member.program == "raftgate" &&
+        fs::equivalent(fs::path(process_config_file(pid)).parent_path(), member.dir, ignored);
+    return is_own_gateway ? pid : -1;
+}
+
+pid_t pid_from_pid_file(const LocalMember& member) {
+    const pid_t recorded_pid = read_pid_file(member.pid_file());
+    return recorded_pid > 0 && uses_config_file(recorded_pid, member.config_file()) ? recorded_pid : 0;
+}
+
+Result<void> check_process_matches(const LocalMember& member, pid_t pid) {
+    const std::string config = pid > 0 ? process_config_file(pid) : "";
+    std::error_code ec;  // a file that is gone was moved with its folder
+    if (config.empty() || !fs::exists(config, ec) || uses_config_file(pid, member.config_file())) return {};
+    return error(Errc::conflict,
+                 member.data_dir + " is the data directory of a member that runs with " + config +
+                     ", which isn't this cluster's",
+                 "raftctl --cluster " + shell_quote(fs::path(config).parent_path().parent_path().string()) +
+                     " status; a copy of a cluster's folder still names the data of the original");
+}
+
+std::string process_config_file(pid_t pid) {
+    const fs::path proc_dir = "/proc/" + std::to_string(pid);
+    std::ifstream file(proc_dir / "cmdline", std::ios::binary);
+    std::string program, flag, config;
+    std::getline(file, program, '\0');
+    std::getline(file, flag, '\0');
+    std::getline(file, config, '\0');
+    std::error_code ec;
+    return file && flag == "--config" ? (fs::read_symlink(proc_dir / "cwd", ec) / config).string() : "";
+}
+
+bool has_exited(pid_t pid) { return (::kill(pid, 0) != 0 && errno == ESRCH) || process_state(pid) == 'Z'; }
+
+bool is_paused(pid_t pid) { return process_state(pid) == 'T'; }
+
+Result<std::string> find_program(const std::string& name) {
+    std::error_code ec;
+    fs::path sibling = fs::read_symlink("/proc/self/exe", ec).parent_path() / name;
+    if (!ec && ::access(sibling.c_str(), X_OK) == 0) return sibling.string();
+    const char* path = std::getenv("PATH");
+    std::istringstream dirs(path == nullptr ? "" : path);
+    for (std::string dir; std::getline(dirs, dir, ':');)
+        if (!dir.empty() && ::access((dir + "/" + name).c_str(), X_OK) == 0) return dir + "/" + name;
+    return error(Errc::not_found,
+                 "can't find the program " + name + ": it is neither beside raftctl nor in PATH");
+}
+
+std::vector<std::string> list_black_boxes(const LocalMember& member) {
+    std::vector<std::string> paths;  // `blackbox-SECONDS.bin`: in order of time
+    std::error_code ec;
+    for (const auto& entry : fs::directory_iterator(member.dir, ec)) {
+        std::error_code entry_ec;
+        const std::string name = entry.path().filename().string();
+        if (name.starts_with("blackbox-") && name.ends_with(".bin") && entry.is_regular_file(entry_ec) &&
+            !entry.is_symlink(entry_ec))
+            paths.push_back(entry.path().string());
+    }
+    std::sort(paths.rbegin(), paths.rend());
+    return paths;
+}
+
+std::vector<std::string> read_last_lines(const std::string& path, size_t count) {
+    std::ifstream file = open_regular_file(path);
+    std::deque<std::string> lines;
+    for (std::string line; std::getline(file, line);) {
+        lines.push_back(std::move(line));
+        if (lines.size() > count) lines.pop_front();
+    }
+    return {lines.begin(), lines.end()};
+}
+
+}  // namespace raftd::cli

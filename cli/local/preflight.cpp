@@ -1,0 +1,155 @@
+#include "cli/local/preflight.h"
+
+#include <cerrno>
+#include <cstring>
+#include <filesystem>
+
+#include "cli/files/ports.h"
+#include "conf/load.h"
+#include "io/asio/resolver.h"
+#include "io/asio/tls.h"
+#include "snapshot/datadir/identity.h"
+
+namespace raftd::cli {
+namespace fs = std::filesystem;
+namespace {
+
+std::optional<snapshot::Identity> read_identity(const std::string& data_dir) {
+    const auto text = conf::read_text_file(data_dir + "/identity.toml");
+    const auto identity = text ? snapshot::parse_identity(*text) : text.error();
+    return identity ? std::optional(*identity) : std::nullopt;
+}
+
+/// As the daemon does it. Dates count only for one that `runs`: a wrong clock after a power cut must not keep
+/// a member from starting, but one that works with its old certificate needn't be stopped for an expired one.
+Result<void> check_member_certificates(const LocalMember& member, const std::string& dir, bool is_running) {
+    if (dir.empty()) return {};
+    TRY(keys, io::asio::TlsKeys::load(io::asio::member_tls_files(dir)));
+    TRY_VOID(keys->check_trusted(is_running));
+    const auto identity = read_identity(member.data_dir);
+    if (!identity) return {};  // the daemon says what is wrong with its directory
+    return snapshot::check_certificate(*identity, keys->principal(), dir);
+}
+
+std::string process_name(pid_t pid) {
+    const auto name = conf::read_text_file("/proc/" + std::to_string(pid) + "/comm");
+    return name ? name->substr(0, name->find('\n')) : "process";
+}
+
+/// "n2 of prod (/srv/prod)", or the name of another program.
+std::string describe_process(pid_t pid) {
+    const std::string config = process_config_file(pid);
+    const auto settings = conf::load_node_settings(config);
+    if (!settings) {
+        return process_name(pid) + " (pid " + std::to_string(pid) + ")";
+    }
+    const std::string file = conf::resolve_relative_to_file(config, settings->cluster);
+    const auto spec = conf::load_cluster_spec(file);
+    return settings->name + (spec ? " of " + spec->name : std::string()) + " (" +
+           fs::path(file).parent_path().string() + ")";
+}
+
+/// What the daemon would refuse: a typing mistake in a file must not stop a member that runs. A directory
+/// that isn't there keeps only a restart from its work: who starts a cluster wants the others, at least.
+Result<void> check_data_dir(const LocalMember& member, const conf::NodeSettings& settings,
+                            std::optional<ClusterId> cluster_id, bool is_running) {
+    const auto text = conf::read_text_file(settings.data_dir + "/identity.toml");
+    if (!text && !is_running) return {};
+    if (!text)
+        return wrap_error(
+            text.error(), text.error().code, member.config_file() + ": data_dir: " + text.error().message,
+            "correct data_dir there; if the data is lost: raftctl member replace " + member.spec.name);
+    const auto identity = snapshot::parse_identity(*text);
+    if (!identity) return {};  // the daemon says what is wrong with it
+    for (const std::string& name : {settings.name, member.spec.name})
+        if (auto checked = snapshot::check_owner(*identity, settings.data_dir, cluster_id, name); !checked)
+            return wrap_error(checked.error(), Errc::bad_input, checked.error().message,
+                              checked.error().hint);
+    return {};
+}
+
+/// Two of them would write two histories under one id. The other one may listen elsewhere.
+Result<void> check_no_copy_running(const LocalMember& member, const conf::NodeSettings& settings) {
+    const auto identity = read_identity(settings.data_dir);
+    if (!identity) return {};
+    for (const pid_t pid : list_processes()) {
+        const std::string config = process_config_file(pid);
+        if (config.empty() || config == member.config_file() || process_name(pid) != "raftd") continue;
+        const auto other_settings = conf::load_node_settings(config);
+        std::error_code ec;
+        if (!other_settings || fs::equivalent(other_settings->data_dir, settings.data_dir, ec)) continue;
+        const auto other_identity = read_identity(other_settings->data_dir);
+        if (other_identity && other_identity->cluster_id == identity->cluster_id &&
+            other_identity->name == identity->name && other_identity->incarnation == identity->incarnation)
+            return error(
+                Errc::conflict,
+                settings.data_dir + " is a copy: " + identity->name + " of " + identity->cluster_name +
+                    " runs already, from " + other_settings->data_dir,
+                "a second cluster with its records: raftctl snapshot save FILE, then raftctl snapshot "
+                "restore FILE DIR; to move a member, stop it before its folder is copied");
+    }
+    return {};
+}
+
+struct ListenAddress {
+    std::string key, address;  // peer or client
+    bool is_overridden;        // set in raftd.toml, not in cluster.toml
+};
+
+Result<void> check_can_listen(const LocalMember& member, const std::string& cluster_file,
+                              const ListenAddress& listener, const std::vector<pid_t>& running,
+                              AddressWait wait) {
+    const Duration timeout = wait == AddressWait::none ? io::asio::kBlockingLookupWait : seconds(1);
+    if (const std::string reason = lookup_error(listener.address, timeout); !reason.empty()) {
+        if (wait != AddressWait::none) return {};
+        return error(Errc::conflict,
+                     member.spec.name + " can't start: cannot resolve " + listener.address + ": " + reason,
+                     "check the name, the name server and /etc/hosts");
+    }
+    const int err = probe_listen_errno(listener.address);
+    if (err == EADDRNOTAVAIL && wait == AddressWait::unresolved_or_not_local) return {};
+    if (err == 0 || (err == EADDRINUSE && find_listener(running, listener.address) != 0)) return {};
+    const std::string reason = describe_listen_error(listener.address, err);
+    return error(Errc::conflict, member.spec.name + " can't start: " + reason,
+                 listener.is_overridden
+                     ? "set another " + listener.key + " under [listen] in " + member.config_file()
+                     : "set another " + listener.key + " for " + member.spec.name + " in " + cluster_file +
+                           ", then: raftctl start && raftctl member apply");
+}
+
+}  // namespace
+
+std::string describe_listen_error(const std::string& address, int err) {
+    if (err == EADDRNOTAVAIL) return address + " is no address of this machine";
+    if (err == EACCES) return address + " is a privileged port, on which this user may not listen";
+    if (err != EADDRINUSE) return address + ": " + std::strerror(err);
+    const pid_t pid = find_listener(list_processes(), address);
+    return address + " is in use by " + (pid == 0 ? "another process" : describe_process(pid));
+}
+
+Result<std::string> check_ready_to_start(const std::vector<LocalMember>& members,
+                                         const std::vector<pid_t>& running, AddressWait wait) {
+    TRY(daemon, find_daemon());
+    for (const LocalMember& member : members) {
+        TRY(settings, conf::load_node_settings(member.config_file()));
+        const std::string cluster_file =
+            conf::resolve_relative_to_file(member.config_file(), settings.cluster);
+        std::error_code ec;
+        std::optional<ClusterId> cluster_id;
+        if (fs::exists(cluster_file, ec)) {
+            TRY(spec, conf::load_cluster_spec(cluster_file));
+            cluster_id = spec.id;
+        }
+        TRY_VOID(check_data_dir(member, settings, cluster_id, !running.empty()));
+        TRY_VOID(check_no_copy_running(member, settings));
+        TRY_VOID(check_member_certificates(member, settings.tls.folder, !running.empty()));
+        const std::string &peer = settings.listen_peer, &client = settings.listen_client;
+        for (const ListenAddress& listener :
+             {ListenAddress{"peer", peer.empty() ? member.spec.peer : peer, !peer.empty()},
+              ListenAddress{"client", client.empty() ? member.spec.client : client, !client.empty()}})
+            TRY_VOID(check_can_listen(member, cluster_file, listener, running, wait));
+    }
+    return daemon;
+}
+
+}  // namespace raftd::cli

@@ -1,0 +1,109 @@
+#include "cli/local/stop_members.h"
+
+#include <signal.h>
+
+#include <cerrno>
+#include <cstring>
+
+#include "cli/files/files.h"
+#include "cli/framework/deadline.h"
+#include "cli/local/systemd.h"
+
+namespace raftd::cli {
+namespace {
+
+struct StopTarget {
+    LocalMember member;
+    pid_t pid;
+    std::optional<SystemdUnit> unit{};
+    bool is_stopped = false;
+};
+
+Result<std::vector<StopTarget>> find_stop_targets(const std::vector<LocalMember>& members) {
+    TRY_VOID(check_accessible(members));
+    std::vector<StopTarget> targets;
+    for (const LocalMember& member : members) {
+        pid_t pid = running_pid(member);
+        if (pid < 0)
+            return error(Errc::denied, member.spec.name + " runs, but its process can't be seen from here",
+                         "stop it as the user, or in the container, that runs it");
+        TRY_VOID(check_process_matches(member, pid));
+        TRY(unit, find_unit(member));
+        if (!unit && pid > 0 && ::kill(pid, 0) != 0 && errno == EPERM)  // before the first one is stopped
+            return os_error(Errc::denied,
+                            "can't signal " + member.spec.name + " (pid " + std::to_string(pid) + ")", EPERM,
+                            "stop it as the user that runs it");
+        const bool will_restart = unit && unit->is_restarting;  // after a crash, in a moment
+        if (pid > 0 || will_restart) targets.push_back({member, pid, unit});
+    }
+    return targets;
+}
+
+Result<void> signal_all(const Context& context, std::vector<StopTarget>& targets, bool kill) {
+    const int signal_number = kill ? SIGKILL : SIGTERM;
+    // Services first: systemd may refuse, and then nothing has stopped yet.
+    std::vector<StopTarget*> order;
+    for (const bool by_systemd : {true, false})
+        for (StopTarget& target : targets)
+            if (target.unit.has_value() == by_systemd) order.push_back(&target);
+    for (const StopTarget* next : order) {
+        const StopTarget& target = *next;
+        // Checked again right before: another process could have the number by now.
+        if (target.pid != 0 && running_pid(target.member) != target.pid) continue;
+        if (target.unit) {  // it would start a member again that ended without its order
+            TRY_VOID(stop_unit(context, *target.unit, kill));
+            continue;
+        }
+        if (::kill(target.pid, signal_number) != 0 && errno != ESRCH)
+            return os_error(
+                Errc::denied,
+                "can't signal " + target.member.spec.name + " (pid " + std::to_string(target.pid) + ")",
+                errno);
+        ::kill(target.pid, SIGCONT);  // a paused one (SIGSTOP) wouldn't react
+    }
+    return {};
+}
+
+bool poll_all_stopped(std::vector<StopTarget>& targets) {
+    bool all_stopped = true;
+    for (StopTarget& target : targets) {
+        const bool is_gone = target.pid == 0 ? running_pid(target.member) == 0 : has_exited(target.pid);
+        if (!target.is_stopped && is_gone) {
+            target.is_stopped = true;
+            remove_file(target.member.pid_file());
+        }
+        all_stopped = all_stopped && target.is_stopped;
+    }
+    return all_stopped;
+}
+
+Result<void> wait_until_stopped(const Context& context, std::vector<StopTarget>& targets) {
+    Deadline deadline(context.timeout);
+    while (!poll_all_stopped(targets)) {
+        if (deadline.has_expired()) {
+            std::string names;
+            for (const StopTarget& target : targets)
+                if (!target.is_stopped) names += (names.empty() ? "" : ", ") + target.member.spec.name;
+            return error(Errc::unavailable, Reason::stop_timeout,
+                         names + " didn't stop within " + format_duration(context.timeout),
+                         "raftctl stop --kill ends it at once; nothing acknowledged is lost");
+        }
+        if (!sleep_interruptibly(milliseconds(10)))
+            return error(Errc::failed, "interrupted; the members are still stopping");
+    }
+    return {};
+}
+
+}  // namespace
+
+Result<std::vector<std::string>> stop_members(const Context& context, const std::vector<LocalMember>& members,
+                                              bool kill) {
+    TRY(targets, find_stop_targets(members));
+    TRY_VOID(signal_all(context, targets, kill));
+    TRY_VOID(wait_until_stopped(context, targets));
+    std::vector<std::string> names;
+    for (const StopTarget& target : targets) names.push_back(target.member.spec.name);
+    return names;
+}
+
+}  // namespace raftd::cli

@@ -1,0 +1,424 @@
+#include "cli/membership/change.h"
+
+#include <algorithm>
+
+#include "cli/cluster/confirm.h"
+#include "cli/cluster/gateways.h"
+#include "cli/framework/deadline.h"
+#include "cli/local/exit_reason.h"
+#include "cli/local/systemd.h"
+#include "cli/membership/cluster_file.h"
+#include "cli/membership/member_plan.h"
+#include "cli/membership/new_member.h"
+#include "cli/membership/readdress.h"
+#include "conf/units.h"
+
+namespace raftd::cli {
+namespace fs = std::filesystem;
+namespace {
+
+constexpr Duration kRemoteProbeTimeout = seconds(1), kLocalProbeTimeout = milliseconds(500);
+constexpr size_t kJoinLogLines = 20;
+
+class MembershipChange {
+public:
+    MembershipChange(const Context& context, LockedCluster& locked, const pb::MemberList& list,
+                     MemberEdit edit, const ChangeOptions& options)
+        : context_(context),
+          cluster_(locked.cluster),
+          lock_(locked.lock),
+          base_(list),
+          list_(list),
+          edit_(std::move(edit)),
+          options_(options) {
+        // The file may have addresses at which nobody listens yet.
+        for (const pb::MemberInfo& member : list.members())
+            if (std::ranges::find(cluster_.endpoints, member.client()) == cluster_.endpoints.end())
+                cluster_.endpoints.push_back(member.client());
+    }
+
+    ExitCode run() {
+        if (auto completed = complete_edit(); !completed) return fail_change(context_, completed.error());
+        std::optional<MemberPlan> plan;
+        if (options_.show_plan) {
+            auto requested = request_plan(context_, cluster_, list_, edit_);
+            if (!requested) return fail_change(context_, requested.error());
+            plan = std::move(*requested);
+            if ((context_.output == Output::text && !context_.quiet) || options_.confirm.dry_run)
+                print_plan(context_, *plan);
+            if (auto refusal = plan_refusal(*plan, true)) return fail(context_, *refusal);
+            if (options_.confirm.dry_run) return finish_output(context_, ExitCode::success);
+            if (auto confirmed =
+                    options_.is_own_file ? mark_cluster_file_current(cluster_, list_) : Result<void>();
+                !confirmed)
+                return fail(context_, confirmed.error());
+        }
+        if (auto failure = options_.show_plan ? std::nullopt : early_refusal())
+            return fail_change(context_, *failure);
+        find_impairments();
+        if (auto exit = confirm(context_, cluster_, options_.confirm, describe_loss())) return *exit;
+        auto result = execute();
+        if (!result) return fail_midway(result.error());
+        if (!*result) return finish_output(context_, ExitCode::success);
+        return finish(plan);
+    }
+
+private:
+    /// Requests a plan before anything is created or confirmed. Returns an error if the caller lacks the
+    /// permission, or if the leader would refuse a removal because of impaired members.
+    std::optional<Error> early_refusal() const {
+        const auto plan = request_plan(context_, cluster_, list_, edit_);
+        if (!plan) return plan.error().code == Errc::denied ? std::optional(plan.error()) : std::nullopt;
+        return edit_.upserts.empty() && plan->steps.missing_size() != 0 ? plan_refusal(*plan, false)
+                                                                        : std::nullopt;
+    }
+
+    /// Fills impaired_ if the edit can reduce the number of voters.
+    void find_impairments() {
+        if (edit_.removals.empty() && std::ranges::none_of(edit_.upserts, &conf::MemberSpec::learner)) return;
+        const ClusterView view = make_cluster_access(context_, cluster_).observe();
+        if (view.leader == nullptr) return;
+        for (const MemberView& member : view.members)
+            if (std::string cause = describe_impairment(view, member); !cause.empty())
+                impaired_[NodeId{member.id}] = std::move(cause);
+    }
+
+    bool is_joining(const conf::MemberSpec& member) const { return find_by_id(list_, member.id) == nullptr; }
+    /// It takes the place of one that is still there.
+    bool is_replacement(const conf::MemberSpec& member) const {
+        return std::ranges::any_of(list_.members(), [&](const pb::MemberInfo& other) {
+            return other.name() == member.name && edit_.removals.contains(NodeId{other.id()});
+        });
+    }
+
+    /// A new member that has the name of others takes their place.
+    void remove_replaced_members() {
+        for (const conf::MemberSpec& member : edit_.upserts)
+            for (const pb::MemberInfo& other : list_.members()) {
+                const NodeId id{other.id()};
+                if (other.name() == member.name && id != member.id) edit_.removals.insert(id);
+            }
+        for (const conf::MemberSpec& member : edit_.upserts) edit_.removals.erase(member.id);
+    }
+
+    Result<void> complete_edit() {
+        TRY(is_resumed, fill_member_defaults(cluster_, list_, edit_));
+        is_resumed_ = is_resumed;
+        std::set<std::string> names;
+        for (const pb::MemberInfo& member : list_.members())
+            if (!edit_.removals.contains(NodeId{member.id()})) names.insert(member.name());
+        for (const conf::MemberSpec& member : edit_.upserts) names.insert(member.name);
+        remove_replaced_members();
+        const uint32_t max = list_.max_members();
+        if (max != 0 && names.size() > max && names.size() > static_cast<size_t>(list_.members_size()))
+            return error(Errc::conflict,
+                         format_count(names.size(), "member") +
+                             " are more than this cluster may have: it was made with "
+                             "--max-members " +
+                             std::to_string(max) + "; nothing was changed",
+                         "raftctl member remove makes room for another one");
+        if (!is_resumed_)
+            for (const conf::MemberSpec& member : edit_.upserts)
+                TRY_VOID(check_new_addresses(cluster_, list_, member));
+        return check_editable(cluster_, list_, edit_);
+    }
+
+    /// Data that is still there can't be used again once its member was replaced. Asks only once: not for
+    /// what an earlier call began.
+    std::string describe_loss() const {
+        for (const conf::MemberSpec& member : edit_.upserts) {
+            if (!is_replacement(member) || is_resumed_) continue;
+            const conf::MemberSpec* listed =
+                cluster_.spec ? conf::find_member(*cluster_.spec, member.name) : nullptr;
+            const std::optional<LocalMember> local = find_local_member(cluster_, member.name);
+            std::error_code ec;
+            const bool has_data = local && fs::exists(fs::path(local->data_dir) / "identity.toml", ec);
+            if (listed != nullptr && !listed->data.empty() && !has_data) continue;
+            return "remove " + member.name + " for good; its data directory can't be used again";
+        }
+        return describe_tolerance_loss(list_, edit_, impaired_);
+    }
+
+    Result<NodeId> identify(const conf::MemberSpec& member, Duration timeout) const {
+        TRY(id, probe_identity(member, cluster_, std::min(context_.timeout, timeout)));
+        const pb::MemberInfo* existing = find_by_id(list_, id);
+        if (existing == nullptr && raw(id) < list_.next_id())
+            return error(Errc::conflict,
+                         member.client + " is the former " + member.name + " (id " + std::to_string(raw(id)) +
+                             "), which was removed; nothing was changed",
+                         "stop it there, and move its folder away; then give the same command again");
+        if (existing == nullptr || existing->name() == member.name) return id;
+        return error(Errc::conflict,
+                     "the folder of " + member.name + " was made for a member with id " +
+                         std::to_string(raw(id)) + ", which " + existing->name() +
+                         " has by now; nothing was changed",
+                     "stop it, and remove that folder; then give the same command again");
+    }
+
+    /// False: only a folder was made, as asked.
+    Result<bool> provision() {
+        std::optional<Result<bool>> remote_result;
+        for (conf::MemberSpec& member : edit_.upserts) {
+            if (!is_joining(member) || !member.data.empty()) continue;
+            auto id = identify(member, kRemoteProbeTimeout);
+            if (!id && id.error().code == Errc::unreachable) {
+                remote_result = prepare_remote_member(member, id.error());
+                continue;
+            }
+            TRY(known_id, std::move(id));
+            if (!options_.make_folder.empty() && find_by_id(list_, known_id) != nullptr)
+                return error(
+                    Errc::conflict,
+                    member.name + " runs at " + member.client + ", so no folder was made for another",
+                    "stop it there if it is to be replaced; then give the same command again");
+            member.id = known_id;
+        }
+        if (remote_result) return *remote_result;
+        for (conf::MemberSpec& member : edit_.upserts) {
+            if (member.data.empty() || !(is_joining(member) || is_replacement(member))) continue;
+            TRY_VOID(create_local_member(context_, cluster_, list_, member));
+            TRY_VOID(write_new_members(cluster_, list_, {{member}, {}}));
+            TRY_VOID(wait_until_up(member));
+        }
+        remove_replaced_members();
+        return true;
+    }
+
+    /// It may take a moment to come up, or end at once.
+    Result<void> wait_until_up(const conf::MemberSpec& member) const {
+        for (Deadline deadline(context_.timeout);;) {
+            auto id = identify(member, kLocalProbeTimeout);
+            if (id) return {};
+            if (id.error().code != Errc::unreachable || deadline.has_expired()) return id.error();
+            for (const LocalMember& local : scan_member_dirs(cluster_))
+                if (local.spec.id == member.id && running_pid(local) == 0)
+                    return explain_exit(local, id.error());
+        }
+    }
+
+    /// Why a daemon that was just started here doesn't answer.
+    static Error explain_exit(const LocalMember& member, const Error& failure) {
+        const ExitReason exit_reason = find_exit_reason(read_log_tail(member, kJoinLogLines));
+        if (exit_reason.message.empty()) return failure;
+        return error(
+            Errc::failed,
+            member.spec.name + " ended at once: " + exit_reason.message + "; the members were not changed",
+            exit_reason.hint.empty() ? "see " + log_location(member) : exit_reason.hint);
+    }
+
+    Result<bool> prepare_remote_member(const conf::MemberSpec& member, const Error& failure) const {
+        const bool is_requested = !options_.make_folder.empty();
+        if (!is_requested && !options_.show_plan)
+            return wrap_error(
+                failure, failure.code, failure.message,
+                "the same command with --make-folder DIR makes its folder: move it there, start it, and "
+                "give the command again");
+        const fs::path dir =
+            is_requested ? fs::path(options_.make_folder) : fs::path(cluster_.dir) / ("for-" + member.name);
+        const std::string host = conf::parse_host_port(member.peer)->host;
+        std::error_code ec;
+        const bool exists = fs::exists(dir / member.name / "data", ec);
+        TRY_VOID(create_remote_member_dir(context_, cluster_, list_, member,
+                                          dir));  // the addresses may be others by now
+        if (!exists) {
+            print_note(context_, "made " + (dir / member.name).string() + " and " +
+                                     (dir / "cluster.toml").string() + ": move both into one folder on " +
+                                     host);
+            if (cluster_.spec && !is_requested && conf::is_loopback(member.peer))
+                print_note(context_, "or, if " + member.name + " is to run on this machine: add data = \"" +
+                                         member.name + "\" to its block in " + cluster_.file);
+        }
+        const std::string next = "there: raftctl start --wait ready; then here the same command again";
+        if (!is_requested)
+            return wrap_error(failure, failure.code, failure.message,
+                              "move " + dir.string() + " to " + host + "; " + next);
+        print_hint(context_, next + ", without --make-folder");
+        return false;
+    }
+
+    /// Returns false if only a folder was to be made.
+    Result<bool> execute() {
+        TRY(is_provisioned, provision());
+        if (!is_provisioned) return false;
+        lock_.reset();  // the rest may take long, and others may start and stop members meanwhile
+        defer_readdressing();
+        TRY_VOID(readdress_members(false));
+        if (std::ranges::any_of(edit_.upserts,
+                                [&](const conf::MemberSpec& member) { return is_joining(member); })) {
+            auto join_step = [&](const pb::MemberList& current) -> Result<TargetMembers> {
+                TRY(rebased, rebase_edit(base_, current, edit_));
+                return members_after_joins(current, rebased);
+            };
+            TRY(grown, change_members(context_, cluster_, join_step));
+            record_members(grown);
+        }
+        for (const conf::MemberSpec& member : edit_.upserts)
+            if (const pb::MemberInfo* current = find_by_id(list_, member.id);
+                current != nullptr && !current->voter() && !member.learner)
+                TRY_VOID(wait_caught_up(context_, cluster_, raw(member.id), member.name));
+        // Once the change is in the log, the cluster finishes it also without this call: so cluster.toml has
+        // it by then.
+        ClusterAccess access = make_cluster_access(context_, cluster_);
+        access.query = [&, query = access.query](const pb::Request& request) {
+            auto response = query(request);
+            if (!response || response->has_error() || !request.has_change_members()) return response;
+            pb::MemberList accepted_list = list_;
+            *accepted_list.mutable_members() = request.change_members().target();
+            (void)update_cluster_file(cluster_, list_, accepted_list, edit_.upserts);
+            is_accepted_ = true;
+            return response;
+        };
+        auto final_step = [&](const pb::MemberList& current) -> Result<TargetMembers> {
+            TRY(rebased, rebase_edit(base_, current, edit_));
+            return members_after_edit(current, rebased);
+        };
+        TRY(settled, change_members(context_, access, final_step));
+        record_members(settled);
+        TRY_VOID(readdress_members(true));
+        return true;
+    }
+
+    /// The file gets what the cluster has by now. Its failure isn't the change's.
+    void record_members(const pb::MemberList& current) {
+        pb::MemberList for_file = current;  // a new member is to vote, though it doesn't yet
+        for (pb::MemberInfo& info : *for_file.mutable_members())
+            for (const conf::MemberSpec& member : edit_.upserts)
+                if (info.id() == raw(member.id)) info.set_voter(!member.learner);
+        if (auto updated = update_cluster_file(cluster_, list_, for_file, edit_.upserts); !updated) {
+            print_note(context_, "warning: the members changed, and " + updated.error().message);
+            print_hint(context_, "raftctl member apply --rebase writes cluster.toml as the cluster is");
+        }
+        list_ = current;
+    }
+
+    /// Addresses change by themselves, one member after the other.
+    void defer_readdressing() {
+        for (conf::MemberSpec& member : edit_.upserts) {
+            const pb::MemberInfo* current = find_by_id(list_, member.id);
+            if (current == nullptr || (current->peer() == member.peer && current->client() == member.client))
+                continue;
+            readdressed_.push_back(member);
+            member.peer = current->peer();
+            member.client = current->client();
+        }
+    }
+
+    /// `last`: what can't be done now is an error.
+    Result<void> readdress_members(bool is_last_attempt) {
+        for (auto member = readdressed_.begin(); member != readdressed_.end();) {
+            const bool is_local = find_local_member(cluster_, member->name).has_value();
+            if (!is_at_new_address(cluster_, *member)) {
+                TRY(moved, is_local
+                               ? restart_at_new_address(context_, cluster_, list_, *member, is_last_attempt)
+                               : Result<bool>(false));
+                if (!moved && is_last_attempt) return not_readdressed_error(*member);
+                if (!moved) {
+                    ++member;
+                    continue;
+                }
+            }
+            cluster_.endpoints.push_back(member->client);
+            TRY(changed, change_members(
+                             context_, cluster_, [&](const pb::MemberList& current) -> Result<TargetMembers> {
+                                 TargetMembers target = copy_members(current);
+                                 for (pb::MemberInfo& info : target)
+                                     if (info.id() == raw(member->id))
+                                         info.set_peer(member->peer), info.set_client(member->client);
+                                 return target;
+                             }));
+            for (conf::MemberSpec& staged : edit_.upserts)
+                if (staged.id == member->id) staged.peer = member->peer, staged.client = member->client;
+            record_members(changed);
+            member = readdressed_.erase(member);
+        }
+        return {};
+    }
+
+    static Error not_readdressed_error(const conf::MemberSpec& member) {
+        return error(Errc::unavailable,
+                     member.name + " doesn't listen at " + member.client + " yet, and stays where it is",
+                     "on its machine: raftctl member apply --rebase; set its address in cluster.toml; "
+                     "raftctl restart " +
+                         member.name + "; then here the same command again");
+    }
+
+    /// `stop` wouldn't find the daemon of a replacement that didn't come to its end.
+    ExitCode fail_midway(const Error& failure) const {
+        const ExitCode exit = fail_change(context_, failure);
+        if (is_accepted_) {  // the former member is needed until that is done
+            print_note(context_,
+                       "the change is in the log, and the cluster finishes it: raftctl member list");
+            return exit;
+        }
+        for (const conf::MemberSpec& member : edit_.upserts) {
+            if (member.data.empty() || !is_replacement(member)) continue;
+            stop_unlisted_daemons(context_, cluster_, member.name);
+            print_note(context_,
+                       member.name + " wasn't replaced; the same command goes on where this one ended");
+        }
+        return exit;
+    }
+
+    /// A demotion isn't asked about, since its member can vote again. But who does it may not have counted.
+    void warn_of_few_voters() const {
+        const std::string warning = tolerance_warning(base_, copy_members(list_), impaired_);
+        if (!warning.empty()) print_note(context_, "warning: with " + warning);
+    }
+
+    ExitCode finish(const std::optional<MemberPlan>& plan) const {
+        warn_of_few_voters();
+        if (context_.output != Output::text && plan) print_plan(context_, *plan);
+        const ExitCode exit = finish_change(context_, cluster_, list_, !plan);
+        if (exit != ExitCode::success) return exit;
+        // `member apply` carries out the whole file, and the other commands only their own edit.
+        std::vector<std::string> names;
+        for (const conf::MemberSpec& member : edit_.upserts)
+            if (!member.http.empty()) names.push_back(member.name);
+        if (options_.show_plan || !names.empty())
+            reconcile_gateways(context_, cluster_, options_.show_plan ? std::vector<std::string>() : names);
+        return exit;
+    }
+
+    const Context& context_;
+    LocatedCluster& cluster_;
+    std::optional<ClusterDirLock>& lock_;
+    const pb::MemberList base_;  // from which the edit was worked out
+    pb::MemberList list_;        // the newest one
+    MemberEdit edit_;
+    std::vector<conf::MemberSpec> readdressed_;  // present members, at the addresses that they are to have
+    Impairments impaired_;                       // as observed before the change
+    const ChangeOptions& options_;
+    bool is_resumed_ = false;   // by an earlier call
+    bool is_accepted_ = false;  // the last step, by the leader
+};
+
+}  // namespace
+
+Result<LockedCluster> begin_change(const Context& context) {
+    TRY(cluster, find_cluster(context));
+    if (!cluster.spec) return LockedCluster{std::move(cluster), std::nullopt};
+    TRY(lock, ClusterDirLock::acquire(cluster.dir, context.timeout));
+    TRY(reloaded, find_cluster(context));  // another call may have changed the file while this one waited
+    TRY_VOID(check_member_dirs(reloaded, {}));
+    return LockedCluster{std::move(reloaded), std::move(lock)};
+}
+
+ExitCode run_change(const Context& context, LockedCluster& locked, const pb::MemberList& list,
+                    MemberEdit edit, const ChangeOptions& options) {
+    return MembershipChange(context, locked, list, std::move(edit), options).run();
+}
+
+ExitCode run_change(const Context& context, const EditFactory& make_edit, const ChangeOptions& options) {
+    auto locked = begin_change(context);
+    if (!locked) return fail_change(context, locked.error());
+    if (options.creates_dir)
+        if (auto can_sign = check_can_sign(locked->cluster); !can_sign)
+            return fail(context, can_sign.error());
+    auto list = wait_for_stable_members(context, locked->cluster);
+    if (!list) return fail_change(context, list.error());
+    auto edit = make_edit(locked->cluster, *list);
+    if (!edit) return fail_change(context, edit.error());
+    return run_change(context, *locked, *list, std::move(*edit), options);
+}
+
+}  // namespace raftd::cli

@@ -1,0 +1,230 @@
+#include "cli/membership/cluster_file.h"
+
+#include <algorithm>
+
+#include "cli/cluster/gateways.h"
+#include "cli/files/directories.h"
+#include "cli/files/files.h"
+#include "cli/local/local_member.h"
+#include "conf/edit.h"
+#include "conf/units.h"
+
+namespace raftd::cli {
+namespace {
+
+constexpr Duration kFileLockTimeout = seconds(10);
+
+bool is_same_spec(const conf::MemberSpec& a, const conf::MemberSpec& b) {
+    return a.id == b.id && a.name == b.name && a.peer == b.peer && a.client == b.client &&
+           a.learner == b.learner && a.priority == b.priority;
+}
+
+/// The cluster's own list, as the file would say it. While a member is being replaced its name stands twice.
+/// The file has the old one, which can be started whatever becomes of the change.
+std::vector<conf::MemberSpec> to_member_specs(const pb::MemberList& list) {
+    std::vector<conf::MemberSpec> specs;
+    for (const pb::MemberInfo& info : list.members()) {
+        auto is_predecessor = [&](const pb::MemberInfo& other) {
+            return other.name() == info.name() && other.id() < info.id();
+        };
+        if (std::none_of(list.members().begin(), list.members().end(), is_predecessor))
+            specs.push_back(to_member_spec(info));
+    }
+    return specs;
+}
+
+const conf::MemberSpec* find_spec(const std::vector<conf::MemberSpec>& members, NodeId id) {
+    for (const conf::MemberSpec& member : members)
+        if (member.id == id) return &member;
+    return nullptr;
+}
+
+/// Where a member that is new to the file lives on this machine, if it does. Of two folders one is a copy: it
+/// counts whose daemon runs.
+std::string find_member_dir(const LocatedCluster& cluster, const conf::MemberSpec& member,
+                            const std::vector<conf::MemberSpec>& edited_members) {
+    if (const conf::MemberSpec* edited = find_spec(edited_members, member.id)) return edited->data;
+    std::vector<LocalMember> candidates = scan_member_dirs(cluster);
+    std::erase_if(candidates, [&](const LocalMember& local) { return local.spec.id != member.id; });
+    for (const LocalMember& local : candidates)
+        if (candidates.size() == 1 || running_pid(local) > 0) return local.spec.data;
+    return {};
+}
+
+struct ClusterFile {
+    std::string text;
+    conf::ClusterSpec spec;
+};
+
+Result<ClusterFile> read_cluster_file(const std::string& path) {
+    TRY(text, conf::read_text_file(path));
+    std::vector<conf::Problem> problems;
+    conf::ClusterSpec spec = conf::parse_cluster_spec(text, path, problems);
+    if (!problems.empty()) return conf::problems_to_error(problems);
+    return ClusterFile{std::move(text), std::move(spec)};
+}
+
+/// Copies `http` from the previous file, because the cluster does not store it. A gateway that shared a
+/// non-loopback host with its member moves with that member.
+void preserve_http(const conf::ClusterSpec& before, conf::ClusterSpec& spec) {
+    for (conf::MemberSpec& member : spec.members) {
+        const conf::MemberSpec* old = conf::find_member(before, member.name);
+        if (old == nullptr || !member.http.empty()) continue;
+        member.http = old->http;
+        const auto http = conf::parse_host_port(old->http), from = conf::parse_host_port(old->client),
+                   to = conf::parse_host_port(member.client);
+        if (http && from && to && http->host == from->host && !conf::is_loopback(old->http))
+            member.http = conf::format_host_port(conf::HostPort{to->host, http->port});
+    }
+}
+
+Result<std::string> render_edit(const ClusterFile& before, conf::ClusterSpec spec) {
+    preserve_http(before.spec, spec);
+    return conf::edit_cluster_toml(before.text, spec);
+}
+
+Result<void> write_cluster_file(const std::string& path, const ClusterFile& before, conf::ClusterSpec spec) {
+    TRY(edited, render_edit(before, std::move(spec)));
+    return edited == before.text ? Result<void>() : replace_file(path, edited);
+}
+
+/// Returns what the file should contain after the membership changed from `before` to `after`.
+conf::ClusterSpec merge_change(const LocatedCluster& cluster, const ClusterFile& file,
+                               const pb::MemberList& before, const pb::MemberList& after,
+                               const std::vector<conf::MemberSpec>& edited_members) {
+    // Of two commands at once, the one whose change came later may write first.
+    const uint64_t index =
+        std::max<uint64_t>(after.config_index(), 1);  // what init writes stands for the first
+    if (index < file.spec.config_index) return file.spec;
+    const bool is_in_sync = file.spec.config_index >= before.config_index();
+    const std::vector<conf::MemberSpec> old_specs = to_member_specs(before),
+                                        new_specs = to_member_specs(after);
+    conf::ClusterSpec spec = file.spec;
+    spec.config_index = index;
+    spec.members.clear();
+    for (conf::MemberSpec member : new_specs) {
+        const conf::MemberSpec* old = find_spec(file.spec.members, member.id);
+        const conf::MemberSpec* unchanged = find_spec(old_specs, member.id);
+        if (is_in_sync && unchanged != nullptr && is_same_spec(*unchanged, member)) {
+            if (old != nullptr) spec.members.push_back(*old);  // else somebody took its block out, for later
+            continue;
+        }
+        if (is_in_sync && unchanged != nullptr && old != nullptr) {  // field by field, too
+            if (unchanged->peer == member.peer) member.peer = old->peer;
+            if (unchanged->client == member.client) member.client = old->client;
+            if (unchanged->learner == member.learner) member.learner = old->learner;
+            if (unchanged->priority == member.priority) member.priority = old->priority;
+        }
+        member.data = old != nullptr && !old->data.empty() ? old->data
+                                                           : find_member_dir(cluster, member, edited_members);
+        spec.members.push_back(member);
+    }
+    for (conf::MemberSpec& member : spec.members)
+        if (const conf::MemberSpec* edited = find_spec(edited_members, member.id);
+            edited != nullptr && !edited->http.empty())
+            member.http = edited->http;
+    // Blocks of members that are yet to join.
+    for (const conf::MemberSpec& member : file.spec.members) {
+        auto has_same_name = [&](const conf::MemberSpec& other) { return other.name == member.name; };
+        const bool is_joining = member.id == NodeId{} || raw(member.id) >= after.next_id();
+        if (is_joining && std::none_of(spec.members.begin(), spec.members.end(), has_same_name))
+            spec.members.push_back(member);
+    }
+    return spec;
+}
+
+/// Returns a membership that is newer than any file, so that merge_change() discards unapplied edits.
+pb::MemberList make_newest_list() {
+    pb::MemberList list;
+    list.set_config_index(UINT64_MAX);
+    return list;
+}
+
+}  // namespace
+
+Result<void> write_new_members(LocatedCluster& cluster, const pb::MemberList& list, const MemberEdit& edit) {
+    if (!cluster.spec) return {};
+    TRY(lock, ClusterDirLock::acquire(cluster.dir, kFileLockTimeout));
+    TRY(file, read_cluster_file(cluster.file));
+    conf::ClusterSpec spec = file.spec;
+    for (const conf::MemberSpec& member : edit.upserts) {
+        if (find_by_name(list, member.name) != nullptr) continue;
+        std::erase_if(spec.members, [&](const conf::MemberSpec& other) { return other.name == member.name; });
+        spec.members.push_back(member);
+    }
+    TRY_VOID(write_cluster_file(cluster.file, file, spec));
+    cluster.spec = std::move(spec);
+    return {};
+}
+
+Result<void> update_cluster_file(const LocatedCluster& cluster, const pb::MemberList& before,
+                                 const pb::MemberList& after,
+                                 const std::vector<conf::MemberSpec>& edited_members) {
+    if (!cluster.spec) return {};
+    TRY(lock, ClusterDirLock::acquire(cluster.dir, kFileLockTimeout));
+    TRY(file, read_cluster_file(cluster.file));
+    return write_cluster_file(cluster.file, file, merge_change(cluster, file, before, after, edited_members));
+}
+
+Result<void> check_editable(const LocatedCluster& cluster, const pb::MemberList& list,
+                            const MemberEdit& edit) {
+    if (!cluster.spec || edit.empty()) return {};
+    TRY(file, read_cluster_file(cluster.file));
+    conf::ClusterSpec spec = file.spec;
+    spec.config_index = list.config_index() + 1;
+    for (const conf::MemberSpec& member : edit.upserts) {
+        std::erase_if(spec.members, [&](const conf::MemberSpec& other) { return other.name == member.name; });
+        spec.members.push_back(member);
+    }
+    preserve_http(file.spec, spec);
+    auto edited = conf::edit_cluster_toml(file.text, spec);
+    return edited ? Result<void>() : edited.error();
+}
+
+Result<void> mark_cluster_file_current(const LocatedCluster& cluster, const pb::MemberList& list) {
+    if (!cluster.spec) return {};
+    TRY(file, read_cluster_file(cluster.file));
+    conf::ClusterSpec spec = file.spec;
+    spec.config_index = std::max<uint64_t>(spec.config_index, list.config_index());
+    return write_cluster_file(cluster.file, file, spec);
+}
+
+Result<void> rebase_cluster_file(const LocatedCluster& cluster, const pb::MemberList& list) {
+    return update_cluster_file(cluster, make_newest_list(), list,
+                               discover_gateways(cluster, to_member_specs(list)));
+}
+
+Result<std::string> render_rebased_file(const LocatedCluster& cluster, const pb::MemberList& list) {
+    TRY(file, read_cluster_file(cluster.file));
+    return render_edit(file, merge_change(cluster, file, make_newest_list(), list,
+                                          discover_gateways(cluster, to_member_specs(list))));
+}
+
+std::string cluster_file_hint(const LocatedCluster& cluster, const ClusterView& view) {
+    if (!cluster.spec || view.leader == nullptr || view.leader->status->config_joint()) return {};
+    pb::MemberList current;
+    *current.mutable_members() = view.leader->status->members();
+    const auto edit = diff_members(current, *cluster.spec);
+    if (edit && edit->empty()) return {};
+    const bool is_stale = cluster.spec->config_index < view.leader->status->config_index();
+    return is_stale
+               ? cluster.file + " is behind the cluster: raftctl member apply --rebase brings it up to date"
+               : cluster.file + " has changes that aren't applied: raftctl member apply --dry-run shows them";
+}
+
+Result<std::string> render_cluster_file(const Context& context, const LocatedCluster& cluster,
+                                        const pb::MemberList& list) {
+    conf::ClusterSpec spec;
+    const ClusterView view = cluster.spec ? ClusterView() : observe(cluster, context.timeout);
+    if (!cluster.spec && !view.id) return error(Errc::unavailable, error_reason(view), format_summary(view));
+    spec.name = cluster.spec ? cluster.spec->name : view.name;
+    spec.id = cluster.spec ? cluster.spec->id : *view.id;
+    spec.config_index = list.config_index();
+    spec.members = to_member_specs(list);
+    for (conf::MemberSpec& member : spec.members)
+        member.data = cluster.spec ? find_member_dir(cluster, member, cluster.spec->members) : "";
+    if (cluster.spec) preserve_http(*cluster.spec, spec);
+    return conf::render_cluster_toml(spec);
+}
+
+}  // namespace raftd::cli

@@ -1,0 +1,90 @@
+#include "cli/membership/member_plan.h"
+
+#include "cli/framework/deadline.h"
+#include "proto/errors.h"
+
+namespace raftd::cli {
+namespace {
+
+// A member that was just started, or a leader that was just elected, isn't heard by all yet.
+constexpr Duration kPlanRetryTimeout = seconds(3), kPlanPollInterval = milliseconds(100);
+
+Result<pb::MemberPlan> query_plan(const Context& context, const LocatedCluster& cluster,
+                                  const pb::MemberList& list, const TargetMembers& target) {
+    pb::Request request;
+    pb::ChangeMembers& change = *request.mutable_change_members();
+    change.set_expected_config_index(list.config_index());
+    change.set_dry_run(true);
+    for (const pb::MemberInfo& member : target) {
+        pb::MemberInfo& info = *change.add_target();
+        info = member;
+        if (find_by_id(list, NodeId{member.id()}) == nullptr) info.mutable_incarnation()->set_high(1);
+    }
+    TRY(response, query_leader(context, cluster, request));
+    if (response.has_error()) return decode_error(response.error());
+    return response.member_plan();
+}
+
+std::string format_plan_step(const pb::MemberPlanStep& step) {
+    std::string text = step.kind() + ": " + step.members() + "  (needs ";
+    for (int i = 0; i < step.needs_size(); ++i) text += (i == 0 ? "" : " and ") + step.needs(i);
+    return text + ", survives the loss of any " + std::to_string(step.failures()) + ")";
+}
+
+}  // namespace
+
+Result<MemberPlan> request_plan(const Context& context, const LocatedCluster& cluster,
+                                const pb::MemberList& list, const MemberEdit& edit) {
+    MemberPlan plan{describe_edit(list, edit), {}};
+    plan.steps.set_config_index(list.config_index());
+    if (edit.empty()) return plan;
+    TargetMembers target = members_after_edit(list, edit);
+    for (pb::MemberInfo& member : target)
+        if (member.promote()) member.set_voter(true), member.set_promote(false);
+    for (Deadline deadline(std::min(context.timeout, kPlanRetryTimeout));;) {
+        TRY(steps, query_plan(context, cluster, list, target));
+        plan.steps = std::move(steps);
+        if (plan.steps.missing_size() == 0 || deadline.has_expired() ||
+            !sleep_interruptibly(kPlanPollInterval))
+            return plan;
+    }
+}
+
+void print_plan(const Context& context, const MemberPlan& plan) {
+    if (context.output == Output::text) {
+        for (const std::string& change : plan.changes) write_text(change + "\n");
+        for (int i = 0; i < plan.steps.steps_size(); ++i)
+            write_text(std::to_string(i + 1) + ". " + format_plan_step(plan.steps.steps(i)) + "\n");
+        return;
+    }
+    Json steps = Json::array();
+    for (const pb::MemberPlanStep& step : plan.steps.steps())
+        steps.add(Json::object()
+                      .add("kind", step.kind())
+                      .add("members", step.members())
+                      .add("needs", Json::string_array(step.needs()))
+                      .add("failures", step.failures()));
+    print_json(Json::object()
+                   .add("config_index", plan.steps.config_index())
+                   .add("changes", Json::string_array(plan.changes))
+                   .add("steps", steps)
+                   .add("refused", null_if_empty(plan.steps.refused()))
+                   .add("missing", Json::string_array(plan.steps.missing())));
+}
+
+std::optional<Error> plan_refusal(const MemberPlan& plan, bool is_printed) {
+    if (plan.steps.refused().empty()) return std::nullopt;
+    std::string message = plan.steps.refused() + "; nothing was changed", missing;
+    if (is_printed)
+        message = "step " + std::to_string(plan.steps.steps_size()) + " can't be taken: " + message;
+    for (const std::string& name : plan.steps.missing()) missing += (missing.empty() ? "" : ", ") + name;
+    if (missing.empty())
+        return error(Errc::conflict, message, "correct the file, or change the members in smaller steps");
+    return error(
+        Errc::conflict, message,
+        "start or repair " + missing +
+            " (raftctl why shows how) and try again; if a member is lost, run raftctl member replace " +
+            plan.steps.missing(0));
+}
+
+}  // namespace raftd::cli

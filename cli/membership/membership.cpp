@@ -1,0 +1,218 @@
+#include "cli/membership/membership.h"
+
+#include <algorithm>
+#include <optional>
+
+#include "cli/framework/deadline.h"
+#include "proto/errors.h"
+#include "view/diagnosis.h"
+
+namespace raftd::cli {
+namespace {
+
+constexpr Duration kChangeQueryTimeout = seconds(3), kChangePollInterval = milliseconds(50);
+
+std::optional<ClusterId> known_cluster_id(const LocatedCluster& cluster) {
+    if (!cluster.spec) return std::nullopt;
+    return cluster.spec->id;
+}
+
+/// What moves while a change goes on: the configuration, or a member's progress.
+uint64_t change_progress(const ClusterView& view) {
+    if (view.leader == nullptr) return 0;
+    uint64_t sum = view.leader->status->config_index() * 1'000'003 + view.leader->status->term();
+    for (const auto& follower : view.leader->status->followers()) sum += follower.match_index();
+    return sum;
+}
+
+class StallTimer {
+public:
+    explicit StallTimer(const Context& context)
+        : context_(context), deadline_(std::make_unique<Deadline>(context.timeout)) {}
+    void update(uint64_t progress) {
+        if (progress == last_progress_) return;
+        last_progress_ = progress;
+        deadline_ = std::make_unique<Deadline>(context_.timeout);
+    }
+    bool has_expired() const { return deadline_->has_expired(); }
+
+private:
+    const Context& context_;
+    std::unique_ptr<Deadline> deadline_;
+    uint64_t last_progress_ = 0;
+};
+
+Error change_interrupted_error() {
+    return error(Errc::failed, "interrupted; a change that has begun continues without raftctl");
+}
+
+/// Returns the error for a change that has timed out, and names any learner that cannot be promoted.
+Error change_timeout_error(const ClusterView& view, const TargetMembers& target) {
+    const std::string message = "the change has begun and isn't done yet";
+    for (const MemberView& member : view.members) {
+        const auto info = std::ranges::find(target, member.id, &pb::MemberInfo::id);
+        if (view.leader == nullptr || info == target.end() || !info->promote()) continue;
+        if (const std::string cause = describe_impairment(view, member); !cause.empty())
+            return error(Errc::unavailable, message + ": " + cause,
+                         "start or repair " + member.name +
+                             " (raftctl why shows how); the leader then promotes it automatically");
+    }
+    return error(Errc::unavailable, message,
+                 "raftctl wait members-stable waits for it; raftctl status shows who is behind");
+}
+
+void print_catch_up_progress(const Context& context, const ClusterView& view, const TargetMembers& target,
+                             std::string& last_line) {
+    if (!is_progress_enabled(context) || view.leader == nullptr) return;
+    for (const auto& follower : view.leader->status->followers())
+        for (const pb::MemberInfo& member : target) {
+            if (member.id() != follower.id() || !member.promote()) continue;
+            std::string line = member.name() + ": entry " + std::to_string(follower.match_index()) + " of " +
+                               std::to_string(view.leader->status->last_index());
+            if (line != last_line) print_note(context, line);
+            last_line = line;
+        }
+}
+
+}  // namespace
+
+Result<pb::Response> query_leader(const Context& context, const LocatedCluster& cluster,
+                                  const pb::Request& request) {
+    return query_leader(
+        cluster.endpoints,
+        [&](const std::vector<std::string>& endpoints) {
+            return send_to_leader(endpoints, request, context.timeout, known_cluster_id(cluster),
+                                  [&] { return is_election_impossible(cluster); });
+        },
+        [&] { return observe(cluster, kChangeQueryTimeout); });
+}
+
+Result<pb::Response> query_leader(const std::vector<std::string>& endpoints, const LeaderQuery& query,
+                                  const std::function<ClusterView()>& observe_cluster) {
+    auto response = query(endpoints);
+    if (response) return response;
+    if (is_interrupted()) return change_interrupted_error();
+    const ClusterView view = observe_cluster();
+    if (cluster_error_code(view) == Errc::conflict)
+        return error(Errc::conflict, format_summary(view), kWrongClusterHint);
+    if (view.state == ClusterState::unknown && view.reported_leader.empty())
+        return denial_or(wrap_error(response.error(), Errc::unreachable,
+                                    "no member of the cluster answered: " + response.error().message,
+                                    "raftctl start"));
+    if (view.leader == nullptr)
+        return error(Errc::unavailable, error_reason(view), format_summary(view), "raftctl why");
+    // The one that was asked hangs, and this one was elected meanwhile.
+    response = query({view.leader->client});
+    if (response) return response;
+    if (is_interrupted()) return change_interrupted_error();
+    return wrap_error(response.error(), response.error().code,
+                      view.leader->name + ": " + response.error().message, "raftctl status");
+}
+
+ClusterAccess make_cluster_access(const Context& context, const LocatedCluster& cluster) {
+    return {[&](const pb::Request& request) { return query_leader(context, cluster, request); },
+            [&] { return observe(cluster, kChangeQueryTimeout); }};
+}
+
+namespace {
+
+Result<pb::MemberList> query_member_list(const ClusterAccess& access) {
+    pb::Request request;
+    request.mutable_list_members();
+    TRY(response, access.query(request));
+    if (!response.has_member_list())
+        return denial_or(error(Errc::failed,
+                               "the leader doesn't support this request: " + response.error().message(),
+                               "compare the versions: raftctl version, raftctl status -o json"));
+    return response.member_list();
+}
+
+Result<pb::MemberList> poll_until_stable(const Context& context, const ClusterAccess& access) {
+    StallTimer stall(context);
+    for (;;) {
+        TRY(list, query_member_list(access));
+        if (list.settled()) return list;
+        stall.update(change_progress(access.observe()));
+        if (stall.has_expired())
+            return error(
+                Errc::unavailable, "a membership change is in progress and doesn't finish",
+                "raftctl status shows who is missing; a joint configuration needs a majority of both halves");
+        if (!sleep_interruptibly(kChangePollInterval)) return change_interrupted_error();
+    }
+}
+
+pb::Request make_change_request(const pb::MemberList& from, const TargetMembers& target) {
+    pb::Request request;
+    pb::ChangeMembers& change = *request.mutable_change_members();
+    for (const pb::MemberInfo& member : target) *change.add_target() = member;
+    change.set_expected_config_index(from.config_index());
+    return request;
+}
+
+}  // namespace
+
+Result<pb::MemberList> wait_for_stable_members(const Context& context, const LocatedCluster& cluster) {
+    return poll_until_stable(context, make_cluster_access(context, cluster));
+}
+
+Result<pb::MemberList> change_members(
+    const Context& context, const LocatedCluster& cluster,
+    const std::function<Result<TargetMembers>(const pb::MemberList&)>& make_target) {
+    return change_members(context, make_cluster_access(context, cluster), make_target);
+}
+
+Result<pb::MemberList> change_members(
+    const Context& context, const ClusterAccess& access,
+    const std::function<Result<TargetMembers>(const pb::MemberList&)>& make_target) {
+    StallTimer stall(context);
+    std::string last_line;
+    std::optional<std::pair<uint64_t, Error>> conflict;  // with the configuration that it was about
+    for (;;) {
+        TRY(list, poll_until_stable(context, access));
+        if (conflict && conflict->first == list.config_index()) return conflict->second;
+        conflict.reset();
+        TRY(target, make_target(list));
+        if (client::has_reached_target(list, target)) return list;
+        bool has_begun =
+            client::has_same_members(list, target);  // a learner to be promoted isn't a voter yet
+        if (!has_begun) {
+            TRY(response, access.query(make_change_request(list, target)));
+            if (response.has_error()) {
+                Error failure = raftd::decode_error(response.error());
+                if (failure.code != Errc::conflict) return failure;
+                // Perhaps it was done and only the answer was lost: the list shows that once it is settled.
+                conflict = {list.config_index(), std::move(failure)};
+            }
+        }
+        ClusterView view = access.observe();
+        stall.update(change_progress(view));
+        print_catch_up_progress(context, view, target, last_line);
+        if (stall.has_expired() && !conflict) return change_timeout_error(view, target);
+        if (!sleep_interruptibly(kChangePollInterval)) return change_interrupted_error();
+    }
+}
+
+Result<void> wait_caught_up(const Context& context, const LocatedCluster& cluster, uint64_t id,
+                            const std::string& name) {
+    StallTimer stall(context);
+    std::optional<uint64_t>
+        target_index;  // the log grows on meanwhile: what was committed at first is enough
+    for (;;) {
+        ClusterView view = observe(cluster, kChangeQueryTimeout);
+        if (view.leader != nullptr) {
+            if (view.leader->id == id) return {};
+            if (!target_index) target_index = view.leader->status->commit_index();
+            for (const auto& follower : view.leader->status->followers())
+                if (follower.id() == id && follower.connected() && follower.caught_up() &&
+                    follower.match_index() >= *target_index)
+                    return {};
+        }
+        stall.update(change_progress(view));
+        if (stall.has_expired())
+            return error(Errc::unavailable, name + " doesn't catch up",
+                         "raftctl status; raftctl logs " + name);
+        if (!sleep_interruptibly(kChangePollInterval)) return change_interrupted_error();
+    }
+}
+
+}  // namespace raftd::cli

@@ -1,0 +1,106 @@
+// How lists and changes of members are shown.
+#include "cli/membership/membership.h"
+
+#include <algorithm>
+
+#include "cli/cluster/gateways.h"
+#include "cli/cluster/observe.h"
+#include "cli/local/stop_members.h"
+#include "cli/local/systemd.h"
+#include "conf/units.h"
+
+namespace raftd::cli {
+namespace {
+
+std::string member_role_text(const pb::MemberInfo& member) {
+    return member.voter() ? "voter" : member.promote() ? "learner, to vote" : "learner";
+}
+
+std::string format_member_summary(const pb::MemberList& list) {
+    size_t voters = 0;
+    std::string text;
+    for (const pb::MemberInfo& member : list.members()) {
+        voters += member.voter();
+        text += (text.empty() ? "" : ", ") + member.name() + (member.voter() ? "" : " (learner)");
+    }
+    return format_count(static_cast<uint64_t>(list.members_size()), "member") + ", " +
+           format_count(voters, "voter") + ": " + text;
+}
+
+}  // namespace
+
+void print_members(const Context& context, const pb::MemberList& list) {
+    if (context.output == Output::text) {
+        for (const pb::MemberInfo& member : list.members())
+            write_text(std::to_string(member.id()) + "  " + member.name() + "  " + member_role_text(member) +
+                       "  peer " + member.peer() + "  client " + member.client() + "  priority " +
+                       std::to_string(member.priority()) + (member.id() == list.leader() ? "  leads" : "") +
+                       "\n");
+        return;
+    }
+    Json members = Json::array();
+    for (const pb::MemberInfo& member : list.members())
+        members.add(Json::object()
+                        .add("id", member.id())
+                        .add("name", member.name())
+                        .add("role", member.voter() ? "voter" : "learner")
+                        .add("promote", member.promote())
+                        .add("priority", uint64_t{member.priority()})
+                        .add("peer", member.peer())
+                        .add("client", member.client())
+                        .add("leader", member.id() == list.leader()));
+    print_json(Json::object()
+                   .add("config_index", list.config_index())
+                   .add("phase", list.joint() ? "joint" : "simple")
+                   .add("settled", list.settled())
+                   .add("members", members));
+}
+
+ExitCode fail_change(const Context& context, const Error& failure) {
+    ExitCode exit = fail(context, failure);
+    return is_interrupted() ? ExitCode::interrupted : exit;
+}
+
+Error no_such_member_error(const pb::MemberList& list, const std::string& name) {
+    std::vector<std::string_view> known;
+    for (const pb::MemberInfo& member : list.members()) known.push_back(member.name());
+    auto closest = conf::closest_match(name, known);
+    return error(
+        Errc::not_found, Reason::unknown_member, "no member is called `" + name + "`",
+        closest ? "did you mean " + std::string(*closest) + "?" : "raftctl member list shows the members");
+}
+
+namespace {
+
+/// Daemons here that are no members any more have nothing left to do, and cluster.toml doesn't lead to them.
+/// An id that no member had yet is of one that is about to join.
+Result<void> stop_former_members(const Context& context, const LocatedCluster& cluster,
+                                 const pb::MemberList& list) {
+    if (!cluster.spec) return {};
+    for (const LocalMember& member : scan_member_dirs(cluster)) {
+        const uint64_t id = raw(member.spec.id);
+        auto has_id = [&](const pb::MemberInfo& other) { return other.id() == id; };
+        if (id >= list.next_id() || std::any_of(list.members().begin(), list.members().end(), has_id))
+            continue;
+        TRY(stopped, stop_members(context, {member}));
+        TRY_VOID(stop_gateways(context, {member}));
+        if (!stopped.empty())
+            print_note(context, "the former " + member.spec.name + " is stopped; its folder " + member.dir +
+                                    " is left as it is");
+        print_disable_unit_hint(context, member);
+    }
+    return stop_former_gateways(context, cluster, list);
+}
+
+}  // namespace
+
+ExitCode finish_change(const Context& context, const LocatedCluster& cluster, const pb::MemberList& list,
+                       bool print_list) {
+    print_note(context, format_member_summary(list));
+    if (print_list && context.output != Output::text) print_members(context, list);
+    if (auto stopped = stop_former_members(context, cluster, list); !stopped)
+        return fail_change(context, stopped.error());
+    return finish_output(context, ExitCode::success);
+}
+
+}  // namespace raftd::cli

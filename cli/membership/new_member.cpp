@@ -1,0 +1,337 @@
+#include "cli/membership/new_member.h"
+
+#include <algorithm>
+
+#include "cli/cluster/query.h"
+#include "cli/files/directory_builder.h"
+#include "cli/files/initial_members.h"
+#include "cli/files/ports.h"
+#include "cli/files/tls_files.h"
+#include "cli/framework/deadline.h"
+#include "cli/local/launch.h"
+#include "cli/local/stop_members.h"
+#include "conf/http_address.h"
+#include "conf/units.h"
+#include "snapshot/datadir/identity.h"
+
+namespace raftd::cli {
+namespace fs = std::filesystem;
+namespace {
+
+constexpr Duration kJoinQueryTimeout = seconds(3), kJoinPollInterval = milliseconds(50);
+constexpr uint32_t kFirstPort = 7101;
+constexpr uint64_t kIdGapMax = 1000;  // as the leader has it
+
+/// What an earlier call made here for this member and didn't bring into the cluster.
+std::optional<LocalMember> find_unfinished_member(const LocatedCluster& cluster, const pb::MemberList& list,
+                                                  const std::string& name) {
+    if (!cluster.spec) return std::nullopt;
+    const conf::MemberSpec* listed = conf::find_member(*cluster.spec, name);
+    for (LocalMember& local : scan_member_dirs(cluster))
+        if (local.spec.name == name &&
+            is_unfinished_join(list, local.spec, listed == nullptr ? NodeId{} : listed->id))
+            return local;
+    return std::nullopt;
+}
+
+/// Above all that were used, and all that are half made: the cluster hasn't heard of those.
+NodeId next_free_id(const LocatedCluster& cluster, const pb::MemberList& list) {
+    NodeId id{list.next_id()};
+    auto skip_past = [&](const conf::MemberSpec& other) {  // a mistyped one would use up all others
+        if (raw(other.id) < list.next_id() + kIdGapMax) id = std::max(id, other.id + 1);
+    };
+    if (cluster.spec) std::ranges::for_each(cluster.spec->members, skip_past);
+    if (cluster.spec)
+        for (const LocalMember& other : scan_member_dirs(cluster)) skip_past(other.spec);
+    return id;
+}
+
+/// A folder of its own: not the cluster's, nor in another member's, nor around one.
+Result<void> check_dir_exclusive(const LocatedCluster& cluster, conf::MemberSpec& member) {
+    const fs::path member_dir =
+        fs::path(conf::resolve_relative_to_file(cluster.file, member.data)).lexically_normal();
+    auto is_inside = [](const fs::path& inner, const fs::path& outer) {
+        return std::mismatch(outer.begin(), outer.end(), inner.begin(), inner.end()).first == outer.end();
+    };
+    std::vector<fs::path> used_dirs{cluster.dir};
+    for (const conf::MemberSpec& other : cluster.spec->members)
+        if (other.name != member.name && !other.data.empty())
+            used_dirs.push_back(
+                fs::path(conf::resolve_relative_to_file(cluster.file, other.data)).lexically_normal());
+    for (const fs::path& dir : used_dirs)
+        if (is_inside(dir, member_dir) || (dir != used_dirs.front() && is_inside(member_dir, dir)) ||
+            member.data.ends_with('/'))
+            return error(Errc::bad_input,
+                         "data = \"" + member.data + "\" of " + member.name +
+                             " isn't a folder of its own; nothing was changed",
+                         "data = \"" + member.name + "\" is usual");
+    return {};
+}
+
+/// Free ports of this machine, above those of the members that are here.
+Result<void> choose_ports(const LocatedCluster& cluster, conf::MemberSpec& member) {
+    std::string host = "127.0.0.1";
+    uint32_t first = kFirstPort;
+    for (const conf::MemberSpec& other : cluster.spec->members)
+        if (auto address = conf::parse_host_port(other.peer); address && !other.data.empty()) {
+            host = address->host;
+            first = std::max(first, address->port + 1u);
+        }
+    PortAllocator ports(host, (fs::path(cluster.dir) / "").parent_path().parent_path());
+    TRY(peer, ports.allocate(first));
+    TRY(client, ports.allocate(peer + conf::kClientPortOffset));
+    member.peer = conf::format_host_port(conf::HostPort{host, peer});
+    if (member.client.empty()) member.client = conf::format_host_port(conf::HostPort{host, client});
+    return {};
+}
+
+/// Returns `http` for a new member that specifies none. A replacement in the same place keeps the address of
+/// its predecessor, and a cluster in which all gateways are turned off stays that way.
+std::string choose_http(const LocatedCluster& cluster, const conf::MemberSpec& member,
+                        const MemberEdit& edit) {
+    std::vector<conf::MemberSpec> others =
+        cluster.spec ? cluster.spec->members : std::vector<conf::MemberSpec>();
+    if (const conf::MemberSpec* old =
+            cluster.spec ? conf::find_member(*cluster.spec, member.name) : nullptr) {
+        const bool is_same_location =
+            old->peer == member.peer || (!old->data.empty() && !member.data.empty());
+        if (old->http == conf::kHttpOff || (is_same_location && !old->http.empty())) return old->http;
+    }
+    std::erase_if(others,
+                  [&](const conf::MemberSpec& other) { return other.id == NodeId{} && other.http.empty(); });
+    const auto is_off = [](const conf::MemberSpec& other) { return other.http == conf::kHttpOff; };
+    if (!others.empty() && std::ranges::all_of(others, is_off)) return conf::kHttpOff;
+    others.insert(others.end(), edit.upserts.begin(), edit.upserts.end());
+    return default_http_address(member, others, !cluster.tls_dir.empty(), !member.data.empty());
+}
+
+Result<snapshot::Genesis> query_genesis(const Context& context, const LocatedCluster& cluster) {
+    pb::Request request;
+    request.mutable_genesis();
+    TRY(response, query_leader(context, cluster, request));
+    if (!response.has_genesis())
+        return error(Errc::failed, "the leader didn't send the genesis: " + response.error().message());
+    return snapshot::parse_genesis(response.genesis().manifest());
+}
+
+Result<void> create_joining_member_dir(const fs::path& dir, const conf::MemberSpec& member,
+                                       const snapshot::Genesis& genesis, DirectoryBuilder& builder) {
+    return create_member_dir(builder, dir, member, genesis, {random_number(), random_number()});
+}
+
+/// Does nothing if the member has its certificate, or the cluster has none.
+Result<void> set_up_tls_if_enabled(const LocatedCluster& cluster, const fs::path& dir,
+                                   const conf::MemberSpec& member, DirectoryBuilder& builder) {
+    if (!cluster.spec || locate_ca(cluster.dir, *cluster.spec) != CaLocation::local) return {};
+    TRY(cas, load_cas(cluster.dir, cluster.spec->name));
+    return set_up_member_tls(builder, cas, dir / member.data, *cluster.spec, member);
+}
+
+/// A daemon whose data was removed while it ran: the new one takes its folder.
+Result<void> stop_if_data_lost(const Context& context, const LocatedCluster& cluster,
+                               const std::string& name) {
+    if (conf::find_member(*cluster.spec, name) == nullptr) return {};
+    auto old = local_members(cluster, {name});
+    std::error_code ec;
+    if (!old || fs::exists(fs::path(old->front().data_dir) / "identity.toml", ec)) return {};
+    TRY_VOID(stop_members(context, *old));
+    return {};
+}
+
+/// The cluster.toml that is to be made must not take the place of one that somebody uses: only of one that an
+/// earlier call made for the same member.
+Result<void> check_no_other_cluster_file(const LocatedCluster& cluster, ClusterId cluster_id,
+                                         const fs::path& dir, const std::string& name) {
+    const std::string file = (dir / "cluster.toml").string();
+    std::error_code ec;
+    if (!fs::exists(fs::symlink_status(file, ec))) return {};
+    const auto existing = conf::load_cluster_spec(file);
+    const conf::MemberSpec* listed = existing ? conf::find_member(*existing, name) : nullptr;
+    const bool is_ours = listed != nullptr && listed->data == name;
+    auto is_other_local = [&](const conf::MemberSpec& member) {
+        return member.name != name && !member.data.empty();
+    };
+    const bool is_own_dir = !cluster.dir.empty() && fs::equivalent(dir, cluster.dir, ec);
+    if (is_ours && existing->id == cluster_id && !is_own_dir &&
+        std::ranges::none_of(existing->members, is_other_local))
+        return {};
+    return error(Errc::conflict,
+                 dir.string() + " has a cluster.toml already, and what is made here needs one of its own",
+                 "name a new folder: --make-folder " + shell_quote(name));
+}
+
+}  // namespace
+
+Result<void> check_can_sign(const LocatedCluster& cluster) {
+    if (!cluster.spec || locate_ca(cluster.dir, *cluster.spec) != CaLocation::remote) return {};
+    return remote_ca_error(
+        cluster.dir,
+        "run raftctl member add NAME --peer HOST:PORT --make-folder DIR there, and move here what "
+        "it makes");
+}
+
+Result<bool> fill_member_defaults(const LocatedCluster& cluster, const pb::MemberList& list,
+                                  MemberEdit& edit) {
+    NodeId next_id = next_free_id(cluster, list);
+    bool is_resumed = false;
+    for (conf::MemberSpec& member : edit.upserts) {
+        if (find_by_id(list, member.id) != nullptr) continue;
+        if (!conf::is_valid_name(member.name))
+            return error(Errc::bad_input,
+                         conf::toml_quote(member.name) + " is not a name of letters, digits, . _ -");
+        const bool is_local = !member.data.empty();
+        if (is_local && !cluster.spec)
+            return error(Errc::bad_input,
+                         "a member of this machine needs the cluster's cluster.toml, and none was found",
+                         "raftctl --cluster PATH member add " + member.name + " --local");
+        if (const auto local = is_local ? find_unfinished_member(cluster, list, member.name) : std::nullopt) {
+            is_resumed = true;
+            member.id = local->spec.id;
+            member.data = local->spec.data;
+            if (const pb::MemberInfo* joined = find_by_id(list, member.id))
+                member.peer = joined->peer(), member.client = joined->client();
+        }
+        if (is_local) TRY_VOID(check_dir_exclusive(cluster, member));
+        if (raw(member.id) >= list.next_id() + kIdGapMax)
+            return error(Errc::bad_input,
+                         member.name + ": the id " + std::to_string(raw(member.id)) + " is too far above " +
+                             std::to_string(list.next_id()) + ", the next free one; nothing was changed",
+                         "leave out id: it is filled in");
+        if (member.id == NodeId{}) member.id = next_id;
+        next_id = std::max(next_id, member.id + 1);
+        const pb::MemberInfo* old = find_by_name(list, member.name);  // its addresses, if it runs no more
+        if (member.peer.empty() && old != nullptr && probe_listen_errno(old->peer()) == 0 &&
+            probe_listen_errno(old->client()) == 0)
+            member.peer = old->peer(), member.client = old->client();
+        if (member.peer.empty()) TRY_VOID(choose_ports(cluster, member));
+        if (member.http.empty()) member.http = choose_http(cluster, member, edit);
+    }
+    return is_resumed;
+}
+
+Result<void> create_local_member(const Context& context, const LocatedCluster& cluster,
+                                 const pb::MemberList& list, conf::MemberSpec& member) {
+    std::optional<LocalMember> local = find_unfinished_member(cluster, list, member.name);
+    if (!local) {
+        TRY_VOID(check_can_sign(cluster));
+        TRY_VOID(stop_if_data_lost(context, cluster, member.name));
+        std::error_code ec;
+        // What a former member left stays; a folder whose data is gone is used again.
+        const std::string requested_dir = member.data;
+        for (int suffix = 2; fs::exists(fs::path(cluster.dir) / member.data / "data", ec); ++suffix)
+            member.data = requested_dir + "-" + std::to_string(suffix);
+        if (member.data != requested_dir)
+            print_note(context, "the folder " + requested_dir + " has the data of a former member; " +
+                                    member.name + " gets " + member.data);
+        TRY(genesis, query_genesis(context, cluster));
+        DirectoryBuilder builder;
+        TRY_VOID(create_joining_member_dir(cluster.dir, member, genesis, builder));
+        TRY_VOID(set_up_tls_if_enabled(cluster, cluster.dir, member, builder));
+        builder.commit();
+        local = find_unfinished_member(cluster, list, member.name);
+        if (!local)
+            return error(Errc::failed,
+                         "the folder " + cluster.dir + "/" + member.data + " was changed meanwhile");
+    }
+    DirectoryBuilder tls_builder;
+    TRY_VOID(set_up_tls_if_enabled(cluster, cluster.dir, member,
+                                   tls_builder));  // an earlier call may have ended before that
+    tls_builder.commit();
+    const bool has_joined = find_by_id(list, member.id) != nullptr;
+    if (running_pid(*local) != 0 && has_joined) return {};
+    TRY_VOID(stop_members(context, {*local}));  // it may listen at addresses that an earlier call chose
+    local->spec = member;
+    TRY(unit, find_unit(*local));
+    TRY(daemon, find_daemon());
+    TRY(launched, launch_joining_member(daemon, *local));
+    print_note(context, member.name + " started (pid " + std::to_string(launched.pid) + ")");
+    const auto others = local_members(cluster, {});
+    print_enable_unit_hint(context, *local, others ? *others : std::vector<LocalMember>{}, unit);
+    return {};
+}
+
+Result<void> create_remote_member_dir(const Context& context, const LocatedCluster& cluster,
+                                      const pb::MemberList& list, const conf::MemberSpec& member,
+                                      const fs::path& dir) {
+    TRY_VOID(check_can_sign(cluster));
+    conf::MemberSpec remote = member;
+    remote.data = member.name;
+    TRY(genesis, query_genesis(context, cluster));
+    TRY_VOID(check_no_other_cluster_file(cluster, genesis.cluster_id, dir, member.name));
+    DirectoryBuilder builder;
+    TRY_VOID(builder.create_dir(dir));
+    if (auto identity_text = conf::read_text_file((dir / remote.data / "data" / "identity.toml").string())) {
+        const auto identity = snapshot::parse_identity(*identity_text);  // of an earlier call
+        const char* problem = nullptr;
+        const pb::MemberInfo* current = identity ? find_by_id(list, identity->id) : nullptr;
+        if (identity && identity->cluster_id != genesis.cluster_id)
+            problem = " was made for another cluster";
+        else if (identity && raw(identity->id) < list.next_id() &&
+                 (current == nullptr || current->name() != member.name))
+            problem = " was made for an id that another member has by now";
+        if (problem != nullptr)
+            return error(Errc::conflict, dir.string() + problem,
+                         "rm -r " + shell_quote(dir.string()) + ", then give the same command again");
+        if (identity) remote.id = identity->id;
+    } else {
+        TRY_VOID(create_joining_member_dir(dir, remote, genesis, builder));
+    }
+    TRY_VOID(set_up_tls_if_enabled(cluster, dir, remote, builder));
+    if (cluster.spec &&
+        locate_ca(cluster.dir, *cluster.spec) == CaLocation::local) {  // raftctl there needs one, too
+        TRY(cas, load_cas(cluster.dir, cluster.spec->name));
+        WrittenPaths written;
+        TRY_VOID(ensure_certificate(builder, cas, admin_holder(dir, *cluster.spec), {}, written));
+        TRY(tokens, load_tokens(cluster.dir));
+        if (!tokens.empty()) TRY_VOID(save_tokens(dir, tokens));
+    }
+    conf::ClusterSpec spec;
+    spec.name = genesis.cluster_name;
+    spec.id = genesis.cluster_id;
+    spec.config_index = list.config_index();
+    for (const pb::MemberInfo& info : list.members())  // it may take the place of one
+        if (info.name() != member.name) spec.members.push_back(to_member_spec(info));
+    for (conf::MemberSpec& other : spec.members)
+        if (const conf::MemberSpec* listed =
+                cluster.spec ? conf::find_member(*cluster.spec, other.name) : nullptr)
+            other.http = listed->http;
+    spec.members.push_back(remote);
+    TRY_VOID(builder.write_file(dir, "cluster.toml", conf::render_cluster_toml(spec)));
+    builder.commit();
+    return {};
+}
+
+Result<NodeId> probe_identity(const conf::MemberSpec& member, const LocatedCluster& cluster,
+                              Duration timeout) {
+    const std::optional<ClusterId> cluster_id = cluster.spec ? std::optional(cluster.spec->id) : std::nullopt;
+    pb::Request request;
+    request.mutable_status();
+    Deadline deadline(timeout);
+    for (;;) {
+        const MemberResponse reply =
+            query_each({member.client}, request, kJoinQueryTimeout, cluster_id).front();
+        if (reply.has_status()) {
+            if (reply.response->status().name() == member.name) return NodeId{reply.node_id};
+            return error(
+                Errc::conflict,
+                member.client + " is member " + reply.response->status().name() + ", not " + member.name,
+                "check the addresses");
+        }
+        if (deadline.has_expired() || is_interrupted())
+            return error(Errc::unreachable, member.name + " at " + member.client + ": " + reply.failure +
+                                                "; the members were not changed");
+        if (!sleep_interruptibly(kJoinPollInterval))
+            return error(Errc::failed, "interrupted; the same command goes on from here");
+    }
+}
+
+void stop_unlisted_daemons(const Context& context, const LocatedCluster& cluster, const std::string& name) {
+    if (!cluster.spec) return;
+    const auto file = conf::load_cluster_spec(cluster.file);  // the change may be in it by now
+    const conf::MemberSpec* listed = file ? conf::find_member(*file, name) : nullptr;
+    for (const LocalMember& local : scan_member_dirs(cluster))
+        if (local.spec.name == name && listed != nullptr && local.spec.data != listed->data)
+            (void)stop_members(context, {local});
+}
+
+}  // namespace raftd::cli

@@ -1,0 +1,132 @@
+#include "cli/membership/readdress.h"
+
+#include <array>
+#include <cerrno>
+
+#include "cli/cluster/gateways.h"
+#include "cli/files/ports.h"
+#include "cli/framework/deadline.h"
+#include "cli/framework/flags.h"
+#include "cli/local/preflight.h"
+#include "cli/local/stop_members.h"
+#include "cli/membership/cluster_file.h"
+#include "conf/units.h"
+#include "io/asio/resolver.h"
+
+namespace raftd::cli {
+namespace {
+
+constexpr Duration kReaddressQueryTimeout = seconds(2);
+constexpr Duration kReconnectTimeout = seconds(10), kReconnectPollInterval = milliseconds(100);
+
+/// What a daemon of this machine would open: its raftd.toml may name something else.
+Result<void> check_new_address(const LocatedCluster& cluster, const LocalMember* local,
+                               const conf::MemberSpec& member, const std::string& address) {
+    const bool is_exposed = cluster.tls_dir.empty() && !conf::is_loopback(address);
+    conf::NodeSettings settings;
+    if (local != nullptr) {
+        TRY(loaded, conf::load_node_settings(local->config_file()));
+        settings = std::move(loaded);
+    }
+    const bool allowed =
+        !settings.tls.folder.empty() || settings.listen_exposure != conf::NodeSettings().listen_exposure;
+    if (is_exposed && !allowed)
+        return error(Errc::bad_input,
+                     address + " isn't loopback, and " + member.name +
+                         " has no certificate: it wouldn't start there; nothing was changed",
+                     "raftctl tls init makes certificates; or, where the network is trusted, set exposure = "
+                     "\"unencrypted\" in [listen] of its raftd.toml");
+    if (const std::string reason = lookup_error(address, io::asio::kBlockingLookupWait); !reason.empty())
+        return error(Errc::conflict, "cannot resolve " + address + ": " + reason + "; nothing was changed",
+                     "check the name, the name server and /etc/hosts");
+    const int err = probe_listen_errno(address);
+    if (err == EADDRNOTAVAIL)
+        return error(
+            Errc::conflict,
+            address + " is no address of this machine, where " + member.name + " runs; nothing was changed",
+            "raftctl member replace " + member.name + " --peer HOST:PORT moves it");
+    if (err == 0 || is_at_new_address(cluster, member)) return {};
+    const pid_t own_pid = local == nullptr ? 0 : running_pid(*local);  // `localhost` for 127.0.0.1, say
+    if (own_pid > 0 && find_listener(std::array{own_pid}, address) != 0) return {};
+    return error(Errc::conflict, describe_listen_error(address, err) + "; nothing was changed",
+                 "give " + member.name + " another address");
+}
+
+}  // namespace
+
+std::optional<LocalMember> find_local_member(const LocatedCluster& cluster, const std::string& name) {
+    if (!cluster.spec || conf::find_member(*cluster.spec, name) == nullptr) return std::nullopt;
+    auto local = local_members(cluster, {name});
+    return local ? std::optional(std::move(local->front())) : std::nullopt;
+}
+
+bool is_at_new_address(const LocatedCluster& cluster, const conf::MemberSpec& member) {
+    pb::Request request;
+    request.mutable_status();
+    const std::optional<LocalMember> local = find_local_member(cluster, member.name);
+    const std::string endpoint = local ? "unix:" + local->data_dir + "/admin.sock" : member.client;
+    const std::optional<ClusterId> cluster_id = cluster.spec ? std::optional(cluster.spec->id) : std::nullopt;
+    const MemberResponse reply = query_each({endpoint}, request, kReaddressQueryTimeout, cluster_id).front();
+    if (!reply.has_status() || reply.response->status().node_id() != raw(member.id)) return false;
+    return reply.response->status().peer() == member.peer &&
+           reply.response->status().client() == member.client;
+}
+
+Result<void> check_new_addresses(const LocatedCluster& cluster, const pb::MemberList& list,
+                                 const conf::MemberSpec& member) {
+    const pb::MemberInfo* current = find_by_id(list, member.id);
+    const std::optional<LocalMember> local =
+        current == nullptr ? std::nullopt : find_local_member(cluster, member.name);
+    if (current != nullptr ? !local : member.data.empty()) return {};  // on another machine
+    if (current == nullptr || current->peer() != member.peer)
+        TRY_VOID(check_new_address(cluster, local ? &*local : nullptr, member, member.peer));
+    if (current == nullptr || current->client() != member.client)
+        TRY_VOID(check_new_address(cluster, local ? &*local : nullptr, member, member.client));
+    return {};
+}
+
+Result<bool> restart_at_new_address(const Context& context, const LocatedCluster& cluster,
+                                    const pb::MemberList& list, const conf::MemberSpec& member,
+                                    bool is_last_attempt) {
+    const std::optional<LocalMember> local = find_local_member(cluster, member.name);
+    const bool is_running = running_pid(*local) != 0;
+    // The one before was restarted just now, and may not be linked again.
+    const Deadline deadline(is_last_attempt ? kReconnectTimeout : Duration{});
+    while (is_running) {
+        const std::string obstacle =
+            restart_obstacle(observe(cluster, kReaddressQueryTimeout), raw(member.id), is_last_attempt);
+        if (obstacle.empty()) break;
+        if (!is_last_attempt) return false;
+        if (deadline.has_expired())
+            return error(
+                Errc::unavailable,
+                member.name +
+                    " stays at its old address: it has to be restarted, and without it too few voters are "
+                    "connected and able to write: " +
+                    obstacle,
+                "start or repair those members (raftctl why shows how), then run the same command again");
+        if (!sleep_interruptibly(kReconnectPollInterval)) return error(Errc::failed, "interrupted");
+    }
+    pb::MemberList moved = list;
+    for (pb::MemberInfo& info : *moved.mutable_members())
+        if (info.id() == raw(member.id)) info.set_peer(member.peer), info.set_client(member.client);
+    TRY_VOID(update_cluster_file(cluster, list, moved));  // from which it takes its addresses
+    if (is_running) TRY_VOID(stop_members(context, {*local}));
+    TRY_VOID(stop_gateways(context, {*local}));  // the old address may be the only one that the gateway knows
+    Context quiet_context = context;
+    quiet_context.output = Output::text;
+    quiet_context.quiet = true;
+    quiet_context.cluster = cluster.file;
+    quiet_context.endpoints.clear();
+    if (quiet_context.raftctl->run(quiet_context, {"start", member.name, "--wait", "ready"}) !=
+        ExitCode::success)
+        return error(Errc::failed, member.name + " doesn't start at " + member.peer + " and " + member.client,
+                     "raftctl start " + member.name);
+    if (!is_at_new_address(cluster, member))
+        return error(Errc::failed, member.name + " was restarted, and still listens at its old address",
+                     "give the same command again");
+    print_note(context, member.name + " was restarted at its new address");
+    return true;
+}
+
+}  // namespace raftd::cli

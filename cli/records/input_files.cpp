@@ -1,0 +1,38 @@
+#include "cli/records/input_files.h"
+
+#include <sys/stat.h>
+#include <unistd.h>
+
+#include <cerrno>
+#include <cstring>
+
+namespace raftd::cli {
+
+Result<uint64_t> total_input_bytes(const std::vector<std::string>& files) {
+    uint64_t bytes = 0;
+    bool is_size_known = true;
+    for (const std::string& file : files) {
+        struct stat st {};
+        if (file == "-") {
+            is_size_known = false;
+            continue;
+        }
+        const bool is_readable = ::access(file.c_str(), R_OK) == 0 && ::stat(file.c_str(), &st) == 0;
+        if (!is_readable || S_ISDIR(st.st_mode))
+            return os_error(Errc::bad_input, "can't read " + file, is_readable ? EISDIR : errno);
+        is_size_known &= S_ISREG(st.st_mode);
+        bytes += static_cast<uint64_t>(st.st_size);
+    }
+    return is_size_known ? bytes : 0;
+}
+
+void warn_if_record_is_filename(const Context& context, const std::vector<std::string>& records) {
+    for (const std::string& record : records) {
+        struct stat st {};
+        if (::stat(record.c_str(), &st) != 0 || !S_ISREG(st.st_mode)) continue;
+        print_note(context, "the name " + record + " was appended, not what is in that file");
+        return print_hint(context, "raftctl append --file " + shell_quote(record));
+    }
+}
+
+}  // namespace raftd::cli

@@ -1,0 +1,79 @@
+#include "cli/records/trim_preview.h"
+
+#include <algorithm>
+
+namespace raftd::cli {
+namespace {
+
+/// The first record stamped at `time_ms` or later; `end`: there is none.
+Result<Lsn> first_lsn_since(client::Client& client, uint64_t time_ms, Lsn end) {
+    client::Tail tail = client.tail({.from = client::StartPosition::time_ms, .value = time_ms});
+    client::Record record;
+    while (!is_interrupted()) {
+        if (tail.next({&record, 1}, milliseconds(100)) != 0) return record.lsn;
+        if (!tail.has_ended()) continue;
+        const auto failure = tail.failure();
+        if (failure && failure->code != Errc::not_found) return *failure;
+        return end;
+    }
+    return error(Errc::failed, "interrupted; nothing was done");
+}
+
+}  // namespace
+
+Result<Lsn> first_retained_lsn(client::Client& client, const client::RetentionPolicy& policy) {
+    TRY(retention, client.retention({}, policy.bytes));
+    const Lsn end = retention.last_lsn + 1;
+    Lsn from = retention.first_lsn;
+    if (policy.bytes != 0) from = std::max(from, retention.keep_from);
+    if (policy.records != 0 && raw(end) > policy.records)
+        from = std::max(from, Lsn{raw(end) - policy.records});
+    if (policy.age_ms != 0 && policy.age_ms < retention.time_ms) {
+        TRY(first_recent, first_lsn_since(client, retention.time_ms - policy.age_ms, end));
+        from = std::max(from, first_recent);
+    }
+    return from;
+}
+
+Result<std::string> preview_trim(client::Client& client, const ProposedTrim& trim) {
+    Lsn before = trim.before, from{};
+    bool is_released = trim.released_cursor.empty();
+    TRY(cursors, client.cursors());
+    for (const client::Cursor& cursor : cursors) {
+        if (!cursor.hold || cursor.hold_expired) continue;
+        if (cursor.name == trim.released_cursor)
+            from = cursor.lsn, is_released = true;
+        else
+            before = std::min(before, cursor.lsn);
+    }
+    TRY(retention, client.retention(before));
+    before = std::min(before, retention.last_lsn + 1);
+    from = std::max(from, retention.first_lsn);
+    if (!is_released || before <= from) return std::string();
+    uint64_t bytes = retention.trimmable_bytes;
+    if (from > retention.first_lsn) {
+        TRY(kept, client.retention(from));
+        bytes -= std::min(bytes, kept.trimmable_bytes);
+    }
+    std::string loss = "remove about " + format_bytes(bytes) + ", LSN " + std::to_string(raw(from)) + " to " +
+                       std::to_string(raw(before) - 1);
+    TRY(checkpoints, client.checkpoints());
+    Lsn newest = trim.checkpoint;
+    for (const client::Checkpoint& checkpoint : checkpoints)
+        if (checkpoint.is_complete) newest = std::max(newest, checkpoint.upto);
+    // A reader that began with it would miss records.
+    if (newest != Lsn{} && newest + 1 < before)
+        loss += ", and the newest checkpoint, for LSN " + std::to_string(raw(newest));
+    return loss;
+}
+
+std::optional<ExitCode> confirm(const Context& context, const ClusterConnection& connection,
+                                const ConfirmOptions& confirm_options, const Result<std::string>& loss) {
+    if (loss) return confirm(context, connection.cluster, confirm_options, *loss);
+    // A client that may not even read may change nothing either, and the change itself explains better what
+    // it needs.
+    if (loss.error().code == Errc::denied && !confirm_options.dry_run) return std::nullopt;
+    return fail_with_cluster(context, connection, loss.error());
+}
+
+}  // namespace raftd::cli

@@ -1,0 +1,65 @@
+#include "client/backup_fetcher.h"
+
+#include <algorithm>
+
+#include "proto/errors.h"
+
+namespace raftd::client {
+
+Result<void> BackupFetcher::start() {
+    TRY_VOID(sink_.begin_file("CURRENT", info_.current().size()));
+    return sink_.write(as_bytes(info_.current()));
+}
+
+/// There may be tens of thousands of files: they are named as the backup goes on.
+std::optional<pb::Request> BackupFetcher::next_request() {
+    if (in_flight_.size() >= kInFlightMax || next_file_ == info_.files()) return std::nullopt;
+    pb::Request request;
+    if (next_file_ == listed_files_) {
+        if (!in_flight_.empty() && in_flight_.back().bytes == 0) return std::nullopt;
+        request.mutable_list_backup()->set_id(info_.id());
+        request.mutable_list_backup()->set_from(listed_files_);
+        in_flight_.push_back({0, 0});
+        return request;
+    }
+    const uint64_t size = files_[files_.size() - (listed_files_ - next_file_)].bytes();
+    const auto bytes = static_cast<uint32_t>(std::min<uint64_t>(kChunkBytes, size - next_offset_));
+    pb::ReadBackup& read = *request.mutable_read_backup();
+    read.set_id(info_.id());
+    read.set_file(next_file_);
+    read.set_offset(next_offset_);
+    read.set_bytes_max(bytes);
+    in_flight_.push_back({next_offset_, bytes});
+    next_offset_ += bytes;
+    if (next_offset_ == size) ++next_file_, next_offset_ = 0;
+    return request;
+}
+
+Result<void> BackupFetcher::on_file_list(const pb::Response& response) {
+    const auto count = static_cast<uint32_t>(response.backup_files().files_size());
+    if (count == 0 || count > info_.files() - listed_files_)
+        return error(Errc::damaged, "the member names other files than it said there are");
+    for (const pb::BackupFileInfo& file : response.backup_files().files()) {
+        if (file.bytes() == 0) return error(Errc::damaged, "the member offers an empty file");
+        files_.push_back(file);
+    }
+    listed_files_ += count;
+    return {};
+}
+
+Result<void> BackupFetcher::on_response(const pb::Response& response) {
+    if (response.has_error()) return raftd::decode_error(response.error());
+    if (in_flight_.empty() || response.backup_chunk().data().size() != in_flight_.front().bytes)
+        return error(Errc::damaged, "the member sent another part of the backup than it was asked for");
+    const ChunkRequest chunk = in_flight_.front();
+    in_flight_.pop_front();
+    if (chunk.bytes == 0) return on_file_list(response);
+    const pb::BackupFileInfo& file = files_.front();
+    if (chunk.offset == 0) TRY_VOID(sink_.begin_file(file.name(), file.bytes()));
+    bytes_received_ += chunk.bytes;
+    TRY_VOID(sink_.write(as_bytes(response.backup_chunk().data())));
+    if (chunk.offset + chunk.bytes == file.bytes()) files_.pop_front();
+    return {};
+}
+
+}  // namespace raftd::client

@@ -1,0 +1,399 @@
+#include "client/connection_pool.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "base/uuid.h"
+#include "proto/control.pb.h"
+#include "proto/frame.h"
+
+namespace raftd::client {
+namespace {
+
+constexpr uint32_t kMagic = 0x52414654;
+constexpr uint32_t kVersion = 1;
+constexpr uint32_t kPingStream = UINT32_MAX;
+constexpr Duration kSilenceTimeoutMin = milliseconds(250);  // a machine may be busy
+constexpr uint32_t kFailFastRefusals = 3;                   // of every endpoint, for fail_fast
+
+ClusterId decode_cluster_id(const pb::Id128& id) { return {id.high(), id.low()}; }
+
+}  // namespace
+
+ConnectionPool::ConnectionPool(io::Network& network, const ClientOptions& options)
+    : network_(network), options_(options), random_(options.seed), cluster_(options.cluster) {
+    for (const std::string& address : options.endpoints) {
+        Link& link = links_.emplace_back();
+        link.address = address;
+        link.is_seed = true;
+    }
+}
+
+ConnectionPool::~ConnectionPool() {
+    for (const Link& link : links_)
+        if (link.conn != io::kNoConn) network_.close(link.conn);
+}
+
+ConnectionPool::Link* ConnectionPool::find(io::ConnId conn) {
+    for (Link& link : links_)
+        if (link.conn == conn) return &link;
+    return nullptr;
+}
+
+ConnectionPool::Link* ConnectionPool::find_by_id(NodeId id) {
+    Link* match = nullptr;  // the one that is up, when an address was given twice in different words
+    for (Link& link : links_)
+        if (link.id == id && (match == nullptr || link.state == State::ready)) match = &link;
+    return match;
+}
+
+ConnectionPool::Link* ConnectionPool::find_ready(io::ConnId conn) {
+    if (conn == io::kNoConn) return nullptr;
+    Link* link = find(conn);
+    return link != nullptr && link->state == State::ready ? link : nullptr;
+}
+
+ConnectionPool::Link* ConnectionPool::ready_leader() {
+    if (leader_ == NodeId{}) return nullptr;
+    Link* link = find_by_id(leader_);
+    return link != nullptr && link->state == State::ready ? link : nullptr;
+}
+
+bool ConnectionPool::is_leader_pending() {
+    if (leader_ == NodeId{}) return false;
+    Link* link = find_by_id(leader_);
+    return link != nullptr && link->state != State::ready && link->state != State::rejected;
+}
+
+ConnectionPool::Link* ConnectionPool::find_ready_by_name(std::string_view name) {
+    for (Link& link : links_)
+        if (link.state == State::ready && link.name == name) return &link;
+    return nullptr;
+}
+
+bool ConnectionPool::has_member(std::string_view name) const {
+    return std::any_of(links_.begin(), links_.end(), [&](const Link& link) { return link.name == name; });
+}
+
+ConnectionPool::Link* ConnectionPool::next_ready() {
+    for (size_t i = 0; i < links_.size(); ++i) {
+        Link& link = links_[next_ready_index_++ % links_.size()];
+        if (link.state == State::ready) return &link;
+    }
+    return nullptr;
+}
+
+bool ConnectionPool::has_ready(io::ConnId exclude) const {
+    return std::any_of(links_.begin(), links_.end(),
+                       [&](const Link& link) { return link.state == State::ready && link.conn != exclude; });
+}
+
+ConnectionPool::Link* ConnectionPool::next_idle(Instant now) {
+    for (size_t i = 0; i < links_.size(); ++i) {
+        Link& link = links_[next_idle_index_++ % links_.size()];
+        // Who is let in may change, as when this program gets a certificate.
+        const bool can_retry = link.state == State::rejected && link.error == Errc::denied;
+        if ((link.state != State::idle && !can_retry) || link.deadline > now) continue;
+        // A second address of a member that is up already would only be a second connection to it.
+        if (link.id != NodeId{} && find_by_id(link.id)->state == State::ready) continue;
+        return &link;
+    }
+    return nullptr;
+}
+
+void ConnectionPool::connect(Link& link, Instant now) {
+    link.conn = network_.connect(io::ConnClass::client, link.address);
+    link.state = State::dialing;
+    link.deadline = now + options_.dial_timeout;
+    link.watch_requested = link.watched = link.pinged = false;
+    link.requested_timeout = kNoTimeout;
+}
+
+void ConnectionPool::fail(Link& link, Instant now, Errc code, std::string_view description, Reason reason) {
+    if (link.conn != io::kNoConn) network_.close(link.conn);
+    if (link.id != NodeId{} && link.id == leader_) leader_ = NodeId{};
+    link.conn = io::kNoConn;
+    link.state = State::idle;
+    link.error = code;
+    link.reason = reason;
+    link.last_attempt = description;
+    link.backoff = std::clamp(link.backoff * 2, options_.backoff_min * 2, options_.backoff_max);
+    // Half of it is random, so that clients that lost the same member don't come back all at once.
+    auto half = static_cast<uint64_t>(link.backoff.ns / 2);
+    link.deadline = now + Duration{static_cast<int64_t>(half + random_.below(half + 1))};
+}
+
+void ConnectionPool::mark_rejected(Link& link, Errc code, std::string description) {
+    network_.close(link.conn);
+    link.conn = io::kNoConn;
+    link.state = State::rejected;
+    link.error = code;
+    link.reason = Reason::none;
+    link.last_attempt = std::move(description);
+}
+
+void ConnectionPool::send_hello(Link& link) {
+    pb::Hello hello;
+    hello.set_magic(kMagic);
+    hello.set_version_min(kVersion);
+    hello.set_version_max(kVersion);
+    if (cluster_) {
+        hello.mutable_cluster_id()->set_high(cluster_->high);
+        hello.mutable_cluster_id()->set_low(cluster_->low);
+    }
+    hello.set_expect_node_id(raw(link.id));
+    Slice frame = proto::make_message_frame(proto::FrameType::hello, 0, as_bytes(hello.SerializeAsString()));
+    network_.send(link.conn, {&frame, 1});
+    link.state = State::handshaking;
+}
+
+void ConnectionPool::send_ping(Link& link) {
+    pb::Request request;
+    request.mutable_status();
+    Slice frame = proto::make_message_frame(proto::FrameType::request, kPingStream,
+                                            as_bytes(request.SerializeAsString()));
+    network_.send(link.conn, {&frame, 1});
+    link.pinged = true;
+}
+
+void ConnectionPool::on_hello_accept(Link& link, Instant now, ByteView payload) {
+    pb::HelloAccept accept;
+    ByteView message = proto::extract_message(payload);
+    if (!accept.ParseFromArray(message.data(), static_cast<int>(message.size())) ||
+        accept.version() != kVersion)
+        return fail(link, now, Errc::failed, "answered the handshake in a form unknown here");
+    ClusterId cluster_id = decode_cluster_id(accept.cluster_id());
+    if (cluster_ && cluster_id != *cluster_)
+        return mark_rejected(link, Errc::conflict,
+                             "belongs to cluster " + to_hex(cluster_id) + ", not " + to_hex(*cluster_));
+    cluster_ = cluster_id;
+    cluster_name_ = accept.cluster_name();
+    genesis_ = accept.genesis();
+    link.state = State::ready;
+    link.leaderless_pongs = 0;
+    link.id = NodeId{accept.node_id()};
+    link.name = accept.name();
+    link.last_active_at = now;
+    link.backoff = {};
+    link.refused_connects = 0;
+    link.reason = Reason::none;
+    link.last_attempt = "ok";
+    has_connected_ = true;
+    if (accept.record_bytes_max() != 0) limits_ = {accept.record_bytes_max(), accept.batch_bytes_max()};
+    if (accept.leader() != 0 && (accept.leader_term() == 0 || accept.leader_term() >= leader_term_)) {
+        leader_ = NodeId{accept.leader()};
+        leader_term_ = std::max(leader_term_, accept.leader_term());
+    }
+    election_timeout_ =
+        milliseconds(static_cast<int64_t>(std::min<uint64_t>(accept.election_timeout_ms(), 60'000)));
+    if (accept.config_index() < config_index_) return;  // of a member that is behind
+    config_index_ = accept.config_index();
+    update_members(link.id, accept);
+}
+
+/// Members to connect to when it comes to that. Any Link is void afterwards.
+void ConnectionPool::update_members(NodeId self, const pb::HelloAccept& accept) {
+    for (const pb::MemberInfo& member : accept.members()) {
+        NodeId id{member.id()};
+        bool known = id == self;
+        for (Link& other : links_) {
+            if (other.id != id && !(other.id == NodeId{} && other.address == member.client())) continue;
+            other.id = id;
+            other.name = member.name();
+            // A member that moved: its new address counts from the next attempt on.
+            if (!other.is_seed && other.state == State::idle && !member.client().empty())
+                other.address = member.client();
+            known = true;
+        }
+        if (known || member.client().empty()) continue;
+        Link& added = links_.emplace_back();
+        added.address = member.client();
+        added.id = id;
+        added.name = member.name();
+    }
+    drop_removed(accept);
+}
+
+/// Forgets members that are no longer in the cluster; what the user named stays.
+void ConnectionPool::drop_removed(const pb::HelloAccept& accept) {
+    std::erase_if(links_, [&](const Link& link) {
+        if (link.is_seed || link.state != State::idle) return false;
+        return std::none_of(accept.members().begin(), accept.members().end(),
+                            [&](const pb::MemberInfo& member) { return NodeId{member.id()} == link.id; });
+    });
+}
+
+void ConnectionPool::on_pong(Link& link, ByteView payload) {
+    pb::Response response;
+    ByteView message = proto::extract_message(payload);
+    if (!response.ParseFromArray(message.data(), static_cast<int>(message.size())) || !response.has_status())
+        return;
+    link.leaderless_pongs = response.status().leader() == 0 ? link.leaderless_pongs + 1 : 0;
+}
+
+void ConnectionPool::on_hello_reject(Link& link, Instant now, ByteView payload) {
+    pb::HelloReject reject;
+    ByteView message = proto::extract_message(payload);
+    if (!reject.ParseFromArray(message.data(), static_cast<int>(message.size())))
+        return fail(link, now, Errc::failed, "answered the handshake in a form unknown here");
+    switch (reject.code()) {
+        case pb::HelloReject::WRONG_CLUSTER:
+            return mark_rejected(link, Errc::conflict,
+                                 reject.message().empty() ? "doesn't say which" : reject.message());
+        case pb::HelloReject::TLS_REQUIRED: return mark_rejected(link, Errc::denied, reject.message());
+        case pb::HelloReject::VERSION:
+            return mark_rejected(link, Errc::too_new, "speaks another version: " + reject.message());
+        case pb::HelloReject::WRONG_NODE:
+            link.id = NodeId{};
+            break;  // the address changed hands: ask without a name
+        default: break;
+    }
+    fail(link, now, Errc::unavailable, reject.message().empty() ? "refused the handshake" : reject.message());
+}
+
+void ConnectionPool::on_frame(Link& link, io::Frame& frame, Instant now, bool& should_forward) {
+    link.last_active_at = now;
+    link.pinged = false;
+    auto type = static_cast<proto::FrameType>(frame.type);
+    if (link.state == State::handshaking) {
+        if (type == proto::FrameType::hello_accept) return on_hello_accept(link, now, frame.bytes.view());
+        if (type == proto::FrameType::hello_reject) return on_hello_reject(link, now, frame.bytes.view());
+        return fail(link, now, Errc::failed, "spoke before the handshake");
+    }
+    if (type == proto::FrameType::hello_accept)
+        return on_hello_accept(link, now, frame.bytes.view());  // other members
+    bool pong = type == proto::FrameType::response && frame.stream == kPingStream;
+    if (pong) on_pong(link, frame.bytes.view());
+    should_forward = !pong;
+}
+
+bool ConnectionPool::handle(io::Event& event) {
+    bool should_forward = false;
+    if (auto* frame = std::get_if<io::Frame>(&event.payload)) {
+        if (Link* link = find(frame->conn)) on_frame(*link, *frame, event.now, should_forward);
+    } else if (auto* opened = std::get_if<io::Opened>(&event.payload)) {
+        if (Link* link = find(opened->conn)) send_hello(*link);
+    } else if (auto* closed = std::get_if<io::Closed>(&event.payload)) {
+        if (Link* link = find(closed->conn)) {
+            link->conn = io::kNoConn;
+            using enum io::CloseReason;
+            const bool denied = closed->close_reason == peer_untrusted ||
+                                closed->close_reason == certificate_rejected ||
+                                closed->close_reason == no_tls;
+            const bool is_unreachable = closed->close_reason == refused ||
+                                        closed->close_reason == unreachable ||
+                                        closed->close_reason == unresolved;
+            link->refused_connects = is_unreachable || denied ? link->refused_connects + 1 : 0;
+            fail(*link, event.now, denied ? Errc::denied : Errc::unreachable, closed->text(),
+                 closed->reason());
+        }
+    }
+    return should_forward;
+}
+
+Duration ConnectionPool::silence_timeout() const {
+    Duration upper_bound = options_.timeout / 4;
+    return election_timeout_.ns == 0
+               ? upper_bound
+               : std::min(upper_bound, std::max(election_timeout_ * 2, kSilenceTimeoutMin));
+}
+
+void ConnectionPool::expire(Instant now) {
+    for (Link& link : links_) {
+        bool is_connecting = link.state == State::dialing || link.state == State::handshaking;
+        if (is_connecting && now >= link.deadline) fail(link, now, Errc::unreachable, "timed out");
+        if (link.state != State::ready || !link.watched) continue;
+        if (!is_silent(link, now)) continue;
+        // Nothing was sent since the last turn's end, so fewer bytes mean that the other machine took some.
+        if (network_.unacknowledged_bytes(link.conn) < link.unacked_bytes) link.last_active_at = now;
+        if (now >= link.last_active_at + link.silence_timeout)
+            fail(link, now, Errc::unreachable, "has gone silent");
+        else if (!link.pinged)
+            send_ping(link);
+    }
+}
+
+/// When `link` needs the next look.
+Instant ConnectionPool::update_deadline(Link& link, Instant now, bool is_satisfied) {
+    switch (link.state) {
+        case State::dialing:
+        case State::handshaking: return link.deadline;
+        case State::rejected: return kNever;
+        case State::idle:
+            if (is_satisfied || (link.id != NodeId{} && find_by_id(link.id)->state == State::ready))
+                return kNever;
+            return std::max({next_dial_at_, link.deadline, now + milliseconds(1)});
+        case State::ready: break;
+    }
+    if (link.watch_requested && !link.watched)
+        link.last_active_at = std::max(link.last_active_at, now);  // its silence counts from here
+    link.watched = std::exchange(link.watch_requested, false);
+    link.silence_timeout = std::exchange(link.requested_timeout, kNoTimeout);
+    if (!link.watched) return kNever;
+    link.unacked_bytes = link.pinged || is_silent(link, now) ? network_.unacknowledged_bytes(link.conn) : 0;
+    return link.last_active_at + (link.pinged ? link.silence_timeout : link.silence_timeout / 4);
+}
+
+void ConnectionPool::dial(Instant now, const ConnectionDemand& demand) {
+    Link* leader = leader_ == NodeId{} ? nullptr : find_by_id(leader_);
+    if (demand.leader && leader != nullptr && leader->state == State::idle && leader->deadline <= now)
+        connect(*leader, now);
+    Link* named = nullptr;
+    for (Link& link : links_)
+        if (!demand.member.empty() && link.name == demand.member) named = &link;
+    if (named != nullptr && named->state == State::idle && named->deadline <= now) connect(*named, now);
+    bool has_leader = leader != nullptr && leader->state == State::ready;
+    bool has_named = named != nullptr && named->state == State::ready;
+    bool is_satisfied = !demand.all && (!demand.any || has_ready(demand.exclude)) &&
+                        (!demand.leader || has_leader) &&
+                        (demand.member.empty() || has_named || (named == nullptr && has_ready()));
+    if (!is_satisfied && now >= next_dial_at_) {
+        if (Link* link = next_idle(now)) {
+            connect(*link, now);
+            next_dial_at_ = now + options_.dial_stagger;
+        }
+    }
+    deadline_ = kNever;
+    for (Link& link : links_) deadline_ = std::min(deadline_, update_deadline(link, now, is_satisfied));
+}
+
+std::optional<Error> ConnectionPool::fatal_error() const {
+    const bool denied = std::any_of(links_.begin(), links_.end(),
+                                    [](const Link& link) { return link.error == Errc::denied; });
+    // Members that were there may come back. What they have against a certificate stays.
+    bool all_rejected = true, is_unreachable = options_.fail_fast && (!has_connected_ || denied);
+    for (const Link& link : links_) {
+        if (link.state != State::rejected) all_rejected = false;
+        if (link.state != State::rejected && link.refused_connects < kFailFastRefusals)
+            is_unreachable = false;
+    }
+    if (!all_rejected && !is_unreachable) return std::nullopt;
+    if (!all_rejected) return make_connect_error(denied ? Errc::denied : Errc::unreachable);
+    return make_connect_error(links_.empty() ? Errc::bad_input : links_.front().error);
+}
+
+Error ConnectionPool::make_connect_error(Errc code) const {
+    for (const Reason reason : {Reason::name_unresolved, Reason::certificate_expired,
+                                Reason::peer_certificate_expired, Reason::tls_unsupported})
+        if (std::ranges::find(links_, reason, &Link::reason) != links_.end())
+            return error(code, reason, summary());
+    const Reason first = links_.empty() ? Reason::none : links_.front().reason;
+    const bool is_common =
+        std::ranges::all_of(links_, [&](const Link& link) { return link.reason == first; });
+    return error(code, is_common ? first : Reason::none, summary());
+}
+
+std::string ConnectionPool::summary() const {
+    if (links_.empty()) return "no endpoint given";
+    std::string text;
+    for (const Link& link : links_) {
+        if (!text.empty()) text += "; ";
+        text += link.name.empty() ? link.address : link.name + " (" + link.address + ")";
+        if (link.state == State::rejected && link.error == Errc::conflict)
+            text += " is of another cluster: it";
+        text += link.last_attempt.empty() ? " no answer" : " " + link.last_attempt;
+    }
+    return text;
+}
+
+}  // namespace raftd::client

@@ -1,0 +1,247 @@
+#include "client/sequenced_appender.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "client/producer.h"
+
+namespace raftd::client {
+namespace {
+
+using proto::AppendCode;
+
+constexpr uint32_t kStreamMask = 0x7fffffff;
+
+}  // namespace
+
+uint64_t SequencedAppender::submit(Batch batch, const BatchId& batch_id, Instant now) {
+    if (pending_.size() >= options_.window_batches) return 0;
+    if (bytes_ > 0 && bytes_ + batch.frame.size() > options_.window_bytes) return 0;
+    Pending& pending = pending_[++last_ticket_];
+    bytes_ += batch.frame.size();
+    pending.result.ticket = last_ticket_;
+    pending.result.count = batch.count;
+    pending.result.producer = batch_id.producer;
+    pending.result.sequence = batch_id.sequence;
+    pending.batch = std::move(batch);
+    pending.id = batch_id;
+    pending.deadline = now + options_.timeout;
+    return last_ticket_;
+}
+
+bool SequencedAppender::take_result(AppendResult& into) {
+    if (finished_.empty()) return false;
+    into = std::move(finished_.back());
+    finished_.pop_back();
+    return true;
+}
+
+void SequencedAppender::cancel(uint64_t ticket) {
+    bytes_ -= pending_.at(ticket).batch.frame.size();
+    pending_.erase(ticket);
+}
+
+void SequencedAppender::finish(PendingIterator it, Outcome outcome) {
+    it->second.result.outcome = outcome;
+    bytes_ -= it->second.batch.frame.size();
+    finished_.push_back(std::move(it->second.result));
+    pending_.erase(it);
+}
+
+/// What an earlier attempt left in doubt, a later refusal doesn't settle: the network may still hold its
+/// frame.
+void SequencedAppender::refuse(PendingIterator it, Refusal refusal, Errc code, std::string message) {
+    Pending& pending = it->second;
+    pending.result.refusal = refusal;
+    pending.result.error = make_shared_error(pending.is_in_doubt ? Errc::unknown : code, std::move(message));
+    finish(it, pending.is_in_doubt ? Outcome::unknown : Outcome::refused);
+}
+
+void SequencedAppender::defer(Pending& pending, std::string message, Instant now) {
+    pending.sent = false;
+    pending.retry_at = now + options_.backoff_max / 4;
+    pending.last_error = make_shared_error(Errc::unavailable, std::move(message));
+}
+
+/// A batch with a lower number of the same producer is still on its way.
+bool SequencedAppender::has_pending_predecessor(const Pending& pending) const {
+    return std::any_of(pending_.begin(), pending_.end(), [&](const auto& entry) {
+        const BatchId& other = entry.second.id;
+        return other.producer == pending.id.producer && other.epoch == pending.id.epoch &&
+               other.sequence < pending.id.sequence;
+    });
+}
+
+void SequencedAppender::on_result(const proto::AppendResponseItem& item, NodeId leader, Instant now) {
+    const uint64_t distance = (last_ticket_ - item.stream) & kStreamMask;
+    const PendingIterator it = pending_.find(last_ticket_ - distance);
+    if (it == pending_.end() || !it->second.sent) return;
+    Pending& pending = it->second;
+    AppendResult& result = pending.result;
+    switch (item.code) {
+        case AppendCode::repeated:
+        case AppendCode::repeated_forgotten: result.is_duplicate = !pending.is_in_doubt; [[fallthrough]];
+        case AppendCode::committed:
+            result.first_lsn = Lsn{item.code == AppendCode::repeated_forgotten ? 0 : item.lsn_first};
+            result.term = Term{item.term};
+            result.timestamp_ms = item.timestamp_ms;
+            return finish(it, Outcome::committed);
+        case AppendCode::not_leader:
+            pool_.suggest_leader(leader);
+            return defer(pending, "no leader took it", now);
+        case AppendCode::busy:
+            result.refusal = Refusal::busy;
+            return defer(pending, "the leader is busy", now);
+        case AppendCode::disk_full:
+            result.refusal = Refusal::disk_full;
+            return defer(pending, "too little disk space is left at the leader, or on most members", now);
+        case AppendCode::retry:
+        case AppendCode::refused: return defer(pending, "the leader took no appends for the moment", now);
+        case AppendCode::bad_batch:
+        case AppendCode::too_large:
+        case AppendCode::denied:
+        case AppendCode::condition_failed:
+        case AppendCode::fenced:
+        case AppendCode::expired:
+        case AppendCode::out_of_order:
+        case AppendCode::sequence_reused: return on_refusal(it, item, now);
+        case AppendCode::unknown: break;
+    }
+    pending.is_in_doubt = true;  // a code that is newer than this program says nothing about the log either
+    defer(pending, "the leader stepped down before it was committed", now);
+}
+
+/// It won't land unless somebody changes something.
+void SequencedAppender::on_refusal(PendingIterator it, const proto::AppendResponseItem& item, Instant now) {
+    Pending& pending = it->second;
+    const std::string label = "producer " + std::to_string(pending.id.producer);
+    pending.result.observed = Lsn{item.lsn_first};
+    switch (item.code) {
+        case AppendCode::bad_batch:
+            return refuse(it, Refusal::other, Errc::bad_input, "the member found the batch malformed");
+        case AppendCode::too_large:
+            return refuse(it, Refusal::too_large, Errc::bad_input, "it is larger than the cluster allows");
+        case AppendCode::denied:
+            return refuse(it, Refusal::other, Errc::denied, "this program may not append");
+        case AppendCode::condition_failed:
+            return refuse(it, Refusal::condition, Errc::conflict,
+                          "the next LSN is " + std::to_string(item.lsn_first));
+        case AppendCode::fenced:
+            return refuse(it, Refusal::fenced, Errc::conflict,
+                          label + " was opened again: its epoch is " + std::to_string(item.lsn_first));
+        case AppendCode::expired:
+            return refuse(it, Refusal::expired, Errc::conflict, "there is no " + label + ", or not any more");
+        case AppendCode::out_of_order:
+            // A refusal may come late, and speak of when the one before hadn't landed: the next one counts.
+            if (!std::exchange(pending.had_no_predecessor, !has_pending_predecessor(pending)) ||
+                !pending.had_no_predecessor)
+                return defer(pending, "the batch before it didn't land", now);
+            return refuse(it, Refusal::out_of_order, Errc::conflict,
+                          "the last sequence of " + label + " is " + std::to_string(item.lsn_first));
+        case AppendCode::sequence_reused:
+            pending.is_in_doubt = false;  // whatever came of an attempt, these bytes aren't there
+            return refuse(it, Refusal::sequence_reused, Errc::conflict,
+                          label + " has appended something else under this sequence");
+        default: return;
+    }
+}
+
+void SequencedAppender::handle(io::Event& event) {
+    if (!pool_.handle(event)) return;
+    const auto& frame = std::get<io::Frame>(event.payload);
+    if (static_cast<proto::FrameType>(frame.type) != proto::FrameType::append_response || frame.conn != conn_)
+        return;
+    const ByteView payload = frame.bytes.view();
+    proto::AppendResponse done;
+    const bool is_valid =
+        proto::read_fixed(payload, done) &&
+        proto::fixed_size(payload) >= sizeof done + uint64_t{done.count} * sizeof(proto::AppendResponseItem);
+    if (!is_valid) {
+        pool_.fail(*pool_.find_ready(conn_), event.now, Errc::failed, "sent a malformed answer");
+        return;
+    }
+    for (uint32_t i = 0; i < done.count; ++i) {
+        proto::AppendResponseItem item;
+        std::memcpy(&item, payload.data() + sizeof done + i * sizeof item, sizeof item);
+        on_result(item, NodeId{done.leader}, event.now);
+    }
+}
+
+/// The connection is gone; what was on it may have reached the log.
+void SequencedAppender::on_connection_lost(Instant now) {
+    conn_ = io::kNoConn;
+    for (auto& [ticket, pending] : pending_) {
+        if (!pending.sent) continue;
+        pending.is_in_doubt = true;
+        defer(pending, "the connection ended before the answer", now);
+        pending.retry_at = now;
+    }
+}
+
+void SequencedAppender::expire_overdue(Instant now) {
+    for (auto it = pending_.begin(); it != pending_.end();) {
+        const PendingIterator current = it++;
+        Pending& pending = current->second;
+        if (now < pending.deadline) continue;
+        pending.is_in_doubt |= pending.sent;
+        if (!pending.last_error || !pool_.has_ready())
+            pending.last_error =
+                pool_.has_ready()
+                    ? make_shared_error(Errc::unavailable, "no leader answered")
+                    : std::make_shared<const Error>(pool_.make_connect_error(Errc::unreachable));
+        pending.result.error =
+            pending.is_in_doubt
+                ? make_shared_error(Errc::unknown, "no answer in time: " + pending.last_error->message)
+                : pending.last_error;
+        finish(current, pending.is_in_doubt ? Outcome::unknown : Outcome::refused);
+    }
+}
+
+/// Each begins a run of its own (lib/proto/client.h, kAppendResume): what order they must have, their numbers
+/// say.
+void SequencedAppender::send(ConnectionPool::Link& link, Instant now) {
+    send_buffers_.clear();
+    uint64_t queued = network_.queued_bytes(link.conn);
+    for (auto& [ticket, pending] : pending_) {
+        if (queued >= io::Network::kHighWaterBytes) break;
+        if (pending.sent || now < pending.retry_at) continue;
+        pending.batch.append_frame(send_buffers_,
+                                   {static_cast<uint32_t>(ticket) & kStreamMask, proto::kAppendResume,
+                                    pending.id.producer, pending.id.epoch, pending.id.sequence});
+        pending.sent = true;
+        queued += pending.batch.frame.size();
+    }
+    if (!send_buffers_.empty()) network_.send(link.conn, send_buffers_);
+    send_buffers_.clear();
+}
+
+Instant SequencedAppender::run(Instant now) {
+    pool_.expire(now);
+    if (conn_ != io::kNoConn && pool_.find_ready(conn_) == nullptr) on_connection_lost(now);
+    expire_overdue(now);
+    ConnectionDemand demand;
+    demand.leader = !pending_.empty();
+    demand.any = true;  // membership changes arrive only over an open connection
+    Instant earliest = kNever;
+    if (!pending_.empty()) {
+        ConnectionPool::Link* const leader = pool_.ready_leader();
+        ConnectionPool::Link* link = leader;
+        if (link == nullptr && !pool_.is_leader_pending()) link = pool_.next_ready();
+        // Those on the old connection are answered there, or lost with it.
+        const bool has_in_flight = std::any_of(pending_.begin(), pending_.end(),
+                                               [](const auto& entry) { return entry.second.sent; });
+        if (link != nullptr && !has_in_flight) conn_ = link->conn;
+        if (ConnectionPool::Link* chosen = pool_.find_ready(conn_)) {
+            if (leader == nullptr || leader == chosen) send(*chosen, now);  // else none is added there
+            pool_.watch(*chosen, pool_.silence_timeout());
+        }
+        for (const auto& [ticket, pending] : pending_) {
+            earliest = std::min(earliest, pending.deadline);
+            if (!pending.sent && pending.retry_at > now) earliest = std::min(earliest, pending.retry_at);
+        }
+    }
+    pool_.dial(now, demand);
+    return std::min(earliest, pool_.deadline());
+}
+
+}  // namespace raftd::client

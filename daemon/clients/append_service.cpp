@@ -1,0 +1,333 @@
+#include "daemon/clients/append_service.h"
+
+#include <algorithm>
+
+#include "base/check.h"
+#include "daemon/log/disk_monitor.h"
+#include "proto/frame.h"
+#include "raft/quorum.h"
+
+namespace raftd::daemon {
+namespace {
+
+using proto::AppendCode;
+
+// From here on a body stays in the chunk it was received in.
+constexpr uint32_t kInPlaceBytesMin = 64u << 10;
+
+}  // namespace
+
+AppendService::AppendService(Context& context, Replica& replica, wal::Wal& wal, const Compaction& compaction,
+                             Peers& peers, Clients& clients, ProducerService& producers)
+    : LogListener(context),
+      context_(context),
+      replica_(replica),
+      wal_(wal),
+      compaction_(compaction),
+      peers_(peers),
+      clients_(clients),
+      producers_(producers),
+      refusals_(context, replica) {}
+
+bool AppendService::on_frame(ClientConn& conn, const io::Frame& frame) {
+    proto::AppendRequest append;
+    if (!proto::read_fixed(frame.bytes.view(), append)) return false;
+    ByteView body = frame.bytes.view().subspan(proto::fixed_size(frame.bytes.view()));
+    if (body.size() != append.draft.body_bytes) return false;
+    bool sequenced = append.draft.producer != 0;
+    auto code = check_format(append, body.size());
+    if (!code) code = check_leadership(conn, append);
+    if (!code && !sequenced) code = check_capacity(conn, body.size());
+    if (code) {
+        refuse(conn, frame.stream, unknown_if_pending(*code, append.draft), sequenced);
+        return true;
+    }
+    if (check_body(append.draft, body) != EntryError::none)
+        refuse(conn, frame.stream, AppendCode::bad_batch, sequenced);
+    else
+        admit(conn, frame, append, body);
+    return true;
+}
+
+std::optional<AppendCode> AppendService::check_format(const proto::AppendRequest& append,
+                                                      uint64_t body_bytes) const {
+    const auto& settings = context_.options.settings;
+    const EntryHeader& draft = append.draft;
+    bool sequenced = draft.producer != 0;
+    if ((append.flags & ~proto::kAppendResume) != 0 || draft.kind != EntryKind::batch ||
+        check_header_format(draft) != EntryError::none ||
+        (!sequenced && (draft.producer_epoch != 0 || draft.sequence != 0)))
+        return AppendCode::bad_batch;
+    // A batch is at most batch_bytes_max, or one record of at most record_bytes_max.
+    uint64_t limit = std::max(settings.raft.batch_bytes_max, settings.log.record_bytes_max + 4);
+    // One that the queue can't hold would be told "busy" for ever.
+    limit = std::min(limit, settings.limits.append_queue_bytes_max);
+    if (body_bytes > limit || (draft.record_count > 1 && body_bytes > settings.raft.batch_bytes_max))
+        return AppendCode::too_large;
+    return std::nullopt;
+}
+
+std::optional<AppendCode> AppendService::check_leadership(const ClientConn& conn,
+                                                          const proto::AppendRequest& append) {
+    if (replica_.core().role() != raft::Role::leader) return AppendCode::not_leader;
+    if (conn.pipeline_broken && (append.flags & proto::kAppendResume) == 0) return AppendCode::retry;
+    if (context_.stopping || !replica_.core().accepts_proposals()) return AppendCode::retry;
+    if (append.draft.producer != 0 && !producers_.catch_up()) return AppendCode::retry;
+    return std::nullopt;
+}
+
+/// The code of a refusal that isn't for the batch's form: nothing happened (H10). That can't be said when the
+/// same batch is in this leader's log already and not committed yet.
+AppendCode AppendService::unknown_if_pending(AppendCode code, const EntryHeader& draft) {
+    const bool is_malformed = code == AppendCode::bad_batch || code == AppendCode::too_large;
+    if (is_malformed || draft.producer == 0 || replica_.core().role() != raft::Role::leader ||
+        !producers_.catch_up())
+        return code;
+    return producers_.look_up(draft).kind == DedupResult::Kind::pending ? AppendCode::unknown : code;
+}
+
+/// Whether the queue that all clients share is full. One more batch is kept free for operators.
+bool AppendService::is_queue_full(const ClientConn& conn, uint64_t more_bytes) const {
+    const auto& settings = context_.options.settings;
+    const uint64_t reserved = conn.is_admin_socket ? settings.raft.batch_bytes_max : 0;
+    return context_.admitted_bytes + more_bytes > settings.limits.append_queue_bytes_max + reserved;
+}
+
+bool AppendService::is_out_of_space() const {
+    // Room besides what is admitted and not committed: that isn't on their disks yet, and a disk that it
+    // fills couldn't take votes either.
+    return std::min(append_capacity(context_, wal_), quorum_capacity_) <= context_.admitted_bytes;
+}
+
+std::optional<AppendCode> AppendService::check_capacity(const ClientConn& conn, uint64_t body_bytes) const {
+    if (is_queue_full(conn, body_bytes)) return AppendCode::busy;
+    if (is_out_of_space()) return AppendCode::disk_full;
+    if (std::min(compaction_.write_budget(), quorum_write_budget_) <= context_.admitted_bytes)
+        return AppendCode::busy;
+    return std::nullopt;
+}
+
+std::string_view AppendService::refusal_reason() const {
+    const raft::Core& core = replica_.core();
+    if (core.role() != raft::Role::leader) return {};
+    if (context_.stopping) return "stopping";
+    if (wal_.is_removed()) return "log_removed";
+    if (!core.accepts_proposals()) return core.status().transfer_to != NodeId{} ? "transfer" : "disk_stalled";
+    return is_out_of_space() ? "disk_full" : std::string_view();
+}
+
+/// The body is good and this member leads. Looks for a repetition, then at room, then at the condition (H12).
+void AppendService::admit(ClientConn& conn, const io::Frame& frame, const proto::AppendRequest& append,
+                          ByteView body) {
+    bool sequenced = append.draft.producer != 0;
+    if (sequenced && deduplicate(conn, frame, append.draft)) return;
+    if (auto code = check_capacity(conn, body.size())) return refuse(conn, frame.stream, *code, sequenced);
+    uint64_t next = raw(replica_.buffer().end().lsn_next);
+    if (append.expect_lsn != 0 && append.expect_lsn != next)
+        return defer_refusal(conn, frame.stream, AppendCode::condition_failed, next,
+                             replica_.buffer().last());
+    propose(conn, frame, append, body);
+}
+
+/// True when the batch isn't its producer's next one: answered, or to be answered.
+bool AppendService::deduplicate(ClientConn& conn, const io::Frame& frame, const EntryHeader& draft) {
+    DedupResult dedup = producers_.look_up(draft);
+    auto defer = [&](AppendCode code) { defer_refusal(conn, frame.stream, code, dedup.value, dedup.index); };
+    switch (dedup.kind) {
+        case DedupResult::Kind::next: return false;
+        case DedupResult::Kind::pending: wait_for_original(conn, frame, dedup.index); break;
+        case DedupResult::Kind::fenced: defer(AppendCode::fenced); break;
+        case DedupResult::Kind::expired: defer(AppendCode::expired); break;
+        case DedupResult::Kind::out_of_order: defer(AppendCode::out_of_order); break;
+        case DedupResult::Kind::sequence_reused: defer(AppendCode::sequence_reused); break;
+        case DedupResult::Kind::duplicate: {
+            conn.pipeline_broken = false;
+            ++context_.counters.appends_repeated;
+            proto::AppendResponseItem item{frame.stream, AppendCode::repeated_forgotten, 0, 0, 0};
+            if (const BatchResult* original = dedup.result)
+                item = {frame.stream, AppendCode::repeated, original->lsn_first, original->term,
+                        original->timestamp_ms};
+            queue_response(conn, item);
+        }
+    }
+    return true;
+}
+
+/// The same batch is on its way already: this one gets its answer, whatever that will be.
+void AppendService::wait_for_original(ClientConn& conn, const io::Frame& frame, Index index) {
+    if (!replica_.buffer().contains(index) || is_queue_full(conn, frame.bytes.size()))
+        return refuse(conn, frame.stream, AppendCode::unknown, true);
+    conn.pipeline_broken = false;
+    ++context_.counters.appends_repeated;
+    EntryHeader original = replica_.buffer().header(index);
+    add_pending(conn, {index, conn.id, frame.stream, frame.bytes.size(), original.lsn_first, original.term,
+                       original.timestamp_ms, true});
+}
+
+void AppendService::defer_refusal(ClientConn& conn, uint32_t stream, AppendCode code, uint64_t value,
+                                  Index depends_on) {
+    ++context_.counters.appends_refused;
+    conn.pipeline_broken = true;  // at once: what is on its way after it must not land
+    const Quota quota{conn.deferred_refusals, refusals_.size(), DeferredRefusals::kWaitingMax};
+    if (!has_capacity(quota, conn.is_admin_socket))
+        return queue_response(conn, {stream, AppendCode::retry, 0, 0, 0});
+    ++conn.deferred_refusals;
+    refusals_.add({conn.id, {stream, code, value, 0, 0}, depends_on});
+}
+
+void AppendService::queue_ready_refusals() {
+    DeferredRefusals::Refusal refusal;
+    while (refusals_.take_ready(refusal)) {
+        ClientConn* conn = clients_.find(refusal.conn);
+        if (conn == nullptr) continue;
+        --conn->deferred_refusals;
+        queue_response(*conn, refusal.item);
+    }
+}
+
+/// Of both halves while joint, by the members' last answers. Once a turn, since each append asks for it.
+void AppendService::update_quorum_capacity() {
+    quorum_capacity_ =
+        raft::quorum_value(replica_.config_history().active().membership, [this](NodeId id) -> uint64_t {
+            const auto& trailer = peers_.trailer(id);
+            return trailer ? trailer->disk_available_bytes : kCapacityUnknown;
+        });
+    quorum_write_budget_ = quorum_write_budget();
+}
+
+/// Only clients are held back, never entries on their way: a follower that lagged for the sake of its
+/// archives would stop all commits once a majority needs it.
+uint64_t AppendService::quorum_write_budget() const {
+    bool any_behind = false;
+    const uint64_t budget = raft::quorum_value(replica_.config_history().active().membership, [&](NodeId id) {
+        if (id == context_.dir.identity.id) return kCapacityUnknown;
+        if (!peers_.is_connected(id)) return uint64_t{0};
+        const uint32_t flags = peers_.trailer(id) ? peers_.trailer(id)->flags : 0;
+        if ((flags & proto::kTrailerArchiveLag) == 0) return kCapacityUnknown;
+        any_behind = true;
+        // So little that its next answer comes in time.
+        return (flags & proto::kTrailerPauseAppends) != 0 ? 0
+                                                          : context_.options.settings.raft.batch_bytes_max;
+    });
+    return any_behind ? budget : kCapacityUnknown;
+}
+
+void AppendService::propose(ClientConn& conn, const io::Frame& frame, const proto::AppendRequest& append,
+                            ByteView body) {
+    conn.pipeline_broken = false;
+    EntryHeader draft{};
+    draft.kind = EntryKind::batch;
+    draft.body_bytes = append.draft.body_bytes;
+    draft.record_count = append.draft.record_count;
+    draft.body_checksum = append.draft.body_checksum;
+    draft.producer = append.draft.producer;
+    draft.producer_epoch = append.draft.producer_epoch;
+    draft.sequence = append.draft.sequence;
+    LogTime time = context_.next_timestamp(replica_.buffer().end().timestamp_ms);
+    EntryHeader header;
+    // In place all of the frame stays in memory, so nothing else may be in it.
+    const bool has_plain_header = proto::fixed_size(frame.bytes.view()) == sizeof(proto::AppendRequest);
+    if (has_plain_header && body.size() >= kInPlaceBytesMin) {
+        uint32_t at = proto::fixed_size(frame.bytes.view()) - kEntryHeaderBytes;
+        header = replica_.propose_in_place(context_.now, frame.bytes.suffix(at), draft, time);
+    } else {
+        header = replica_.propose(context_.now, draft, body, time);
+    }
+    if (draft.producer != 0) producers_.on_proposed(header);
+    if (!first_proposed_at_) first_proposed_at_ = context_.now;
+    ++context_.counters.appends;
+    context_.counters.append_bytes += encoded_bytes(header);
+    add_pending(conn,
+                {Index{header.index}, conn.id, frame.stream, static_cast<uint32_t>(encoded_bytes(header)),
+                 header.lsn_first, header.term, header.timestamp_ms, false});
+}
+
+void AppendService::add_pending(ClientConn& conn, const PendingAppend& pending) {
+    auto later = [](Index index, const PendingAppend& other) { return index < other.index; };
+    auto at = pending_.end();  // except for a repetition it is the newest
+    if (!pending_.empty() && pending.index < pending_.back().index)
+        at = std::upper_bound(pending_.begin(), pending_.end(), pending.index, later);
+    pending_.insert(at, pending)->admitted_at = context_.now;
+    context_.admitted_bytes += pending.bytes;
+    conn.in_flight_bytes += pending.bytes;
+    clients_.update_backpressure(conn);
+}
+
+void AppendService::refuse(ClientConn& conn, uint32_t stream, AppendCode code, bool sequenced) {
+    ++context_.counters.appends_refused;
+    // A bad batch is out for good. Any other is sent again, and nothing after it may overtake it. After a
+    // batch with a sequence, nothing can be taken before the client has numbered them again.
+    bool is_permanent = code == AppendCode::bad_batch || code == AppendCode::too_large;
+    if (!is_permanent || sequenced) conn.pipeline_broken = true;
+    queue_response(conn, {stream, code, 0, 0, 0});
+}
+
+void AppendService::queue_response(ClientConn& conn, const proto::AppendResponseItem& item) {
+    if (conn.append_responses.empty()) conns_to_flush_.push_back(conn.id);
+    conn.append_responses.push_back(item);
+}
+
+void AppendService::finish(const PendingAppend& pending, AppendCode code) {
+    context_.admitted_bytes -= pending.bytes;
+    ClientConn* conn = clients_.find(pending.conn);
+    if (conn == nullptr) return;
+    conn->in_flight_bytes -= pending.bytes;
+    clients_.update_backpressure(*conn);
+    if (conn->append_responses.empty() && code == AppendCode::committed)
+        conn->first_commit_latency = context_.now - pending.admitted_at;
+    if (code == AppendCode::committed)
+        queue_response(*conn, {pending.stream, pending.is_duplicate ? AppendCode::repeated : code,
+                               pending.lsn_first, pending.term, pending.timestamp_ms});
+    else
+        queue_response(*conn, {pending.stream, code, 0, pending.term, 0});
+}
+
+void AppendService::on_committed(Index upto) {
+    refusals_.on_committed(upto);
+    while (!pending_.empty() && pending_.front().index <= upto) {
+        CHECK_EQ(raw(replica_.core().term_at(pending_.front().index)), pending_.front().term);  // it is mine
+        if (!pending_.front().is_duplicate)
+            latencies_.commits.add(context_.now - pending_.front().admitted_at);
+        finish(pending_.front(), AppendCode::committed);
+        pending_.pop_front();
+    }
+}
+
+void AppendService::on_leadership_lost(Index index) {
+    auto is_after = [](Index bound, const PendingAppend& pending) { return bound < pending.index; };
+    auto first = std::upper_bound(pending_.begin(), pending_.end(), index, is_after);
+    for (auto pending = first; pending != pending_.end(); ++pending) {
+        ++context_.counters.appends_unknown;
+        finish(*pending, AppendCode::unknown);
+        // This member may lead again before the client's next frame: that one must not overtake.
+        if (ClientConn* conn = clients_.find(pending->conn)) conn->pipeline_broken = true;
+    }
+    pending_.erase(first, pending_.end());
+    refusals_.on_leadership_lost();
+}
+
+void AppendService::flush(NodeId leader) {
+    if (replica_.core().role() == raft::Role::leader) update_quorum_capacity();
+    if (const auto proposed_at = std::exchange(first_proposed_at_, std::nullopt))
+        latencies_.turns.add(context_.now - *proposed_at);
+    for (io::ConnId id : conns_to_flush_) {
+        ClientConn* conn = clients_.find(id);
+        if (conn == nullptr || conn->append_responses.empty()) continue;
+        auto items = static_cast<uint32_t>(conn->append_responses.size() * sizeof(proto::AppendResponseItem));
+        auto size = static_cast<uint32_t>(sizeof(proto::AppendResponse)) + items;
+        Slice frame = Chunk::allocate(proto::kFrameHeaderBytes + size);
+        std::byte* payload = frame.data() + proto::kFrameHeaderBytes;
+        const auto held_ns = static_cast<uint64_t>(std::exchange(conn->first_commit_latency, {}).ns);
+        proto::AppendResponse fixed{size, static_cast<uint32_t>(conn->append_responses.size()), raw(leader),
+                                    held_ns};
+        std::memcpy(payload, &fixed, sizeof fixed);
+        std::memcpy(payload + sizeof fixed, conn->append_responses.data(), items);
+        auto header = proto::make_header(proto::FrameType::append_response, 0, {payload, size}, size);
+        std::memcpy(frame.data(), &header, sizeof header);
+        clients_.send(id, frame);
+        conn->append_responses.clear();
+    }
+    conns_to_flush_.clear();
+}
+
+}  // namespace raftd::daemon

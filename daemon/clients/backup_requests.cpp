@@ -1,0 +1,279 @@
+#include "daemon/clients/backup_requests.h"
+
+#include <algorithm>
+#include <cerrno>
+#include <cstring>
+
+#include "base/checksum.h"
+#include "base/uuid.h"
+#include "daemon/clients/responses.h"
+#include "proto/control.pb.h"
+
+namespace raftd::daemon {
+namespace {
+
+Error backup_ended_error() {
+    return error(Errc::not_found,
+                 "this backup has ended: nothing was asked for too long, or it took too long",
+                 "raftctl snapshot save again");
+}
+
+}  // namespace
+
+/// Reads one part, whose memory was made on the loop thread; or writes the manifest as text, which takes
+/// longer than that thread has when there are many archives.
+struct BackupRequests::Job {
+    uint64_t id = 0;
+    io::ConnId conn;
+    FileRead read;
+    Compaction::PinnedManifest snapshot;  // to be written as text
+    std::string text;
+    std::string path;
+    Slice buffer;
+    std::unique_ptr<snapshot::ChunkVerifier> checker;  // of the file that it is of
+    uint64_t file_bytes = 0;
+    std::optional<Error> error;
+
+    void run(io::Files& files) noexcept {
+        if (snapshot) {
+            text = snapshot::encode_snapshot_manifest(*snapshot);
+            return;
+        }
+        int err = 0;
+        const io::FileId file = files.open(path, io::OpenMode::read, err);
+        io::FileResult result{err, 0};
+        if (file != io::kNoFile) {
+            result = files.read(file, read.offset, buffer.writable());
+            files.close(file);
+        }
+        const Errc code = result.error == ENOENT ? Errc::damaged : Errc::io;  // a pinned file must be there
+        if (result.error != 0) error = raftd::os_error(code, path, result.error);
+        if (result.error == 0 && result.bytes != buffer.size())
+            error = raftd::error(Errc::damaged, path + " is shorter than the snapshot says");
+        if (error || !checker) return;
+        constexpr uint64_t kTag = 1;  // pinned, the file is the same all the time
+        const uint64_t end = read.offset + buffer.size();
+        if (auto checked = checker->verify(files, {kTag, file_bytes, read.offset, end, buffer.view()});
+            !checked)
+            error = checked.error();
+    }
+};
+
+void BackupRequests::handle_request(const Requester& from, const pb::Request& request) {
+    const ClientConn& conn = *clients_.find(from.conn);
+    const uint32_t stream = from.stream;
+    if (request.has_begin_backup()) {
+        begin(conn, stream, Index{request.begin_backup().index_min()});
+    } else if (request.has_list_backup()) {
+        const pb::ListBackup& params = request.list_backup();
+        enqueue(params.id(), conn, {.stream = stream, .file = params.from(), .is_listing = true});
+    } else if (request.has_read_backup()) {
+        const pb::ReadBackup& params = request.read_backup();
+        enqueue(params.id(), conn, {stream, params.file(), params.bytes_max(), params.offset()});
+    } else {
+        if (find(request.end_backup().id(), conn.id) != nullptr) end(request.end_backup().id(), "done");
+        pb::Response response;
+        response.mutable_backup_ended();
+        send_response(clients_, from, response);
+    }
+}
+
+void BackupRequests::begin(const ClientConn& conn, uint32_t stream, Index index_min) {
+    auto reject = [&](const std::string& reason, const std::string& hint) {
+        send_error(clients_, {conn.id, stream}, error(Errc::unavailable, reason, hint));
+    };
+    const auto& newest = compaction_.current();
+    const std::string at = std::to_string(raw(index_min));
+    if (!newest || newest->at.index < index_min)
+        return reject("this member has no snapshot at entry " + at + " yet",
+                      compaction_.last_error().empty() ? "it is being taken" : compaction_.last_error());
+    if (compaction_.is_pruned())
+        return send_error(clients_, {conn.id, stream},
+                          error(Errc::conflict, "the log was trimmed since the snapshot was taken",
+                                "raftctl snapshot save again"),
+                          {});
+    if (!has_capacity({clients_.count_owned_by(conn, backups_), backups_.size(), kBackupsMax},
+                      conn.is_admin_socket))
+        return reject("too many backups are under way", "try another member, or later");
+    const uint64_t id = ++last_id_;
+    auto snapshot = compaction_.pin(id);
+    if (!snapshot) return reject("a newer snapshot is being put in force", "in a moment");
+    Backup& backup = backups_[id];
+    backup.conn = conn.id;
+    backup.snapshot = std::move(snapshot);
+    ++clients_.find(conn.id)->backups;
+    backup.repair_count = compaction_.repair_count();
+    backup.reading = true;
+    backup.idle_deadline = backup.deadline = context_.now + kIdleTimeout;
+    auto job = std::make_unique<Job>();
+    job->id = id;
+    job->conn = conn.id;
+    job->read.stream = stream;
+    job->snapshot = backup.snapshot;
+    submit(std::move(job));
+}
+
+/// The manifest is there as text: the client hears what it may ask for.
+void BackupRequests::on_manifest_encoded(Backup& backup, const Job& job) {
+    backup.manifest = job.text;
+    uint64_t bytes = 0;
+    for (uint32_t file = 0; file < kMetadataFiles; ++file) bytes += file_of(backup, file).bytes;
+    for (const snapshot::ArchiveInfo& archive : backup.snapshot->archives) bytes += archive.file_bytes;
+    backup.idle_deadline = context_.now + kIdleTimeout;
+    backup.deadline = context_.now + kBaseTimeout + seconds(static_cast<int64_t>(bytes >> 20));
+    const LogPoint& at = backup.snapshot->at;
+    pb::Response response;
+    pb::BackupStarted& begun = *response.mutable_backup_started();
+    begun.set_id(job.id);
+    begun.set_index(raw(at.index));
+    begun.set_lsn(raw(at.lsn_next) - 1);
+    begun.set_first_lsn(raw(state_.first_lsn()));
+    begun.set_time_ms(at.timestamp_ms);
+    begun.set_current(backup.snapshot->name() + " " + to_hex(checksum(as_bytes(backup.manifest))) + "\n");
+    begun.set_member(context_.dir.identity.name);
+    begun.set_files(file_count(backup));
+    begun.set_bytes(bytes);
+    send_response(clients_, {backup.conn, job.read.stream}, response);
+    context_.log(LogLevel::info, "save_begun")("index", raw(at.index))("bytes", bytes);
+}
+
+BackupRequests::File BackupRequests::file_of(const Backup& backup, uint32_t number) const {
+    const snapshot::CurrentManifest& current = context_.dir.current;
+    switch (number) {
+        case 0: return {backup.snapshot->name(), backup.manifest.size()};
+        case 1: return {current.genesis_name, snapshot::encode_genesis(current.genesis).size()};
+        case 2: return {backup.snapshot->state.name, backup.snapshot->state.bytes};
+        default: break;
+    }
+    const snapshot::ArchiveInfo& archive = backup.snapshot->archives[number - kMetadataFiles];
+    return {archive.name(), archive.file_bytes};
+}
+
+BackupRequests::Backup* BackupRequests::find(uint64_t id, io::ConnId conn) {
+    auto found = backups_.find(id);
+    return found == backups_.end() || found->second.conn != conn ? nullptr : &found->second;
+}
+
+void BackupRequests::enqueue(uint64_t id, const ClientConn& conn, const FileRead& read) {
+    Backup* backup = find(id, conn.id);
+    if (backup == nullptr) return send_error(clients_, {conn.id, read.stream}, backup_ended_error());
+    const bool valid =
+        read.file < file_count(*backup) &&
+        (read.is_listing || (read.offset < file_of(*backup, read.file).bytes && read.bytes_max != 0));
+    if (!valid || backup->reads.size() >= kQueuedReadsMax) {
+        send_error(clients_, {conn.id, read.stream},
+                   error(Errc::bad_input, "no part of a backup is asked for in this way"), {});
+        return end(id, "asked wrongly");
+    }
+    backup->reads.push_back(read);
+    backup->idle_deadline = context_.now + kIdleTimeout;
+    read_next(id, *backup);
+}
+
+/// One at a time, and none while the previous one still waits for the network.
+void BackupRequests::read_next(uint64_t id, Backup& backup) {
+    if (backup.reading || backup.reads.empty()) return;
+    if (context_.world.network.send_capacity(backup.conn) == 0) return;
+    for (; !backup.reads.empty(); backup.reads.pop_front()) {
+        const FileRead& read = backup.reads.front();
+        const uint64_t length = std::min(read.bytes_max, kChunkBytesMax);
+        if (read.is_listing)
+            send_file_list(backup, read);
+        else if (read.file == 0)
+            send_chunk(backup, read.stream,
+                       as_bytes(std::string_view(backup.manifest).substr(read.offset, length)));
+        else
+            break;
+    }
+    if (backup.reads.empty()) return;
+    auto job = std::make_unique<Job>();
+    job->id = id;
+    job->conn = backup.conn;
+    job->read = backup.reads.front();
+    backup.reads.pop_front();
+    const File file = file_of(backup, job->read.file);
+    job->path = context_.dir.path + "/snapshot/" + file.name;
+    job->file_bytes = file.bytes;
+    const auto state = job->read.file == 2 ? std::optional(backup.snapshot->state) : std::nullopt;
+    job->checker = std::move(backup.checker);
+    if (!job->checker || !job->checker->is_for_file(file.name, state))
+        job->checker = std::make_unique<snapshot::ChunkVerifier>(job->path, file.name, state,
+                                                                 snapshot::ChunkVerifier::Depth::frames);
+    const uint64_t length = std::min(job->read.bytes_max, kChunkBytesMax);
+    job->buffer = Chunk::allocate(static_cast<uint32_t>(std::min(length, file.bytes - job->read.offset)));
+    backup.reading = true;
+    submit(std::move(job));
+}
+
+void BackupRequests::submit(std::unique_ptr<Job> job) {
+    context_.world.worker.submit(io::WorkQueue::transfer, std::move(job),
+                                 [this](std::unique_ptr<Job> done) { on_job_done(*done); });
+}
+
+void BackupRequests::on_job_done(Job& job) {
+    auto found = backups_.find(job.id);
+    if (found == backups_.end())
+        return send_error(clients_, {job.conn, job.read.stream}, backup_ended_error());
+    Backup& backup = found->second;
+    backup.reading = false;
+    if (job.snapshot) return on_manifest_encoded(backup, job);
+    if (backup.repair_count != compaction_.repair_count())
+        job.error = error(Errc::conflict, "an archive was repaired meanwhile", "raftctl snapshot save again");
+    backup.checker = std::move(job.checker);
+    if (job.error && job.error->code == Errc::damaged)  // it is repaired from the other members
+        reader_.corrupt_files().insert(file_of(backup, job.read.file).name);
+    if (job.error) {
+        send_error(clients_, {backup.conn, job.read.stream}, *job.error);
+        return end(job.id, job.error->message);
+    }
+    send_chunk(backup, job.read.stream, job.buffer.view());
+    read_next(job.id, backup);
+}
+
+void BackupRequests::send_file_list(const Backup& backup, const FileRead& read) {
+    pb::Response response;
+    const uint32_t end = std::min(file_count(backup), read.file + kFilesPerResponse);
+    for (uint32_t number = read.file; number < end; ++number) {
+        const File file = file_of(backup, number);
+        pb::BackupFileInfo& to = *response.mutable_backup_files()->add_files();
+        to.set_name(file.name);
+        to.set_bytes(file.bytes);
+    }
+    send_response(clients_, {backup.conn, read.stream}, response);
+}
+
+void BackupRequests::send_chunk(const Backup& backup, uint32_t stream, ByteView bytes) {
+    pb::Response response;
+    response.mutable_backup_chunk()->set_data(bytes.data(), bytes.size());
+    send_response(clients_, {backup.conn, stream}, response);
+}
+
+void BackupRequests::end_turn() {
+    for (auto at = backups_.begin(); at != backups_.end();) {
+        auto& [id, backup] = *at++;
+        if (clients_.find(backup.conn) == nullptr)
+            end(id, "the connection ended");
+        else if (context_.now >= backup.idle_deadline || context_.now >= backup.deadline)
+            end(id, "it took too long");
+        else
+            read_next(id, backup);
+    }
+}
+
+Instant BackupRequests::deadline() const {
+    Instant at = kNever;
+    for (const auto& [id, backup] : backups_) at = std::min({at, backup.idle_deadline, backup.deadline});
+    return at;
+}
+
+void BackupRequests::end(uint64_t id, std::string_view reason) {
+    compaction_.unpin(id);
+    auto node = backups_.extract(id);
+    const Backup& backup = node.mapped();
+    if (ClientConn* conn = clients_.find(backup.conn)) --conn->backups;
+    for (const FileRead& read : backup.reads)
+        send_error(clients_, {backup.conn, read.stream}, backup_ended_error());
+    context_.log(LogLevel::info, "save_ended")("why", reason);
+}
+
+}  // namespace raftd::daemon

@@ -1,0 +1,288 @@
+#include "daemon/clients/producer_service.h"
+
+#include <algorithm>
+
+#include "proto/control.pb.h"
+
+namespace raftd::daemon {
+
+ProducerService::ProducerService(Context& context, Replica& replica, const State& state, Clients& clients,
+                                 PendingRequests& pending)
+    : Component(context),
+      LogListener(context),
+      context_(context),
+      replica_(replica),
+      state_(state),
+      clients_(clients),
+      pending_(pending),
+      table_(state) {}
+
+bool ProducerService::catch_up() {
+    const raft::Core& core = replica_.core();
+    if (core.role() != raft::Role::leader) return false;
+    if (term_ != core.term()) {
+        table_.reset();
+        term_ = core.term();
+        owners_.clear();
+        owned_counts_.clear();
+    }
+    if (state_.applied() > table_.last_index()) table_.on_applied(state_.applied());
+    const LogBuffer& buffer = replica_.buffer();
+    std::vector<Slice> entry;
+    // What the buffer no longer has is committed, and will be applied in a moment.
+    while (table_.last_index() < buffer.last() && buffer.contains(table_.last_index() + 1)) {
+        Index next = table_.last_index() + 1;
+        EntryHeader header = buffer.header(next);
+        if (header.kind != EntryKind::command) {
+            table_.push(header, {});
+            continue;
+        }
+        entry.clear();
+        buffer.slices(next, next, entry);
+        table_.push(header, entry.front().view().subspan(kEntryHeaderBytes));
+    }
+    return table_.last_index() == buffer.last();
+}
+
+/// Whether a change can be looked at; answers it if not.
+bool ProducerService::check_ready(const Requester& from) {
+    if (catch_up()) return true;
+    refuse(from, Errc::unavailable, context_.dir.identity.name + " takes no requests for the moment");
+    return false;
+}
+
+void ProducerService::handle_open(const Requester& from, const pb::Request& request) {
+    const pb::OpenProducer& params = request.open_producer();
+    if (!check_ready(from)) return;
+    if (params.name().size() > kProducerNameBytesMax)
+        return refuse(from, Errc::bad_input,
+                      "a producer's name has at most " + std::to_string(kProducerNameBytesMax) + " bytes");
+    if (params.id() == 0 && params.epoch() != 0)
+        return refuse(from, Errc::bad_input, "an epoch goes with the producer's id");
+    if (params.epoch() != 0) {
+        // Sequence 0 is never fresh: this asks for the epoch alone.
+        auto kind = table_.look_up(params.id(), params.epoch(), 0, 0).kind;
+        if (kind == DedupResult::Kind::fenced || kind == DedupResult::Kind::expired)
+            return pending_.read(from,
+                                 [this, params](const Requester& to, Index) { send_fenced(to, params); });
+    }
+    const bool is_by_name = params.id() == 0 && !params.name().empty();
+    if (is_by_name && !pending_.check_precondition(from, request, "producer " + params.name())) return;
+    pb::Command command = command_of(request);
+    const ClientConn& conn = *clients_.find(from.conn);
+    std::string client =
+        conn.principal ? conn.principal->name : "#" + std::to_string(static_cast<uint64_t>(conn.id));
+    // Each caller of a gateway has its own quota. Without TLS, a gateway cannot be told from other clients.
+    constexpr size_t kCallerBytesMax = 64;
+    if (!request.caller().empty() && (!conn.principal || conn.principal->is_gateway))
+        client += "/" + request.caller().substr(0, kCallerBytesMax);
+    const bool is_new = table_.would_register(params);
+    if (is_new) {
+        if (!params.name().empty()) command.set_last_sequence(table_.evicted_last_sequence(params.name()));
+        // A producer that is idle by this time is idle by the entry's own time, which is no earlier.
+        if (!plan_evictions(client, command, context_.log_time(replica_.buffer().end().timestamp_ms))) {
+            refused_at_ = context_.now;
+            return refuse(from, Errc::unavailable,
+                          "all " + std::to_string(state_.limits().producers_max) + " producers are in use");
+        }
+    }
+    const auto entry = propose(from, command);
+    if (!entry || !is_new) return;
+    owners_.emplace(entry->index, client);
+    ++owned_counts_[client];
+}
+
+/// When the table is full, names the producers to forget; false when none may be. They must be idle by the
+/// log's time, which is equal everywhere and can't jump with one clock (H9). If none is idle, a client with
+/// many gives one up.
+bool ProducerService::plan_evictions(const std::string& client, pb::Command& command, LogTime time) {
+    uint64_t limit = state_.limits().producers_max;
+    if (table_.producer_count() < limit) return true;
+    size_t needed = table_.producer_count() - limit + 1;
+    const uint64_t now_ms = raw(time);  // of the entry itself: time goes on while nobody appends
+    if (const uint64_t own = needed == 1 ? pick_own_victim(client, now_ms) : 0; own != 0) {
+        command.add_evict(own);
+        return true;
+    }
+    // One look at all producers serves many openings, and as many refusals as come before another may be
+    // idle.
+    const auto evictions = [&] { return static_cast<size_t>(command.evict_size()); };
+    for (bool scanned = false; evictions() < needed; idle_.pop_back()) {
+        if (idle_.empty() && (scanned || now_ms < earliest_idle_ms_)) break;
+        if (idle_.empty()) {
+            idle_ = state_.idle_producers(now_ms, kIdleScanCount);
+            std::reverse(idle_.begin(), idle_.end());
+            scanned = true;
+        }
+        if (idle_.empty()) {
+            earliest_idle_ms_ = state_.earliest_idle_ms();
+            break;
+        }
+        const Producer* producer = state_.find(idle_.back());
+        const bool idle =
+            producer != nullptr && producer->last_used_ms + state_.limits().producer_idle_ms <= now_ms;
+        if (idle && !table_.has_unapplied_entry(producer->id)) command.add_evict(producer->id);
+    }
+    if (evictions() == 0 && needed == 1)
+        if (uint64_t id = pick_over_quota_victim(client)) command.add_evict(id);
+    return evictions() == needed && needed <= kEvictionsPerCommandMax;
+}
+
+/// An idle one of this client, if it has more than a tenth of all; 0: there is none.
+uint64_t ProducerService::pick_own_victim(const std::string& client, uint64_t now_ms) const {
+    const auto own = owned_counts_.find(client);
+    if (own == owned_counts_.end() ||
+        own->second <= std::max(state_.limits().producers_max / 10, kProducerQuotaMin))
+        return 0;
+    for (const auto& [id, owner] : owners_) {
+        const Producer* producer =
+            owner == client && !table_.has_unapplied_entry(id) ? state_.find(id) : nullptr;
+        if (producer != nullptr && producer->last_used_ms + state_.limits().producer_idle_ms <= now_ms)
+            return id;
+    }
+    return 0;
+}
+
+/// The longest unused producer of the client that registered the most, if those are more than a tenth of all
+/// and more than this client has; 0: there is none.
+uint64_t ProducerService::pick_over_quota_victim(const std::string& client) const {
+    auto largest = std::max_element(owned_counts_.begin(), owned_counts_.end(),
+                                    [](const auto& a, const auto& b) { return a.second < b.second; });
+    auto own = owned_counts_.find(client);
+    const uint64_t quota = std::max(state_.limits().producers_max / 10, kProducerQuotaMin);
+    if (largest == owned_counts_.end() ||
+        largest->second <= std::max(quota, own == owned_counts_.end() ? 0 : own->second))
+        return 0;
+    const Producer* victim = nullptr;
+    for (const auto& [id, owner] : owners_) {
+        const Producer* producer =
+            owner == largest->first && !table_.has_unapplied_entry(id) ? state_.find(id) : nullptr;
+        if (producer != nullptr && (victim == nullptr || producer->last_used_ms < victim->last_used_ms))
+            victim = producer;
+    }
+    return victim == nullptr ? 0 : victim->id;
+}
+
+void ProducerService::handle_close(const Requester& from, const pb::Request& request) {
+    const pb::CloseProducer& params = request.close_producer();
+    if (!check_ready(from)) return;
+    if (params.id() == 0 || params.epoch() == 0)
+        return refuse(from, Errc::bad_input, "a producer to be closed is named by id and epoch");
+    propose(from, command_of(request));
+}
+
+std::optional<EntryHeader> ProducerService::propose(const Requester& from, const pb::Command& command) {
+    return pending_.propose(
+        from, command, [this](const Requester& to, const ApplyResult& effects) { send_result(to, effects); });
+}
+
+void ProducerService::handle_query(const Requester& from, const pb::Request& request) {
+    pending_.read(from, [this, query = request.query_producer()](const Requester& to, Index) {
+        send_sequence(to, query);
+    });
+}
+
+void ProducerService::forget_owner(uint64_t id) {
+    auto owner = owners_.find(id);
+    if (owner == owners_.end()) return;
+    auto count = owned_counts_.find(owner->second);
+    if (--count->second == 0) owned_counts_.erase(count);
+    owners_.erase(owner);
+}
+
+void ProducerService::add_alarms(std::vector<std::string>& alarms) const {
+    if (refused_at_ != Instant{INT64_MIN} && context_.now < refused_at_ + kAlarmDuration)
+        alarms.push_back(format_alarm(AlarmKind::producers_full));
+}
+
+void ProducerService::on_applied(const EntryHeader& header, const ApplyResult& effects) {
+    for (uint64_t id : effects.evicted) forget_owner(id);
+    if (effects.producer == ApplyResult::ProducerChange::closed) forget_owner(effects.producer_id);
+    if (effects.producer == ApplyResult::ProducerChange::full) forget_owner(header.index);
+    if (term_ == replica_.core().term()) table_.on_applied(Index{header.index});
+}
+
+void ProducerService::on_leadership_lost(Index) {
+    if (replica_.core().role() != raft::Role::leader) term_ = Term{};
+}
+
+void ProducerService::send_result(const Requester& to, const ApplyResult& effects) const {
+    if (effects.producer == ApplyResult::ProducerChange::full)
+        return refuse(to, Errc::unavailable, "all producers are in use");
+    if (effects.producer == ApplyResult::ProducerChange::unknown)
+        return refuse(to, Errc::not_found, "there is no such producer");
+    pb::Response response;
+    pb::ProducerResponse& info = *response.mutable_producer();
+    if (effects.producer == ApplyResult::ProducerChange::opened)
+        fill(info, *state_.find(effects.producer_id));
+    send_response(clients_, to, response);
+}
+
+/// Answers a client that wanted to open it with an epoch that is no longer its own.
+void ProducerService::send_fenced(const Requester& to, const pb::OpenProducer& params) const {
+    const Producer* producer = state_.find(params.id());
+    if (producer == nullptr) return refuse(to, Errc::not_found, "there is no such producer");
+    if (producer->epoch == params.epoch())
+        return refuse(to, Errc::unavailable, "the producer is being opened by somebody else");
+    pb::Response response;
+    fill(*response.mutable_producer(), *producer);
+    response.mutable_producer()->set_fenced(true);
+    send_response(clients_, to, response);
+}
+
+void ProducerService::send_sequence(const Requester& to, const pb::QueryProducer& query) const {
+    const Producer* producer =
+        query.id() != 0 ? state_.find(query.id()) : state_.find(std::string_view(query.name()));
+    pb::Response response;
+    pb::ProducerResponse& info = *response.mutable_producer();
+    if (producer != nullptr)
+        fill(info, *producer);
+    else if (query.id() == 0)
+        fill_evicted(info, query.name());
+    const uint64_t sequence = query.sequence();
+    const BatchResult* result =
+        producer == nullptr || sequence == 0 ? nullptr : producer->result_of(sequence);
+    if (result != nullptr) fill(*info.mutable_sequence(), *result);
+    for (uint64_t i = 1; result != nullptr && i <= query.before() && i < sequence; ++i) {
+        result = producer->result_of(sequence - i);
+        if (result != nullptr) fill(*info.add_before(), *result);
+    }
+    send_response(clients_, to, response);
+}
+
+void ProducerService::fill(pb::SequenceInfo& out, const BatchResult& result) {
+    out.set_index(result.index);
+    out.set_lsn_first(result.lsn_first);
+    out.set_record_count(result.record_count);
+    out.set_term(result.term);
+    out.set_timestamp_ms(result.timestamp_ms);
+    out.set_body_checksum(result.body_checksum);
+}
+
+void ProducerService::fill_evicted(pb::ProducerResponse& out, const std::string& name) const {
+    const EvictedProducer* evicted = state_.evicted_producers().find(name);
+    out.set_name(name);
+    out.set_unsure(evicted == nullptr && state_.evicted_producers().is_incomplete());
+    if (evicted == nullptr) return;
+    out.set_last_sequence(evicted->last_sequence);
+    out.set_records(evicted->records);
+}
+
+void ProducerService::fill(pb::ProducerResponse& out, const Producer& producer) const {
+    out.set_id(producer.id);
+    out.set_epoch(producer.epoch);
+    out.set_last_sequence(producer.last_sequence);
+    out.set_records(producer.records);
+    out.set_name(producer.name);
+    out.set_opened_index(producer.opened_index);
+    out.set_unsure(producer.history_unknown && producer.records == 0);
+}
+
+void ProducerService::refuse(const Requester& to, Errc code, const std::string& message) const {
+    // While this member leads on, no other one would say anything else.
+    const bool still_leader = !context_.stopping && replica_.core().accepts_proposals();
+    daemon::send_error(clients_, to, error(code, message),
+                       still_leader ? context_.dir.identity.id : NodeId{});
+}
+
+}  // namespace raftd::daemon

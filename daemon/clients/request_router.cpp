@@ -1,0 +1,131 @@
+#include "daemon/clients/request_router.h"
+
+#include <algorithm>
+
+#include "proto/control.pb.h"
+#include "proto/frame.h"
+
+namespace raftd::daemon {
+namespace {
+
+using ControlRequest = pb::Request;
+
+template <class Part>
+Part& handler_for(const Handlers& handlers, void (Part::*)(const Requester&, const ControlRequest&)) {
+    return std::get<Part&>(handlers);
+}
+/// Calls a function of the part that has it.
+template <auto kFunction>
+void dispatch(const Handlers& handlers, const Requester& from, const ControlRequest& request) {
+    (handler_for(handlers, kFunction).*kFunction)(from, request);
+}
+
+/// Which member answers.
+enum class RunsOn : uint8_t { any, leader };
+
+struct Route {
+    ControlRequest::BodyCase request;
+    Permission permission;
+    RunsOn runs_on;
+    void (*handler)(const Handlers&, const Requester&, const ControlRequest&);
+};
+
+constexpr Route kRoutes[] = {
+    // Each client asks for it when a member is silent, so that it learns whether it is alive.
+    {ControlRequest::kStatus, Permission::any, RunsOn::any, dispatch<&StatusRequests::handle_status>},
+    {ControlRequest::kTimes, Permission::any, RunsOn::any, dispatch<&StatusRequests::handle_latencies>},
+    {ControlRequest::kEvents, Permission::read, RunsOn::any, dispatch<&StatusRequests::handle_events>},
+    {ControlRequest::kDump, Permission::admin, RunsOn::any, dispatch<&StatusRequests::handle_dump>},
+    {ControlRequest::kFault, Permission::admin, RunsOn::any, dispatch<&FaultRequests::handle_fault>},
+
+    {ControlRequest::kListMembers, Permission::read, RunsOn::any, dispatch<&MemberRequests::handle_list>},
+    {ControlRequest::kGenesis, Permission::read, RunsOn::any,
+     dispatch<&MemberRequests::handle_genesis>},  // a backup has it too
+    // Even a dry run makes this member connect to any address.
+    {ControlRequest::kChangeMembers, Permission::admin, RunsOn::leader,
+     dispatch<&MemberRequests::handle_change>},
+    {ControlRequest::kTransferLeader, Permission::admin, RunsOn::leader,
+     dispatch<&MemberRequests::handle_transfer>},
+    {ControlRequest::kFeatures, Permission::read, RunsOn::leader, dispatch<&FeatureRequests::handle_show>},
+    {ControlRequest::kRaiseFeature, Permission::admin, RunsOn::leader,
+     dispatch<&FeatureRequests::handle_raise>},
+
+    {ControlRequest::kOpenProducer, Permission::append, RunsOn::leader,
+     dispatch<&ProducerService::handle_open>},
+    {ControlRequest::kCloseProducer, Permission::append, RunsOn::leader,
+     dispatch<&ProducerService::handle_close>},
+    {ControlRequest::kQueryProducer, Permission::append, RunsOn::leader,
+     dispatch<&ProducerService::handle_query>},
+
+    {ControlRequest::kTrim, Permission::admin, RunsOn::leader, dispatch<&RetentionRequests::handle_trim>},
+    {ControlRequest::kRetention, Permission::read, RunsOn::leader,
+     dispatch<&RetentionRequests::handle_get_policy>},
+    {ControlRequest::kChangeRetention, Permission::admin, RunsOn::leader,
+     dispatch<&RetentionRequests::handle_set_policy>},
+    {ControlRequest::kCursors, Permission::read, RunsOn::leader,
+     dispatch<&RetentionRequests::handle_list_cursors>},
+    // Admin, where a cursor keeps records: the function asks for it.
+    {ControlRequest::kChangeCursor, Permission::read, RunsOn::leader,
+     dispatch<&RetentionRequests::handle_change_cursor>},
+    {ControlRequest::kCheckpoints, Permission::read, RunsOn::leader,
+     dispatch<&RetentionRequests::handle_list_checkpoints>},
+    // The newest checkpoint is what the application begins with, and the oldest one makes room for it.
+    {ControlRequest::kPutCheckpoint, Permission::admin, RunsOn::leader,
+     dispatch<&RetentionRequests::handle_put_checkpoint>},
+
+    // Each backup begins with it. It removes nothing, and too many requests are told to wait.
+    {ControlRequest::kTakeSnapshot, Permission::read, RunsOn::leader,
+     dispatch<&SnapshotRequests::handle_take>},
+    {ControlRequest::kSnapshots, Permission::read, RunsOn::any, dispatch<&SnapshotRequests::handle_list>},
+    {ControlRequest::kBeginBackup, Permission::read, RunsOn::any, dispatch<&BackupRequests::handle_request>},
+    {ControlRequest::kListBackup, Permission::read, RunsOn::any, dispatch<&BackupRequests::handle_request>},
+    {ControlRequest::kReadBackup, Permission::read, RunsOn::any, dispatch<&BackupRequests::handle_request>},
+    {ControlRequest::kEndBackup, Permission::read, RunsOn::any, dispatch<&BackupRequests::handle_request>},
+    {ControlRequest::kChain, Permission::read, RunsOn::any, dispatch<&VerifyRequests::handle_chain>},
+    // Reads all files, at the expense of everything else.
+    {ControlRequest::kVerify, Permission::admin, RunsOn::any, dispatch<&VerifyRequests::handle_verify>},
+};
+
+/// Larger ones upload checkpoints, or change members. To parse one takes long, and much memory.
+constexpr size_t kNonAdminRequestBytesMax = 4096;
+
+}  // namespace
+
+bool RequestRouter::on_frame(ClientConn& conn, const io::Frame& frame) {
+    const ByteView bytes = proto::extract_message(frame.bytes.view());
+    if (bytes.size() > kNonAdminRequestBytesMax)
+        if (auto err = clients_.authorize(conn, Permission::admin)) {
+            send_error(clients_, {conn.id, frame.stream}, *err);
+            return true;
+        }
+    ControlRequest request;
+    if (!request.ParseFromArray(bytes.data(), static_cast<int>(bytes.size()))) return false;
+    // Some requests become entries of the log. A field that this version doesn't know would get there
+    // unchecked, and a newer member would apply it.
+    request.DiscardUnknownFields();
+    const Requester from{conn.id, frame.stream};
+    const raft::Core& core = replica_.core();
+    const auto* route = std::find_if(std::begin(kRoutes), std::end(kRoutes), [&](const Route& candidate) {
+        return candidate.request == request.body_case();
+    });
+    if (route == std::end(kRoutes))
+        send_error(clients_, from,
+                   error(Errc::bad_input, "this member doesn't know the request",
+                         "compare the versions: raftctl version, raftctl status"));
+    else if (auto err = clients_.authorize(conn, route->permission))
+        send_error(clients_, from, *err);
+    else if (route->runs_on == RunsOn::leader && core.role() != raft::Role::leader)
+        send_error(
+            clients_, from,
+            error(Errc::unavailable,
+                  context_.dir.identity.name + " doesn't lead" +
+                      (core.leader() != NodeId{} ? "" : ", and knows of no leader"),
+                  core.leader() != NodeId{} ? "raftctl status says who does"
+                                            : "raftctl why says what keeps the members from electing one"),
+            core.leader());
+    else
+        route->handler(handlers_, from, request);
+    return true;
+}
+
+}  // namespace raftd::daemon

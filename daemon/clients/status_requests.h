@@ -1,0 +1,52 @@
+// What a member says of itself: status, events, dump. Loop thread only.
+#pragma once
+
+#include "daemon/clients/append_service.h"
+#include "daemon/clients/responses.h"
+#include "daemon/log/applier.h"
+#include "daemon/log/disk_monitor.h"
+#include "daemon/peers/follower_latencies.h"
+#include "daemon/peers/peers.h"
+#include "daemon/storage/compaction.h"
+#include "daemon/storage/snapshot_installer.h"
+
+namespace raftd::pb {
+class Request;
+class Status;
+}  // namespace raftd::pb
+
+namespace raftd::daemon {
+
+class StatusRequests {
+public:
+    StatusRequests(Context& context, Replica& replica, const wal::Wal& wal, const Peers& peers,
+                   Clients& clients, const LogReader& reader, const Applier& applier,
+                   const Compaction& compaction, const SnapshotInstaller& installer, const DiskMonitor& disk,
+                   const AppendService& appends, const FollowerLatencies& followers);
+    void handle_status(const Requester& from, const pb::Request& request);
+    void handle_latencies(const Requester& from, const pb::Request& request);
+    void handle_events(const Requester& from, const pb::Request& request);
+    void handle_dump(const Requester& from, const pb::Request& request);
+    /// What `raftctl debug dump` shows.
+    std::string dump_text() const;
+
+private:
+    void fill_status(pb::Status& status) const;
+    void fill_install(pb::Status& status) const;
+    void fill_members(pb::Status& status, const raft::Status& view) const;
+
+    Context& context_;
+    Replica& replica_;
+    const wal::Wal& wal_;
+    const Peers& peers_;
+    Clients& clients_;
+    const LogReader& reader_;
+    const Applier& applier_;
+    const Compaction& compaction_;
+    const SnapshotInstaller& installer_;
+    const DiskMonitor& disk_;
+    const AppendService& appends_;
+    const FollowerLatencies& follower_latencies_;
+};
+
+}  // namespace raftd::daemon

@@ -1,0 +1,436 @@
+#include "daemon/clients/tail_service.h"
+
+#include <algorithm>
+
+#include "base/check.h"
+#include "proto/frame.h"
+
+namespace raftd::daemon {
+namespace {
+
+using proto::TailCode;
+using proto::TailFrom;
+
+constexpr Index kNoEnd{UINT64_MAX};
+constexpr uint64_t kFrameBytesMax = 256u << 10;  // of entries in one frame, or one entry
+// Reads from files grow, so that a reader of one or two records needn't wait for a MiB of them.
+constexpr uint64_t kFirstReadBytes = 64u << 10;
+constexpr uint64_t kReadGrowth = 4;
+constexpr uint64_t kReadBytesMax = 1u << 20;
+// Many at once get less each: what was read waits in memory for its reader.
+constexpr uint64_t kTotalReadBytesMax = 4u << 20, kReadBytesMin = 16u << 10;
+constexpr uint64_t kTurnBytesMax = 4u << 20;            // of all tails in one turn
+constexpr int64_t kLagMsMax = int64_t{UINT32_MAX} * 2;  // more than any reader accepts
+
+bool is_well_formed(const proto::TailOpen& open) {
+    bool needs_value = open.from == TailFrom::lsn || open.from == TailFrom::index;
+    uint32_t known_flags = proto::kTailFollow | proto::kTailLinearizable;
+    if (open.max_lag_ms != 0 && (open.flags & proto::kTailLinearizable) != 0) return false;
+    return open.from <= TailFrom::time_ms && (open.flags & ~known_flags) == 0 &&
+           !(needs_value && open.value == 0);
+}
+
+}  // namespace
+
+TailService::TailService(Context& context, Replica& replica, LogReader& reader, Clients& clients,
+                         const State& state)
+    : Component(context),
+      LogListener(context),
+      context_(context),
+      replica_(replica),
+      reader_(reader),
+      clients_(clients),
+      state_(state) {}
+
+bool TailService::on_open(ClientConn& conn, const io::Frame& frame) {
+    proto::TailOpen open;
+    if (!proto::read_fixed(frame.bytes.view(), open)) return false;
+    Key key{conn.id, frame.stream};
+    if (tails_.contains(key)) return false;
+    const Quota quota{conn.usage->tails, tails_.size(), context_.options.settings.limits.tails_max};
+    if (context_.stopping || !has_capacity(quota, conn.is_admin_socket)) {
+        send_end(key, TailCode::busy, 0);
+        return true;
+    }
+    bool follow = (open.flags & proto::kTailFollow) != 0;
+    bool linearizable = (open.flags & proto::kTailLinearizable) != 0;
+    Tail tail{.key = key,
+              .generation = ++last_generation_,
+              .follow = follow,
+              .from = open.from,
+              .value = open.value,
+              .to_lsn = open.to_lsn,
+              .credit = open.credit,
+              .phase = linearizable ? Phase::confirming : Phase::catching_up,
+              .max_lag = milliseconds(follow ? 0 : open.max_lag_ms),
+              .linger = milliseconds(follow ? open.max_lag_ms : 0),
+              .stop_at = kNoEnd,
+              .read_bytes = kFirstReadBytes};
+    if (proto::TailOpenWithOptions extended; proto::read_fixed(frame.bytes.view(), extended))
+        tail.can_wait = (extended.options & proto::kTailCanWait) != 0;
+    ++conn.tails, ++conn.usage->tails;
+    Tail& added = tails_.emplace(key, tail).first->second;
+    if (!is_well_formed(open)) {
+        end(added, TailCode::bad_request, 0);
+    } else if (linearizable) {
+        start_read_index(added);
+    } else if (tail.max_lag > Duration{} && last_confirmed_) {
+        added.read_started = last_confirmed_->read_started;  // serve_one() sees whether that is new enough
+        added.read_index = last_confirmed_->index;
+    } else if (tail.max_lag > Duration{}) {
+        start_read_index(added);
+    }
+    return true;
+}
+
+/// Begins a linearizable read for it.
+void TailService::start_read_index(Tail& tail) {
+    tail.phase = Phase::confirming;
+    tail.read_started = {context_.now, context_.world.clock.wall_ms()};
+    tail.owns_read = true;
+    // Unique over starts of the process, as the core asks for.
+    tail.read = ReadId{context_.dir.boots.own.number << 40 | tail.generation};
+    reads_.emplace(tail.read, std::pair{tail.key, tail.generation});
+    replica_.step(context_.now, raft::ev::Read{tail.read});
+}
+
+/// At most: a clock may run slow by 1 in 64.
+Duration TailService::age(const DualTimestamp& since) const {
+    const Duration steady = context_.now - since.at;
+    const int64_t wall_ms = context_.world.clock.wall_ms() - since.wall_ms;
+    const Duration wall = milliseconds(std::clamp<int64_t>(wall_ms, 0, kLagMsMax));
+    const Duration elapsed = std::max(steady, wall);
+    return elapsed + Duration{elapsed.ns / 64};
+}
+
+bool TailService::exceeds_max_lag(const Tail& tail) const {
+    return tail.max_lag > Duration{} && age(tail.read_started) > tail.max_lag;
+}
+
+Instant TailService::deadline() const {
+    Instant at = kNever;
+    for (const auto& [key, tail] : tails_) {
+        if (tail.phase == Phase::streaming && context_.now < tail.linger_until &&
+            tail.next <= committed_.index)
+            at = std::min(at, tail.linger_until);
+        if (tail.phase != Phase::catching_up) continue;
+        at = std::min(at, catch_up_deadline(tail));
+        if (tail.max_lag > Duration{})
+            at = std::min(at, tail.read_started.at + tail.max_lag + milliseconds(1));
+    }
+    return at;
+}
+
+Instant TailService::catch_up_deadline(const Tail& tail) const {
+    return tail.read_started.at + std::max(context_.options.settings.raft.election_timeout * 2, seconds(2));
+}
+
+bool TailService::on_credit(ClientConn& conn, const io::Frame& frame) {
+    proto::TailCredit grant;
+    if (!proto::read_fixed(frame.bytes.view(), grant)) return false;
+    auto found = tails_.find({conn.id, frame.stream});
+    if (found == tails_.end()) return true;  // it has ended meanwhile
+    uint64_t& credit = found->second.credit;
+    credit = grant.bytes > UINT64_MAX - credit ? UINT64_MAX : credit + grant.bytes;
+    return true;
+}
+
+bool TailService::on_close(ClientConn& conn, const io::Frame& frame) {
+    if (tails_.erase({conn.id, frame.stream}) != 0) --conn.tails, --conn.usage->tails;
+    return true;
+}
+
+void TailService::on_client_closed(const ClientConn& conn) {
+    tails_.erase(tails_.lower_bound({conn.id, 0}), tails_.upper_bound({conn.id, UINT32_MAX}));
+    conn.usage->tails -= conn.tails;
+}
+
+TailService::Tail* TailService::find(const Key& key, uint64_t generation) {
+    auto found = tails_.find(key);
+    return found != tails_.end() && found->second.generation == generation ? &found->second : nullptr;
+}
+
+void TailService::on_read_confirmed(ReadId read, Index index) {
+    auto found = reads_.find(read);
+    if (found == reads_.end()) return;
+    if (Tail* tail = find(found->second.first, found->second.second)) {
+        tail->phase = Phase::catching_up;
+        tail->read_index = index;
+        if (!last_confirmed_ || last_confirmed_->read_started.at < tail->read_started.at)
+            last_confirmed_ = ConfirmedRead{tail->read_started, index};
+    }
+    reads_.erase(found);
+}
+
+void TailService::on_read_failed(ReadId read) {
+    auto found = reads_.find(read);
+    if (found == reads_.end()) return;
+    if (Tail* tail = find(found->second.first, found->second.second))
+        end(*tail, tail->max_lag > Duration{} ? TailCode::lagging : TailCode::unavailable, 0);
+    reads_.erase(found);
+}
+
+void TailService::end(Tail& tail, TailCode code, uint64_t lsn) {
+    send_end(tail.key, code, lsn);
+    tail.done = true;
+}
+
+void TailService::send_end(const Key& key, TailCode code, uint64_t lsn) {
+    proto::TailEnd fixed{sizeof fixed, code, lsn};
+    clients_.send(key.first,
+                  proto::make_frame(proto::FrameType::tail_end, key.second, proto::fixed_bytes(fixed)));
+}
+
+bool TailService::can_send(const Tail& tail) const {
+    return context_.world.network.send_capacity(tail.key.first) > 0;
+}
+
+bool TailService::serve(const LogPoint& committed) {
+    committed_ = committed;
+    uint64_t budget = kTurnBytesMax;
+    bool more = false;
+    has_waiters_ = false;
+    for (auto at = tails_.begin(); at != tails_.end();) {
+        Tail& tail = at->second;
+        if (!tail.done) more |= serve_one(tail, budget);
+        if (!tail.done) {
+            if (tail.phase == Phase::catching_up || (tail.follow && tail.next > committed_.index))
+                has_waiters_ = true;
+            if (tail.phase == Phase::awaiting_start) has_waiters_ = true;
+            ++at;
+            continue;
+        }
+        if (ClientConn* conn = clients_.find(tail.key.first)) --conn->tails, --conn->usage->tails;
+        at = tails_.erase(at);
+    }
+    return more;
+}
+
+bool TailService::serve_one(Tail& tail, uint64_t& budget) {
+    if (tail.phase == Phase::catching_up && exceeds_max_lag(tail)) {
+        // What was confirmed for others may be too old; what was confirmed for itself and isn't here in time
+        // means that this member lags more than the reader accepts.
+        if (tail.owns_read)
+            end(tail, TailCode::lagging, 0);
+        else
+            start_read_index(tail);
+        return !tail.done;
+    }
+    if (tail.phase == Phase::awaiting_start && !starts_in_future(tail)) seek(tail);
+    if (tail.phase == Phase::catching_up && tail.read_index <= committed_.index) seek(tail);
+    if (tail.done) return false;
+    // It may lack what was confirmed for long, as with a full disk: another member has it.
+    if (tail.phase == Phase::catching_up && context_.now >= catch_up_deadline(tail)) {
+        end(tail, TailCode::lagging, 0);
+        return false;
+    }
+    while (tail.phase == Phase::streaming && !tail.done) {
+        if (!tail.announced) {
+            // Says where the stream is, even when there is nothing to send yet. If that place isn't in
+            // memory, the first frame that is read from files says it. What isn't committed may still be
+            // replaced.
+            if (auto before = replica_.point_at(tail.next - 1); before && tail.next == committed_.index + 1)
+                send(tail, *before, *before, {});
+            if (tail.done) return false;
+        }
+        if (tail.next > tail.stop_at) {
+            end(tail, TailCode::end, raw(committed_.lsn_next) - 1);
+            return false;
+        }
+        if (tail.next > committed_.index || tail.credit == 0 || !can_send(tail)) return false;
+        if (context_.now < tail.linger_until) return false;
+        if (budget == 0) return true;
+        if (!send_from_memory(tail, budget)) {
+            read_files(tail, budget);
+            return false;
+        }
+    }
+    return false;
+}
+
+/// Returns true if the tail follows the log from a future LSN or time. The client would discard every entry
+/// that is committed before then.
+bool TailService::starts_in_future(const Tail& tail) const {
+    const uint64_t lsn_end = raw(committed_.lsn_next);
+    if (!tail.follow || !tail.can_wait || (tail.to_lsn != 0 && tail.to_lsn < lsn_end)) return false;
+    if (tail.from == TailFrom::lsn) return tail.value > lsn_end;
+    return tail.from == TailFrom::time_ms && tail.value > committed_.timestamp_ms;
+}
+
+/// Tells the client where the log ends. No further frame is sent until starts_in_future() returns false.
+void TailService::wait_for_start(Tail& tail) {
+    tail.phase = Phase::awaiting_start;
+    proto::TailData fixed{};
+    fixed.size = sizeof fixed;
+    fixed.flags = proto::kTailCaughtUp | proto::kTailWaiting;
+    fixed.commit_lsn = raw(committed_.lsn_next) - 1;
+    fixed.commit_index = raw(committed_.index);
+    fixed.first_lsn = raw(first_lsn());
+    clients_.send(tail.key.first,
+                  proto::make_frame(proto::FrameType::tail_data, tail.key.second, proto::fixed_bytes(fixed)));
+    ++context_.counters.tail_frames;
+}
+
+/// Turns what was asked for into the index of the first entry. Everything up to the read index is committed
+/// here.
+void TailService::seek(Tail& tail) {
+    if (starts_in_future(tail)) return wait_for_start(tail);
+    if (!tail.follow) tail.stop_at = committed_.index;
+    uint64_t lsn_end = raw(committed_.lsn_next), lsn_first = raw(first_lsn());
+    uint64_t lsn = tail.value;
+    tail.initial_lsn_end = lsn_end;
+    switch (tail.from) {
+        case TailFrom::first:
+            if (first_lsn() == reader_.base().lsn_next)
+                return start_streaming(tail, reader_.base().index + 1);
+            if (lsn_first >= lsn_end) return start_streaming(tail, committed_.index + 1);
+            lsn = lsn_first;
+            break;
+        case TailFrom::end: return start_streaming(tail, committed_.index + 1);
+        case TailFrom::index:
+            if (Index{tail.value} < state_.first_index()) return end(tail, TailCode::trimmed, lsn_first);
+            if (tail.value <= raw(committed_.index) + 1 || tail.follow)
+                return start_streaming(tail, Index{tail.value});
+            return end(tail, TailCode::beyond_end, lsn_end - 1);
+        case TailFrom::time_ms:
+            // What isn't in files yet is in memory, so memory is asked first. Entries after the commit may
+            // still be replaced by others, with other times.
+            if (auto index = replica_.buffer().index_at(tail.value)) {
+                const Index at = std::min(*index, committed_.index + 1);
+                auto before = replica_.point_at(at - 1);
+                if (before && before->lsn_next < first_lsn()) return seek_to_first(tail);
+                return start_streaming(tail, at);
+            }
+            return locate(tail, wal::ReadRequest::By::time_ms, tail.value);
+        case TailFrom::last_n:
+            if (tail.value == 0) return start_streaming(tail, committed_.index + 1);
+            lsn =
+                lsn_end <= lsn_first || tail.value >= lsn_end - lsn_first ? lsn_first : lsn_end - tail.value;
+            if (lsn_end <= lsn_first) return start_streaming(tail, committed_.index + 1);
+            break;
+        case TailFrom::lsn: break;
+    }
+    if (lsn >= lsn_end) {
+        if (tail.follow) return start_streaming(tail, committed_.index + 1);
+        return end(tail, TailCode::beyond_end, lsn_end - 1);
+    }
+    if (lsn < lsn_first) return end(tail, TailCode::trimmed, lsn_first);
+    if (auto index = replica_.buffer().index_of(Lsn{lsn})) return start_streaming(tail, *index);
+    locate(tail, wal::ReadRequest::By::lsn, lsn);
+}
+
+/// A time before that of the first record there is.
+void TailService::seek_to_first(Tail& tail) {
+    tail.from = TailFrom::first;
+    seek(tail);
+}
+
+void TailService::start_streaming(Tail& tail, Index next) {
+    tail.next = next;
+    tail.phase = Phase::streaming;
+}
+
+void TailService::locate(Tail& tail, wal::ReadRequest::By by, uint64_t value) {
+    tail.phase = Phase::locating;
+    tail.next = committed_.index + 1;  // unless it is found; more may be committed by then
+    read(tail, {by, value, kFrameBytesMax, committed_.index});
+}
+
+void TailService::read_files(Tail& tail, uint64_t budget) {
+    tail.phase = Phase::reading;
+    const uint64_t bytes = std::min(std::max(budget, kFrameBytesMax), tail.credit);
+    const Index upto = std::min(committed_.index, tail.stop_at);
+    read(tail, {wal::ReadRequest::By::index, raw(tail.next), bytes, upto});
+}
+
+void TailService::read(Tail& tail, wal::ReadRequest request) {
+    const uint64_t share = std::max(kTotalReadBytesMax / ++reads_in_flight_, kReadBytesMin);
+    request.bytes_max = std::min({request.bytes_max, tail.read_bytes, share});
+    request.last_lsn = tail.to_lsn;
+    tail.read_bytes = std::min(tail.read_bytes * kReadGrowth, kReadBytesMax);
+    reader_.read_from_files(request, ReadFrom::segments_or_archives,
+                            [this, key = tail.key, generation = tail.generation](
+                                const wal::ReadResult& result) { on_read_done(key, generation, result); });
+}
+
+void TailService::on_read_done(const Key& key, uint64_t generation, const wal::ReadResult& result) {
+    --reads_in_flight_;
+    Tail* tail = find(key, generation);
+    if (tail == nullptr || tail->done) return;
+    bool locating = tail->phase == Phase::locating;
+    switch (result.code) {
+        case wal::ReadCode::ok: {
+            if (locating && result.before.lsn_next < first_lsn() && tail->from == TailFrom::time_ms)
+                return seek_to_first(*tail);
+            start_streaming(*tail, result.first);
+            std::vector<Slice> entries{result.entries};
+            send(*tail, result.before, result.after, entries);
+            return;
+        }
+        case wal::ReadCode::past_end:  // nothing in files at or after it: it is in memory, or still to come
+            return start_streaming(*tail, tail->next);
+        case wal::ReadCode::discarded:
+            // Committed entries are never cut; a read that raced with a roll is simply tried again.
+            if (tail->next > reader_.base().index || locating) {
+                tail->phase = locating ? Phase::catching_up : Phase::streaming;
+                return;
+            }
+            return end(*tail, TailCode::trimmed, raw(first_lsn()));
+        case wal::ReadCode::corrupt:
+        case wal::ReadCode::failed:
+            context_.log(LogLevel::error, "log_read_failed")("why", result.message);
+            return end(*tail, TailCode::damaged, 0);
+    }
+}
+
+Index TailService::clamp_to_end_lsn(const Tail& tail, Index last) const {
+    if (tail.to_lsn == 0) return last;
+    auto index = replica_.buffer().index_of(Lsn{tail.to_lsn});
+    return index && *index < last ? std::max(*index, tail.next) : last;
+}
+
+bool TailService::send_from_memory(Tail& tail, uint64_t& budget) {
+    std::vector<Slice> entries;
+    Index upto = clamp_to_end_lsn(tail, std::min(committed_.index, tail.stop_at));
+    const uint64_t capacity = context_.world.network.send_capacity(tail.key.first);
+    uint64_t bytes_max = std::min({kFrameBytesMax, budget, tail.credit, capacity});
+    auto before = replica_.buffer().point_at(tail.next - 1);
+    auto last = reader_.read_from_memory(tail.next, upto, bytes_max, entries);
+    if (!last || !before) return false;
+    uint64_t bytes = 0;
+    for (const Slice& slice : entries) bytes += slice.size();
+    send(tail, *before, replica_.buffer().point_at(*last).value(), entries);
+    budget -= std::min(budget, bytes);
+    return true;
+}
+
+void TailService::send(Tail& tail, const LogPoint& before, const LogPoint& after,
+                       const std::vector<Slice>& entries) {
+    // A trim came while the record was looked for.
+    if (!tail.announced && tail.from == TailFrom::lsn && tail.value < raw(first_lsn()) && tail.value != 0)
+        return end(tail, TailCode::trimmed, raw(first_lsn()));
+    uint64_t bytes = 0;
+    for (const Slice& slice : entries) bytes += slice.size();
+    uint32_t flags = after.index >= committed_.index ? proto::kTailCaughtUp : 0;
+    // The first frame says what the end was when the tail was placed: "the last ten" are counted from there,
+    // and reading them from files may have taken a while.
+    uint64_t lsn_end = tail.announced ? raw(committed_.lsn_next) : tail.initial_lsn_end;
+    const proto::TailData fixed{
+        sizeof fixed,         flags,       raw(before.index),     raw(before.term), before.chain,
+        raw(before.lsn_next), lsn_end - 1, raw(committed_.index), raw(first_lsn())};
+    clients_.send(tail.key.first, proto::make_frame_prefix(proto::FrameType::tail_data, tail.key.second,
+                                                           proto::fixed_bytes(fixed), bytes));
+    if (!entries.empty()) context_.world.network.send(tail.key.first, entries);
+    tail.announced = true;
+    tail.credit -= std::min(tail.credit, bytes);
+    tail.next = after.index + 1;
+    if (tail.next > committed_.index) tail.linger_until = context_.now + tail.linger;
+    ++context_.counters.tail_frames;
+    context_.counters.tail_bytes += bytes;
+    if (tail.to_lsn != 0 && raw(after.lsn_next) > tail.to_lsn)
+        end(tail, TailCode::end, raw(committed_.lsn_next) - 1);
+}
+
+void TailService::on_writable(io::ConnId) {}  // the next turn's serve() finds the room
+
+}  // namespace raftd::daemon

@@ -1,0 +1,81 @@
+#include "daemon/event_log.h"
+
+#include <algorithm>
+
+namespace raftd::daemon {
+namespace {
+
+constexpr std::string_view kEventKinds[] = {
+    "alarm_cleared",
+    "alarm_raised",
+    "append_body_bad",
+    "append_chain_mismatch",
+    "became_leader",
+    "checkpoint",
+    "checkpoint_dropped",
+    "configuration",
+    "disk_moves_again",
+    "disk_slow",
+    "disk_stalled",
+    "fault",
+    "fault_over",
+    "feature_raise",
+    "following",
+    "handed_over",
+    "history_differs",
+    "hold_over",
+    "log_damaged",
+    "members_change",
+    "peer_linked",
+    "peer_lost",
+    "peer_refused",
+    "recovered",
+    "refused_by_peer",
+    "removed",
+    "repair_begun",
+    "repair_failed",
+    "repair_waits",
+    "repaired",
+    "scrub_done",
+    "snapshot_installed",
+    "states_differ",
+    "stopping",
+    "trimmed",
+    "verify_begun",
+    "verify_damage",
+    "verify_done",
+};
+static_assert(std::is_sorted(std::begin(kEventKinds), std::end(kEventKinds)));
+
+/// Peers and clients choose a part of some lines, so its length can't be trusted.
+std::string truncate_line(std::string_view line) {
+    constexpr std::string_view kEllipsis = "...";
+    if (line.size() <= EventLog::kLineBytesMax) return std::string(line);
+    size_t end = EventLog::kLineBytesMax - kEllipsis.size();
+    auto is_continuation_byte = [&](size_t at) { return (static_cast<uint8_t>(line[at]) & 0xc0) == 0x80; };
+    for (int steps = 0; steps < 3 && is_continuation_byte(end); ++steps) --end;
+    return std::string(line.substr(0, end)).append(kEllipsis);
+}
+
+}  // namespace
+
+bool EventLog::is_event(std::string_view kind) {
+    return std::binary_search(std::begin(kEventKinds), std::end(kEventKinds), kind);
+}
+
+void EventLog::write(LogLevel level, std::string_view line) {
+    if (is_event(line.substr(0, line.find(' ')))) {
+        events_.push_back({++last_number_, clock_.wall_ms(), truncate_line(line)});
+        if (events_.size() > kEventsMax) events_.pop_front();
+    }
+    if (log_.is_enabled(level)) log_.write(level, line);
+}
+
+std::deque<MemberEvent> EventLog::since(uint64_t number, size_t count_max) const {
+    std::deque<MemberEvent> result;
+    for (const MemberEvent& event : events_)
+        if (event.number > number && result.size() < count_max) result.push_back(event);
+    return result;
+}
+
+}  // namespace raftd::daemon

@@ -1,0 +1,323 @@
+#include "daemon/log/applier.h"
+
+#include <algorithm>
+
+#include "base/check.h"
+#include "base/features.h"
+#include "daemon/state/command.h"
+#include "proto/control.pb.h"
+
+namespace raftd::daemon {
+namespace {
+
+// A turn stays short; what is left comes in the next one.
+constexpr uint32_t kEntriesPerTurn = 8192;
+constexpr uint64_t kReadBytes = 4u << 20;
+constexpr Duration kReadRetryDelay = seconds(1);
+
+constexpr Duration kSaveStagger = milliseconds(20);  // a save takes a few syncs
+
+constexpr Duration kWriteRetryDelay = seconds(1);
+constexpr uint32_t kWriteRetryDoublings = 5;  // 1 s to 32 s between tries to write the store again
+
+/// Stops at a kind, a command or a level that this program doesn't know: going on would make its state differ
+/// from the others'.
+void check_supported(const EntryHeader& header, ByteView body) {
+    std::string problem;
+    if (header.kind > EntryKind::command) {
+        problem =
+            "has kind " + std::to_string(static_cast<int>(header.kind)) + ", which this version doesn't know";
+    } else if (header.kind == EntryKind::command) {
+        const pb::Command command = decode_command(body);
+        const uint32_t level = command.request().raise_feature().to();
+        if (!is_supported(command))
+            problem = "is a command that this version doesn't know";
+        else if (level > feature_level_max())
+            problem = "raises the feature level to " + std::to_string(level) + ", this version knows " +
+                      std::to_string(feature_level_max());
+    }
+    if (problem.empty()) return;
+    fatal(ExitCode::too_new,
+          "entry " + std::to_string(header.index) + " " + problem + ": nothing of it was applied",
+          "install the version that the other members run, then start this one again");
+}
+
+/// Exits if the entry does not continue the history that the state has applied.
+void check_continues(const LogPoint& applied, const EntryHeader& header) {
+    const EntryError fault = check_continuity(applied, header);
+    if (fault == EntryError::none) return;
+    fatal(ExitCode::diverged,
+          "entry " + std::to_string(header.index) +
+              " does not follow the entries that this member has applied (" + text_of(fault) + ")",
+          "compare the members with raftctl verify before you continue");
+}
+
+/// Presents the complete content of the state as a read-only store, so that a snapshot's state file can be
+/// written whether or not `state/` works.
+class ContentView final : public snapshot::Store {
+public:
+    explicit ContentView(const snapshot::StoreBatch& content) : content_(content) {}
+    Result<void> write(const snapshot::StoreBatch&) override { UNREACHABLE(); }
+    Result<void> flush() override { UNREACHABLE(); }
+    Result<std::optional<snapshot::AppliedMarker>> marker() const override { UNREACHABLE(); }
+    Result<void> for_each(
+        const std::function<void(std::string_view, std::string_view)>& visit) const override {
+        for (const auto& [key, value] : content_.keys) visit(key, value.value());
+        return {};
+    }
+
+private:
+    const snapshot::StoreBatch& content_;
+};
+
+}  // namespace
+
+/// One piece of work for Lane::state; owns the store meanwhile.
+struct Applier::StoreJob {
+    snapshot::StoreFactory* factory;
+    std::unique_ptr<snapshot::Store> store;  // nothing: it failed, and is made again from nothing
+    snapshot::StoreBatch content;
+    bool flush = false;                           // then make it durable
+    std::optional<SnapshotPoint> snapshot_point;  // then save it as a file
+    std::string dir;                              // of that file
+    std::optional<SavedState> saved;
+    std::optional<Error> error;  // of the store
+
+    void run(io::Files& files) noexcept {
+        if (auto result = write(); !result) {
+            error = result.error();
+            store.reset();
+        }
+        if (snapshot_point) {
+            auto file = snapshot::write_state_file(files, dir, snapshot_point->at, ContentView(content));
+            saved = SavedState{std::move(*snapshot_point), std::move(file)};
+        }
+    }
+    Result<void> write() {
+        if (!store) {
+            TRY_VOID(factory->remove());
+            TRY(opened, factory->open());
+            store = std::move(opened);
+        }
+        TRY_VOID(snapshot::replace_content(*store, content));
+        if (flush) TRY_VOID(store->flush());
+        return {};
+    }
+};
+
+Applier::Applier(Context& context, LogReader& reader, snapshot::StoreFactory* factory, LoadedState loaded)
+    : Component(context),
+      context_(context),
+      reader_(reader),
+      store_factory_(factory),
+      state_(std::move(loaded.state)),
+      target_(state_.applied()),
+      store_(std::move(loaded.store)),
+      stored_index_(loaded.stored_index) {
+    if (store_factory_ != nullptr && !store_) write_retry_at_ = context_.now;
+    // The process ended before the snapshot here was in force, and the start has removed its files.
+    if (state_.applied() > context_.dir.base.index && state_.archives().open().entries == 0)
+        pending_save_ = capture_state();
+}
+
+Applier::~Applier() = default;
+
+bool Applier::turn(Index upto) {
+    if (state_.applied() == target_) last_progress_at_ = context_.now;
+    target_ = std::max(target_, upto);
+    if (!reading_ && state_.applied() < target_ && context_.now >= read_retry_at_)
+        apply_from_memory(target_, kEntriesPerTurn);
+    if (!caught_up_ && upto > context_.dir.base.index && state_.applied() >= upto) mark_caught_up();
+    write_if_due();
+    return !reading_ && state_.applied() < target_ && context_.now >= read_retry_at_;
+}
+
+void Applier::mark_caught_up() {
+    caught_up_ = true;
+    context_.log(LogLevel::info, "state_current")("applied", raw(state_.applied()))(
+        "producers", state_.producer_count())("ms", (context_.now - context_.started_at).ns / 1'000'000);
+}
+
+void Applier::apply_from_memory(Index upto, uint32_t entries_max) {
+    const Index first = state_.applied() + 1;
+    slices_.clear();
+    auto last =
+        reader_.read_from_memory(first, std::min(upto, first + (entries_max - 1)), UINT64_MAX, slices_);
+    if (!last) return read(first, upto);
+    for (const Slice& slice : slices_) apply(slice.view(), *last);
+    slices_.clear();
+    CHECK_EQ(state_.applied(), *last);
+}
+
+void Applier::apply(ByteView entries, Index upto) {
+    last_progress_at_ = context_.now;
+    EntryCursor cursor(entries);
+    while (const EntryHeader* header = cursor.next()) {
+        if (Index{header->index} > upto) return;
+        check_continues(state_.point(), *header);
+        if (header->kind != EntryKind::batch) check_supported(*header, cursor.body());
+        if (context_.options.simulated && header->kind == EntryKind::command)
+            check_evictions(*header, cursor.body());
+        ApplyResult effects = state_.apply(*header, cursor.body());
+        if (effects.producer == ApplyResult::ProducerChange::unknown && header->kind == EntryKind::batch) {
+            // A leader appends only what follows; a record that came twice would be our own mistake.
+            CHECK(!context_.options.simulated);
+            context_.log(LogLevel::error, "producer_order")("index", header->index)(
+                "producer", header->producer)("epoch", header->producer_epoch)("sequence", header->sequence);
+        }
+        if (effects.ends_archive) on_archive_end(*header, cursor.body());
+        for (LogListener* listener : context_.listeners) listener->on_applied(*header, effects);
+    }
+}
+
+/// When another archive ends before this one is written, the older end is skipped: the newer snapshot has all
+/// that it would have had.
+void Applier::on_archive_end(const EntryHeader& header, ByteView body) {
+    const bool after_snapshot = state_.applied() > context_.dir.base.index;
+    if (state_.applied() == skipped_save_ || store_factory_ == nullptr || !after_snapshot) return;
+    if (is_awaited_boundary(header, body)) {
+        awaited_boundary_ = state_.applied();
+        save_due_at_ = context_.now;
+    } else if (!pending_save_) {
+        save_due_at_ = context_.now + stagger_delay();
+    }
+    pending_save_ = capture_state();
+}
+
+/// Requires: an archive has ended with the last entry applied.
+Applier::PendingSave Applier::capture_state() const {
+    const auto& marks = state_.archives().marks();
+    CHECK_GE(marks.size(), 2u);
+    return {{state_.point(), state_.feature_level(), state_.configs(), state_.used_ids(),
+             state_.first_index(), marks[marks.size() - 2].first},
+            encode_state()};
+}
+
+/// An archive ends at the same entry everywhere. If all members saved their states then, a majority of the
+/// disks would be busy at once, and every append would wait.
+Duration Applier::stagger_delay() const {
+    const MemberInfos& members = context_.members;
+    return kSaveStagger * std::distance(members.begin(), members.lower_bound(context_.dir.identity.id));
+}
+
+snapshot::StoreBatch Applier::encode_state() const {
+    snapshot::StoreBatch content = state_.encode();
+    content.marker.cluster_id = context_.dir.identity.cluster_id;
+    content.marker.incarnation = context_.dir.identity.incarnation;
+    return content;
+}
+
+/// In the simulator: checks that no producer is forgotten before the log's time allows it, except those above
+/// a client's share.
+void Applier::check_evictions(const EntryHeader& header, ByteView body) const {
+    if (state_.limits().producers_max > kProducerQuotaMin) return;
+    const pb::Command command = decode_command(body);
+    for (uint64_t id : command.evict()) {
+        const Producer* producer = state_.find(id);
+        if (producer != nullptr)
+            CHECK_LE(producer->last_used_ms + state_.limits().producer_idle_ms, header.timestamp_ms);
+    }
+}
+
+void Applier::read(Index first, Index upto) {
+    reading_ = true;
+    reader_.read_from_files({wal::ReadRequest::By::index, raw(first), kReadBytes, upto},
+                            ReadFrom::segments_or_archives,
+                            [this](const wal::ReadResult& result) { on_read_done(result); });
+}
+
+void Applier::on_read_done(const wal::ReadResult& result) {
+    reading_ = false;
+    if (result.code != wal::ReadCode::ok || result.first != state_.applied() + 1) {
+        read_retry_at_ = context_.now + kReadRetryDelay;
+        return;
+    }
+    // The next range is read while this one is applied.
+    if (result.last < target_ && !reader_.is_in_memory(result.last + 1)) read(result.last + 1, target_);
+    apply(result.entries.view(), target_);
+}
+
+Instant Applier::deadline() const {
+    Instant at = kNever;
+    if (!reading_ && state_.applied() < target_) at = std::min(at, read_retry_at_);
+    return job_in_flight_ ? at : std::min(at, next_write_at());
+}
+
+bool Applier::is_flushed() const {
+    if (store_factory_ == nullptr || store_failures_ != 0 || !stopping_) return true;
+    return !job_in_flight_ && flushed_index_ == state_.applied();
+}
+
+/// An archive's end, and at a stop all that was applied since; after a failure whatever there is.
+Instant Applier::next_write_at() const {
+    // A snapshot does not wait for the next attempt to reopen the store.
+    if (write_retry_at_ != kNever)
+        return pending_save_ && save_failures_ == 0 ? std::min(write_retry_at_, save_due_at_)
+                                                    : write_retry_at_;
+    if (!is_flushed()) return context_.now;
+    return pending_save_ ? save_due_at_ : kNever;
+}
+
+void Applier::write_if_due() {
+    if (store_factory_ == nullptr || job_in_flight_ || context_.now < next_write_at()) return;
+    const bool is_retry = write_retry_at_ != kNever && !(pending_save_ && save_failures_ == 0);
+    if (is_retry && context_.world.disk.free_bytes() < context_.options.settings.log.disk_free_reserve) {
+        write_retry_at_ = context_.now + kWriteRetryDelay;
+        return;
+    }
+    auto job = std::make_unique<StoreJob>();
+    job->factory = store_factory_;
+    job->store = std::move(store_);
+    if (pending_save_) {
+        job->content = std::move(pending_save_->content);
+        job->snapshot_point = std::move(pending_save_->point);
+        job->dir = context_.dir.path + "/snapshot";
+        pending_save_.reset();
+    } else {
+        job->content = encode_state();
+        job->flush = stopping_;
+    }
+    job_in_flight_ = true;
+    context_.world.worker.submit(io::WorkQueue::state, std::move(job),
+                                 [this](std::unique_ptr<StoreJob> done) { on_write_done(*done); });
+}
+
+void Applier::replace(State state) {
+    CHECK_GE(state.applied(), state_.applied());
+    state_ = std::move(state);
+    target_ = std::max(target_, state_.applied());
+    last_progress_at_ = context_.now;
+    pending_save_.reset();
+}
+
+void Applier::on_write_done(StoreJob& job) {
+    job_in_flight_ = false;
+    store_ = std::move(job.store);
+    // Compaction hears of it, too, and raises the alarm.
+    const bool save_failed = job.saved && !job.saved->file && !stopping_;
+    if (save_failed && !pending_save_ && job.saved->point.at.index != skipped_save_)
+        pending_save_ = PendingSave{job.saved->point, job.content};
+    if (job.saved) saved_ = std::move(job.saved);
+    if (job.error) {
+        write_retry_at_ =
+            context_.now + kWriteRetryDelay * (1 << std::min(store_failures_, kWriteRetryDoublings));
+        ++store_failures_;
+        context_.log(LogLevel::warn, "state_store_failed")("why", job.error->message)(
+            "failures", store_failures_)("hint",
+                                         "the state stands in memory and the log; the store is tried again");
+    } else {
+        stored_index_ = job.content.marker.applied.index;
+        if (job.flush) flushed_index_ = stored_index_;
+        if (store_failures_ != 0)
+            context_.log(LogLevel::info, "state_store_opened")("failures", store_failures_);
+        store_failures_ = 0;
+        write_retry_at_ = kNever;
+    }
+    if (save_failed)
+        write_retry_at_ =
+            context_.now + kWriteRetryDelay * (1 << std::min(save_failures_++, kWriteRetryDoublings));
+    else
+        save_failures_ = 0;
+}
+
+}  // namespace raftd::daemon

@@ -1,0 +1,202 @@
+#include "daemon/node_impl.h"
+
+#include <algorithm>
+
+#include "base/check.h"
+#include "proto/frame.h"
+
+namespace raftd::daemon {
+
+void Node::Impl::handle(io::Event& event) {
+    ++context.counters.events;
+    std::visit([this](auto& what) { on(what); }, event.payload);
+}
+
+void Node::Impl::on(io::Frame& frame) {
+    if (clients.owns(frame.conn)) return dispatcher.on_frame(frame);
+    if (!peers.owns(frame.conn)) return;  // closed in this very turn
+    if (auto peer = peers.bulk_peer(frame.conn)) return on_bulk_frame(*peer, frame);
+    std::optional<Peers::Incoming> incoming = peers.on_frame(frame);
+    drain_link_changes();
+    if (incoming) deliver(*incoming);
+}
+
+void Node::Impl::on_bulk_frame(NodeId peer, const io::Frame& frame) {
+    if (peers.faults().is_active() && peers.faults().is_partitioned(peer, context.now)) return;
+    if (static_cast<proto::FrameType>(frame.type) == proto::FrameType::file_request)
+        return file_server.on_frame(frame.conn, frame);
+    installer.on_frame(frame.conn, frame), repair.on_frame(frame.conn, frame);
+}
+
+void Node::Impl::deliver(Peers::Incoming& incoming) {
+    const bool logs_match = !incoming.message.trailer || process_trailer(incoming.from, incoming.message);
+    if (const auto* ack = std::get_if<raft::msg::AppendAck>(&incoming.message.message)) {
+        if (!logs_match) return;
+        const Duration held = microseconds(incoming.message.trailer->sync_wait_us);
+        follower_latencies.on_acknowledged(incoming.from, ack->match, held, context.now);
+    }
+    if (std::holds_alternative<raft::msg::AppendEntries>(incoming.message.message))
+        pump.on_append_entries(incoming.from, std::move(incoming.message));
+    else
+        replica.step(context.now, raft::ev::Message{incoming.from, incoming.message.message, {}});
+}
+
+/// False: its log differs from this one's.
+bool Node::Impl::process_trailer(NodeId from, const PeerMessage& message) {
+    const proto::Trailer& trailer = *message.trailer;
+    context.log_clock.record_reading(from, trailer.wall_ms, context.now);
+    bool may_lead = (trailer.flags & proto::kTrailerCannotLead) == 0;
+    auto [it, added] = peer_may_lead.emplace(from, true);
+    if (it->second != may_lead) {
+        it->second = may_lead;
+        replica.step(context.now, raft::ev::PeerHealth{from, may_lead});
+    }
+    Term term = std::visit([](const auto& what) { return what.term; }, message.message);
+    return divergence.check_trailer(from, term, trailer, context.committed);
+}
+
+void Node::Impl::on(io::Completed& completion) {
+    if (completion.job)
+        completion.job->on_done();
+    else
+        wal->on_completion(completion);
+    drain_log();
+}
+
+void Node::Impl::drain_log() {
+    if (auto id = wal->take_durable()) pump.on_durable(*id);
+    reader.deliver_results();
+}
+
+/// With TLS the network passes on no connection without a certificate, except from a unix socket. This checks
+/// it again: if TLS were off by mistake, the log would be open to everyone.
+bool Node::Impl::reject_unauthenticated(const io::Opened& opened) {
+    if (opened.principal || options.settings.tls.folder.empty() || opened.peer.starts_with("unix:"))
+        return false;
+    context.log(LogLevel::error, "uncertified")("address", opened.peer);
+    context.world.network.close(opened.conn);
+    if (!opened.accepted) peers.on_closed({opened.conn, io::CloseReason::protocol});
+    return true;
+}
+
+void Node::Impl::on(io::Opened& opened) {
+    if (reject_unauthenticated(opened)) return drain_link_changes();
+    bool peer = opened.kind == io::ConnClass::peer_control || opened.kind == io::ConnClass::peer_bulk;
+    if (!peer) return clients.on_opened(opened);
+    if (opened.accepted || peers.owns(opened.conn)) peers.on_opened(opened);
+}
+
+void Node::Impl::on(io::Closed& closed) {
+    if (clients.owns(closed.conn)) return clients.on_closed(closed.conn);
+    peers.on_closed(closed);
+    drain_link_changes();
+}
+
+void Node::Impl::drain_link_changes() {
+    while (auto change = peers.take_link_change())
+        replica.step(context.now, raft::ev::LinkChanged{change->peer, change->up});
+}
+
+/// Connections for files of snapshots, and what they bring.
+void Node::Impl::drain_transfer_events() {
+    while (auto change = peers.take_bulk_event()) {
+        if (!change->accepted) installer.on_bulk_event(*change), repair.on_bulk_event(*change);
+        if (!change->up) file_server.on_closed(change->conn);  // a member that was dialed may have asked too
+    }
+    if (auto install = pump.take_install_request()) installer.on_snapshot_offered(*install);
+}
+
+/// The configuration in force is the newest in the log, committed or not (thesis 4.1).
+void Node::Impl::update_membership() {
+    ConfigHistory& members = replica.config_history();
+    members.set_proposed({});  // what wasn't appended in this turn is dropped
+    bool was_member = members.committed().infos.contains(dir.identity.id);
+    members.commit_to(context.committed.index);
+    if (was_member && !members.committed().infos.contains(dir.identity.id))
+        context.log(LogLevel::warn, "removed")("index", raw(members.committed().index))(
+            "hint", "this member is no longer part of the cluster: stop it");
+    if (members.version() != config_version) activate_config();
+    if (std::exchange(committed_config_index, members.committed().index) != members.committed().index)
+        peers.set_committed_members(members.committed().infos);
+}
+
+void Node::Impl::activate_config() {
+    const ConfigHistory& members = replica.config_history();
+    config_version = members.version();
+    const ClusterConfig& config = members.active();
+    context.members = config.infos;
+    apply_address_hints(context.members, context.address_hints);
+    context.config_index = config.index;
+    peers.update_members();
+    follower_latencies.retain_only(context.members);
+    clients.broadcast_cluster_info(replica.core().leader());
+    context.log(LogLevel::info, "configuration")("index", raw(config.index))(
+        "joint", config.membership.is_joint())("members", config.infos.size());
+}
+
+/// Clients hear of a new leader at once, so none that waits for a silent one has to time out.
+void Node::Impl::update_leader() {
+    NodeId leader = replica.core().leader();
+    Term term = replica.core().term();
+    if (leader == NodeId{} || (leader == context.leader && term == context.leader_term)) return;
+    context.leader = leader;
+    context.leader_term = term;
+    clients.broadcast_cluster_info(leader);
+}
+
+void Node::Impl::update_alarms() {
+    if (context.now < alarm_check_at) return;
+    alarm_check_at = context.now + milliseconds(100);
+    std::vector<std::string> current = context.alarms();
+    auto contains = [](const std::vector<std::string>& list, const std::string& alarm) {
+        return std::find(list.begin(), list.end(), alarm) != list.end();
+    };
+    for (const std::string& alarm : current)
+        if (!contains(alarms, alarm)) context.log(LogLevel::warn, "alarm_raised")("alarm", alarm);
+    for (const std::string& alarm : alarms)
+        if (!contains(current, alarm)) context.log(LogLevel::info, "alarm_cleared")("alarm", alarm);
+    alarms = std::move(current);
+}
+
+void Node::Impl::tick() {
+    if (wal->deadline() <= context.now) wal->tick(context.now);
+    if (peers.deadline() <= context.now) peers.tick(context.now);
+    while (auto delayed = peers.take_delayed()) deliver(*delayed);
+    if (clients.deadline() <= context.now) clients.tick(context.now);
+    if (replica.core().deadline() <= context.now) replica.step(context.now, raft::ev::Tick{});
+}
+
+Instant Node::Impl::deadline() {
+    if (pump.has_more_work()) return context.now;
+    Instant at = std::min({wal->deadline(), replica.core().deadline(), shutdown.deadline()});
+    for (const Component* component : context.components) at = std::min(at, component->deadline());
+    // A write that hangs changes what this member may do, and nothing else would wake us.
+    if (auto oldest = wal->oldest_unsynced()) {
+        Instant stall_at = *oldest + options.settings.raft.election_timeout + milliseconds(1);
+        if (stall_at > context.now) at = std::min(at, stall_at);
+    }
+    return at;
+}
+
+void Node::Impl::on(io::Stop&) {
+    if (shutdown.has_begun())
+        stopped = true;
+    else
+        shutdown.begin();
+}
+
+void Node::Impl::advance_shutdown() {
+    if (stopped || !shutdown.has_begun() || !(closing || shutdown.advance())) return;
+    if (!closing) applier.request_flush();
+    closing = true;
+    clients.close_all();
+    peers.close_all();
+    drain_link_changes();
+    wal->begin_close();
+    const bool is_flushed = wal->is_closed() && end_recorder.flush() && applier.is_flushed();
+    if (!is_flushed && context.now < shutdown.stop_deadline()) return;
+    stopped = true;
+    context.log(LogLevel::info, "stopped")("last", raw(replica.core().last()));
+}
+
+}  // namespace raftd::daemon

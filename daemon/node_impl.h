@@ -1,0 +1,126 @@
+// The parts of a member, in order: each sees only those above it, as references. A new part is a line here.
+#pragma once
+
+#include "daemon/clients/client_dispatcher.h"
+#include "daemon/health.h"
+#include "daemon/log/end_recorder.h"
+#include "daemon/node.h"
+#include "daemon/peers/certificate_monitor.h"
+#include "daemon/pump.h"
+#include "daemon/shutdown.h"
+#include "daemon/startup.h"
+#include "daemon/storage/auto_trimmer.h"
+#include "daemon/storage/file_server.h"
+#include "daemon/storage/repair.h"
+
+namespace raftd::daemon {
+
+struct Node::Impl {
+    NodeOptions options;
+    snapshot::DataDir dir;
+    std::unique_ptr<wal::Wal> wal;
+    EventLog events;
+    Context context;
+    Replica replica;
+    LogReader reader;
+    DiskMonitor disk{context, *wal};
+    Applier applier;
+    EndRecorder end_recorder{context, *wal, applier.state()};
+    Peers peers{context};
+    Clients clients{context};
+    TransferPin transfer_pin;
+    Compaction compaction{context, replica, *wal, reader, applier, transfer_pin};
+    DivergenceDetector divergence{context, replica, compaction};
+    CertificateMonitor certificates{context};
+    HealthMonitor health{context, replica, *wal, disk, applier, peers, divergence, compaction};
+    PendingRequests pending{context, replica, *wal, applier.state(), clients};
+    ProducerService producers{context, replica, applier.state(), clients, pending};
+    AppendService appends{context, replica, *wal, compaction, peers, clients, producers};
+    TailService tails{context, replica, reader, clients, applier.state()};
+    FollowerLatencies follower_latencies;
+    Pump pump{context,    replica, *wal,  reader, applier,           peers,
+              divergence, appends, tails, health, follower_latencies};
+    MemberRequests member_requests{context, replica, peers, clients, disk};
+    SnapshotInstaller installer{context, replica, *wal, peers, applier, compaction, divergence};
+    Repair repair{context, replica, *wal, reader, peers, compaction};
+    FileServer file_server{context, replica, peers, transfer_pin, reader, compaction, repair};
+    Scrubber scrubber{context, *wal, reader, compaction, repair};
+    VerifyRequests verify_requests{context, replica, clients, *wal, reader, applier, scrubber};
+    FeatureRequests feature_requests{context, replica, applier.state(), peers, clients, pending};
+    AutoTrimmer auto_trimmer{context, replica, applier.state(), peers, compaction};
+    RetentionRequests retention_requests{context, replica, applier.state(), clients, pending};
+    SnapshotRequests snapshot_requests{context, replica, clients, pending, reader, applier, compaction};
+    BackupRequests backup_requests{context, clients, applier.state(), compaction, reader};
+    FaultRequests fault_requests{context, replica, peers, clients};
+    StatusRequests status_requests{context, replica,    *wal,      peers, clients, reader,
+                                   applier, compaction, installer, disk,  appends, follower_latencies};
+    RequestRouter router{context,
+                         replica,
+                         clients,
+                         {status_requests, member_requests, producers, feature_requests, fault_requests,
+                          retention_requests, snapshot_requests, verify_requests, backup_requests}};
+    ClientDispatcher dispatcher{context, replica, clients, appends, tails, router};
+    Shutdown shutdown{context, replica, peers, pump, appends};
+    bool closing = false, stopped = false;
+    std::map<NodeId, bool> peer_may_lead;
+    std::vector<std::string> alarms;
+    Instant alarm_check_at{};
+    uint64_t config_version = 1;  // of replica.members(), as the peers know them
+    Index committed_config_index{UINT64_MAX};
+
+    Impl(io::World& world, const NodeOptions& node_options, snapshot::DataDir data_dir,
+         wal::RecoveryResult recovered, snapshot::AddressHints addresses, ConfigHistory members,
+         raft::Core core, LoadedState state)
+        : options(node_options),
+          dir(std::move(data_dir)),
+          wal(std::move(recovered.wal)),
+          events(world.log, world.clock),
+          context{.world = world,
+                  .options = options,
+                  .dir = dir,
+                  .events = events,
+                  .members = members.active().infos,
+                  .address_hints = std::move(addresses),
+                  .config_index = members.active().index,
+                  .genesis = snapshot::genesis_hash(dir.genesis),
+                  .log_clock = LogClock(dir.identity.id, options.settings.raft.clock_skew_max,
+                                        options.settings.raft.election_timeout)},
+          replica(std::move(core), recovered.last, std::move(members), chunk_bytes_for(options.settings),
+                  options.black_box),
+          reader(context, replica, *wal),
+          applier(init_context(context), reader, options.store_factory, std::move(state)) {
+        context.log_clock.set_members(replica.core().status().membership.members);
+    }
+
+    static Context& init_context(Context& context) {
+        context.now = context.started_at = context.world.clock.now();
+        apply_address_hints(context.members, context.address_hints);
+        return context;
+    }
+
+    void handle(io::Event& event);
+    void on(io::Frame& frame);
+    void on_bulk_frame(NodeId peer, const io::Frame& frame);
+    void deliver(Peers::Incoming& incoming);
+    void on(io::Completed& completion);
+    void on(io::Opened& opened);
+    bool reject_unauthenticated(const io::Opened& opened);
+    void on(io::Closed& closed);
+    void on(io::Writable& ready) { tails.on_writable(ready.conn), file_server.on_writable(ready.conn); }
+    void on(io::Wakeup&) {}
+    void on(io::Stop&);
+    void on(io::Reload&) {}  // daemon/main.cpp reads the file and calls reload()
+    bool process_trailer(NodeId from, const PeerMessage& message);
+    void drain_link_changes();
+    void drain_transfer_events();
+    void update_membership();
+    void activate_config();
+    void update_leader();
+    void update_alarms();
+    void tick();
+    void drain_log();
+    void advance_shutdown();
+    Instant deadline();
+};
+
+}  // namespace raftd::daemon

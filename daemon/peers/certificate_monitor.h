@@ -1,0 +1,26 @@
+// An alarm while a certificate of this member is about to expire: after that no other member would talk to
+// it. Loop thread.
+#pragma once
+
+#include "daemon/context.h"
+
+namespace raftd::daemon {
+
+inline constexpr int64_t kExpiryWarningSeconds = 30 * 86'400;  // seconds; as raftctl's tls show and doctor
+
+class CertificateMonitor final : public Component {
+public:
+    explicit CertificateMonitor(Context& context) : Component(context), context_(context) {}
+    void add_alarms(std::vector<std::string>& alarms) const override {
+        const int64_t expiry_s = context_.options.certificates_expiry_s;
+        const int64_t remaining_s = expiry_s - context_.world.clock.wall_ms() / 1000;
+        if (expiry_s != 0 && remaining_s < kExpiryWarningSeconds)
+            alarms.emplace_back(format_alarm(remaining_s > 0 ? AlarmKind::certificate_ends_soon
+                                                             : AlarmKind::certificate_ended));
+    }
+
+private:
+    const Context& context_;
+};
+
+}  // namespace raftd::daemon

@@ -1,0 +1,176 @@
+#include "daemon/storage/auto_trimmer.h"
+
+#include <algorithm>
+
+#include "proto/control.pb.h"
+
+namespace raftd::daemon {
+namespace {
+
+constexpr Duration kPolicyCheckInterval = seconds(1);
+constexpr int64_t kClockJumpMinMs =
+    1000;  // from one look to the next; less is a clock that is being adjusted
+/// An archive goes as a whole, so with a bound by age this many are begun within that age.
+constexpr uint64_t kArchivesPerMaxAge = 8;
+constexpr uint64_t kBoundaryIntervalMinMs = 1000;
+
+}  // namespace
+
+AutoTrimmer::AutoTrimmer(Context& context, Replica& replica, const State& state, const Peers& peers,
+                         const Compaction& compaction)
+    : Component(context),
+      LogListener(context),
+      context_(context),
+      replica_(replica),
+      state_(state),
+      peers_(peers),
+      compaction_(compaction),
+      logged_first_(state.first_index()) {}
+
+Instant AutoTrimmer::deadline() const {
+    const bool is_leader = replica_.core().role() == raft::Role::leader;
+    return is_leader && state_.retention().policy().is_bounded() ? next_check_at_ : kNever;
+}
+
+void AutoTrimmer::end_turn() {
+    const raft::Core& core = replica_.core();
+    const bool is_leader = core.role() == raft::Role::leader;
+    if (context_.now >= clock_checked_at_ + kPolicyCheckInterval) detect_clock_jump();
+    if (is_leader && context_.now < next_check_at_) return end_oversized_archive();
+    has_checked_ = is_leader;
+    // A new leader looks a second later: by then the others have answered, and one that differs is known.
+    next_check_at_ = context_.now + kPolicyCheckInterval;
+    held_by_.clear();
+    if (is_leader && !context_.stopping && core.accepts_proposals() && context_.divergent_member().empty())
+        enforce_policy();
+}
+
+/// When a clock that was behind is set right, or one goes wrong, records of a moment ago look old all at
+/// once. So what it jumped ahead isn't counted until all records from before the jump are old by any clock.
+void AutoTrimmer::detect_clock_jump() {
+    const int64_t wall_ms = context_.world.clock.wall_ms();
+    const int64_t ahead_ms = wall_ms - wall_ms_ - (context_.now - clock_checked_at_).ns / 1'000'000;
+    if (wall_ms_ != 0 && ahead_ms > kClockJumpMinMs) {
+        jumps_.push_back({context_.now, ahead_ms});
+    }
+    const auto age_ms = static_cast<int64_t>(state_.retention().policy().age_ms);
+    std::erase_if(jumps_,
+                  [&](const ClockJump& jump) { return (context_.now - jump.at).ns / 1'000'000 > age_ms; });
+
+    clock_checked_at_ = context_.now;
+    wall_ms_ = wall_ms;
+}
+
+/// Only one command is in flight at a time, because the next one depends on the effect of the previous one.
+bool AutoTrimmer::is_proposing() const {
+    return proposed_.index > state_.applied() && replica_.core().term_at(proposed_.index) == proposed_.term;
+}
+
+/// Returns true if any member reports that the open archive uses too much of its log files. Ignores reports
+/// about earlier archives.
+bool AutoTrimmer::is_archive_oversized() const {
+    const Index boundary = state_.archives().open_first() - 1;
+    return compaction_.oversized_after() == boundary ||
+           std::ranges::any_of(context_.members, [&](const auto& member) {
+               const std::optional<proto::Trailer>& trailer = peers_.trailer(member.first);
+               return trailer && (trailer->flags & proto::kTrailerEndArchive) != 0 &&
+                      trailer->archive_end == raw(boundary);
+           });
+}
+
+void AutoTrimmer::end_oversized_archive() {
+    const raft::Core& core = replica_.core();
+    const ArchiveBounds& archives = state_.archives();
+    const OpenArchive& open = archives.open();
+    // A cut has no effect on an archive without changes, or on the old archive that a new leader is
+    // replaying.
+    if (open.changes == 0 || state_.point().term != core.term() || !is_archive_oversized()) return;
+    if (context_.stopping || !core.accepts_proposals() || is_proposing()) return;
+    const bool is_early = !state_.limits().archive.can_fill_log(open.bytes, open.entries);
+    if (is_early &&
+        raw(context_.log_time(replica_.buffer().end().timestamp_ms)) < archives.next_boundary_ms())
+        return;
+    pb::Command command;
+    command.mutable_request()->mutable_take_snapshot();
+    command.set_trim_reason(pb::Command::BYTES);
+    proposed_ = id_of(replica_.propose(context_, command));
+}
+
+void AutoTrimmer::enforce_policy() {
+    if (is_proposing()) return;
+    // By age nothing goes while the members' clocks disagree.
+    const bool time_is_reliable = context_.log_clock.clocks_agree() && !context_.log_clock.alarm();
+    const uint64_t log_ms =
+        time_is_reliable ? raw(context_.next_timestamp(replica_.buffer().end().timestamp_ms)) : 0;
+
+    int64_t jumped_ms = 0;
+    for (const ClockJump& jump : jumps_) jumped_ms += jump.ms;
+    const uint64_t now_ms = log_ms - std::min(log_ms, static_cast<uint64_t>(jumped_ms));
+
+    TrimTarget target = state_.retention().policy_trim_target(state_.archives(), state_.point(), now_ms);
+    const TrimFloor floor = state_.trim_floor();
+    const bool full = context_.world.disk.free_bytes() < context_.options.settings.log.disk_free_min;
+    if (!floor.cursor.empty() && (floor.lsn < target.before || full)) held_by_ = floor.cursor;
+    target.before = std::min(target.before, floor.lsn);
+    pb::Command command;
+    if (target.before > state_.first_lsn()) {
+        command.mutable_request()->mutable_trim()->set_before(raw(target.before));
+        command.set_trim_reason(static_cast<pb::Command::TrimReason>(target.reason));
+    } else if (needs_age_boundary()) {
+        command.mutable_request()->mutable_take_snapshot();
+    } else {
+        return;
+    }
+    proposed_ = id_of(replica_.propose(context_, command));
+}
+
+/// A slow log would fill its archive for longer than its records may live.
+bool AutoTrimmer::needs_age_boundary() const {
+    const uint64_t age_ms = state_.retention().policy().age_ms;
+    const ArchiveBounds& archives = state_.archives();
+    if (age_ms == 0 || archives.open_records(state_.point()) == 0) return false;
+    const uint64_t newest_ms = state_.point().timestamp_ms, start_ms = archives.marks().back().timestamp_ms;
+    // Where a hold keeps the archives that were cut before, there may be many.
+    return newest_ms >= archives.next_boundary_ms() &&
+           newest_ms - start_ms > std::max(age_ms / kArchivesPerMaxAge, kBoundaryIntervalMinMs);
+}
+
+void AutoTrimmer::on_applied(const EntryHeader& header, const ApplyResult& effects) {
+    // At a high append rate, many archives end within a second.
+    if (effects.ends_archive && has_checked_) next_check_at_ = context_.now;
+    if (!effects.retention) return;
+    const RetentionResult& retention = *effects.retention;
+    log_trim(retention, header.index);
+    for (uint64_t id : retention.dropped) context_.log(LogLevel::info, "checkpoint_dropped")("id", id);
+    for (const std::string& name : retention.exceeded_holds)
+        context_.log(LogLevel::warn, "hold_over")("cursor", name)(
+            "hint", "it keeps more than its limit in bytes, so it counts no more");
+    if (const Checkpoint* newest = state_.retention().latest_checkpoint())
+        if (newest->committed == Index{header.index})
+            context_.log(LogLevel::info, "checkpoint")("upto", raw(newest->upto))("bytes", newest->size);
+}
+
+/// A policy by records trims once a second. Only those that free files, or were asked for, are logged.
+void AutoTrimmer::log_trim(const RetentionResult& effects, uint64_t index) {
+    if (effects.trimmed_to == Lsn{}) return;
+    const Index first = state_.first_index();
+    const bool frees_files = first > logged_first_ || effects.reason == TrimReason::asked;
+    logged_first_ = first;
+    context_.log(frees_files ? LogLevel::info : LogLevel::debug, frees_files ? "trimmed" : "trim_applied")(
+        "index", index)("first_lsn", raw(effects.trimmed_to))("first_index", raw(first))(
+        "reason", text_of(effects.reason));
+}
+
+void AutoTrimmer::add_alarms(std::vector<std::string>& alarms) const {
+    if (held_by_.empty()) return;
+    // As a line of the log: a cursor's name may have spaces, line breaks and worse in it.
+    struct LineCapture final : LogSink {
+        bool is_enabled(LogLevel) const override { return true; }
+        void write(LogLevel, std::string_view line) override { text = line; }
+        std::string text;
+    } capture;
+    LogLine(capture, LogLevel::warn, alarm_name(AlarmKind::retention_held))("cursor", held_by_);
+    alarms.push_back(std::move(capture.text));
+}
+
+}  // namespace raftd::daemon

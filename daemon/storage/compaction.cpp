@@ -1,0 +1,455 @@
+#include "daemon/storage/compaction.h"
+
+#include <algorithm>
+#include <functional>
+
+#include "base/check.h"
+#include "daemon/storage/compaction_job.h"
+
+namespace raftd::daemon {
+namespace {
+
+constexpr Duration kCompactRetryDelay = seconds(1);
+constexpr uint32_t kCompactRetryDoublings = 6;  // 1 s to 64 s between tries
+constexpr size_t kDigestsKept = 64;
+constexpr size_t kQueuedStatesMax = 8;  // files; beyond, a snapshot takes several archives at once
+
+snapshot::SnapshotConfig config_of(Index index, std::string_view body) {
+    std::optional<ClusterConfig> config = decode_cluster_config(index, as_bytes(body));
+    CHECK(config.has_value());  // the state keeps only such
+    snapshot::SnapshotConfig result{index, config->membership, {}};
+    for (const auto& [id, info] : config->infos) result.infos.push_back(info);
+    return result;
+}
+
+}  // namespace
+
+Compaction::Compaction(Context& context, Replica& replica, wal::Wal& wal, LogReader& reader, Applier& applier,
+                       const TransferPin& pin)
+    : Component(context),
+      context_(context),
+      replica_(replica),
+      wal_(wal),
+      reader_(reader),
+      applier_(applier),
+      current_(context.dir.current.snapshot),
+      current_name_(context.dir.current.name),
+      transfer_pin_(pin) {
+    reader_.is_live_file = [this](const std::string& name) { return is_live_file(name); };
+    if (current_) reader_.set_archives(current_->archives);
+    if (current_) pruned_ = was_pruned(*current_);
+    if (current_) record_digest(current_->at.index, current_->state);
+}
+Compaction::~Compaction() = default;
+
+void Compaction::end_turn() {
+    // A snapshot that somebody has asked for may become a backup, so it gets all that was there then.
+    if (!is_awaited())
+        needed_from_ = std::max(applier_.state().archives().marks().front().first, trimmed_before_);
+    poll_saved_state();
+    // First what frees space: what comes next may fail for lack of it, again and again.
+    if (can_prune()) prune_archives();
+    if (!in_flight_ && !paused_ && target_ && context_.now >= next_run_at()) resume();
+    if (!in_flight_ && !paused_ && sweep_due_) sweep();
+    limit_log_size();
+}
+
+void Compaction::add_alarms(std::vector<std::string>& alarms) const {
+    if (!last_error_.empty()) alarms.push_back(format_alarm(AlarmKind::snapshot));
+    if (is_far_behind()) alarms.push_back(format_alarm(AlarmKind::archiving_behind));
+}
+
+bool Compaction::is_live_file(const std::string& name) const {
+    return current_ && current_->needs_file(name) && std::ranges::count(deleting_, name) == 0;
+}
+
+void Compaction::on_file_restored(std::string name) {
+    restored_.push_back(std::move(name));
+    sweep_due_ = true;
+}
+
+/// Each other job removes such files too. If that took one of its own, archiving might never get its turn.
+void Compaction::sweep() {
+    auto job = std::make_unique<Job>();
+    job->superseded = take_superseded();
+    exclude_pinned(*job);
+    if (!job->superseded.empty()) submit(std::move(job));
+}
+
+std::vector<std::string> Compaction::take_superseded() {
+    sweep_due_ = false;
+    for (std::string& name : std::exchange(restored_, {}))
+        (is_planned(name) ? restored_ : superseded_).push_back(std::move(name));  // until current_ changes
+    exclude_live_files();
+    return std::exchange(superseded_, {});
+}
+
+bool Compaction::was_pruned(const snapshot::SnapshotManifest& manifest) const {
+    const bool restored = manifest.at.index == snapshot::genesis_point(context_.dir.current.genesis).index;
+    return manifest.has_trimmed_archives(restored);
+}
+
+/// Those of the snapshot in force, too: after a restart there would be nothing to compare until the next
+/// archive ends.
+void Compaction::record_digest(Index at, const snapshot::StateFileInfo& state) {
+    digests_[at] = state.digest();
+    if (digests_.size() > kDigestsKept) digests_.erase(digests_.begin());
+}
+
+void Compaction::poll_saved_state() {
+    std::optional<SavedState> saved = applier_.take_saved_state();
+    if (!saved) return;
+    if (!saved->file) return report_error(saved->file.error().message);  // the applier writes it again
+    context_.log(LogLevel::debug, "state_saved")("index", raw(saved->point.at.index))("bytes",
+                                                                                      saved->file->bytes);
+    record_digest(saved->point.at.index, *saved->file);
+    if (current_ && saved->point.at.index <= current_->at.index) {  // an installed one is further
+        if (saved->file->name != current_->state.name) superseded_.push_back(saved->file->name);
+        sweep_due_ = true;
+        if (!target_) last_error_.clear();
+        return;
+    }
+    if (!target_) {
+        started_at_ = context_.now;
+        target_ = std::move(saved);
+        return;
+    }
+    queued_.push_back(std::move(*saved));
+    limit_queued_states(failures_ == 0 ? kQueuedStatesMax : 1);
+}
+
+/// The oldest ones stay, and the newest.
+void Compaction::limit_queued_states(size_t limit) {
+    while (queued_.size() > limit) {
+        discard_state(*(queued_.end() - 2));
+        queued_.erase(queued_.end() - 2);
+    }
+}
+
+void Compaction::discard_state(const Target& saved) {
+    superseded_.push_back(saved.file->name);
+    sweep_due_ = true;
+}
+
+/// The oldest state with an archive that is still needed, or else the newest.
+void Compaction::select_next_target() {
+    target_.reset();
+    for (; !queued_.empty() && !target_; queued_.pop_front())
+        if (queued_.size() > 1 && queued_.front().point.at.index < needed_from_)
+            discard_state(queued_.front());
+        else
+            target_ = std::move(queued_.front());
+    started_at_ = context_.now;
+}
+
+Instant Compaction::deadline() const {
+    const bool is_waiting = target_ && !in_flight_ && !paused_;
+    const Instant prune_at = prune_retry_at_ > context_.now ? prune_retry_at_ : kNever;
+    return std::min({next_drop_at_, prune_at, is_waiting ? std::max(next_run_at(), context_.now) : kNever});
+}
+
+CompactionThrottle::LogStats Compaction::log_stats() const {
+    return {wal_.counters().bytes_written, wal_.live_bytes(),
+            context_.options.settings.snapshot.wal_keep_bytes, context_.sync_time, is_awaited()};
+}
+
+LogPoint Compaction::position() const { return builder_ ? builder_->at : archived_upto(); }
+
+/// The next piece of the log, or the manifest when all of it is archived.
+void Compaction::resume() {
+    const LogPoint at = position();
+    const Index end = target_->point.at.index;
+    // A snapshot ends with an archive, so that one is made even if it was trimmed.
+    const Index needed = std::min(needed_from_, target_->point.archive_first);
+    if (at.index < end) return read_next(std::max(at.index + 1, needed));
+    CHECK_EQ(at.index, end);
+    CHECK_EQ(archived_upto().chain, target_->point.at.chain);  // an archive ended there
+    commit();
+}
+
+void Compaction::read_next(Index first) {
+    std::vector<Slice> slices;
+    const Index upto = target_->point.at.index;
+    throttle_.begin_step(context_.now, log_stats());
+    if (!would_skip(first) && reader_.read_from_memory(first, upto, throttle_.step_bytes(), slices))
+        return submit_archive_job(std::move(slices), 0);
+    in_flight_ = true;
+    reader_.read_from_files({wal::ReadRequest::By::index, raw(first), throttle_.step_bytes(), upto},
+                            ReadFrom::segments_or_archives,
+                            [this, first](const wal::ReadResult& result) { on_read_done(first, result); });
+}
+
+void Compaction::on_read_done(Index first, const wal::ReadResult& result) {
+    in_flight_ = false;
+    if (result.code != wal::ReadCode::ok)
+        return retry_later(result.message.empty() ? "the log can't be read now" : result.message);
+    CHECK_EQ(result.first, first);
+    if (would_skip(first)) {
+        context_.log(LogLevel::info, "archives_skipped")("from", raw(archived_upto().index) + 1)(
+            "upto", raw(first) - 1);
+        skipped_upto_ = result.before;
+        builder_.reset();  // the next archive is written over the one begun
+    }
+    submit_archive_job({result.entries}, result.file_bytes);
+}
+
+/// `log_bytes` is the size of the entries in the log's files, or 0 if it is unknown.
+void Compaction::submit_archive_job(std::vector<Slice> entries, uint64_t log_bytes) {
+    auto job = std::make_unique<Job>();
+    job->log_bytes = log_bytes;
+    const ArchiveLimits& limits = context_.options.state_limits.archive;
+    if (!builder_) builder_ = std::make_unique<ArchiveBuilder>(dir(), limits, archived_upto());
+    builder_->level = static_cast<int>(context_.options.settings.snapshot.compression);
+    job->builder = std::move(builder_);
+    job->entries = std::move(entries);
+    if (sweep_due_) job->superseded = take_superseded();
+    exclude_pinned(*job);
+    submit(std::move(job));
+}
+
+void Compaction::commit() {
+    auto job = std::make_unique<Job>();
+    job->manifest = build_manifest();
+    constexpr uint64_t kStride = snapshot::SnapshotManifest::kRevisionsPerAttempt;
+    job->manifest->revision = (next_revision_ + kStride - 1) / kStride * kStride;
+    job->superseded = take_superseded();
+    if (current_) {
+        job->superseded.push_back(current_->state.name);
+        job->superseded.push_back(current_name_);
+    }
+    drop_trimmed(*job, std::max(target_->point.first_index, skipped_upto_.index + 1));
+    // A trim behind this state has removed archives that it still counts on.
+    if (job->manifest->log_start().index + 1 > target_->point.first_index) ++job->manifest->revision;
+    exclude_pinned(*job);
+    committing_ = true;
+    submit(std::move(job));
+}
+
+/// Files that are still being read go with a later snapshot.
+void Compaction::exclude_pinned(Job& job) {
+    auto is_pinned = [this](const std::string& name) {
+        return std::any_of(pinned_.begin(), pinned_.end(),
+                           [&](const auto& item) { return item.second->needs_file(name); });
+    };
+    auto kept = std::stable_partition(job.superseded.begin(), job.superseded.end(), std::not_fn(is_pinned));
+    superseded_.insert(superseded_.end(), kept, job.superseded.end());
+    job.superseded.erase(kept, job.superseded.end());
+}
+
+Compaction::PinnedManifest Compaction::pin(uint64_t holder) {
+    if (!current_ || committing_ || pruned_) return nullptr;
+    return pinned_[holder] = std::make_shared<snapshot::SnapshotManifest>(*current_);
+}
+
+std::optional<snapshot::StateFileInfo> Compaction::pin_state(io::ConnId holder, const std::string& name) {
+    const auto it = pinned_.find(holder_of(holder));
+    if (it != pinned_.end() && it->second->state.name == name) return it->second->state;
+    if (!current_ || current_->state.name != name) return std::nullopt;
+    unpin(holder);
+    snapshot::SnapshotManifest state;  // its archives go by a trim only
+    state.state = current_->state;
+    pinned_[holder_of(holder)] = std::make_shared<snapshot::SnapshotManifest>(std::move(state));
+    return current_->state;
+}
+
+void Compaction::unpin(uint64_t holder) {
+    pinned_.erase(holder);
+    sweep_due_ |= !superseded_.empty();
+}
+
+/// Whole archives that readers may no longer ask for; the last one stays, as the snapshot ends with it.
+void Compaction::drop_trimmed(Job& job, Index first_index) {
+    std::vector<snapshot::ArchiveInfo>& archives = job.manifest->archives;
+    auto kept = archives.begin();
+    while (kept + 1 < archives.end() && kept->last() < first_index) {
+        job.superseded.push_back(kept->name());
+        ++kept;
+    }
+    archives.erase(archives.begin(), kept);
+}
+
+/// A trim has freed archives, and no snapshot is being taken that would let them go too. A snapshot that
+/// fails, or is taken on an almost full disk, does not count: it may need the space that they take.
+bool Compaction::can_prune() const {
+    const bool snapshot_in_progress = target_ && failures_ == 0 && !is_disk_low();
+    if (in_flight_ || paused_ || snapshot_in_progress || !current_ || context_.now < prune_retry_at_)
+        return false;
+    return current_->archives.size() > 1 && current_->archives.front().last() < first_retained();
+}
+
+/// Makes the same snapshot without them. Waiting for the next one could take forever: on a full disk no
+/// record comes that would end an archive, and a trim is how space is freed.
+void Compaction::prune_archives() {
+    auto job = std::make_unique<Job>();
+    job->manifest = *current_;
+    job->manifest->revision = std::max(current_->revision + 1, next_revision_);
+    while (!was_pruned(*job->manifest)) ++job->manifest->revision;
+    job->superseded = take_superseded();
+    job->superseded.push_back(current_name_);
+    drop_trimmed(*job, first_retained());
+    exclude_pinned(*job);
+    committing_ = true;
+    job->is_prune = true;
+    job->is_disk_full = context_.world.disk.free_bytes() < context_.options.settings.log.disk_free_reserve;
+    submit(std::move(job));
+}
+
+snapshot::SnapshotManifest Compaction::build_manifest() const {
+    const snapshot::CurrentManifest& current = context_.dir.current;
+    snapshot::SnapshotManifest result;
+    result.cluster_id = current.genesis.cluster_id;
+    result.cluster_name = current.genesis.cluster_name;
+    result.genesis_name = current.genesis_name;
+    result.genesis_hash = context_.genesis;
+    result.at = target_->point.at;
+    result.feature_level = target_->point.feature_level;
+    for (const auto& [index, body] : target_->point.configs) result.configs.push_back(config_of(index, body));
+    result.used_ids = target_->point.used_ids;
+    result.state = *target_->file;
+    if (current_) result.archives = current_->archives;
+    result.archives.insert(result.archives.end(), new_archives_.begin(), new_archives_.end());
+    return result;
+}
+
+void Compaction::submit(std::unique_ptr<Job> job) {
+    in_flight_ = true;
+    job->dir = dir();
+    deleting_ = job->superseded;
+    context_.world.worker.submit(io::WorkQueue::compact, std::move(job),
+                                 [this](std::unique_ptr<Job> done) { on_job_done(*done); });
+}
+
+void Compaction::on_job_done(Job& job) {
+    in_flight_ = false;
+    deleting_.clear();
+    if (job.manifest) on_commit_done(job);
+    if (job.builder) on_archive_done(job);
+}
+
+void Compaction::on_archive_done(Job& job) {
+    new_archives_.insert(new_archives_.end(), job.new_archives.begin(), job.new_archives.end());
+    if (job.error) return retry_later(job.error->message);  // the archive begun goes with its maker
+    builder_ = std::move(job.builder);
+    uint64_t bytes = 0;
+    for (const Slice& slice : job.entries) bytes += slice.size();
+    const uint64_t yields = throttle_.yields();
+    throttle_.end_step(context_.now, std::max(bytes, job.log_bytes), log_stats());
+    context_.counters.archived_bytes += bytes;
+    context_.counters.archive_yields += throttle_.yields() - yields;
+    for (const auto& info : job.new_archives)
+        context_.log(LogLevel::debug, "archived")("file", info.name())("records", info.record_count())(
+            "bytes", info.file_bytes);
+}
+
+void Compaction::on_commit_done(Job& job) {
+    committing_ = false;
+    if (job.error) {
+        resized_.clear();
+        // It may be in force all the same, by a name whose directory wasn't synced: the next try takes
+        // another.
+        next_revision_ = job.manifest->revision + 1;
+        superseded_.insert(superseded_.end(), job.superseded.begin(), job.superseded.end());
+        pruned_ |= job.is_disk_full;
+        if (job.is_prune) prune_retry_at_ = context_.now + kCompactRetryDelay;
+        return retry_later(job.error->message);
+    }
+    current_ = std::move(job.manifest);
+    sweep_due_ |= !restored_.empty();
+    for (const snapshot::ArchiveInfo& archive : std::exchange(resized_, {})) update_file_size(archive);
+    current_name_ = current_->name();
+    next_revision_ = 0;
+    pruned_ = was_pruned(*current_);
+    reader_.set_archives(current_->archives);
+    if (failures_ != 0) context_.log(LogLevel::info, "snapshot_works_again")("failures", failures_);
+    failures_ = 0;
+    last_error_.clear();
+    if (job.is_prune) {
+        retry_at_ = context_.now;  // there is room now
+        context_.log(LogLevel::info, "archives_released")("archives", current_->archives.size())(
+            "first_index", raw(current_->log_start().index) + 1);
+        return;
+    }
+    const uint64_t new_count = new_archives_.size();
+    new_archives_.clear();
+    drop_due_ = true;
+    context_.log(LogLevel::info, "snapshot_taken")("index", raw(current_->at.index))(
+        "lsn", raw(current_->at.lsn_next) - 1)("archives", current_->archives.size())("new", new_count)(
+        "hash", snapshot::to_hex(current_->archives.back().hash).substr(0, 32))(
+        "ms", (context_.now - started_at_).ns / 1'000'000);
+    select_next_target();
+}
+
+/// One of the next snapshots may have it.
+bool Compaction::is_planned(const std::string& name) const {
+    const auto sort_key = [](const std::string& state) { return std::pair(state.size(), state); };
+    if (snapshot::is_state_file_name(name))
+        return !current_ || sort_key(name) > sort_key(current_->state.name);
+    return std::ranges::any_of(new_archives_, [&](const auto& archive) { return archive.name() == name; });
+}
+
+/// Files of the snapshot in force aren't superseded.
+void Compaction::exclude_live_files() {
+    std::sort(superseded_.begin(), superseded_.end());
+    superseded_.erase(std::unique(superseded_.begin(), superseded_.end()), superseded_.end());
+    if (current_)
+        std::erase_if(superseded_, [this](const std::string& name) { return current_->needs_file(name); });
+}
+
+void Compaction::on_snapshot_installed(const snapshot::SnapshotManifest& manifest) {
+    CHECK(is_paused());
+    // Later ones stay: the log went on meanwhile.
+    for (; target_ && target_->point.at.index <= manifest.at.index; select_next_target())
+        discard_state(*target_);
+    if (!target_) failures_ = 0, last_error_.clear();  // what failed isn't tried again
+    if (current_) {  // the installer names them too, but only if it can list the folder
+        superseded_.push_back(current_->state.name);
+        superseded_.push_back(current_name_);
+        new_archives_.insert(new_archives_.end(), current_->archives.begin(), current_->archives.end());
+    }
+    for (const snapshot::ArchiveInfo& archive : new_archives_) superseded_.push_back(archive.name());
+    if (builder_) superseded_.push_back(snapshot::ArchiveWriter::kTempName);
+    new_archives_.clear();
+    builder_.reset();
+    skipped_upto_ = {};
+    current_ = manifest;
+    current_name_ = manifest.name();
+    next_revision_ = 0;
+    pruned_ = was_pruned(manifest);
+    record_digest(current_->at.index, current_->state);
+    exclude_live_files();
+    sweep_due_ = !superseded_.empty() || !restored_.empty();
+    reader_.set_archives(current_->archives);
+    drop_due_ = true;
+}
+
+/// The manifest on disk keeps the former size; a start looks (snapshot::update_archive_sizes).
+void Compaction::on_archive_repaired(const snapshot::ArchiveInfo& archive) {
+    if (!current_) return;
+    if (committing_) resized_.push_back(archive);
+    update_file_size(archive);
+    reader_.set_archives(current_->archives);
+    ++repair_count_;
+}
+
+void Compaction::update_file_size(const snapshot::ArchiveInfo& archive) {
+    const auto* existing = snapshot::find_archive(current_->archives, archive.first());
+    if (existing != nullptr && *existing == archive)
+        current_->archives[static_cast<size_t>(existing - current_->archives.data())] = archive;
+}
+
+void Compaction::retry_later(const std::string& reason) {
+    builder_.reset();
+    retry_at_ = context_.now + kCompactRetryDelay * (1 << std::min(failures_, kCompactRetryDoublings));
+    ++failures_;
+    limit_queued_states(1);  // it may lack the room that they take
+    sweep_due_ = true;
+    report_error(reason);
+}
+
+void Compaction::report_error(const std::string& reason) {
+    last_error_ = reason;
+    context_.log(LogLevel::warn, "snapshot_failed")("why", reason)("failures", failures_)(
+        "hint", "nothing is lost: the log is kept, and the snapshot is tried again");
+}
+
+}  // namespace raftd::daemon

@@ -1,0 +1,125 @@
+#include "daemon/storage/divergence_detector.h"
+
+#include <bit>
+
+#include "base/check.h"
+#include "base/uuid.h"
+
+namespace raftd::daemon {
+namespace {
+
+// One look at this member's memory reads at most this much: some milliseconds.
+constexpr uint64_t kCheckBytesMax = 4u << 20;
+constexpr uint64_t kCheckEntriesMax = 4096;
+
+}  // namespace
+
+void DivergenceDetector::on_append_rejected(NodeId from, const PeerMessage& message,
+                                            Replica::AcceptResult outcome) {
+    // Its frame is whole, so the sender's log and mine differ, or one of us damages what it holds.
+    const auto& append = std::get<raft::msg::AppendEntries>(message.message);
+    uint64_t count = ++context_.counters.chain_mismatches;
+    std::optional<Index> keep = replica_.core().preview_append(append, message.entries);
+    std::optional<LogPoint> point = keep ? replica_.point_at(*keep) : std::nullopt;
+    if (point) dispute_ = Dispute{append.term, *point};
+    bool chain = outcome == Replica::AcceptResult::bad_chain;
+    if (!std::has_single_bit(count)) return;
+    context_.log(LogLevel::error, chain ? "append_chain_mismatch" : "append_body_bad")("peer", raw(from))(
+        "index", raw(append.prev.index) + 1)("my_index", point ? raw(point->index) : 0)(
+        "my_chain", point ? to_hex(point->chain) : "")("seen", count);
+    if (!point) return;
+    Index first = replica_.buffer().first();
+    if (raw(*keep) > kCheckEntriesMax) first = std::max(first, *keep - kCheckEntriesMax);
+    check_memory(first, *keep, "a leader's entries don't follow it");
+}
+
+void DivergenceDetector::fill_trailer(proto::Trailer& trailer, const LogPoint& committed) const {
+    bool disputed = dispute_ && dispute_->term == replica_.core().term();
+    const LogPoint& at = disputed ? dispute_->at : committed;
+    trailer.chain_index = raw(at.index);
+    trailer.chain = at.chain;
+    if (disputed) trailer.flags |= proto::kTrailerChainMismatch;
+    if (const auto& digests = compaction_.state_digests(); !digests.empty())
+        trailer.archive_end = raw(digests.rbegin()->first), trailer.state_digest = digests.rbegin()->second;
+}
+
+bool DivergenceDetector::check_trailer(NodeId from, Term term, const proto::Trailer& trailer,
+                                       const LogPoint& committed) {
+    compare_states(from, trailer);
+    const raft::Core& core = replica_.core();
+    const bool disputes = (trailer.flags & proto::kTrailerChainMismatch) != 0;
+    const Index at{trailer.chain_index};
+    // In the term in which I lead, my log has all that is committed, and all that others dispute: I sent it.
+    if (core.role() != raft::Role::leader || core.term() != term) {
+        if (disputes || at > committed.index) return true;  // the logs may differ there
+    } else if (at > core.last()) {
+        report_divergence(from, replica_.buffer().end(), trailer.chain);
+        return false;
+    }
+    std::optional<LogPoint> local = replica_.point_at(at);
+    if (!local) return true;
+    if (local->chain != trailer.chain) {
+        report_divergence(from, *local, trailer.chain);
+        return false;
+    }
+    if (disputes) check_memory(at + 1, core.last(), "a follower can't take it");
+    return true;
+}
+
+void DivergenceDetector::report_divergence(NodeId from, const LogPoint& local, uint64_t chain) {
+    if (++context_.counters.chain_mismatches == 1)
+        context_.log(LogLevel::error, "history_differs")("peer", raw(from))("index", raw(local.index))(
+            "chain", to_hex(local.chain))("peer_chain", to_hex(chain));
+    context_.divergent.insert(from);
+    if (replica_.core().role() == raft::Role::leader)
+        replica_.step(context_.now, raft::ev::ChainMismatch{from, local.index});
+}
+
+/// Where archives end is part of the state: if one of theirs ends inside one of mine, the states differ too.
+void DivergenceDetector::compare_states(NodeId from, const proto::Trailer& trailer) {
+    const Index end{trailer.archive_end};
+    const auto& newest = compaction_.current();
+    const auto* archive = newest ? snapshot::find_archive(newest->archives, end) : nullptr;
+    const auto& digests = compaction_.state_digests();
+    const auto it = digests.find(end);
+    const uint64_t local = it != digests.end() ? it->second : 0;
+    const bool same_end = archive == nullptr || archive->last() == end;
+    if (same_end && (local == 0 || trailer.state_digest == 0 || local == trailer.state_digest)) return;
+    context_.divergent.insert(from);
+    if (!state_mismatches_.emplace(from, end).second) return;
+    context_.log(LogLevel::error, "states_differ")("peer", context_.name_of(from))("entry", raw(end))(
+        "mine", to_hex(local))("theirs", to_hex(trailer.state_digest))(
+        "hint", "raftctl verify --deep says which members differ");
+}
+
+bool DivergenceDetector::check_snapshot(NodeId from, const snapshot::SnapshotManifest& offered) {
+    if (!compaction_.current()) return true;
+    const LogPoint& local = compaction_.current()->at;
+    const auto* remote = snapshot::find_archive(offered.archives, local.index);
+    if (remote == nullptr || remote->end == local) return true;
+    report_divergence(from, local, remote->end.chain);
+    return false;
+}
+
+void DivergenceDetector::add_alarms(std::vector<std::string>& alarms) const {
+    if (context_.counters.chain_mismatches != 0) alarms.push_back(format_alarm(AlarmKind::chain_mismatch));
+    for (const auto& [id, entry] : state_mismatches_)
+        alarms.push_back(format_alarm(AlarmKind::state_mismatch, "member=" + context_.name_of(id) +
+                                                                     " entry=" + std::to_string(raw(entry))));
+}
+
+/// As far as the entries are in memory; those in files are verified whenever they are read.
+void DivergenceDetector::check_memory(Index first, Index last, const char* reason) const {
+    const LogBuffer& buffer = replica_.buffer();
+    first = std::max(first, buffer.first());
+    last = std::min(last, buffer.last());
+    if (first > last) return;
+    last = buffer.last_within(first, last, kCheckBytesMax);
+    if (auto bad = buffer.find_corrupt(first, last))
+        fatal(ExitCode::diverged,
+              "entry " + std::to_string(raw(bad->first)) + " in this member's memory isn't what it was (" +
+                  text_of(bad->second) + "), found since " + reason,
+              "test this machine's memory before it is started again");
+}
+
+}  // namespace raftd::daemon

@@ -1,0 +1,253 @@
+#include "daemon/storage/file_fetcher.h"
+
+#include <algorithm>
+#include <cstring>
+
+#include "base/check.h"
+#include "base/checksum.h"
+#include "base/uuid.h"
+#include "proto/frame.h"
+#include "snapshot/backup/backup_reader.h"
+#include "snapshot/snapshot_dir.h"
+
+namespace raftd::daemon {
+namespace {
+
+constexpr Duration kRateSlack = milliseconds(50);  // how much of an unused rate may be used later
+
+/// If it fails, the next start removes the file.
+struct RemovePartialJob {
+    std::string path;
+    void run(io::Files& files) noexcept { (void)files.remove(path); }
+};
+
+}  // namespace
+
+/// Adds a part to the end of its file.
+struct FileFetcher::WriteJob {
+    std::string path;
+    uint64_t offset = 0, generation = 0;
+    Slice bytes;
+    int error = 0;
+
+    void run(io::Files& files) noexcept {
+        const auto mode = offset == 0 ? io::OpenMode::truncate : io::OpenMode::read_write;
+        io::FileId file = files.open(path, mode, error);
+        if (file == io::kNoFile) return;
+        error = io::write_with_periodic_sync(files, file, offset, bytes.view(),
+                                             io::CacheMode::keep);  // for its check
+        files.close(file);
+    }
+};
+
+Duration FileFetcher::timeout() const {
+    return std::max(context_.options.settings.raft.election_timeout * 2, seconds(2));
+}
+
+std::string FileFetcher::partial_name() const {
+    return name_ + "." + to_hex(purpose_ == Purpose::repair ? ~tag_ : tag_) + ".part";
+}
+
+std::string FileFetcher::partial_path() const { return context_.dir.path + "/snapshot/" + partial_name(); }
+
+void FileFetcher::dial(NodeId from) {
+    disconnect();
+    source_ = from;
+    conn_ = peers_.dial_bulk(from);
+    last_progress_at_ = context_.now;
+}
+
+void FileFetcher::disconnect() {
+    ++generation_;  // what is still being written no longer matters
+    if (conn_ != io::kNoConn) peers_.close_bulk(std::exchange(conn_, io::kNoConn));
+    connected_ = manifest_requested_ = false;
+    name_.clear();
+    requested_upto_ = file_bytes_ = 0;
+    requests_.clear();
+    writes_in_flight_ = 0;
+}
+
+void FileFetcher::finish(Outcome::Kind kind, std::string text) {
+    std::string path = kind == Outcome::Kind::file ? partial_path() : std::string();
+    // A repair doesn't continue what it has begun. On this lane the file goes after its last write, and
+    // before the first one of the next try.
+    if (purpose_ == Purpose::repair && kind != Outcome::Kind::file && !name_.empty())
+        context_.world.worker.submit(io::WorkQueue::download,
+                                     std::make_unique<RemovePartialJob>(RemovePartialJob{partial_path()}),
+                                     [](std::unique_ptr<RemovePartialJob>) {});
+    if (kind != Outcome::Kind::manifest && kind != Outcome::Kind::file) disconnect();
+    manifest_requested_ = false;
+    name_.clear();
+    requested_upto_ = file_bytes_ = 0;
+    outcomes_.push_back({kind, std::move(text), std::move(path)});
+}
+
+std::optional<FileFetcher::Outcome> FileFetcher::take_outcome() {
+    if (outcomes_.empty()) return std::nullopt;
+    Outcome first = std::move(outcomes_.front());
+    outcomes_.pop_front();
+    return first;
+}
+
+void FileFetcher::on_bulk_event(const Peers::BulkEvent& change) {
+    if (change.conn != conn_) return;
+    last_progress_at_ = context_.now;
+    connected_ = change.up;
+    if (change.up) return;
+    conn_ = io::kNoConn;
+    finish(Outcome::Kind::disconnected);
+}
+
+void FileFetcher::request_manifest() {
+    CHECK(connected_ && !is_busy());
+    manifest_requested_ = true;
+    manifest_.clear();
+    begin({});
+}
+
+void FileFetcher::fetch(std::string name, const std::map<std::string, uint64_t>& partials) {
+    CHECK(connected_ && !is_busy());
+    name_ = std::move(name);
+    std::map<std::string, uint64_t> matching;
+    const std::string prefix = name_ + ".";
+    for (auto at = partials.lower_bound(prefix); at != partials.end() && at->first.starts_with(prefix); ++at)
+        matching.insert(*at);
+    begin(std::move(matching));
+}
+
+void FileFetcher::begin(std::map<std::string, uint64_t> partials) {
+    partials_ = std::move(partials);
+    tag_ = file_bytes_ = requested_upto_ = received_upto_ = written_upto_ = 0;
+    // The first answer only says which file it is, when an unfinished one may be continued.
+    probing_ = !partials_.empty();
+    send_request(0, 0, name_, probing_ ? 1 : chunk_bytes());
+    if (!probing_) requested_upto_ = chunk_bytes();
+}
+
+void FileFetcher::send_request(uint64_t offset, uint64_t tag, std::string_view name, uint32_t bytes_max) {
+    proto::FileRequest request{};
+    request.size = sizeof request;
+    request.bytes_max = bytes_max;
+    request.request_id = ++last_request_id_;
+    request.offset = offset;
+    request.tag = tag;
+    CHECK_LT(name.size(), sizeof request.name);
+    std::memcpy(request.name, name.data(), name.size());
+    if (requests_.empty()) last_progress_at_ = context_.now;  // our own pause isn't the other end's fault
+    requests_.push_back(request.request_id);
+    Slice frame = proto::make_frame(proto::FrameType::file_request, 0, proto::fixed_bytes(request));
+    context_.world.network.send(conn_, {&frame, 1});
+}
+
+/// Keeps the window full, no faster than the rate allows.
+void FileFetcher::fill_window() {
+    const uint64_t rate = context_.options.settings.snapshot.transfer_rate;
+    while (requested_upto_ < file_bytes_ && requests_.size() + writes_in_flight_ < kChunksInFlightMax) {
+        if (next_request_at_ > context_.now) return;
+        const double wait = 1e9 * static_cast<double>(chunk_bytes()) / static_cast<double>(rate);
+        next_request_at_ =
+            std::max(next_request_at_, context_.now - kRateSlack) + Duration{static_cast<int64_t>(wait)};
+        send_request(requested_upto_, tag_, name_, chunk_bytes());
+        requested_upto_ += chunk_bytes();
+    }
+}
+
+void FileFetcher::on_frame(io::ConnId conn, const io::Frame& frame) {
+    if (conn != conn_) return;
+    proto::FileChunk fixed;
+    const bool valid = static_cast<proto::FrameType>(frame.type) == proto::FrameType::file_chunk &&
+                       proto::read_fixed(frame.bytes.view(), fixed) && !requests_.empty() &&
+                       fixed.request_id == requests_.front();
+    if (!valid) return finish(Outcome::Kind::failed, "the other end answers what wasn't asked");
+    requests_.pop_front();
+    last_progress_at_ = context_.now;
+    proto::FileChunkWithTerm extended{};
+    proto::read_fixed(frame.bytes.view(), extended);
+    source_term_ = Term{extended.term};
+    const Slice bytes = frame.bytes.suffix(proto::fixed_size(frame.bytes.view()));
+    switch (static_cast<proto::FileCode>(fixed.code)) {
+        case proto::FileCode::ok: break;
+        case proto::FileCode::failed:
+            return finish(Outcome::Kind::failed, "the other end can't read its files");
+        default: return finish(Outcome::Kind::gone);
+    }
+    if (checksum(bytes.view()) != fixed.checksum && !bytes.empty())
+        return finish(Outcome::Kind::failed, "a part's checksum is wrong");
+    bytes_fetched_ += bytes.size();
+    on_chunk(fixed, bytes);
+}
+
+/// Says which file it is, and so where to go on.
+void FileFetcher::on_first_chunk(const proto::FileChunk& chunk) {
+    tag_ = chunk.tag;
+    file_bytes_ = chunk.file_bytes;
+    auto partial = partials_.find(partial_name());
+    if (!probing_ || partial == partials_.end() || partial->second > file_bytes_) return;
+    received_upto_ = written_upto_ = requested_upto_ = partial->second;
+}
+
+void FileFetcher::on_chunk(const proto::FileChunk& chunk, const Slice& bytes) {
+    const bool first = tag_ == 0;
+    if (first) on_first_chunk(chunk);
+    const bool is_probe = first && probing_;
+    if (chunk.tag != tag_ || chunk.file_bytes != file_bytes_ || (!is_probe && chunk.offset != received_upto_))
+        return finish(Outcome::Kind::failed, "parts of different files");
+    const uint64_t expected_bytes =
+        std::min<uint64_t>(is_probe ? 1 : chunk_bytes(), file_bytes_ - chunk.offset);
+    if (bytes.size() != expected_bytes || file_bytes_ == 0)
+        return finish(Outcome::Kind::failed, "a part of another length");
+    if (!manifest_requested_ && file_bytes_ > snapshot::backup_file_bytes_max(name_))
+        return finish(Outcome::Kind::failed, "no such file is as large");
+    if (manifest_requested_) {
+        if (file_bytes_ > snapshot::kManifestBytesMax)
+            return finish(Outcome::Kind::failed, "no manifest is as large");
+        manifest_.append(as_text(bytes.view()));
+        received_upto_ += bytes.size();
+        if (received_upto_ == file_bytes_)
+            return finish(Outcome::Kind::manifest, std::exchange(manifest_, {}));
+    } else if (!is_probe) {
+        received_upto_ += bytes.size();
+        auto job = std::make_unique<WriteJob>();
+        job->path = partial_path();
+        job->offset = chunk.offset;
+        job->generation = generation_;
+        job->bytes = bytes;
+        ++writes_in_flight_;
+        ++jobs_submitted_;
+        context_.world.worker.submit(io::WorkQueue::download, std::move(job),
+                                     [this](std::unique_ptr<WriteJob> done) { on_write_done(*done); });
+    } else if (written_upto_ == file_bytes_) {
+        return finish(Outcome::Kind::file);
+    }
+    fill_window();
+}
+
+void FileFetcher::on_write_done(const WriteJob& job) {
+    ++jobs_done_;
+    if (job.generation != generation_) return;
+    --writes_in_flight_;
+    if (job.error != 0) return finish(Outcome::Kind::failed, job.path + ": " + std::strerror(job.error));
+    written_upto_ += job.bytes.size();
+    if (written_upto_ == file_bytes_) return finish(Outcome::Kind::file);
+    fill_window();
+}
+
+bool FileFetcher::is_rate_limited() const {
+    return connected_ && requested_upto_ < file_bytes_ &&
+           requests_.size() + writes_in_flight_ < kChunksInFlightMax;
+}
+
+Instant FileFetcher::deadline() const {
+    Instant at = is_rate_limited() ? next_request_at_ : kNever;
+    if (conn_ != io::kNoConn && (!connected_ || !requests_.empty()))
+        at = std::min(at, last_progress_at_ + timeout());
+    return at;
+}
+
+void FileFetcher::tick(Instant now) {
+    const bool is_waiting = conn_ != io::kNoConn && (!connected_ || !requests_.empty());
+    if (is_waiting && now >= last_progress_at_ + timeout()) return finish(Outcome::Kind::disconnected);
+    if (is_rate_limited()) fill_window();
+}
+
+}  // namespace raftd::daemon

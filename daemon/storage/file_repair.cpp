@@ -1,0 +1,180 @@
+#include "daemon/storage/file_repair.h"
+
+#include <algorithm>
+#include <cerrno>
+#include <cstring>
+
+#include "base/check.h"
+#include "snapshot/fetched_file.h"
+
+namespace raftd::daemon {
+namespace {
+
+constexpr Duration kFileRetryDelay = milliseconds(500);
+constexpr uint32_t kFileRetryDoublings = 7;  // 0.5 s to 64 s between rounds of asking all members
+
+}  // namespace
+
+/// Looks at a file that was fetched, piece by piece, and gives it the damaged one's name.
+struct FileRepair::Job {
+    std::string dir, path, name;
+    std::optional<snapshot::FetchedFile> fetched;
+    bool finished = false;  // else it is to be run again
+    std::optional<Error> error;
+
+    void run(io::Files& files) noexcept {
+        Result<void> result = verify_and_rename(files);
+        if (result) return;
+        error = result.error();
+        (void)files.remove(path);
+    }
+    Result<void> verify_and_rename(io::Files& files) {
+        TRY(complete, fetched->verify_step(files));
+        finished = complete;
+        if (!finished) return {};
+        int err = files.rename(path, dir + "/" + name).error;
+        if (err == 0) err = files.sync_dir(dir).error;
+        if (err != 0) return raftd::os_error(Errc::io, path, err);
+        return {};
+    }
+};
+
+FileRepair::FileRepair(Context& context, Peers& peers, LogReader& reader, Compaction& compaction)
+    : context_(context),
+      peers_(peers),
+      reader_(reader),
+      compaction_(compaction),
+      fetcher_(context, peers, FileFetcher::Purpose::repair) {}
+FileRepair::~FileRepair() = default;
+
+void FileRepair::report_corrupt(const std::string& name) {
+    if (!is_needed(name) || !corrupt_.insert(name).second) return;
+    context_.log(LogLevel::warn, "repair_begun")("file", "snapshot/" + name);
+    rounds_ = 0;
+    retry_at_ = context_.now;
+}
+
+bool FileRepair::is_needed(const std::string& name) const {
+    const auto& newest = compaction_.current();
+    return newest && newest->needs_file(name);
+}
+
+/// Takes in the damage that readers met, and drops files that a newer snapshot no longer needs.
+void FileRepair::update_corrupt_files() {
+    for (const std::string& name : std::exchange(reader_.corrupt_files(), {})) report_corrupt(name);
+    std::erase_if(corrupt_, [this](const std::string& name) {
+        const bool obsolete = !is_needed(name) && (stage_ == Stage::idle || name != name_);
+        if (obsolete) repaired_.push_back(name);
+        return obsolete;
+    });
+}
+
+void FileRepair::turn() {
+    update_corrupt_files();
+    if (fetcher_.deadline() <= context_.now) fetcher_.tick(context_.now);
+    while (auto outcome = fetcher_.take_outcome()) on_fetch_done(std::move(*outcome));
+    if (stage_ == Stage::dialing && fetcher_.is_connected() && !fetcher_.is_busy()) {
+        stage_ = Stage::fetching;
+        fetcher_.fetch(name_, {});
+    }
+    if (stage_ == Stage::idle && !corrupt_.empty() && context_.now >= retry_at_ && !context_.stopping)
+        begin();
+}
+
+Instant FileRepair::deadline() const {
+    const Instant at = fetcher_.deadline();
+    const bool is_waiting = stage_ == Stage::idle && !corrupt_.empty();
+    if (!is_waiting && reader_.corrupt_files().empty()) return at;
+    return std::min(at, std::max(retry_at_, context_.now + milliseconds(20)));
+}
+
+void FileRepair::begin() {
+    // In turn: another file may be easier to get.
+    auto next = corrupt_.upper_bound(name_);
+    name_ = next != corrupt_.end() ? *next : *corrupt_.begin();
+    tried_.clear();
+    try_next_source();
+}
+
+void FileRepair::try_next_source() {
+    for (const auto& [id, info] : context_.members) {
+        if (id == context_.dir.identity.id || tried_.contains(id) || !peers_.is_connected(id)) continue;
+        tried_.insert(id);
+        stage_ = Stage::dialing;
+        return fetcher_.dial(id);
+    }
+    stage_ = Stage::idle;
+    retry_at_ = context_.now + kFileRetryDelay * (1 << std::min(rounds_++, kFileRetryDoublings));
+    fetcher_.disconnect();
+}
+
+void FileRepair::on_fetch_done(FileFetcher::Outcome&& outcome) {
+    using Kind = FileFetcher::Outcome::Kind;
+    if (stage_ != Stage::dialing && stage_ != Stage::fetching) return;
+    switch (outcome.kind) {
+        case Kind::file: return verify(std::move(outcome.path));
+        case Kind::gone: return on_source_failed("it hasn't got this file");
+        case Kind::manifest:
+        case Kind::disconnected: return on_source_failed("the connection ended");
+        case Kind::failed: return on_source_failed(outcome.text);
+    }
+}
+
+void FileRepair::verify(std::string path) {
+    stage_ = Stage::checking;
+    fetcher_.disconnect();
+    auto job = std::make_unique<Job>();
+    job->dir = context_.dir.path + "/snapshot";
+    job->path = std::move(path);
+    job->name = name_;
+    const auto& newest = compaction_.current();
+    if (!is_needed(name_)) {
+        stage_ = Stage::idle;
+        compaction_.on_file_restored(job->path.substr(job->dir.size() + 1));
+        return update_corrupt_files();  // now, or this turn would begin to fetch it again
+    }
+    snapshot::FetchedFile::Expected expected{.name = name_};
+    if (newest->state.name == name_) expected.state = newest->state;
+    if (const auto* archive = snapshot::find_archive(newest->archives, name_)) expected.archive = *archive;
+    job->fetched.emplace(job->path, std::move(expected));
+    submit(std::move(job));
+}
+
+void FileRepair::submit(std::unique_ptr<Job> job) {
+    const io::WorkQueue lane = job->fetched->queue();
+    context_.world.worker.submit(lane, std::move(job),
+                                 [this](std::unique_ptr<Job> done) { on_job_done(std::move(done)); });
+}
+
+void FileRepair::on_job_done(std::unique_ptr<Job> done) {
+    if (!done->finished && !done->error) return submit(std::move(done));
+    const Job& job = *done;
+    stage_ = Stage::idle;
+    if (job.error) return on_source_failed(job.error->message);
+    compaction_.on_file_restored(job.name);
+    if (job.fetched->archive()) compaction_.on_archive_repaired(*job.fetched->archive());
+    corrupt_.erase(job.name);
+    repaired_.push_back(job.name);
+    ++context_.counters.repaired_files;
+    rounds_ = 0;
+    retry_at_ = context_.now;
+    auto from = context_.members.find(fetcher_.source());
+    context_.log(LogLevel::info, "repaired")("file", "snapshot/" + job.name)(
+        "from", from != context_.members.end() ? from->second.name : "a member");
+}
+
+void FileRepair::on_source_failed(std::string_view reason) {
+    context_.log(LogLevel::info, "repair_refused")("by", raw(fetcher_.source()))("why", reason)(
+        "file", "snapshot/" + name_);
+    fetcher_.disconnect();
+    try_next_source();
+}
+
+std::optional<std::string> FileRepair::take_repaired() {
+    if (repaired_.empty()) return std::nullopt;
+    std::string name = std::move(repaired_.back());
+    repaired_.pop_back();
+    return name;
+}
+
+}  // namespace raftd::daemon

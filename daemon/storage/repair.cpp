@@ -1,0 +1,295 @@
+#include "daemon/storage/repair.h"
+
+#include <algorithm>
+
+#include "base/check.h"
+#include "wal/format.h"
+
+namespace raftd::daemon {
+namespace {
+
+constexpr Duration kRepairRetryDelay = milliseconds(200);
+constexpr uint32_t kRepairRetryDoublings = 5;  // 0.2 s to 6.4 s between rounds of asking all members
+constexpr uint32_t kFailedRoundsMax = 6;       // in which all others said no, until it is believed
+constexpr Duration kScanInterval = seconds(1);
+constexpr uint64_t kRepairReadBytes = 1u << 20;
+
+}  // namespace
+
+void set_hole_limits(raft::Health& health, const std::vector<wal::Hole>& holes) {
+    health.hole_first = health.terms_known_from = Index{};
+    if (holes.empty()) return;
+    health.hole_first = holes.front().from.index + 1;
+    for (const wal::Hole& hole : holes)
+        if (hole.found_at_startup && !hole.has_known_terms()) health.terms_known_from = hole.to.index;
+}
+
+Repair::Repair(Context& context, Replica& replica, wal::Wal& wal, LogReader& reader, Peers& peers,
+               Compaction& compaction)
+    : Component(context),
+      context_(context),
+      replica_(replica),
+      wal_(wal),
+      reader_(reader),
+      peers_(peers),
+      compaction_(compaction),
+      fetcher_(context, peers),
+      file_repair_(context, peers, reader, compaction) {}
+
+void Repair::begin_turn() {
+    file_repair_.turn();
+    while (auto name = file_repair_.take_repaired()) repaired_files_.push_back("snapshot/" + *name);
+    scan_corruption();
+    if (fetcher_.deadline() <= context_.now) fetcher_.tick(context_.now);
+    if (auto done = wal_.take_repair_result()) on_repair_done(*done);
+    if (hole_ && stage_ != Stage::repairing && !is_hole_unchanged()) {  // cut off, or below a snapshot now
+        fetcher_.disconnect();
+        (void)fetcher_.take_outcome();
+        hole_.reset();
+        search_.reset();
+        if (stage_ == Stage::fetching) stage_ = Stage::idle;
+    }
+    if (auto outcome = fetcher_.take_outcome(); outcome && stage_ == Stage::fetching)
+        on_fetch_done(std::move(*outcome));
+    if (stage_ != Stage::idle || wal_.holes().empty() || context_.now < retry_at_ || context_.stopping)
+        return;
+    if (hole_) return fetch_next();
+    if (const wal::Hole* next = next_hole()) return begin(*next);
+    back_off();
+}
+
+/// The first hole in a segment that there is room to repair: what couldn't be written isn't fetched.
+const wal::Hole* Repair::next_hole() {
+    const std::vector<wal::Hole>& holes = wal_.holes();
+    auto next = std::find_if(holes.begin(), holes.end(),
+                             [this](const wal::Hole& hole) { return wal_.has_space_to_repair(hole); });
+    const bool has_space = next != holes.end();
+    if (!has_space && !out_of_space_)
+        context_.log(LogLevel::warn, "repair_waits")("file", file_of(holes.front()))("why", "no room");
+    out_of_space_ = !has_space;
+    return has_space ? &*next : nullptr;
+}
+
+void Repair::back_off() {
+    retry_at_ = context_.now + kRepairRetryDelay * (1 << std::min(failures_++, kRepairRetryDoublings));
+}
+
+/// Scans damage that a reader met from end to end, but only once in a while: it may be read again and again.
+void Repair::scan_corruption() {
+    std::set<Index>& corrupt = reader_.corrupt_entries();
+    if (context_.now < scan_at_) return;
+    while (!corrupt.empty()) {
+        const Index index = *corrupt.begin();
+        const bool in_known_hole = std::any_of(
+            wal_.holes().begin(), wal_.holes().end(),
+            [&](const wal::Hole& hole) { return index > hole.from.index && index <= hole.to.index; });
+        if (!in_known_hole && wal_.is_repairing()) return;
+        corrupt.erase(corrupt.begin());
+        if (in_known_hole) continue;
+        scan_at_ = context_.now + kScanInterval;
+        return wal_.scan_for_corruption(index);
+    }
+}
+
+bool Repair::is_hole_unchanged() const {
+    return std::any_of(wal_.holes().begin(), wal_.holes().end(), [this](const wal::Hole& hole) {
+        return hole.from == hole_->from && hole.to == hole_->to;
+    });
+}
+
+Instant Repair::deadline() const {
+    Instant at = std::min(fetcher_.deadline(), file_repair_.deadline());
+    if (!reader_.corrupt_entries().empty())
+        at = std::min(at, std::max(scan_at_, context_.now + milliseconds(20)));
+    if (stage_ == Stage::repairing && !wal_.is_repairing()) return context_.now;  // it ended at once
+    if (stage_ == Stage::idle && !wal_.holes().empty())
+        at = std::min(at, std::max(retry_at_, context_.now + milliseconds(20)));
+    return at;
+}
+
+void Repair::begin(const wal::Hole& hole) {
+    hole_ = hole;
+    search_.reset();
+    refusals_.clear();
+    furthest_ = hole.from;
+    rounds_ = failed_rounds_ = 0;
+    started_at_ = context_.now;
+    source_ = {};
+    range_.emplace(hole.from, hole.to);
+    context_.log(LogLevel::warn, "repair_begun")("first", raw(hole.from.index) + 1)(
+        "last", raw(hole.to.index))("what", hole.message);
+    try_memory();
+}
+
+/// What is at hand: the log buffer, then this member's own archives (and what can be read of the segment).
+void Repair::try_memory() {
+    std::vector<Slice> slices;
+    const Index first = range_->at.index + 1;
+    if (reader_.read_from_memory(first, hole_->to.index, UINT64_MAX, slices)) {
+        bool valid = true;
+        for (const Slice& slice : slices) valid = valid && range_->append(slice);
+        if (valid && range_->is_complete()) return write_entries(std::move(*range_));
+        range_.emplace(hole_->from, hole_->to);
+    }
+    try_local_files();
+}
+
+void Repair::try_local_files() {
+    stage_ = Stage::reading_local;
+    reader_.read_from_files(
+        {wal::ReadRequest::By::index, raw(range_->at.index) + 1, kRepairReadBytes, hole_->to.index},
+        ReadFrom::segments_or_archives, [this](const wal::ReadResult& result) { on_read_done(result); });
+}
+
+void Repair::on_read_done(const wal::ReadResult& result) {
+    if (stage_ != Stage::reading_local) return;
+    stage_ = Stage::idle;
+    if (!hole_) return;
+    const bool valid = result.code == wal::ReadCode::ok && range_->append(result.entries);
+    if (!valid) return fetch_next();
+    if (range_->is_complete()) return write_entries(std::move(*range_));
+    try_local_files();
+}
+
+/// The members that can be asked, also those that no configuration known here names.
+std::vector<NodeId> Repair::sources() const { return peers_.reachable_peers(); }
+
+/// Asks one member after the other: in each round, each one once from every place that any of them got to.
+void Repair::fetch_next() {
+    if (!search_) {
+        search_.emplace(EntryRange(hole_->from, hole_->to));
+        if (range_) search_->record_partial(context_.dir.identity.id, *range_);
+        round_conclusive_ = true;
+    }
+    if (auto next = search_->next_source(sources())) {
+        source_ = *next;
+        stage_ = Stage::fetching;
+        return fetcher_.begin(*next, search_->range());
+    }
+    bool all_refused = round_conclusive_;
+    for (const auto& [id, info] : context_.members)
+        if (id != context_.dir.identity.id && !peers_.is_connected(id))
+            all_refused = all_refused && refusals_.contains(id);
+    if (search_->furthest().index > furthest_.index) furthest_ = search_->furthest();
+    search_.reset();
+    failed_rounds_ = all_refused ? failed_rounds_ + 1 : 0;
+    end_round();
+}
+
+/// A configuration inside a hole may name members that are unknown here. But one of them was heard from,
+/// since members link before they count, and it will link again.
+bool Repair::has_known_peers() const {
+    return context_.members.size() > 1 || !sources().empty() || !context_.dir.boots.peers.empty();
+}
+
+void Repair::end_round() {
+    const bool lost = (!has_known_peers() && failed_rounds_ != 0) || failed_rounds_ >= kFailedRoundsMax;
+    if (lost && !compaction_.discard_through(hole_->to.index)) exit_with_data_loss();
+    retry_at_ = context_.now + kRepairRetryDelay * (1 << std::min(rounds_, kRepairRetryDoublings));
+    ++rounds_;
+}
+
+void Repair::exit_with_data_loss() {
+    std::string details;
+    for (const auto& [id, reason] : refusals_) details += "; " + name_of(id) + ": " + reason;
+    if (furthest_.index > hole_->from.index)
+        details += "; up to " + std::to_string(raw(furthest_.index)) + " they have them";
+    const std::string hint = refusals_.empty() && has_known_peers()
+                                 ? "start the other members, which repair this one; when they are gone, "
+                                 : "raftctl member replace " + context_.dir.identity.name +
+                                       " --local gives this member a new data "
+                                       "directory; when no member has them, ";
+    const std::string records = furthest_.lsn_next == hole_->to.lsn_next
+                                    ? "no records"
+                                    : "records " + std::to_string(raw(furthest_.lsn_next)) + " to " +
+                                          std::to_string(raw(hole_->to.lsn_next) - 1);
+    fatal(
+        ExitCode::damaged,
+        "entries " + std::to_string(raw(furthest_.index) + 1) + " to " +
+            std::to_string(raw(hole_->to.index)) + " (" + records + ") are lost here and " +
+            "no other member has them: " + hole_->message + details,
+        hint + "raftctl recover --force-new-cluster makes a new cluster of a member whose own log is whole");
+}
+
+void Repair::on_fetch_done(EntryFetcher::Outcome&& outcome) {
+    stage_ = Stage::idle;
+    if (outcome.complete) return write_entries(std::move(outcome.range));
+    context_.log(LogLevel::info, "repair_refused")("by", name_of(source_))("why", outcome.reason)(
+        "first", raw(hole_->from.index) + 1)("last", raw(hole_->to.index));
+    if (outcome.definitive) refusals_[source_] = outcome.reason;
+    round_conclusive_ = round_conclusive_ && refusals_.contains(source_);
+    search_->record_partial(source_, std::move(outcome.range));
+    fetch_next();
+}
+
+void Repair::write_entries(EntryRange range) {
+    stage_ = Stage::repairing;
+    range_ = std::move(range);
+    wal_.repair(*hole_, range_->slices);
+}
+
+void Repair::on_repair_done(const wal::RepairResult& done) {
+    CHECK(stage_ == Stage::repairing);
+    stage_ = Stage::idle;
+    range_->slices.clear();
+    const bool hole_remains = is_hole_unchanged();
+    if (!done.error_message.empty()) {
+        back_off();
+        context_.log(LogLevel::warn, "repair_failed")("why", done.error_message);
+        hole_.reset();
+        return;
+    }
+    if (!hole_remains) {
+        std::vector<ConfigEntry> configs;
+        for (const ClusterConfig& config : range_->configs)
+            configs.push_back({config.index, config.membership});
+        const Index first = hole_->from.index + 1, last = hole_->to.index;
+        // It may have been cut off meanwhile, and other entries stand there.
+        if (last > replica_.core().status().base.index && replica_.core().term_at(last) == hole_->to.term) {
+            replica_.step(context_.now, raft::ev::Repaired{first, last, range_->runs, configs});
+            for (ClusterConfig& config : range_->configs) replica_.config_history().insert(std::move(config));
+        }
+    }
+    failures_ = 0;
+    ++context_.counters.repaired_holes;
+    context_.counters.repaired_entries += hole_->to.index - hole_->from.index;
+    const std::string file = file_of(*hole_);
+    const bool has_more_holes =
+        std::any_of(wal_.holes().begin(), wal_.holes().end(),
+                    [this](const wal::Hole& other) { return other.segment_id == hole_->segment_id; });
+    if (!has_more_holes) repaired_files_.push_back(file);
+    context_.log(LogLevel::info, "repaired")("file", file)("first", raw(hole_->from.index) + 1)(
+        "last", raw(hole_->to.index))("from", source_ == NodeId{} ? "here" : name_of(source_))(
+        "ms", (context_.now - started_at_).ns / 1'000'000);
+    hole_.reset();
+    retry_at_ = context_.now;
+}
+
+std::string Repair::name_of(NodeId id) const {
+    auto found = context_.members.find(id);
+    return found != context_.members.end() ? found->second.name : std::to_string(raw(id));
+}
+
+std::string Repair::file_of(const wal::Hole& hole) const {
+    return "wal/" + wal::segment_name(hole.segment_id);
+}
+
+std::optional<std::string> Repair::take_repaired_file() {
+    if (repaired_files_.empty()) return std::nullopt;
+    std::string file = std::move(repaired_files_.back());
+    repaired_files_.pop_back();
+    return file;
+}
+
+void Repair::add_alarms(std::vector<std::string>& alarms) const {
+    auto add = [&alarms](std::string line) {
+        if (std::find(alarms.begin(), alarms.end(), line) == alarms.end()) alarms.push_back(std::move(line));
+    };
+    for (const std::string& name : file_repair_.corrupt_files())
+        add(format_alarm(AlarmKind::damaged, "snapshot/" + name));
+    for (const wal::Hole& hole : wal_.holes()) add(format_alarm(AlarmKind::damaged, file_of(hole)));
+    if (out_of_space_ && !wal_.holes().empty())
+        add(format_alarm(AlarmKind::repair_waits, file_of(wal_.holes().front())));
+}
+
+}  // namespace raftd::daemon

@@ -1,0 +1,387 @@
+#include "daemon/storage/scrubber.h"
+
+#include <algorithm>
+
+#include "base/check.h"
+#include "daemon/storage/repair.h"
+#include "snapshot/archive_reader.h"
+#include "snapshot/sha256.h"
+
+namespace raftd::daemon {
+namespace {
+
+constexpr uint64_t kVerifyStepBytes = 2u << 20;
+constexpr int64_t kScrubSlowdownMax = 8;  // beside a log that syncs all the time
+constexpr uint32_t kStateTriesMax = 3;
+constexpr Duration kScrubInterval = seconds(3600), kSimulatedScrubInterval = seconds(5);
+constexpr Duration kReportLifetime = seconds(60);
+
+}  // namespace
+
+/// Some frames of one archive; comes back for more of them.
+struct Scrubber::ArchiveJob {
+    std::string dir;
+    snapshot::ArchiveInfo archive;
+    snapshot::Sha256Hasher hasher;
+    size_t frame = 0;  // the next one
+    // Out:
+    bool complete = false, missing = false;
+    uint64_t bytes = 0, entries = 0;  // of this piece
+    LogPoint at;                      // before what couldn't be read, or after the last that was
+    std::optional<Error> error;
+
+    void run(io::Files& files) noexcept {
+        bytes = entries = 0;
+        auto result = read(files);
+        if (result) return;
+        missing = result.error().code == Errc::not_found;
+        error = result.error();
+    }
+    Result<void> read(io::Files& files) {
+        const std::string path = dir + "/" + archive.name();
+        TRY(reader, snapshot::ArchiveReader::open(files, path));
+        if (reader.info() != archive)
+            return raftd::error(Errc::damaged, path + " at byte 0: not the archive that the snapshot names");
+        for (; frame < reader.frames().size() && bytes < kVerifyStepBytes; ++frame) {
+            at = reader.frames()[frame].before;
+            TRY(content, reader.read_frame(frame));
+            hasher.add(content);
+            bytes += content.size();
+            entries += reader.frame_end(frame).index - at.index;
+            at = reader.frame_end(frame);
+        }
+        complete = frame == reader.frames().size();
+        if (!complete) return {};
+        const snapshot::Sha256 hash = hasher.finish();
+        if (std::equal(hash.begin(), hash.end(), archive.hash.begin(),
+                       [](std::byte a, uint8_t b) { return static_cast<uint8_t>(a) == b; }))
+            return {};
+        at = archive.before;
+        return raftd::error(Errc::damaged, path + " at byte 0: its content doesn't have its hash");
+    }
+};
+
+struct Scrubber::StateJob {
+    std::string dir;
+    snapshot::StateFileInfo info;
+    StateLimits limits;
+    // Out:
+    Index at{};
+    uint64_t digest = 0;
+    std::optional<Error> error;
+
+    void run(io::Files& files) noexcept {
+        auto result = read(files);
+        if (!result) error = result.error();
+    }
+    Result<void> read(io::Files& files) {
+        TRY(file, snapshot::StateFile::open(files, dir, info));
+        TRY(state, State::load(limits, file));
+        at = state.applied();
+        digest = state.digest();
+        return {};
+    }
+};
+
+Scrubber::Scrubber(Context& context, wal::Wal& wal, LogReader& reader, const Compaction& compaction,
+                   Repair& repair)
+    : Component(context),
+      context_(context),
+      wal_(wal),
+      reader_(reader),
+      compaction_(compaction),
+      repair_(repair) {}
+Scrubber::~Scrubber() = default;
+
+void Scrubber::begin_verify(uint64_t run, Lsn from, Index upto) {
+    CHECK(!is_running() || background_);
+    discard_ = in_flight_;
+    background_ = false;
+    report_ = {};
+    report_.run = run;
+    start(from, upto);
+    context_.log(LogLevel::info, "verify_begun")("archives", archives_.size())("upto", raw(upto));
+}
+
+uint64_t Scrubber::rate() const {
+    const uint64_t configured = context_.options.settings.log.scrub_rate;
+    return background_ && configured != 0 ? std::min(configured, kBytesPerSecond) : kBytesPerSecond;
+}
+
+/// Again and again, with a pause between.
+void Scrubber::schedule_scrub() {
+    const bool disabled = context_.options.settings.log.scrub_rate == 0;
+    if (disabled && is_background_run()) {
+        discard_ = in_flight_;
+        stage_ = Stage::idle;
+    }
+    if (disabled || is_running() || in_flight_) return;
+    if (next_scrub_at_ == Instant{})
+        next_scrub_at_ = context_.now + scrub_interval() / 60;  // soon after a start
+    if (context_.now < next_scrub_at_) return;
+    background_ = true;
+    report_ = {};
+    start(Lsn{1}, reader_.durable());
+}
+
+Duration Scrubber::scrub_interval() const {
+    return context_.options.simulated ? kSimulatedScrubInterval : kScrubInterval;
+}
+
+Instant Scrubber::deadline() const {
+    if (is_running()) return in_flight_ ? kNever : std::max(next_read_at_, context_.now);
+    const bool disabled = context_.options.settings.log.scrub_rate == 0 || in_flight_;
+    return disabled ? kNever : std::max(next_scrub_at_, context_.now);
+}
+
+void Scrubber::start(Lsn from, Index upto) {
+    repaired_files_.clear();
+    report_.upto = upto;
+    from_ = from;
+    archives_.clear();
+    archive_job_.reset();
+    if (const auto& newest = compaction_.current())
+        for (auto archive = newest->archives.rbegin(); archive != newest->archives.rend(); ++archive)
+            if (archive->end.lsn_next > from) archives_.push_back(*archive);
+    for (const auto& archive : archives_) report_.entries_total += archive.last() - archive.before.index;
+    if (upto > wal_.base().index) report_.entries_total += upto - wal_.base().index;
+    stage_ = Stage::archives;
+    state_tries_ = 0;
+    next_read_at_ = throttled_at_ = context_.now;
+    sync_time_ = context_.sync_time;
+}
+
+void Scrubber::end_turn() {
+    schedule_scrub();
+    if (!is_running() || in_flight_ || context_.now < next_read_at_) return;
+    switch (stage_) {
+        case Stage::archives: return archives_.empty() ? begin_segments() : read_archive();
+        case Stage::segments: return read_segments();
+        case Stage::state: return read_state();
+        case Stage::idle: return;
+    }
+}
+
+/// Whether the result is of this run, and not of one that made way.
+bool Scrubber::discard_if_stale() {
+    in_flight_ = false;
+    return std::exchange(discard_, false);
+}
+
+void Scrubber::read_archive() {
+    if (!archive_job_) {
+        archive_job_ = std::make_unique<ArchiveJob>();
+        archive_job_->dir = context_.dir.path + "/snapshot";
+        archive_job_->archive = archives_.back();
+        archive_job_->at = archives_.back().before;
+    }
+    in_flight_ = true;
+    context_.world.worker.submit(io::WorkQueue::read, std::move(archive_job_),
+                                 [this](std::unique_ptr<ArchiveJob> done) {
+                                     if (discard_if_stale()) return;
+                                     archive_job_ = std::move(done);
+                                     on_archive_read(*archive_job_);
+                                 });
+}
+
+void Scrubber::on_archive_read(ArchiveJob& job) {
+    report_.entries += job.entries;
+    throttle(job.bytes);
+    if (job.error &&
+        (!job.missing || compaction_.is_live_file(job.archive.name())))  // else it was trimmed meanwhile
+        report_corruption(
+            {"snapshot/" + job.archive.name(), job.error->message, job.at.index + 1, {}, job.at.lsn_next});
+    if (!job.complete && !job.error) return;
+    ++report_.archives;
+    archives_.pop_back();
+    archive_job_.reset();
+}
+
+void Scrubber::begin_segments() {
+    stage_ = Stage::segments;
+    next_ = {};  // not known yet: read_segments() asks for the record
+    before_next_.reset();
+    skip_entries_ = 0;
+    (void)wal_.truncated_since(truncations_seen_);
+    if (from_ > wal_.base().lsn_next) return;
+    next_ = wal_.base().index + 1;
+    before_next_ = wal_.base();
+}
+
+void Scrubber::read_segments() {
+    if (next_ > report_.upto) {
+        stage_ = Stage::state;
+        return;
+    }
+    in_flight_ = true;
+    const bool by_lsn = next_ == Index{};
+    reader_.read_from_files({by_lsn ? wal::ReadRequest::By::lsn : wal::ReadRequest::By::index,
+                             by_lsn ? raw(from_) : raw(next_), kVerifyStepBytes, report_.upto},
+                            ReadFrom::segments,
+                            [this](const wal::ReadResult& result) { on_read_done(result); });
+}
+
+/// A new leader replaced the end of the log since the last read was looked at. What was found there isn't
+/// there any more, and what took its place is read in its turn. How far the log is committed is no help:
+/// after a start a member doesn't know it.
+bool Scrubber::handle_truncation() {
+    const std::optional<Index> truncated_at = wal_.truncated_since(truncations_seen_);
+    if (!truncated_at) return false;
+    auto& corruptions = report_.corruptions;
+    const size_t before = corruptions.size();
+    std::erase_if(corruptions, [&](const Corruption& corruption) {
+        return corruption.first >= *truncated_at && !corruption.file.starts_with("snapshot/");
+    });
+    if (stage_ != Stage::segments || next_ < *truncated_at) return true;
+    if (corruptions.size() != before) skip_entries_ = 0;  // what was being passed over
+    next_ = *truncated_at;
+    before_next_.reset();
+    return true;
+}
+
+void Scrubber::on_read_done(const wal::ReadResult& result) {
+    if (discard_if_stale() || !is_running()) return;
+    if (handle_truncation()) return throttle(kVerifyStepBytes);
+    if (result.code == wal::ReadCode::ok) {
+        if (skip_entries_ != 0) end_corruption_at(result.first - 1);
+        if (before_next_ && skip_entries_ == 0 && result.before != *before_next_)
+            report_corruption({relative_path(wal_.path_of_entry(result.first)),
+                               "doesn't go on where the entry before ends", result.first, result.first,
+                               before_next_->lsn_next});
+        skip_entries_ = 0;
+        EntryCursor cursor(result.entries.view());
+        while (const EntryHeader* header = cursor.next()) before_next_ = point_after(*header);
+        report_.entries += result.last - result.first + 1;
+        next_ = result.last + 1;
+        return throttle(result.file_bytes);
+    }
+    throttle(kVerifyStepBytes);
+    if (result.code == wal::ReadCode::discarded) {  // segments were let go meanwhile
+        if (next_ > wal_.base().index) {            // or what a new leader replaced
+            stage_ = Stage::state;
+            return;
+        }
+        next_ = wal_.base().index + 1;
+        before_next_.reset();
+        return;
+    }
+    if (result.code == wal::ReadCode::past_end) {
+        stage_ = Stage::state;
+        return;
+    }
+    if (next_ == Index{}) {  // the record wasn't found: reads by index meet the damage again, and can name it
+        next_ = std::max(result.first, wal_.base().index + 1);
+        return;
+    }
+    if (skip_entries_ == 0)
+        report_corruption({relative_path(wal_.path_of_entry(next_)), result.message, next_, next_,
+                           before_next_ ? before_next_->lsn_next : from_});
+    skip_corruption(next_);
+}
+
+/// Entries after damage can be read again from the next mark of the segment on, or in the next segment.
+void Scrubber::skip_corruption(Index corrupt) {
+    skip_entries_ = skip_entries_ == 0 ? 1 : skip_entries_ * 2;
+    const std::string segment = wal_.path_of_entry(corrupt);
+    Index low = corrupt;
+    next_ = std::min(corrupt + skip_entries_, report_.upto + 1);
+    before_next_.reset();
+    if (next_ <= report_.upto && wal_.path_of_entry(next_) == segment) return;
+    while (next_ - low > 1) {
+        const Index middle = low + (next_ - low) / 2;
+        (wal_.path_of_entry(middle) == segment ? low : next_) = middle;
+    }
+    if (next_ > report_.upto) end_corruption_at(report_.upto);
+}
+
+void Scrubber::end_corruption_at(Index last) {
+    if (report_.corruptions.size() < kCorruptionsMax) report_.corruptions.back().last = last;
+}
+
+void Scrubber::read_state() {
+    const auto& newest = compaction_.current();
+    if (!newest || state_tries_++ == kStateTriesMax) return finish();
+    auto job = std::make_unique<StateJob>();
+    job->dir = context_.dir.path + "/snapshot";
+    job->info = newest->state;
+    job->limits = context_.options.state_limits;
+    in_flight_ = true;
+    context_.world.worker.submit(io::WorkQueue::read, std::move(job), [this](std::unique_ptr<StateJob> done) {
+        if (!discard_if_stale()) on_state_read(*done);
+    });
+}
+
+void Scrubber::on_state_read(StateJob& job) {
+    if (job.error && !compaction_.is_live_file(job.info.name)) return;  // a newer one takes its place
+    if (job.error)
+        report_corruption({"snapshot/" + job.info.name, job.error->message, {}, {}, {}});
+    else
+        report_.state_index = job.at, report_.state_digest = job.digest;
+    finish();
+}
+
+void Scrubber::report_corruption(Corruption corruption) {
+    context_.log(LogLevel::error, "verify_damage")("file", corruption.file)("entry", raw(corruption.first))(
+        "why", corruption.message);
+    if (background_) ++context_.counters.scrub_damages;
+    if (corruption.file.starts_with("snapshot/")) corrupt_files_.push_back(corruption.file.substr(9));
+    if (report_.corruptions.size() < kCorruptionsMax) report_.corruptions.push_back(std::move(corruption));
+}
+
+void Scrubber::begin_turn() {
+    for (const std::string& name : std::exchange(corrupt_files_, {})) repair_.report_corrupt_file(name);
+    while (std::optional<std::string> file = repair_.take_repaired_file()) {
+        std::erase(alarms_, *file);
+        if (is_running()) repaired_files_.push_back(*file);
+    }
+    if (alarms_.empty()) return;
+    const std::string first = wal_.path_of_entry(wal_.base().index + 1);  // none while the log has no entries
+    const std::string oldest = relative_path(first);
+    std::erase_if(alarms_,
+                  [&](const std::string& file) {  // of a segment that is no part of the log any more
+                      return file.starts_with("wal/") && (first.empty() || file < oldest);
+                  });
+}
+
+void Scrubber::throttle(uint64_t bytes) {
+    report_.bytes += bytes;
+    if (background_) context_.counters.scrub_bytes += bytes;
+    if (background_ && report_.entries_total != 0)
+        context_.counters.scrub_percent =
+            std::min<uint64_t>(report_.entries * 100 / report_.entries_total, 100);
+    // An append that meets a read on the disk waits for it, so a scrub slows down while the log is busy.
+    const Duration elapsed = context_.now - std::exchange(throttled_at_, context_.now);
+    const Duration sync_time = context_.sync_time - std::exchange(sync_time_, context_.sync_time);
+    const int64_t slowdown =
+        background_ ? 1 + kScrubSlowdownMax * std::min(sync_time, elapsed).ns / (elapsed.ns + 1) : 1;
+    next_read_at_ = context_.now + Duration{static_cast<int64_t>(bytes * 1'000'000'000 / rate())} * slowdown;
+}
+
+void Scrubber::finish() {
+    (void)handle_truncation();
+    stage_ = Stage::idle;
+    report_.done = true;
+    alarms_.clear();
+    for (const Corruption& corruption : report_.corruptions)
+        if (std::find(repaired_files_.begin(), repaired_files_.end(), corruption.file) ==
+            repaired_files_.end())
+            alarms_.push_back(corruption.file);
+    std::sort(alarms_.begin(), alarms_.end());
+    alarms_.erase(std::unique(alarms_.begin(), alarms_.end()), alarms_.end());
+    if (background_) ++context_.counters.scrub_passes;
+    // What was asked for is left to be fetched before the next scrub.
+    next_scrub_at_ = background_ ? context_.now + scrub_interval()
+                                 : std::max(next_scrub_at_, context_.now + kReportLifetime);
+    context_.log(LogLevel::info, background_ ? "scrub_done" : "verify_done")("entries", report_.entries)(
+        "bytes", report_.bytes)("archives", report_.archives)("damages", report_.corruptions.size());
+}
+
+void Scrubber::add_alarms(std::vector<std::string>& alarms) const {
+    for (const std::string& file : alarms_) alarms.push_back(format_alarm(AlarmKind::damaged, file));
+}
+
+std::string Scrubber::relative_path(const std::string& path) const {
+    return path.starts_with(context_.dir.path + "/") ? path.substr(context_.dir.path.size() + 1) : path;
+}
+
+}  // namespace raftd::daemon

@@ -1,0 +1,429 @@
+#include "daemon/storage/snapshot_installer.h"
+
+#include <algorithm>
+#include <cerrno>
+#include <cstring>
+
+#include "base/check.h"
+#include "snapshot/archive_reader.h"
+#include "snapshot/fetched_file.h"
+#include "snapshot/incoming.h"
+
+namespace raftd::daemon {
+namespace {
+
+constexpr Duration kInstallRetryDelay = milliseconds(200);
+constexpr uint32_t kInstallRetryDoublings = 5;  // 0.2 s to 6.4 s between tries
+constexpr uint32_t kTooSlowFailures = 2;        // failed attempts
+constexpr size_t kUncheckedMax = 5;             // files that are here; beyond, none is fetched
+
+/// The newest configuration that a snapshot knows: the one in force where it ends.
+ClusterConfig configuration_of(const snapshot::SnapshotManifest& manifest) {
+    const snapshot::SnapshotConfig& newest = manifest.configs.back();
+    ClusterConfig config{newest.index, newest.membership, {}};
+    for (const snapshot::GenesisMember& info : newest.infos) config.infos.emplace(info.id, info);
+    return config;
+}
+
+NodeId highest_id(const std::set<NodeId>& ids) { return ids.empty() ? NodeId{} : *ids.rbegin(); }
+
+}  // namespace
+
+/// One piece of work on the snapshot folder, for Lane::transfer.
+struct SnapshotInstaller::Job {
+    enum class Kind : uint8_t { parse, list, check, commit, clean_up } kind = Kind::parse;
+    std::string dir;
+    snapshot::SnapshotManifest manifest;  // of all but check and forget
+    // read: the manifest
+    std::string text;
+    // list: what isn't there of it, the state last
+    std::vector<size_t> missing;
+    std::map<std::string, uint64_t> partials;
+    // check: this file, which was fetched whole, gets its name, unless it is the state
+    std::string path, name;
+    bool is_state = false;
+    std::optional<snapshot::FetchedFile> fetched;
+    bool finished = true;  // else it is to be run again
+    io::WorkQueue lane() const { return fetched ? fetched->queue() : io::WorkQueue::transfer; }
+    // list, forget: files that may be of no more use
+    std::vector<std::string> leftovers;
+    // commit; `path` and `name`: the fetched state, unless it was there already
+    StateLimits limits;
+    std::optional<State> state;
+
+    std::optional<Error> error;
+
+    void run(io::Files& files) noexcept {
+        Result<void> result;
+        switch (kind) {
+            case Kind::parse: result = parse(); break;
+            case Kind::list: result = list(files); break;
+            case Kind::check: result = check(files); break;
+            case Kind::commit: result = commit(files); break;
+            case Kind::clean_up: leftovers = snapshot::clear_incoming(files, dir); break;
+        }
+        if (!result) error = result.error();
+    }
+
+    Result<void> parse() {
+        auto parsed = snapshot::parse_snapshot_manifest(text);
+        if (!parsed && parsed.error().code == Errc::too_new) return parsed.error();
+        if (!parsed) return raftd::error(Errc::damaged, "the source has none yet");
+        manifest = std::move(*parsed);
+        return {};
+    }
+
+    Result<void> list(io::Files& files) {
+        // First free the space that earlier attempts use: the note may not fit otherwise.
+        leftovers = snapshot::remove_stale_partial_files(files, dir, manifest);
+        TRY_VOID(snapshot::write_incoming_manifest(files, dir, manifest));
+        int err = 0;
+        const std::vector<std::string> names = files.list(dir, err);
+        if (err != 0) return raftd::os_error(Errc::io, dir, err);
+        const std::set<std::string> present(names.begin(), names.end());
+        for (const std::string& filename : names) {
+            if (!filename.ends_with(".part")) continue;
+            io::FileId file = files.open(dir + "/" + filename, io::OpenMode::read, err);
+            if (file == io::kNoFile) continue;
+            partials[filename] = files.size(file).bytes;
+            files.close(file);
+        }
+        // Archives that an earlier try has named may have been damaged since; nothing else checks them.
+        for (size_t file = manifest.archives.size(); file-- > 0;) {
+            const std::string archive = manifest.archives[file].name();
+            if (!present.contains(archive) || !snapshot::ArchiveReader::open(files, dir + "/" + archive))
+                missing.push_back(file);
+        }
+        // The state is fetched first: its file is the one that the source replaces with its next snapshot.
+        // One of the same name that is damaged stays until then: this member's own snapshot may need it.
+        if (!present.contains(manifest.state.name) || !snapshot::StateFile::open(files, dir, manifest.state))
+            missing.push_back(kStateFile);
+        return {};
+    }
+
+    /// A file that isn't as the manifest says is removed, and fetched again. The state waits for the commit:
+    /// until compaction is held there may be another file of its name, which this member's own snapshot
+    /// needs. An archive's name is that of its content.
+    Result<void> check(io::Files& files) {
+        TRY(complete, fetched->verify_step(files));
+        finished = complete;
+        return !complete || is_state ? Result<void>() : rename_into_place(files);
+    }
+    /// Durable with the manifest: the directory is synced before CURRENT names that.
+    Result<void> rename_into_place(io::Files& files) {
+        const int err = files.rename(path, dir + "/" + name).error;
+        if (err != 0) return raftd::os_error(Errc::io, path, err);
+        return {};
+    }
+
+    /// The state is loaded first: what can't be read must never be in force.
+    Result<void> commit(io::Files& files) {
+        if (!path.empty()) TRY_VOID(rename_into_place(files));
+        TRY(file, snapshot::StateFile::open(files, dir, manifest.state));
+        TRY(loaded, State::load(limits, file));
+        if (loaded.point() != manifest.at)
+            return raftd::error(Errc::damaged, dir + "/" + manifest.state.name + ": is of another entry");
+        for (snapshot::ArchiveInfo& archive : manifest.archives) {
+            TRY(reader, snapshot::ArchiveReader::open(files, dir + "/" + archive.name()));
+            archive.file_bytes = reader.info().file_bytes;  // as it is here
+        }
+        TRY_VOID(snapshot::publish(files, dir, manifest));
+        state.emplace(std::move(loaded));
+        return {};
+    }
+};
+
+SnapshotInstaller::SnapshotInstaller(Context& context, Replica& replica, const wal::Wal& wal, Peers& peers,
+                                     Applier& applier, Compaction& compaction, DivergenceDetector& divergence)
+    : Component(context),
+      context_(context),
+      replica_(replica),
+      wal_(wal),
+      peers_(peers),
+      applier_(applier),
+      compaction_(compaction),
+      divergence_(divergence),
+      fetcher_(context, peers, FileFetcher::Purpose::install) {}
+SnapshotInstaller::~SnapshotInstaller() = default;
+
+void SnapshotInstaller::on_snapshot_offered(const raft::Output::InstallRequest& install) {
+    offer_ = install;
+    offered_at_ = context_.now;
+    context_.dir.was_installing = false;
+    if (stage_ != Stage::idle) return;
+    started_at_ = context_.now;
+    bytes_total_ = bytes_done_ = 0;
+    last_error_.clear();
+    missing_.clear();
+    stage_ = Stage::waiting;
+    context_.log(LogLevel::info, "snapshot_wanted")("from", raw(install.from))(
+        "at", raw(install.last_included.index))("last", raw(replica_.core().last()));
+}
+
+void SnapshotInstaller::begin_turn() {
+    if (fetcher_.deadline() <= context_.now) fetcher_.tick(context_.now);
+    if (const std::optional<Term> term = fetcher_.take_source_term())
+        replica_.step(context_.now,
+                      raft::ev::SnapshotProgress{fetcher_.source(), std::max(*term, replica_.core().term())});
+    while (auto outcome = fetcher_.take_outcome()) on_fetch_done(std::move(*outcome));
+    if (replica_.core().leader() == NodeId{}) offered_at_ = context_.now;  // what is here may still be wanted
+    // The leader no longer offers one: its log reaches this member after all.
+    const bool offer_expired = context_.now >= offer_expires_at();
+    switch (stage_) {
+        case Stage::idle:
+            if (context_.dir.was_installing && offer_expired) cancel("it is no longer wanted");
+            return;
+        case Stage::waiting:
+            if (offer_expired) return cancel("it is no longer wanted");
+            if (context_.now < retry_at_ || unchecked_ != 0 || fetcher_.is_writing()) return;
+            if (peers_.is_connected(offer_.from)) dial();
+            return;
+        case Stage::fetching_manifest:
+            if (fetcher_.is_connected() && !fetcher_.is_busy()) fetcher_.request_manifest();
+            return;
+        case Stage::pausing_compaction:
+            if (compaction_.is_paused()) commit();
+            return;
+        default: return;
+    }
+}
+
+/// The note `incoming` stays until the log has been reset to the snapshot and synced. After a crash, the note
+/// is what distinguishes an interrupted installation from a log that was rolled back.
+void SnapshotInstaller::end_turn() {
+    if (stage_ != Stage::resetting) return;
+    if (reset_at_ == kNever) reset_at_ = context_.world.clock.now();
+    if (wal_.oldest_unsynced().value_or(kNever) > reset_at_) remove_incoming_note();
+}
+
+Instant SnapshotInstaller::deadline() const {
+    Instant at = fetcher_.deadline();
+    if (context_.dir.was_installing) at = std::min(at, offer_expires_at());
+    if (stage_ == Stage::waiting) at = std::min(at, std::max(retry_at_, context_.now + milliseconds(20)));
+    return at;
+}
+
+void SnapshotInstaller::dial() {
+    stage_ = Stage::fetching_manifest;
+    fetcher_.dial(offer_.from);
+}
+
+void SnapshotInstaller::on_fetch_done(FileFetcher::Outcome&& outcome) {
+    using Kind = FileFetcher::Outcome::Kind;
+    // When nothing is being asked for, a lost connection doesn't matter: fetch_next_file() looks.
+    if (stage_ != Stage::fetching_manifest && stage_ != Stage::fetching) return;
+    switch (outcome.kind) {
+        case Kind::manifest: return on_manifest_fetched(std::move(outcome.text));
+        case Kind::file: return on_file_fetched(std::move(outcome.path));
+        case Kind::gone:
+            return retry_later(
+                failures_ < kTooSlowFailures
+                    ? "the source has a newer one"
+                    : "the source keeps trimming files before they are fetched; the transfer must "
+                      "be faster than the appends ([snapshot] transfer_rate)");
+        case Kind::disconnected: return retry_later("the connection ended");
+        case Kind::failed: return retry_later(outcome.text);
+    }
+}
+
+/// To read a long one takes longer than this thread has.
+void SnapshotInstaller::on_manifest_fetched(std::string text) {
+    auto job = std::make_unique<Job>();
+    job->kind = Job::Kind::parse;
+    job->text = std::move(text);
+    submit(std::move(job), Stage::parsing);
+}
+
+void SnapshotInstaller::on_manifest_parsed(Job& job) {
+    manifest_ = std::move(job.manifest);
+    if (manifest_.cluster_id != context_.dir.identity.cluster_id ||
+        manifest_.genesis_hash != context_.genesis)
+        return retry_later("the source's snapshot is of another cluster");
+    if (is_obsolete()) return cancel("the log is further already");
+    if (!divergence_.check_snapshot(fetcher_.source(), manifest_))
+        return retry_later("the source's archives differ from those here");
+    compaction_.note_trim(manifest_.log_start().index + 1);
+    manifest_.genesis_name = context_.dir.current.genesis_name;
+    auto list = std::make_unique<Job>();
+    list->kind = Job::Kind::list;
+    list->manifest = manifest_;
+    submit(std::move(list), Stage::listing);
+}
+
+void SnapshotInstaller::submit(std::unique_ptr<Job> job, Stage stage) {
+    stage_ = stage;
+    job->dir = dir();
+    run(std::move(job));
+}
+
+void SnapshotInstaller::run(std::unique_ptr<Job> job) {
+    const io::WorkQueue lane = job->lane();
+    context_.world.worker.submit(lane, std::move(job),
+                                 [this](std::unique_ptr<Job> done) { on_job_done(std::move(done)); });
+}
+
+void SnapshotInstaller::on_list_done(Job& job) {
+    partials_ = std::move(job.partials);
+    missing_ = std::move(job.missing);
+    state_path_.clear();
+    bytes_total_ = bytes_done_ = 0;
+    for (size_t file : missing_) bytes_total_ += bytes_of(file);
+    context_.log(LogLevel::info, "snapshot_fetching")("at", raw(manifest_.at.index))(
+        "from", raw(fetcher_.source()))("files", missing_.size())("archives", manifest_.archives.size());
+    fetch_next_file();
+}
+
+void SnapshotInstaller::fetch_next_file() {
+    if (is_obsolete()) return cancel("the log is further already");
+    if (missing_.empty() && unchecked_ != 0) return;
+    if (missing_.empty()) {
+        stage_ = Stage::pausing_compaction;
+        compaction_.set_paused(true);
+        return;
+    }
+    if (!fetcher_.is_connected()) return retry_later("the connection ended");
+    const uint64_t needed = bytes_to_fetch(missing_.back()) + context_.options.settings.log.disk_free_reserve;
+    if (const uint64_t free = context_.world.disk.free_bytes(); free < needed && !can_finish_within(free))
+        return retry_later("not enough disk space: " + std::to_string(free) +
+                           " bytes are free, but the next file and "
+                           "[log] disk_free_reserve need " +
+                           std::to_string(needed));
+    stage_ = Stage::fetching;
+    fetcher_.fetch(name_of(missing_.back()), partials_);
+}
+
+/// It is checked while the next one comes.
+void SnapshotInstaller::on_file_fetched(std::string path) {
+    auto job = std::make_unique<Job>();
+    job->kind = Job::Kind::check;
+    job->path = std::move(path);
+    const size_t file = missing_.back();
+    missing_.pop_back();
+    job->name = name_of(file);
+    job->is_state = file == kStateFile;
+    bytes_done_ += bytes_of(file);
+    snapshot::FetchedFile::Expected expected{.name = job->name};
+    // Two at once: the hash of one takes a thread longer than it takes to fetch the next.
+    if (missing_.size() % 2 != 0) expected.queue = io::WorkQueue::verify;
+    expected.is_resumed = partials_.contains(job->path.substr(dir().size() + 1));
+    if (job->is_state)
+        expected.state = manifest_.state;
+    else
+        expected.archive = manifest_.archives[file];
+    job->fetched.emplace(job->path, std::move(expected));
+    submit(std::move(job), Stage::checking);
+    if (++unchecked_ < kUncheckedMax) fetch_next_file();
+}
+
+void SnapshotInstaller::on_check_done(const Job& job) {
+    --unchecked_;
+    if (stage_ != Stage::fetching && stage_ != Stage::checking) return;  // this try has ended
+    if (job.error) return retry_later(job.error->message);
+    if (job.is_state) state_path_ = job.path;
+    if (stage_ == Stage::checking) fetch_next_file();
+}
+
+void SnapshotInstaller::commit() {
+    if (is_obsolete()) return cancel("the log is further already");
+    auto job = std::make_unique<Job>();
+    job->kind = Job::Kind::commit;
+    job->manifest = manifest_;
+    job->path = state_path_;
+    job->name = manifest_.state.name;
+    job->limits = context_.options.state_limits;
+    applier_.skip_save_at(manifest_.at.index);
+    submit(std::move(job), Stage::committing);
+}
+
+void SnapshotInstaller::on_job_done(std::unique_ptr<Job> done) {
+    if (!done->finished && !done->error) return run(std::move(done));
+    Job& job = *done;
+    if (job.kind == Job::Kind::check) return on_check_done(job);
+    for (std::string& name : job.leftovers) compaction_.on_file_restored(std::move(name));
+    if (job.kind == Job::Kind::clean_up) return;
+    if (job.kind == Job::Kind::commit) applier_.skip_save_at({});
+    if (job.error && job.error->code == Errc::too_new)
+        fatal(ExitCode::too_new, job.error->message, job.error->hint);
+    if (job.error) return retry_later(job.error->message);
+    if (job.kind == Job::Kind::parse) return on_manifest_parsed(job);
+    job.kind == Job::Kind::list ? on_list_done(job) : on_commit_done(job);
+}
+
+/// CURRENT is renamed: everything here follows it, in this turn.
+void SnapshotInstaller::on_commit_done(Job& job) {
+    manifest_ = std::move(job.manifest);
+    compaction_.on_snapshot_installed(manifest_);
+    compaction_.set_paused(false);
+    replica_.install(context_.now, manifest_.at, configuration_of(manifest_), highest_id(manifest_.used_ids));
+    if (applier_.state().applied() < manifest_.at.index) applier_.replace(std::move(*job.state));
+    context_.log(LogLevel::info, "snapshot_installed")("index", raw(manifest_.at.index))(
+        "lsn", raw(manifest_.at.lsn_next) - 1)("from", raw(fetcher_.source()))(
+        "bytes", fetcher_.bytes_fetched())("ms", (context_.now - started_at_).ns / 1'000'000);
+    fetcher_.disconnect();
+    failures_ = 0;
+    stage_ = Stage::resetting;
+    reset_at_ = kNever;
+}
+
+std::string SnapshotInstaller::name_of(size_t file) const {
+    return file == kStateFile ? manifest_.state.name : manifest_.archives[file].name();
+}
+
+/// As large as the source's.
+uint64_t SnapshotInstaller::bytes_of(size_t file) const {
+    return file == kStateFile ? manifest_.state.bytes : manifest_.archives[file].file_bytes;
+}
+
+/// Returns the size of the file, less the part of it that an earlier attempt has fetched.
+uint64_t SnapshotInstaller::bytes_to_fetch(size_t file) const {
+    const std::string prefix = name_of(file) + ".";
+    const auto partial = partials_.lower_bound(prefix);
+    const bool is_begun = partial != partials_.end() && partial->first.starts_with(prefix);
+    return bytes_of(file) - (is_begun ? std::min(partial->second, bytes_of(file)) : 0);
+}
+
+/// Returns true if all missing files fit into `free` bytes and leave half of the reserve, as entries from the
+/// leader do. When all disks are full, the cluster may need this member to commit a trim.
+bool SnapshotInstaller::can_finish_within(uint64_t free) const {
+    uint64_t needed = context_.options.settings.log.disk_free_reserve / 2;
+    for (const size_t file : missing_) needed += bytes_to_fetch(file);
+    return needed <= free;
+}
+
+void SnapshotInstaller::remove_incoming_note() {
+    auto job = std::make_unique<Job>();
+    job->kind = Job::Kind::clean_up;
+    submit(std::move(job), Stage::idle);
+}
+
+void SnapshotInstaller::retry_later(std::string_view reason) {
+    last_error_ = reason;
+    compaction_.set_paused(false);
+    fetcher_.disconnect();
+    stage_ = Stage::waiting;
+    retry_at_ = context_.now + kInstallRetryDelay * (1 << std::min(failures_, kInstallRetryDoublings));
+    ++failures_;
+    context_.log(LogLevel::warn, "snapshot_fetch_failed")("why", reason)("failures", failures_)(
+        "hint", "what was fetched stays, and is gone on with");
+}
+
+void SnapshotInstaller::cancel(std::string_view reason) {
+    compaction_.set_paused(false);
+    fetcher_.disconnect();
+    failures_ = 0;
+    context_.dir.was_installing = false;
+    remove_incoming_note();
+    context_.log(LogLevel::info, "snapshot_unneeded")("why", reason);
+}
+
+std::optional<SnapshotInstaller::Progress> SnapshotInstaller::progress() const {
+    if (stage_ == Stage::idle || stage_ == Stage::resetting) return std::nullopt;
+    const Index at = stage_ < Stage::listing ? offer_.last_included.index : manifest_.at.index;
+    Progress progress{at, offer_.from, missing_.size() + unchecked_, bytes_done_, bytes_total_, {}};
+    if (stage_ == Stage::fetching) progress.bytes += fetcher_.file_bytes_written();
+    if (stage_ == Stage::waiting || stage_ == Stage::pausing_compaction || failures_ > kTooSlowFailures)
+        progress.last_error = last_error_;
+    return progress;
+}
+
+}  // namespace raftd::daemon

@@ -1,0 +1,392 @@
+#include "gateway/api/routes.h"
+
+#include <algorithm>
+#include <charconv>
+
+#include "conf/units.h"
+#include "view/position.h"
+
+namespace raftd::gateway {
+namespace {
+
+constexpr size_t kNameBytesMax = 128;  // as the members limit a producer's name
+
+const Parameter kProducer{"producer", ParamType::number,
+                          "the producer's `id`; with `key`, `epoch` and `sequence`, makes retries safe"};
+const Parameter kKey{"key", ParamType::opaque, "the `key` that was returned when the producer was opened"};
+const Parameter kEpoch{"epoch", ParamType::number,
+                       "the `epoch` that was returned when the producer was last opened"};
+const Parameter kSequence{"sequence", ParamType::number,
+                          "1 for the producer's first batch, then always the next number"};
+const Parameter kPrecondition{"precondition", ParamType::opaque,
+                              "keeps a delayed request from overwriting a newer one; see "
+                              "[Retrying changes](#retrying-changes)"};
+
+const std::optional<Permission> kPublic;
+
+const std::vector<Route> kRoutes{
+    {"POST",
+     "/v1/records",
+     Operation::append,
+     Permission::append,
+     "Appends the body as one record, or as many records if `format` is given. Responds once they are "
+     "committed.",
+     {{"format", ParamType::framing,
+       "many records: `lines`, `nul` or `length` (a big-endian u32 before each)"},
+      {"expect_lsn", ParamType::lsn, "append only if the first record gets this LSN"},
+      {"atomic", ParamType::flag,
+       "commit all records or none; respond with 413 if they do not fit in one batch"},
+      kProducer,
+      kKey,
+      kEpoch,
+      kSequence},
+     "--data-binary 'hello' URL/v1/records"},
+    {"GET",
+     "/v1/records",
+     Operation::read_records,
+     Permission::read,
+     "Reads records, or follows the log. With `Accept: text/event-stream` it always follows.",
+     {{"from", ParamType::position, "where to begin: an LSN, `first`, `end`, `@TIME` or `-2h`"},
+      {"last", ParamType::number, "begin so many records before the end; default 10, unless `from` is given"},
+      {"to", ParamType::position, "where to end, inclusive: an LSN or a time"},
+      {"count", ParamType::number, "stop after this many records"},
+      {"follow", ParamType::flag, "go on with new records as they come"},
+      {"format", ParamType::format, "`jsonl` (default), `lines`, `nul`, `length` or `raw`"},
+      {"data", ParamType::encoding, "how `jsonl` shows the bytes: `auto` (default), `text` or `base64`"},
+      {"bytes", ParamType::number,
+       "of each record, `jsonl` shows only so many; then `size` says how many there are"},
+      {"local", ParamType::flag, "read what some member has, without asking the leader"},
+      {"max_lag", ParamType::duration, "with `local`: refuse if the member may be further behind than this"}},
+     "'URL/v1/records?from=first&count=3'"},
+    {"GET",
+     "/v1/records/LSN",
+     Operation::get_record,
+     Permission::read,
+     "Exactly the bytes of one record. `Raftd-Lsn`, `Raftd-Term` and `Raftd-Timestamp-Ms` are in the head.",
+     {{"local", ParamType::flag, "read what some member has, without asking the leader"}},
+     "URL/v1/records/1"},
+    {"POST",
+     "/v1/producers",
+     Operation::open_producer,
+     Permission::append,
+     "Opens a producer and returns its `id`, `key`, `epoch`, `last_sequence` and number of `records`. If "
+     "`unsure` is true, the cluster no longer knows how many records the name has appended. Without `name` "
+     "or "
+     "`id`, creates an anonymous producer.",
+     {{"name", ParamType::name,
+       "a name of 1 to 128 bytes that outlives the process; fences its previous user"},
+      kPrecondition,
+      {"id", ParamType::number,
+       "with `key` and `epoch`, reopens a producer; responds with 409 `fenced` if it has a newer epoch"},
+      kKey,
+      kEpoch},
+     "-X POST 'URL/v1/producers?name=job'"},
+    {"GET",
+     "/v1/producers/ID",
+     Operation::get_producer,
+     Permission::append,
+     "Returns the state of a producer, given by ID or name.",
+     {{"sequence", ParamType::number,
+       "return the `outcome` of this batch: `committed`, `never`, `open` or `forgotten`"},
+      {"batches", ParamType::number, "also list up to this many of the latest batches, oldest first"},
+      {"receipt", ParamType::opaque,
+       "resolve an append that got status 424; fences its batches that are still in flight"}},
+     "'URL/v1/producers/job?sequence=1'"},
+    {"DELETE",
+     "/v1/producers/ID",
+     Operation::close_producer,
+     Permission::append,
+     "Closes a producer that is no longer needed.",
+     {{kKey.name, kKey.type, kKey.description, true}, {kEpoch.name, kEpoch.type, kEpoch.description, true}},
+     "-X DELETE 'URL/v1/producers/7?epoch=1&key=KEY'"},
+    {"GET",
+     "/v1/cursors",
+     Operation::list_cursors,
+     Permission::read,
+     "All positions that the cluster keeps for readers.",
+     {},
+     "URL/v1/cursors"},
+    {"GET",
+     "/v1/cursors/NAME",
+     Operation::get_cursor,
+     Permission::read,
+     "One of them.",
+     {},
+     "URL/v1/cursors/reader"},
+    {"PUT",
+     "/v1/cursors/NAME",
+     Operation::set_cursor,
+     Permission::read,
+     "Sets it, and makes it if need be.",
+     {{"lsn", ParamType::lsn, "the next record to be read", true},
+      {"advance", ParamType::flag,
+       "never back, and the hold stays as it is: for a reader that has come so far"},
+      {"hold", ParamType::flag, "keep all records from there on"},
+      {"hold_max", ParamType::size, "the hold ends where it keeps more than this"},
+      kPrecondition},
+     "-X PUT 'URL/v1/cursors/reader?lsn=1'"},
+    {"DELETE",
+     "/v1/cursors/NAME",
+     Operation::delete_cursor,
+     Permission::read,
+     "Forgets it.",
+     {kPrecondition},
+     "-X DELETE URL/v1/cursors/reader"},
+    {"GET",
+     "/v1/retention",
+     Operation::get_retention,
+     Permission::read,
+     "What the cluster keeps of the log by itself, as `raftctl retention show -o json`.",
+     {},
+     "URL/v1/retention"},
+    {"GET",
+     "/v1/status",
+     Operation::status,
+     Permission::any,
+     "The cluster and its members, as `raftctl status -o json`.",
+     {},
+     "URL/v1/status"},
+    {"GET",
+     "/v1/why",
+     Operation::why,
+     Permission::any,
+     "What keeps appends from being committed, as `raftctl why -o json`.",
+     {{"lsn", ParamType::lsn, "explain it for this record"}},
+     "URL/v1/why"},
+    {"GET",
+     "/v1/events",
+     Operation::events,
+     Permission::read,
+     "What happened to the members, oldest first, as `raftctl events -o json`.",
+     {{"count", ParamType::number, "how many of the last ones; default 20"}},
+     "URL/v1/events"},
+    {"GET",
+     "/v1/watch",
+     Operation::watch,
+     Permission::read,
+     "The three documents above as a stream of events called `status`, `why` and `events`: at once, then "
+     "when they "
+     "change, looked at once a second.",
+     {},
+     "-N URL/v1/watch"},
+    {"GET",
+     "/",
+     Operation::dashboard,
+     kPublic,
+     "A page for people, which shows the cluster as it is at the moment.",
+     {},
+     "URL/"},
+    {"GET",
+     "/metrics",
+     Operation::metrics,
+     Permission::read,
+     "All members' metrics and the gate's own, for Prometheus.",
+     {},
+     "URL/metrics"},
+    {"GET",
+     "/healthz",
+     Operation::healthz,
+     kPublic,
+     "200 while this process lives, whatever the cluster does.",
+     {},
+     "URL/healthz"},
+    {"GET",
+     "/readyz",
+     Operation::readyz,
+     kPublic,
+     "200 if appends are accepted, else 503 with the reason.",
+     {},
+     "URL/readyz"},
+};
+
+const std::vector<std::string_view> kFramings{"lines", "nul", "length"};
+const std::vector<std::string_view> kFormats{"jsonl", "lines", "nul", "length", "raw"};
+const std::vector<std::string_view> kEncodings{"auto", "text", "base64"};
+
+bool is_positive_number(std::string_view text) {
+    uint64_t value = 0;
+    const auto [end, parse_status] = std::from_chars(text.data(), text.data() + text.size(), value);
+    return parse_status == std::errc() && end == text.data() + text.size() && value > 0 &&
+           value < uint64_t{1} << 53;
+}
+
+Error invalid_choice_error(std::string_view value, std::span<const std::string_view> choices) {
+    std::string list;
+    for (std::string_view choice : choices) list += (list.empty() ? "" : ", ") + std::string(choice);
+    const auto suggestion = conf::closest_match(value, choices);
+    return error(Errc::bad_input, "is one of " + list,
+                 suggestion ? "did you mean " + std::string(*suggestion) + "?" : "");
+}
+
+/// What a value of that form has to be; nothing: it is.
+std::optional<Error> validate_value(ParamType type, std::string& value) {
+    const auto one_of = [&](std::span<const std::string_view> choices) -> std::optional<Error> {
+        if (std::find(choices.begin(), choices.end(), value) != choices.end()) return std::nullopt;
+        return invalid_choice_error(value, choices);
+    };
+    const auto invalid = [](const char* message) { return error(Errc::bad_input, message); };
+    switch (type) {
+        case ParamType::lsn:
+            if (is_positive_number(value)) return std::nullopt;
+            return invalid("is an LSN, from 1 on");
+        case ParamType::number:
+            if (is_positive_number(value)) return std::nullopt;
+            return invalid("is a number, from 1 on");
+        case ParamType::position: {
+            const auto position = view::parse_position(value, 0);
+            if (position) return std::nullopt;
+            return wrap_error(position.error(), Errc::bad_input,
+                              "is no place in the log: " + position.error().message, position.error().hint);
+        }
+        case ParamType::duration: {
+            const auto time = conf::parse_duration(value);
+            if (time && time->ns >= 1'000'000 && time->ns < 3'600'000'000'000'000) return std::nullopt;
+            return invalid("is a time like 500ms or 2s, from 1ms to 1000h");
+        }
+        case ParamType::size:
+            if (const auto bytes = conf::parse_bytes(value); bytes && *bytes > 0) return std::nullopt;
+            return invalid("is a size like 512, 64KiB or 10GiB");
+        case ParamType::flag:
+            if (value.empty() || value == "1") value = "true";  // `?follow` alone
+            if (value == "0") value = "false";
+            if (value == "true" || value == "false") return std::nullopt;
+            return invalid("is true or false");
+        case ParamType::framing: return one_of(kFramings);
+        case ParamType::format: return one_of(kFormats);
+        case ParamType::encoding: return one_of(kEncodings);
+        case ParamType::name:
+            if (!value.empty() && value.size() <= kNameBytesMax) return std::nullopt;
+            return invalid("must have 1 to 128 bytes");
+        case ParamType::opaque:
+            if (!value.empty()) return std::nullopt;
+            return invalid("must not be empty");
+    }
+    return std::nullopt;
+}
+
+std::vector<std::string_view> split(std::string_view text, char separator) {
+    std::vector<std::string_view> parts;
+    for (size_t end = text.find(separator); end != std::string_view::npos; end = text.find(separator)) {
+        parts.push_back(text.substr(0, end));
+        text.remove_prefix(end + 1);
+    }
+    parts.push_back(text);
+    return parts;
+}
+
+bool is_placeholder(std::string_view part) {
+    return !part.empty() && part.front() >= 'A' && part.front() <= 'Z';
+}
+
+/// Whether the path is of that route; `item` is the part that may be anything.
+bool match_path(const Route& route, std::string_view path, std::string& path_param) {
+    const size_t slash = route.path.rfind('/') + 1;
+    if (!is_placeholder(route.path.substr(slash))) return path == route.path;
+    if (!path.starts_with(route.path.substr(0, slash)) || path.size() == slash) return false;
+    const std::string_view rest = path.substr(slash);
+    if (rest.find('/') != std::string_view::npos) return false;
+    const auto text = percent_decode(rest);
+    if (text) path_param = *text;
+    return text.has_value();
+}
+
+HttpError unknown_path_error(std::string_view path) {
+    std::vector<std::string_view> paths;
+    for (const Route& route : kRoutes) paths.push_back(route.path);
+    const auto suggestion = conf::closest_match(path, paths);
+    return {404, error(Errc::not_found, "there is nothing at " + std::string(path.substr(0, 200)),
+                       suggestion ? "did you mean " + std::string(*suggestion) + "?"
+                                  : "docs/http.md lists what there is")};
+}
+
+std::optional<HttpError> parse_parameter(const Route& route, std::string_view pair, ParsedRequest& into) {
+    const size_t equals = std::min(pair.find('='), pair.size());
+    const auto name = percent_decode(pair.substr(0, equals));
+    auto value = percent_decode(pair.substr(std::min(equals + 1, pair.size())));
+    if (!name || !value)
+        return HttpError{400, error(Errc::bad_input,
+                                    "`" + std::string(pair.substr(0, 200)) + "` has a % without two digits",
+                                    "a percent sign itself is %25")};
+    std::vector<std::string_view> names;
+    const Parameter* match = nullptr;
+    for (const Parameter& parameter : route.parameters) {
+        names.push_back(parameter.name);
+        if (parameter.name == *name) match = &parameter;
+    }
+    if (match == nullptr) {
+        const auto suggestion = conf::closest_match(*name, names);
+        std::string list;
+        for (std::string_view known_name : names)
+            list += (list.empty() ? "it takes " : ", ") + std::string(known_name);
+        return HttpError{400, error(Errc::bad_input,
+                                    std::string(route.method) + " " + std::string(route.path) +
+                                        " has no parameter `" + name->substr(0, 200) + "`",
+                                    suggestion     ? "did you mean " + std::string(*suggestion) + "?"
+                                    : list.empty() ? "it takes none"
+                                                   : list)};
+    }
+    if (auto invalid = validate_value(match->type, *value)) {
+        invalid->message = *name + "=" + value->substr(0, 200) + ": " + *name + " " + invalid->message;
+        return HttpError{400, std::move(*invalid)};
+    }
+    if (!into.params.emplace(*name, std::move(*value)).second)
+        return HttpError{400, error(Errc::bad_input, *name + " is given twice", "leave out one of them")};
+    return std::nullopt;
+}
+
+}  // namespace
+
+std::span<const Route> routes() { return kRoutes; }
+
+uint64_t ParsedRequest::number(std::string_view name) const {
+    const std::string value = text(name);
+    uint64_t number = 0;
+    std::from_chars(value.data(), value.data() + value.size(), number);
+    return number;
+}
+
+std::optional<std::string> percent_decode(std::string_view text) {
+    std::string out;
+    for (size_t i = 0; i < text.size(); ++i) {
+        if (text[i] != '%') {
+            out += text[i];
+            continue;
+        }
+        unsigned byte = 0;
+        const char* digits = text.data() + i + 1;
+        if (i + 2 >= text.size()) return std::nullopt;
+        if (std::from_chars(digits, digits + 2, byte, 16).ptr != digits + 2) return std::nullopt;
+        out += static_cast<char>(byte);
+        i += 2;
+    }
+    return out;
+}
+
+std::optional<HttpError> parse_request(std::string_view method, std::string_view target,
+                                       ParsedRequest& into) {
+    const size_t query_start = std::min(target.find('?'), target.size());
+    const std::string_view path = target.substr(0, query_start);
+    std::string allow;
+    for (const Route& route : kRoutes) {
+        if (!match_path(route, path, into.path_param)) continue;
+        if (route.method == method) into.route = &route;
+        allow += (allow.empty() ? "" : ", ") + std::string(route.method);
+    }
+    if (allow.empty()) return unknown_path_error(path);
+    if (into.route == nullptr) {
+        HttpError http_error{405, error(Errc::bad_input, std::string(path) + " takes " + allow + ", not " +
+                                                             std::string(method.substr(0, 20)))};
+        http_error.allowed_methods = allow;
+        return http_error;
+    }
+    for (std::string_view pair : split(target.substr(std::min(query_start + 1, target.size())), '&'))
+        if (!pair.empty())
+            if (auto http_error = parse_parameter(*into.route, pair, into)) return http_error;
+    for (const Parameter& parameter : into.route->parameters)
+        if (parameter.is_required && !into.has(parameter.name))
+            return HttpError{400, error(Errc::bad_input, std::string(parameter.name) + " is missing: " +
+                                                             std::string(parameter.description))};
+    return std::nullopt;
+}
+
+}  // namespace raftd::gateway

@@ -1,0 +1,255 @@
+#include "gateway/backend/append_queue.h"
+
+#include <set>
+
+namespace raftd::gateway {
+namespace {
+
+constexpr uint64_t kQueuedBytesMax = 8u << 20;
+/// A request that consists of one batch up to this size does not wait for queued uploads.
+constexpr uint64_t kSmallBatchBytes = 64u << 10;
+
+}  // namespace
+
+AppendQueue::AppendQueue(io::Network& network, io::Clock& clock, const client::ClientOptions& options)
+    : network_(network), clock_(clock), options_(options), appender_(network, options) {
+    open_session(plain_);
+    open_session(conditional_);
+}
+
+void AppendQueue::open_session(Lane& lane) {
+    ++options_.seed;
+    if (!lane.sessions.empty()) {  // The original endpoints may all have left the cluster.
+        options_.endpoints.clear();
+        for (const client::ConnectionPool::Link& link : lane.sessions.back().session->pool().links())
+            options_.endpoints.push_back(link.address);
+    }
+    lane.sessions.push_back({std::make_unique<client::Session>(network_, clock_, options_), {}});
+    lane.sessions.back().session->require_connection(
+        true);  // Only a connected session learns of new members.
+}
+
+uint64_t AppendQueue::submit(client::Batch batch,
+                             const std::optional<client::SequencedAppender::BatchId>& batch_id,
+                             const std::string& caller) {
+    Queue& queue = batch_id                      ? sequenced_queue_
+                   : batch.expected_lsn != Lsn{} ? conditional_.queue
+                                                 : plain_.queue;
+    if (!batch_id) queued_bytes_ += batch.frame.size();
+    queue.push_back({++last_ticket_, std::move(batch),
+                     batch_id.value_or(client::SequencedAppender::BatchId{}), clock_.now() + options_.timeout,
+                     caller});
+    results_.emplace(last_ticket_, std::nullopt);
+    return last_ticket_;
+}
+
+std::optional<client::AppendResult> AppendQueue::take_result(uint64_t ticket) {
+    const auto it = results_.find(ticket);
+    if (it == results_.end() || !it->second) return std::nullopt;
+    auto result = std::move(it->second);
+    results_.erase(it);
+    return result;
+}
+
+void AppendQueue::abandon(uint64_t ticket) {
+    results_.erase(ticket);
+    const auto it = sequenced_in_flight_.find(ticket);
+    if (it == sequenced_in_flight_.end()) return;
+    appender_.cancel(it->second.appender_ticket);
+    appender_tickets_.erase(it->second.appender_ticket);
+    release_sequenced(ticket);
+}
+
+void AppendQueue::set_signing_secret(std::string secret) {
+    signing_secret_ = std::move(secret);
+    if (signer_) signer_->set_secret(signing_secret_);
+}
+
+bool AppendQueue::is_backlogged() const { return queued_bytes_ >= kQueuedBytesMax; }
+
+void AppendQueue::dequeue(Queue& queue, Queue::iterator queued) {
+    if (&queue != &sequenced_queue_) queued_bytes_ -= queued->batch.frame.size();
+    queue.erase(queued);
+}
+
+/// Moves a batch into the lane's session. Returns false if the session's window is full.
+bool AppendQueue::send(Lane& lane, Queue::iterator queued) {
+    LaneSession& current = lane.sessions.back();
+    const uint64_t ticket = current.session->submit(queued->batch);
+    if (ticket == 0) return false;
+    current.tickets.emplace(ticket, queued->ticket);
+    dequeue(lane.queue, queued);
+    return true;
+}
+
+/// Sends batches in order of arrival, except that a quarter of the window is reserved for small requests.
+void AppendQueue::send_plain() {
+    if (plain_.sessions.size() > 1) return;  // A series must not overtake its batches in a retired session.
+    const client::Appender& window = plain_.sessions.back().session->appender();
+    bool are_uploads_blocked = false;
+    for (auto next = plain_.queue.begin(); next != plain_.queue.end();) {
+        const auto queued = next++;
+        if (!queued->batch.series && queued->batch.frame.size() <= kSmallBatchBytes)
+            send(plain_, queued);
+        else if (!are_uploads_blocked)
+            are_uploads_blocked = window.bytes() >= options_.window_bytes / 4 * 3 || !send(plain_, queued);
+    }
+}
+
+/// Sends one conditional batch at a time. Its outcome reveals the next LSN, which decides most of the others.
+void AppendQueue::send_conditional() {
+    if (conditional_.queue.empty() || conditional_.is_sending()) return;
+    ticket_at_condition_ = last_ticket_;
+    send(conditional_, conditional_.queue.begin());
+}
+
+/// Moves a numbered batch into the window, or returns false if the batch has to wait. A quarter of the window
+/// is reserved for small batches, and a caller gets more only while it holds less than remains free.
+bool AppendQueue::send_sequenced(Queue::iterator queued) {
+    const uint64_t bytes = queued->batch.frame.size();
+    const bool is_small = bytes <= kSmallBatchBytes;
+    if (!is_small && appender_.bytes() >= options_.window_bytes / 4 * 3) return false;
+    const Shares::key_type key(queued->caller, is_small);
+    if (const auto held = shares_.find(key);
+        held != shares_.end() && (held->second.bytes + appender_.bytes() >= options_.window_bytes ||
+                                  held->second.batches + appender_.size() >= options_.window_batches))
+        return false;
+    const uint64_t ticket = appender_.submit(queued->batch, queued->batch_id, clock_.now());
+    if (ticket == 0) return false;
+    const auto share = shares_.try_emplace(key).first;
+    share->second.bytes += bytes;
+    ++share->second.batches;
+    appender_tickets_.emplace(ticket, queued->ticket);
+    sequenced_in_flight_.emplace(queued->ticket, SequencedInFlight{ticket, bytes, share});
+    dequeue(sequenced_queue_, queued);
+    return true;
+}
+
+/// Sends the numbered batches that fit. A batch that has to wait delays only later batches of its producer.
+void AppendQueue::send_sequenced() {
+    std::set<uint64_t> blocked_producers;
+    for (auto next = sequenced_queue_.begin(); next != sequenced_queue_.end();) {
+        const auto queued = next++;
+        const uint64_t producer = queued->batch_id.producer;
+        if (!blocked_producers.contains(producer) && !send_sequenced(queued))
+            blocked_producers.insert(producer);
+    }
+}
+
+void AppendQueue::release_sequenced(uint64_t ticket) {
+    const SequencedInFlight batch = sequenced_in_flight_.extract(ticket).mapped();
+    batch.share->second.bytes -= batch.bytes;
+    if (--batch.share->second.batches == 0) shares_.erase(batch.share);
+}
+
+void AppendQueue::refuse(Queue& queue, Queue::iterator queued, client::Refusal refusal, Error cause,
+                         Lsn next_lsn) {
+    client::AppendResult result;
+    result.count = queued->batch.count;
+    result.refusal = refusal;
+    result.observed = next_lsn;
+    result.error = std::make_shared<const Error>(std::move(cause));
+    if (queued->batch.series) queued->batch.series->has_failed = true;
+    store_result(queued->ticket, std::move(result));
+    dequeue(queue, queued);
+}
+
+/// Refuses the queued batches that have timed out or that follow a failed batch. Also drops the batches of
+/// callers that have disconnected, because those batches no longer count against any quota.
+void AppendQueue::expire(Queue& queue, Instant now) {
+    for (auto next = queue.begin(); next != queue.end();) {
+        const auto queued = next++;
+        if (now >= queued->expires_at || !results_.contains(queued->ticket))
+            refuse(queue, queued, client::Refusal::busy,
+                   error(Errc::unavailable, "the append timed out in the gateway's queue"));
+        else if (queued->batch.series && queued->batch.series->has_failed)
+            refuse(queue, queued, client::Refusal::other,
+                   error(Errc::unavailable, "not sent because an earlier batch failed"));
+    }
+}
+
+/// Refuses the queued batches whose conditions were false at the moment when the leader decided `outcome`.
+/// This is linearizable for batches that were already queued when the decided batch was sent.
+void AppendQueue::refuse_failed_conditions(const client::AppendResult& result) {
+    const bool is_committed = result.outcome == client::Outcome::committed && result.first_lsn != Lsn{};
+    const bool has_failed =
+        result.outcome == client::Outcome::refused && result.refusal == client::Refusal::condition;
+    if (!is_committed && !has_failed) return;
+    const Lsn next_lsn = is_committed ? result.last_lsn() + 1 : result.observed;
+    Queue& queue = conditional_.queue;
+    for (auto next = queue.begin(); next != queue.end() && next->ticket <= ticket_at_condition_;) {
+        const auto queued = next++;
+        const Lsn expected = queued->batch.expected_lsn;
+        // After a commit, later LSNs are left to the leader, because a caller may have pipelined its appends.
+        if (expected == next_lsn || (is_committed && expected > next_lsn)) continue;
+        refuse(queue, queued, client::Refusal::condition,
+               error(Errc::conflict, "the next LSN is " + std::to_string(raw(next_lsn)) + ", not " +
+                                         std::to_string(raw(expected))),
+               next_lsn);
+    }
+}
+
+void AppendQueue::store_result(uint64_t ticket, client::AppendResult result) {
+    const auto it = results_.find(ticket);
+    if (it == results_.end()) return;
+    it->second = std::move(result);
+    has_new_outcome_ = true;
+}
+
+void AppendQueue::store_result(TicketMap& tickets, client::AppendResult result) {
+    const uint64_t ticket = tickets.extract(result.ticket).mapped();
+    store_result(ticket, std::move(result));
+}
+
+void AppendQueue::collect_results(Lane& lane) {
+    client::AppendResult result;
+    for (LaneSession& entry : lane.sessions)
+        while (entry.session->take_result(result)) {
+            entry.is_retired |= result.outcome == client::Outcome::unknown;
+            if (&lane == &conditional_) refuse_failed_conditions(result);
+            store_result(entry.tickets, std::move(result));
+        }
+    if (lane.sessions.back().is_retired) open_session(lane);
+    std::erase_if(lane.sessions,
+                  [](const LaneSession& entry) { return entry.is_retired && entry.tickets.empty(); });
+}
+
+void AppendQueue::collect_results() {
+    collect_results(plain_);
+    collect_results(conditional_);
+    client::AppendResult result;
+    while (appender_.take_result(result)) {
+        release_sequenced(appender_tickets_.at(result.ticket));
+        store_result(appender_tickets_, std::move(result));
+    }
+}
+
+void AppendQueue::handle(io::Event& event) {
+    for (Lane* lane : {&plain_, &conditional_})
+        for (LaneSession& entry : lane->sessions) entry.session->handle(event);
+    appender_.handle(event);
+    if (const client::ConnectionPool& links = plain_.sessions.back().session->pool(); links.has_connected()) {
+        limits_ = links.limits();
+        if (!signer_) signer_.emplace(*links.cluster(), links.genesis(), signing_secret_);
+    }
+    collect_results();
+}
+
+void AppendQueue::end_turn(Instant now) {
+    has_new_outcome_ = false;
+    for (Queue* queue : {&plain_.queue, &conditional_.queue, &sequenced_queue_}) expire(*queue, now);
+    send_plain();
+    send_conditional();
+    send_sequenced();
+    for (Lane* lane : {&plain_, &conditional_})
+        for (LaneSession& entry : lane->sessions) entry.session->end_turn(now);
+    if (const Instant when = appender_.run(now); when != kNever) clock_.wake_at(when);
+    collect_results();
+    if (has_new_outcome_) clock_.wake_at(now);  // The requests have already run in this turn.
+}
+
+void AppendQueue::close_producers() {
+    for (Lane* lane : {&plain_, &conditional_}) lane->sessions.back().session->close_producer();
+}
+
+}  // namespace raftd::gateway

@@ -1,0 +1,182 @@
+#include "gateway/backend/cluster_poller.h"
+
+#include <algorithm>
+
+#include "client/member_call.h"
+
+namespace raftd::gateway {
+namespace {
+
+constexpr Duration kPollInterval = seconds(1), kResponseTimeout = seconds(2),
+                   kStragglerTimeout = milliseconds(500);
+constexpr Duration kPollIdleTimeout = seconds(3);  // after the last question
+constexpr Duration kMonitorPollInterval = milliseconds(5);
+constexpr size_t kEventsMax = 1000;
+
+template <class Members>
+Members make_member_map(std::vector<std::string>& endpoints) {
+    Members members;
+    for (std::string& endpoint : endpoints) members[std::move(endpoint)];
+    return members;
+}
+
+}  // namespace
+
+ClusterPoller::ClusterPoller(client::Session& session, io::Clock& clock, std::vector<std::string> endpoints,
+                             std::optional<conf::ClusterSpec> spec, MonitorOptions monitor)
+    : session_(session),
+      clock_(clock),
+      spec_(std::move(spec)),
+      monitor_(std::move(monitor)),
+      members_(make_member_map<decltype(members_)>(endpoints)) {}
+
+ClusterPoller::~ClusterPoller() {
+    for (auto& [endpoint, member] : members_)
+        if (member.call != nullptr) session_.close(*member.call);
+}
+
+bool ClusterPoller::request_refresh(Instant now) {
+    // After a pause, what members said long ago counts for nothing.
+    if (now > requested_at_ + kPollIdleTimeout)
+        for (auto& [endpoint, member] : members_) member.latest.reset();
+    requested_at_ = now;
+    return poll_count_ > 0 && now < poll_finished_at_ + kPollInterval * 2;
+}
+
+Instant ClusterPoller::deadline() const {
+    if (monitor_.is_busy()) return clock_.now() + kMonitorPollInterval;
+    if (clock_.now() > requested_at_ + kPollIdleTimeout) return kNever;
+    if (!is_polling_) return poll_started_at_ + kPollInterval;
+    if (clock_.now() < poll_started_at_ + kStragglerTimeout) return poll_started_at_ + kStragglerTimeout;
+    Instant earliest = kNever;
+    for (const auto& [endpoint, member] : members_)
+        if (member.responses_due > 0) earliest = std::min(earliest, member.sent_at + kResponseTimeout);
+    return earliest;
+}
+
+void ClusterPoller::send_requests(const std::string& endpoint, Member& member, Instant now) {
+    if (member.responses_due > 0) return;
+    if (member.call == nullptr) member.call = &session_.open_member_call(endpoint);
+    pb::Request status, events;
+    status.mutable_status();
+    events.mutable_events()->set_after(member.last_event);
+    events.mutable_events()->set_boot(member.boot);
+    member.call->send(status);
+    member.call->send(events);
+    member.responses_due = 2;
+    member.sent_at = now;
+}
+
+void ClusterPoller::receive_responses(const std::string& endpoint, Member& member, Instant now) {
+    while (member.responses_due > 0 &&
+           (member.call->has_reply() || now >= member.sent_at + kResponseTimeout)) {
+        client::Reply reply = member.call->take_reply();
+        if (reply.response && reply.response->has_events()) {
+            merge_events(member, reply.response->events());
+            --member.responses_due;
+            continue;
+        }
+        view::MemberResponse result;
+        result.endpoint = endpoint;
+        result.failure = reply.timed_out ? reply.failure + " within 2 s" : reply.failure;
+        result.reason = reply.reason;
+        result.cluster_name = reply.cluster_name;
+        result.node_id = raw(reply.member);
+        result.rtt_ms = static_cast<double>(reply.rtt.ns) / 1e6;
+        result.is_wrong_cluster = reply.code == Errc::conflict;
+        result.is_denied = reply.code == Errc::denied;
+        const bool has_response = reply.response.has_value();
+        result.response = std::move(reply.response);
+        if (has_response && member.responses_due == 1) {  // events refused: the status stays
+            --member.responses_due;
+            continue;
+        }
+        member.latest = std::move(result);
+        --member.responses_due;
+        if (has_response) continue;
+        member.responses_due = 0;
+        session_.close(*member.call);
+        member.call = nullptr;
+    }
+}
+
+void ClusterPoller::merge_events(Member& member, const pb::Events& events) {
+    auto& [boot, number] = last_events_[events.name()];  // two endpoints may lead to one member
+    if (boot != events.boot()) boot = events.boot(), number = 0;
+    member.boot = events.boot();
+    for (const pb::MemberEvent& event : events.events()) {
+        member.last_event = event.number();
+        if (event.number() <= number) continue;
+        number = event.number();
+        view::EventEntry entry{event.time_ms(), events.name(), event.line()};
+        const auto position =
+            std::upper_bound(events_.begin(), events_.end(), entry,
+                             [](const auto& a, const auto& b) { return a.time_ms < b.time_ms; });
+        events_.insert(position, std::move(entry));
+        ++events_seen_;
+    }
+    while (events_.size() > kEventsMax) events_.pop_front();
+}
+
+/// Makes the endpoints match the membership in view_. Returns true if an endpoint was added.
+bool ClusterPoller::update_endpoints() {
+    bool has_added = false;
+    for (const view::MemberView& member : view_.members)
+        if (!member.status && !member.client.empty()) has_added |= members_.try_emplace(member.client).second;
+    if (view_.leader == nullptr) return has_added;
+    for (auto entry = members_.begin(); entry != members_.end();) {
+        const auto& [endpoint, member] = *entry;
+        const bool is_current =
+            std::ranges::find(view_.members, endpoint, &view::MemberView::client) != view_.members.end();
+        const bool should_keep = is_current || (member.latest && member.latest->has_status());
+        if (!should_keep && member.call != nullptr) session_.close(*member.call);
+        entry = should_keep ? std::next(entry) : members_.erase(entry);
+    }
+    if (!spec_) return has_added;
+    spec_->members.clear();
+    for (const view::MemberView& member : view_.members)
+        spec_->members.push_back(
+            {NodeId{member.id}, member.name, member.peer, member.client, !member.is_voter, 0, {}});
+    return has_added;
+}
+
+void ClusterPoller::finish_poll(Instant now) {
+    std::vector<view::MemberResponse> results;
+    for (const auto& [endpoint, member] : members_)
+        if (member.latest) results.push_back(*member.latest);
+    view_ = view::build_cluster_view(results, spec_);
+    view::add_gateways(view_, monitor_.gateways());
+    const bool has_new_endpoints = update_endpoints();
+    is_polling_ = has_new_endpoints;
+    if (has_new_endpoints) {
+        for (auto& [endpoint, member] : members_)
+            if (!member.latest) send_requests(endpoint, member, now);
+        return;
+    }
+    ++poll_count_;
+    poll_finished_at_ = now;
+}
+
+void ClusterPoller::run(Instant now) {
+    for (auto& [endpoint, member] : members_) receive_responses(endpoint, member, now);
+    if (!is_polling_ && now <= requested_at_ + kPollIdleTimeout && now >= poll_started_at_ + kPollInterval) {
+        is_polling_ = true;
+        poll_started_at_ = now;
+        // The session stays connected and follows membership changes, even while nobody observes.
+        for (const client::ConnectionPool::Link& link : session_.pool().links())
+            if (!link.is_seed || link.state == client::ConnectionPool::State::ready)
+                members_.try_emplace(link.address);
+        monitor_.start_checks(now);
+        for (auto& [endpoint, member] : members_) send_requests(endpoint, member, now);
+    }
+    monitor_.poll(now);
+    if (!is_polling_) return;
+    bool all_responded = !monitor_.is_busy(), all_known = true;
+    for (const auto& [endpoint, member] : members_) {
+        all_responded &= member.responses_due == 0;
+        all_known &= member.latest.has_value();
+    }
+    if (all_responded || (all_known && now >= poll_started_at_ + kStragglerTimeout)) finish_poll(now);
+}
+
+}  // namespace raftd::gateway

@@ -1,0 +1,149 @@
+#include "gateway/backend/quotas.h"
+
+#include <algorithm>
+#include <utility>
+
+namespace raftd::gateway {
+namespace {
+
+constexpr uint64_t kProgramBytes = 16u << 20;
+/// Callers that hold much of the upload memory share only half of the overdrafts.
+constexpr uint32_t kOverdraftsMax = 6;
+/// Queries share a connection with all readers, and a member stops reading a connection at 64 open requests.
+constexpr uint64_t kQueriesMax = 32, kCallerQueriesMax = 8, kCursorListsMax = 4;
+
+}  // namespace
+
+MemoryBudget::MemoryBudget(const conf::GatewaySettings& settings) {
+    // One of the nine parts is unassigned. That part covers overdrafts and the record that is being encoded.
+    const uint64_t part = (settings.memory_bytes_max - kProgramBytes -
+                           settings.connections_max * conf::kGatewayConnectionBytes) /
+                          9;
+    append_window_bytes = broadcast_bytes = part;
+    unread_response_bytes = part / 2;
+    upload_bytes = 2 * part;
+    download_bytes = 5 * part / 2;
+}
+
+Quotas::Quotas(const conf::GatewaySettings& settings) {
+    const MemoryBudget budget(settings);
+    // An eighth of the connections remains for health checks and for clients that have not authenticated yet.
+    // Likewise, an eighth of the requests remains for requests other than streams.
+    const uint64_t requests = settings.connections_max * 7 / 8;
+    pools_ = {{{requests, settings.caller_connections_max, 7},
+               {requests * 7 / 8, settings.caller_streams_max, 7},
+               {budget.upload_bytes, settings.caller_buffer_bytes_max, 3},
+               {budget.download_bytes, settings.caller_buffer_bytes_max, 3},
+               {kQueriesMax, kCallerQueriesMax, 3},
+               {kCursorListsMax, 1, 1}}};
+}
+
+bool Quotas::consume_progress() { return std::exchange(has_progress_, false); }
+
+Quotas::Usage::Usage(Quotas& quotas, const std::string& caller)
+    : quotas_(quotas),
+      account_(quotas.accounts_.try_emplace(caller).first),
+      first_ticket_(++quotas.last_ticket_) {
+    ++account_->second.requests;
+}
+
+Quotas::Usage::~Usage() {
+    for (size_t index = 0; index < kResources; ++index) {
+        leave_queue(index);
+        set(static_cast<Resource>(index), 0);
+    }
+    if (--account_->second.requests == 0) quotas_.accounts_.erase(account_);
+}
+
+bool Quotas::Usage::fits(size_t index, uint64_t amount) const {
+    const Pool& pool = quotas_.pools_[index];
+    const uint64_t caller_used = account_->second.used[index];
+    // A single record that is larger than a limit must not wait forever.
+    if (pool.used + amount > pool.total_max) return pool.used == 0;
+    if (caller_used == 0) return true;
+    return caller_used + amount <= pool.caller_max &&
+           caller_used <= pool.share * (pool.total_max - pool.used - amount);
+}
+
+bool Quotas::Usage::try_add(Resource resource, uint64_t amount) {
+    if (!fits(static_cast<size_t>(resource), amount)) return false;
+    set(resource, held(resource) + amount);
+    return true;
+}
+
+bool Quotas::Usage::acquire(Resource resource, uint64_t amount) {
+    const auto index = static_cast<size_t>(resource);
+    const bool is_upload = resource == Resource::upload_bytes;
+    std::set<uint64_t>& queue = account_->second.queues[index];
+    // Older uploads go first, because finishing them frees memory. Downloads take turns.
+    const uint64_t ticket = tickets_[index] != 0 ? tickets_[index]
+                            : is_upload          ? first_ticket_
+                                                 : ++quotas_.last_ticket_;
+    const bool is_next = queue.empty() || *queue.begin() >= ticket;
+    // Queued uploads leave a margin for the small uploads that use try_add().
+    const Pool& pool = quotas_.pools_[index];
+    const bool has_capacity =
+        fits(index, amount + (is_upload ? std::min(pool.total_max, pool.caller_max) / 16 : 0));
+    if (is_upload && has_capacity && is_next) end_overdraft();
+    if ((is_next && (has_capacity || (is_upload && start_overdraft()))) || (is_upload && overdraft_base_)) {
+        leave_queue(index);
+        set(resource, held(resource) + amount);
+        return true;
+    }
+    if (std::exchange(tickets_[index], ticket) == 0) {
+        queue.insert(ticket);
+        ++quotas_.pools_[index].waiting;
+        quotas_.has_progress_ = true;  // holders that have already run in this turn may now have to yield
+    }
+    return false;
+}
+
+void Quotas::Usage::set(Resource resource, uint64_t amount) {
+    const auto index = static_cast<size_t>(resource);
+    Pool& pool = quotas_.pools_[index];
+    const uint64_t before = std::exchange(held_[index], amount);
+    pool.used += amount - before;
+    account_->second.used[index] += amount - before;
+    if (amount < before && pool.waiting > 0) quotas_.has_progress_ = true;
+    if (resource == Resource::upload_bytes && overdraft_base_ && amount <= *overdraft_base_) end_overdraft();
+}
+
+bool Quotas::Usage::has_headroom(Resource resource) const {
+    const Pool& pool = quotas_.pool(resource);
+    return pool.used < pool.total_max / 2 &&
+           account_->second.used[static_cast<size_t>(resource)] < pool.caller_max / 2;
+}
+
+bool Quotas::Usage::is_over_limit(Resource resource) const {
+    const Pool& pool = quotas_.pool(resource);
+    if (pool.used == held(resource)) return false;
+    return pool.used > pool.total_max ||
+           account_->second.used[static_cast<size_t>(resource)] > pool.caller_max;
+}
+
+bool Quotas::Usage::start_overdraft() {
+    constexpr auto kIndex = static_cast<size_t>(Resource::upload_bytes);
+    const bool is_heavy = account_->second.used[kIndex] > quotas_.pools_[kIndex].total_max / 16;
+    if (account_->second.has_overdraft || quotas_.overdrafts_ >= kOverdraftsMax / (is_heavy ? 2 : 1))
+        return false;
+    account_->second.has_overdraft = true;
+    ++quotas_.overdrafts_;
+    overdraft_base_ = held(Resource::upload_bytes);
+    return true;
+}
+
+void Quotas::Usage::end_overdraft() {
+    if (!overdraft_base_) return;
+    overdraft_base_.reset();
+    account_->second.has_overdraft = false;
+    --quotas_.overdrafts_;
+    quotas_.has_progress_ = true;
+}
+
+void Quotas::Usage::leave_queue(size_t index) {
+    if (tickets_[index] == 0) return;
+    account_->second.queues[index].erase(std::exchange(tickets_[index], 0));
+    if (--quotas_.pools_[index].waiting > 0) quotas_.has_progress_ = true;
+}
+
+}  // namespace raftd::gateway

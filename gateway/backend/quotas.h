@@ -1,0 +1,113 @@
+// Divides the gateway's connections and memory among its callers, independently of the protocol.
+// A caller is an authenticated name, or a client address on a gateway without authentication. A caller never
+// gets all that is left of a resource, so a caller that arrives later is still served. Single-threaded.
+#pragma once
+
+#include <array>
+#include <map>
+#include <optional>
+#include <set>
+#include <string>
+
+#include "conf/gateway.h"
+
+namespace raftd::gateway {
+
+enum class Resource : uint8_t {
+    connections,
+    streams,
+    upload_bytes,
+    download_bytes,
+    queries,       // requests about cursors, producers and retention that are in flight to the leader
+    cursor_lists,  // those queries whose response lists all cursors, which can take megabytes
+};
+
+/// The parts of memory_bytes_max that remain after the program itself and its connections.
+struct MemoryBudget {
+    explicit MemoryBudget(const conf::GatewaySettings& settings);
+
+    uint64_t append_window_bytes;  // for numbered batches, and again for unnumbered batches
+    uint64_t broadcast_bytes;
+    uint64_t unread_response_bytes;
+    uint64_t upload_bytes;
+    uint64_t download_bytes;
+};
+
+class Quotas {
+public:
+    class Usage;
+
+    explicit Quotas(const conf::GatewaySettings& settings);
+
+    uint64_t used(Resource resource) const { return pool(resource).used; }
+    /// Returns true if a request is waiting in Usage::acquire(). Holders should then take turns.
+    bool is_contended(Resource resource) const { return pool(resource).waiting > 0; }
+    /// Returns true if a waiting request may have become able to proceed since the previous call.
+    bool consume_progress();
+
+private:
+    static constexpr size_t kResources = 6;
+    struct Pool {
+        uint64_t total_max, caller_max;
+        uint64_t share;  // a caller gets more only while it holds at most this many times what remains free
+        uint64_t used = 0, waiting = 0;
+    };
+    struct Account {
+        std::array<uint64_t, kResources> used{};
+        std::array<std::set<uint64_t>, kResources> queues;  // tickets of waiting requests
+        uint32_t requests = 0;
+        bool has_overdraft = false;
+    };
+    const Pool& pool(Resource resource) const { return pools_[static_cast<size_t>(resource)]; }
+
+    std::array<Pool, kResources> pools_;
+    std::map<std::string, Account> accounts_;
+    uint64_t last_ticket_ = 0;
+    uint32_t overdrafts_ = 0;
+    bool has_progress_ = false;
+};
+
+/// The resources that one request holds. The destructor releases them.
+class Quotas::Usage {
+public:
+    Usage(Quotas& quotas, const std::string& caller);
+    ~Usage();
+    Usage(const Usage&) = delete;
+    Usage& operator=(const Usage&) = delete;
+
+    const std::string& caller() const { return account_->first; }
+    uint64_t held(Resource resource) const { return held_[static_cast<size_t>(resource)]; }
+    /// Returns how much all requests of this request's caller hold together.
+    uint64_t held_by_caller(Resource resource) const {
+        return account_->second.used[static_cast<size_t>(resource)];
+    }
+    /// Adds `amount` and returns true if the limits allow it. Does not wait for earlier requests.
+    bool try_add(Resource resource, uint64_t amount);
+    /// Adds `amount` and returns true if the limits allow it and no earlier request of the caller is waiting.
+    /// Otherwise queues this request and returns false; call again in a later turn. Half-received uploads
+    /// could wait for each other forever, so one upload per caller may exceed the limits until it has made
+    /// progress. That exception is called an overdraft.
+    bool acquire(Resource resource, uint64_t amount);
+    /// Leaves the queue that acquire() has put this request in, if any.
+    void stop_waiting(Resource resource) { leave_queue(static_cast<size_t>(resource)); }
+    /// Records how much the request really holds, even if that exceeds the limits.
+    void set(Resource resource, uint64_t amount);
+    /// Returns true if less than half of the caller's quota and of the total is in use.
+    bool has_headroom(Resource resource) const;
+    /// Returns true if the caller's quota or the total is exceeded, unless this request is the only holder.
+    bool is_over_limit(Resource resource) const;
+
+private:
+    bool fits(size_t index, uint64_t amount) const;
+    bool start_overdraft();
+    void end_overdraft();
+    void leave_queue(size_t index);
+
+    Quotas& quotas_;
+    const std::map<std::string, Account>::iterator account_;
+    const uint64_t first_ticket_;
+    std::array<uint64_t, kResources> held_{}, tickets_{};  // a ticket of 0 means not waiting
+    std::optional<uint64_t> overdraft_base_;               // upload bytes held when the overdraft started
+};
+
+}  // namespace raftd::gateway

@@ -1,0 +1,231 @@
+#include "gateway/gateway.h"
+
+#include "gate/page_html.h"
+#include "gateway/http/read_query.h"
+
+namespace raftd::gateway {
+namespace {
+
+constexpr Duration kStopTimeout = seconds(5), kParkTimeMax = seconds(1);
+/// An outcome may come while others are handed out; what is left then waits for the next turn.
+constexpr int kRoundsMax = 4;
+
+std::optional<HttpError> check_parse_error(io::HttpParseError fault) {
+    switch (fault) {
+        case io::HttpParseError::none: return std::nullopt;
+        case io::HttpParseError::headers_too_large:
+            return HttpError{431, error(Errc::bad_input, "the request headers exceed 8 KiB or 128 lines")};
+        case io::HttpParseError::timed_out:
+            return HttpError{408, error(Errc::bad_input, "the head of the request was sent too slowly")};
+        case io::HttpParseError::malformed: break;
+    }
+    return HttpError{400, error(Errc::bad_input, "the request is no HTTP/1.1, or says twice how long it is")};
+}
+
+/// A browser runs what is in the page itself, and asks nobody but this gate.
+io::HttpHeaders dashboard_headers() {
+    return {{"Content-Type", "text/html; charset=utf-8"},
+            {"Cache-Control", "no-cache"},
+            {"Content-Security-Policy", std::string("default-src 'none'; script-src ") + kPageScript +
+                                            "; style-src " + kPageStyle +
+                                            "; connect-src 'self'; img-src data:; base-uri 'none'; "
+                                            "form-action 'none'; frame-ancestors 'none'"},
+            {"Referrer-Policy", "no-referrer"},
+            {"X-Content-Type-Options", "nosniff"}};
+}
+
+bool is_health_check(const io::HttpRequest& request) {
+    const std::string_view target = strip_authority(request.target),
+                           path = target.substr(0, target.find('?'));
+    return path == "/healthz" || path == "/readyz";
+}
+
+io::HttpHeaders preflight_headers(const io::HttpRequest& request) {
+    return {{"Access-Control-Allow-Methods", "GET, POST, PUT, DELETE"},
+            {"Access-Control-Allow-Headers", std::string(request.header("access-control-request-headers"))},
+            {"Access-Control-Max-Age", "600"}};
+}
+
+client::ClientOptions append_options(const GatewayOptions& options) {
+    client::ClientOptions session = options.session;
+    session.window_bytes = std::min(session.window_bytes, MemoryBudget(options.settings).append_window_bytes);
+    return session;
+}
+
+}  // namespace
+
+Gateway::Gateway(io::Network& network, io::Clock& clock, io::Http& http, const GatewayOptions& options)
+    : clock_(clock),
+      settings_(options.settings),
+      quotas_(settings_),
+      rejections_(options.log),
+      http_(http, clock, quotas_, rejections_),
+      session_(network, clock, options.session),
+      append_queue_(network, clock, append_options(options)),
+      poller_(session_, clock, options.session.endpoints, options.spec, options.monitor),
+      fanout_(session_, MemoryBudget(settings_).broadcast_bytes),
+      probe_(session_),
+      context_{http_,   clock,  session_, append_queue_, poller_,
+               fanout_, probe_, quotas_,  rejections_,   options.session.timeout} {
+    if (options.principal) auth_ = AuthConfig{*options.principal};
+    session_.require_connection(true);
+}
+
+void Gateway::handle(io::Event& event) {
+    if (std::holds_alternative<io::Stop>(event.payload)) return stop();
+    session_.handle(event);
+    append_queue_.handle(event);
+}
+
+void Gateway::stop() {
+    if (stop_requests_++ > 0) return;
+    stop_deadline_ = clock_.now() + kStopTimeout;
+    append_queue_.set_read_deadline(clock_.now() +
+                                    kStopTimeout / 2);  // leaves time to report what was committed
+    handlers_.merge(parked_);
+    std::erase_if(handlers_, [this](const auto& entry) {
+        if (!entry.second->is_unbounded_stream()) return false;
+        if (http_.has_begun(entry.first))
+            http_.abort_response(entry.first);  // a normal end would mean that the result is complete
+        else
+            send_error(http_, entry.first,
+                       gateway::to_http_error(error(Errc::unavailable, "the gateway is stopping")));
+        return true;
+    });
+}
+
+void Gateway::set_tokens(Result<conf::Tokens> tokens) {
+    auth_->tokens = std::move(tokens);
+    if (!auth_->tokens) return;
+    const conf::Tokens& valid_tokens = *auth_->tokens;
+    handlers_.merge(parked_);
+    std::erase_if(handlers_, [&](const auto& entry) {
+        const conf::Token& token = entry.second->token;
+        if (token.name.empty() ||
+            std::find(valid_tokens.begin(), valid_tokens.end(), token) != valid_tokens.end())
+            return false;
+        http_.abort_response(entry.first);
+        return true;
+    });
+}
+
+std::optional<HttpError> Gateway::parse_and_authorize(const io::HttpRequest& request, ParsedRequest& parsed,
+                                                      conf::Token& token) const {
+    std::optional<HttpError> http_error = check_parse_error(request.parse_error);
+    if (http_error) return http_error;
+    if (!auth_) http_error = check_host_and_origin(request, settings_.hosts, settings_.origins);
+    // Load balancers send health checks with an arbitrary Host header or with none.
+    if (is_health_check(request)) {
+        if (http_error || auth_) parsed.permissions = {};
+        return parse_request(request.method, strip_authority(request.target), parsed);
+    }
+    if (!http_error) http_error = parse_request(request.method, strip_authority(request.target), parsed);
+    if (!http_error && auth_) http_error = authorize(*auth_, request, parsed, token);
+    if (!http_error) http_error = check_headers(request, parsed);
+    return http_error;
+}
+
+void Gateway::on_request(io::HttpId id, const io::HttpRequest& request) {
+    ParsedRequest parsed;
+    conf::Token token;
+    std::optional<HttpError> http_error = parse_and_authorize(request, parsed, token);
+    const bool is_cors_allowed =
+        is_allowed_origin(request.header("origin"), settings_.hosts, settings_.origins);
+    http_.open(id, request, parsed.route, is_cors_allowed);
+    if (accepts_event_stream(request, parsed.route) && parsed.route->operation == Operation::read_records &&
+        request.header("last-event-id").empty()) {
+        const int64_t now_ms = clock_.wall_ms();
+        http_.set_retry_id(id, ReadQuery(parsed, request, now_ms).retry_id(now_ms));
+    }
+    if (is_cors_allowed && request.method == "OPTIONS")
+        return http_.respond(id, {204, preflight_headers(request)}, {});
+    if (http_error) return send_error(http_, id, *http_error);
+    const std::string& caller = !token.name.empty() ? token.name
+                                : request.principal ? request.principal->name
+                                                    : request.peer;
+    const bool is_stream = parsed.route->operation == Operation::watch || parsed.flag("follow") ||
+                           accepts_event_stream(request, parsed.route);
+    // Routes that need no permission, such as health checks, are exempt from quotas.
+    if (parsed.route->permission) http_error = http_.admit(id, caller, is_stream);
+    if (http_error) return send_error(http_, id, *http_error);
+    ++context_.request_counts[parsed.route];
+    if (parsed.route->operation == Operation::dashboard)
+        return http_.respond(id, {200, dashboard_headers()}, kPageHtml);
+    if (parsed.route->operation == Operation::healthz)
+        return http_.respond(id, {200, {{"Content-Type", "text/plain"}}}, "ok\n");
+    HandlerPtr handler = make_handler(id, parsed, request, caller);
+    handler->token = std::move(token);
+    http_.attach(id, *handler);
+    handlers_.emplace(id, std::move(handler));
+}
+
+HandlerPtr Gateway::make_handler(io::HttpId id, const ParsedRequest& parsed, const io::HttpRequest& request,
+                                 const std::string& caller) {
+    switch (parsed.route->operation) {
+        case Operation::append: return make_append_handler(context_, id, parsed, request, caller);
+        case Operation::read_records:
+        case Operation::get_record: return make_read_handler(context_, id, parsed, request, caller);
+        case Operation::open_producer:
+        case Operation::get_producer:
+        case Operation::close_producer:
+        case Operation::list_cursors:
+        case Operation::get_cursor:
+        case Operation::set_cursor:
+        case Operation::delete_cursor:
+        case Operation::get_retention: return make_control_handler(context_, id, parsed, caller);
+        default: return make_status_handler(context_, id, parsed);
+    }
+}
+
+void Gateway::dispatch_http_events() {
+    io::HttpEvent event;
+    while (http_.take_event(event)) {
+        if (const auto* incoming = std::get_if<io::HttpRequestEvent>(&event)) {
+            on_request(incoming->id, incoming->request);
+        } else if (auto* body = std::get_if<io::HttpBodyChunk>(&event)) {
+            if (const auto it = handlers_.find(body->id); it != handlers_.end()) it->second->on_body(*body);
+            http_.charge_upload(body->id);
+        } else if (const auto* closed = std::get_if<io::HttpClosed>(&event)) {
+            if (const auto it = handlers_.find(closed->id); it != handlers_.end() && !it->second->detach())
+                handlers_.erase(it);
+            parked_.erase(closed->id);
+        }
+    }
+}
+
+/// True: one is over. What it holds may be what another one waits for.
+bool Gateway::run_handlers(Instant now) {
+    if (fanout_.run(now) || now >= woken_at_ + kParkTimeMax) {
+        handlers_.merge(parked_);
+        woken_at_ = now;
+    }
+    const size_t finished =
+        std::erase_if(handlers_, [&](const auto& entry) { return entry.second->run(now); });
+    for (auto entry = handlers_.begin(); entry != handlers_.end();) {
+        const auto next = std::next(entry);
+        if (entry->second->is_waiting_for_records()) parked_.insert(handlers_.extract(entry));
+        entry = next;
+    }
+    context_.open_requests = handlers_.size() + parked_.size();
+    return finished != 0;
+}
+
+void Gateway::end_turn(Instant now) {
+    for (int round = 0; round < kRoundsMax; ++round) {
+        dispatch_http_events();
+        const bool finished = run_handlers(now);
+        poller_.run(now);
+        probe_.run();
+        session_.end_turn(now);
+        append_queue_.end_turn(now);
+        if (round > 0 && !finished) break;
+    }
+    Instant earliest = std::min(poller_.deadline(), fanout_.deadline());
+    if (!parked_.empty()) earliest = std::min(earliest, woken_at_ + kParkTimeMax);
+    for (const auto& [id, handler] : handlers_) earliest = std::min(earliest, handler->deadline());
+    if (stop_requests_ > 0) earliest = std::min(earliest, stop_deadline_);
+    if (quotas_.consume_progress()) earliest = now;
+    if (earliest != kNever) clock_.wake_at(earliest);
+}
+
+}  // namespace raftd::gateway

@@ -1,0 +1,411 @@
+// POST /v1/records. A body becomes one batch or a series of batches. A batch is sent before the body has
+// ended only if the batch is full or the body has no declared length. The committed records are always a
+// prefix of the body. Once any record may be committed, an error has a status that clients and proxies do not
+// retry.
+#include <algorithm>
+#include <deque>
+
+#include "gateway/backend/append_queue.h"
+#include "gateway/http/request_handler.h"
+#include "view/errors.h"
+#include "view/records.h"
+
+namespace raftd::gateway {
+namespace {
+
+using client::AppendResult;
+using client::Outcome;
+using client::Refusal;
+using client::SequencedAppender;
+using view::Framing;
+
+/// Of one request: so many batches may be without outcome before more of its body is read.
+constexpr size_t kRequestBatchesMax = 16;
+/// A body up to this size is read even if the gateway is backlogged.
+constexpr uint64_t kSmallBodyBytes = 64u << 10;
+/// A series that a busy cluster keeps refusing is given up after this long without a commit.
+constexpr Duration kBusyTimeout = seconds(300);
+
+/// Records on their way into a batch; the reader's buffer is used again.
+struct BatchBuilder {
+    std::string bytes;
+    std::vector<size_t> end_offsets;
+
+    uint64_t body_bytes_with(ByteView record) const {
+        return bytes.size() + record.size() + (end_offsets.size() + 1) * 4;
+    }
+    void add(ByteView record) {
+        bytes += as_text(record);
+        end_offsets.push_back(bytes.size());
+    }
+    client::Batch build() const {
+        std::vector<ByteView> records;
+        size_t start = 0;
+        for (size_t end : end_offsets)
+            records.push_back(as_bytes(std::string_view(bytes).substr(start, end - start))), start = end;
+        return client::Batch::encode(records);
+    }
+};
+
+Framing parse_framing(const ParsedRequest& parsed) {
+    const std::string format = parsed.text("format");
+    return format == "lines"    ? Framing::lines
+           : format == "nul"    ? Framing::nul
+           : format == "length" ? Framing::length
+                                : Framing::raw;
+}
+
+/// Returns the response for a refused batch.
+HttpError to_append_error(const AppendResult& result) {
+    HttpError http_error = gateway::to_http_error(*result.error);
+    const auto add_observed = [&](Reason reason, const char* name) {
+        http_error.error.reason = reason;
+        http_error.number_fields.emplace_back(name, raw(result.observed));
+    };
+    switch (result.refusal) {
+        case Refusal::busy: http_error.status = 429, http_error.error.reason = Reason::busy; break;
+        case Refusal::disk_full: http_error.status = 507, http_error.error.reason = Reason::disk_full; break;
+        case Refusal::too_large: http_error.status = 413, http_error.error.reason = Reason::too_large; break;
+        case Refusal::condition:
+            http_error.status = 412, add_observed(Reason::condition_failed, "next_lsn");
+            break;
+        case Refusal::fenced: add_observed(Reason::fenced, "epoch"); break;
+        case Refusal::out_of_order: add_observed(Reason::out_of_order, "last_sequence"); break;
+        case Refusal::expired: http_error.error.reason = Reason::producer_expired; break;
+        case Refusal::sequence_reused: http_error.error.reason = Reason::sequence_reused; break;
+        case Refusal::other: break;
+    }
+    return http_error;
+}
+
+class AppendHandler final : public RequestHandler {
+public:
+    AppendHandler(Context& context, io::HttpId id, const ParsedRequest& parsed,
+                  const io::HttpRequest& request, std::string caller)
+        : RequestHandler(context, id),
+          caller_(std::move(caller)),
+          framing_(parse_framing(parsed)),
+          is_single_record_(!parsed.has("format")),
+          body_bytes_(request.body_bytes),
+          expected_lsn_(parsed.number("expect_lsn")),
+          key_(parsed.text("key")),
+          is_atomic_(parsed.flag("atomic") || parsed.has("producer")),
+          start_deadline_(context.clock.now() + context.timeout),
+          progress_at_(context.clock.now()) {
+        const int producer_params =
+            parsed.has("producer") + parsed.has("epoch") + parsed.has("sequence") + parsed.has("key");
+        if (producer_params != 0 && producer_params != 4)
+            error_ = HttpError{400, error(Errc::bad_input,
+                                          "`producer`, `key`, `epoch` and `sequence` must be given together",
+                                          "POST /v1/producers returns the first three")};
+        if (parsed.number("epoch") > UINT32_MAX)
+            error_ =
+                HttpError{400, error(Errc::bad_input, "invalid value for `epoch`: " + parsed.text("epoch"),
+                                     "use the epoch that POST /v1/producers returned")};
+        if (producer_params != 0)
+            batch_id_ = {parsed.number("producer"), static_cast<uint32_t>(parsed.number("epoch")),
+                         parsed.number("sequence")};
+        // It would be an empty record, which hardly anybody means who sends no body.
+        if (body_bytes_ && request.header("content-length").empty())
+            error_ = HttpError{
+                411, error(Errc::bad_input, "there is no body", "Content-Length: 0 appends an empty record")};
+    }
+    ~AppendHandler() override {
+        for (const Submitted& submitted : in_flight_) context_.append_queue.abandon(submitted.ticket);
+    }
+
+    void on_body(io::HttpBodyChunk& chunk) override {
+        if (error_) return;
+        if (chunk.parse_error != io::HttpParseError::none) return fail_body(chunk.parse_error);
+        std::vector<ByteView> records;
+        auto status = splitter_->feed(as_bytes(chunk.bytes), records);
+        add_records(records);
+        if (status && chunk.is_last) {
+            records.clear();
+            status = splitter_->finish(records);
+            add_records(records);
+        }
+        if (!status && !error_) error_ = input_error(status.error());
+        is_body_complete_ = chunk.is_last;
+        if (is_body_complete_ && batch_id_ && builder_.end_offsets.empty() && !error_)
+            error_ = HttpError{
+                400, error(Errc::bad_input, "a batch with a sequence needs a record",
+                           "send nothing for an empty input, and use the sequence for the next one")};
+        if (is_body_complete_ && expected_lsn_ != 0 && builder_.end_offsets.empty() && !error_)
+            error_ = HttpError{
+                400, error(Errc::bad_input, "an append with `expect_lsn` needs at least one record")};
+        if (is_body_complete_ || (!body_bytes_ && !is_atomic_)) seal_batch();
+        if (!is_body_complete_ && !error_) needs_read_ = true;
+    }
+
+    bool run(Instant now) override {
+        if (!splitter_ && !error_ && !try_start(now)) return false;
+        if (!is_body_complete_ && !error_ && now >= context_.append_queue.read_deadline())
+            error_ = gateway::to_http_error(error(Errc::unavailable, "the gateway is shutting down"));
+        collect_outcomes(now);
+        if (failure_ && in_flight_.empty()) retry_or_fail(now);
+        if (error_) unsubmitted_.clear();
+        if (!error_ && !failure_) {
+            submit_batches();
+            read_more();
+        }
+        if (!in_flight_.empty()) return false;
+        if (error_) return finish_with_error();
+        return is_body_complete_ && unsubmitted_.empty() && respond_json(result_json());
+    }
+
+    Instant deadline() const override {
+        if (error_ || is_body_complete_) return kNever;
+        return splitter_ ? context_.append_queue.read_deadline() : start_deadline_;
+    }
+    uint64_t buffered_bytes() const override {
+        uint64_t bytes = builder_.bytes.capacity() + builder_.end_offsets.capacity() * sizeof(size_t);
+        for (const client::Batch& batch : unsubmitted_) bytes += batch.frame.size();
+        for (const Submitted& submitted : in_flight_) bytes += submitted.bytes;
+        return bytes + (splitter_ ? splitter_->buffer_bytes() : 0);
+    }
+
+private:
+    struct Submitted {
+        uint64_t ticket;
+        size_t bytes;
+        client::Batch batch;  // kept only for a series, which may have to be submitted again
+    };
+    /// Collects the outcomes from the first batch that was not committed up to the last one submitted.
+    struct Failure {
+        AppendResult first;
+        std::vector<client::Batch> batches = {};
+        bool is_busy = false;
+        bool is_temporary = true;
+    };
+
+    void collect_outcomes(Instant now) {
+        for (; !in_flight_.empty(); in_flight_.pop_front()) {
+            const auto result = context_.append_queue.take_result(in_flight_.front().ticket);
+            if (!result) return;
+            if (result->outcome == Outcome::committed && !failure_) {
+                record_commit(*result);
+                progress_at_ = now;
+                continue;
+            }
+            if (!failure_) failure_ = Failure{*result};
+            failure_->batches.push_back(std::move(in_flight_.front().batch));
+            failure_->is_busy |= result->refusal == Refusal::busy;
+            failure_->is_temporary &=
+                result->outcome == Outcome::refused && result->error->code == Errc::unavailable;
+            if (result->outcome == Outcome::refused) continue;
+            receipt_.producer = result->producer;
+            receipt_.unknown.push_back({result->sequence, result->count});
+        }
+    }
+
+    /// Queues a series again if it was refused only because of load. Otherwise fails the request.
+    void retry_or_fail(Instant now) {
+        const Failure failure = *std::exchange(failure_, std::nullopt);
+        if (series_ && !error_ && failure.is_busy && failure.is_temporary &&
+            now < progress_at_ + kBusyTimeout) {
+            unsubmitted_.insert(unsubmitted_.begin(), failure.batches.begin(), failure.batches.end());
+            series_ = std::make_shared<client::BatchSeries>();
+        } else {
+            error_ = to_append_error(failure.first);
+        }
+    }
+
+    void submit_batches() {
+        if (!series_ && !unsubmitted_.empty() && (!is_body_complete_ || unsubmitted_.size() > 1))
+            series_ = std::make_shared<client::BatchSeries>();
+        while (!unsubmitted_.empty() && in_flight_.size() < kRequestBatchesMax) {
+            // The other batches wait for the condition, because they go through a different session.
+            if (is_conditional_ && record_count_ == 0 && !in_flight_.empty()) return;
+            client::Batch batch = std::move(unsubmitted_.front());
+            unsubmitted_.pop_front();
+            batch.series = series_;
+            in_flight_.push_back({0, batch.frame.size(), series_ ? batch : client::Batch()});
+            in_flight_.back().ticket = context_.append_queue.submit(std::move(batch), batch_id_, caller_);
+        }
+    }
+
+    /// Requests the next piece of the body, unless backpressure applies.
+    void read_more() {
+        if (!needs_read_ || !unsubmitted_.empty() || in_flight_.size() >= kRequestBatchesMax) return;
+        if (context_.append_queue.is_backlogged() && body_bytes_.value_or(UINT64_MAX) > kSmallBodyBytes)
+            return;
+        needs_read_ = false;
+        context_.http.read_body(id_);
+    }
+
+    /// How large a record may be, a gate that was just started learns from the first member that answers.
+    bool try_start(Instant now) {
+        const client::Limits* limits = context_.append_queue.limits();
+        if (limits == nullptr) {
+            if (now >= start_deadline_)
+                error_ = gateway::to_http_error(
+                    error(Errc::unreachable, context_.append_queue.connection_summary()));
+            return now >= start_deadline_;
+        }
+        record_bytes_max_ = limits->record_bytes_max;
+        batch_bytes_max_ = limits->batch_bytes_max;
+        splitter_.emplace(framing_, record_bytes_max_);
+        if (batch_id_) error_ = context_.append_queue.signer()->check_key(batch_id_->producer, key_);
+        if (is_single_record_ && body_bytes_.value_or(0) > record_bytes_max_)
+            error_ = record_too_large_error(*body_bytes_);
+        needs_read_ = true;
+        return true;
+    }
+
+    HttpError record_too_large_error(uint64_t bytes) const {
+        return HttpError{
+            413, error(Errc::bad_input, Reason::too_large,
+                       "a record of " + std::to_string(bytes) + " bytes is over the limit of " +
+                           std::to_string(record_bytes_max_),
+                       "record_bytes_max under [log] in each member's raftd.toml allows more, up to 16MiB")};
+    }
+
+    /// Which record it is, and whether it is too long or cut off.
+    HttpError input_error(const Error& cause) const {
+        const bool too_long = cause.reason == Reason::too_large;
+        if (is_single_record_ && too_long) return record_too_large_error(record_bytes_max_ + 1);
+        HttpError http_error{too_long ? 413 : 400, cause};
+        if (framing_ == Framing::length)
+            http_error.error.hint = "format=length reads a big-endian u32 before each record";
+        http_error.number_fields.emplace_back("record", splitter_->record_number());
+        return http_error;
+    }
+
+    void fail_body(io::HttpParseError fault) {
+        const bool slow = fault == io::HttpParseError::timed_out;
+        error_ = HttpError{slow ? 408 : 400, error(Errc::bad_input, slow ? "the body was sent too slowly"
+                                                                         : "the body is malformed")};
+    }
+
+    void add_records(const std::vector<ByteView>& records) {
+        for (ByteView record : records) {
+            if (error_) return;
+            if (!builder_.end_offsets.empty() && builder_.body_bytes_with(record) > batch_bytes_max_) {
+                if (is_atomic_) {
+                    error_ = HttpError{413, error(Errc::bad_input, Reason::too_large,
+                                                  "the records do not fit in one batch of " +
+                                                      std::to_string(batch_bytes_max_) +
+                                                      " bytes, which includes 4 bytes per record",
+                                                  "send fewer records per request")};
+                    return;
+                }
+                seal_batch();
+            }
+            builder_.add(record);
+        }
+    }
+
+    void seal_batch() {
+        if (builder_.end_offsets.empty() || error_) return;
+        unsubmitted_.push_back(builder_.build());
+        unsubmitted_.back().expected_lsn = Lsn{std::exchange(expected_lsn_, 0)};
+        builder_ = {};
+        if (!body_bytes_) builder_.bytes.shrink_to_fit();  // a chunked upload may now stay idle for long
+    }
+
+    void record_commit(const AppendResult& result) {
+        if (record_count_ == 0) first_lsn_ = result.first_lsn;
+        lsn_ranges_ += record_count_ == 0 || result.first_lsn != last_lsn_ + 1;
+        last_lsn_ = result.first_lsn == Lsn{} ? Lsn{} : result.last_lsn();
+        record_count_ += result.count;
+        ++batch_count_;
+        term_ = result.term;
+        timestamp_ms_ = result.timestamp_ms;
+        is_duplicate_ = result.is_duplicate && batch_id_;
+    }
+
+    view::Json result_json() const {
+        const bool has_lsn = first_lsn_ != Lsn{};  // of a repetition, only the fate may be remembered
+        view::Json json = view::Json::object();
+        json.add("first_lsn", has_lsn ? std::optional(raw(first_lsn_)) : std::nullopt)
+            .add("last_lsn", has_lsn ? std::optional(raw(last_lsn_)) : std::nullopt)
+            .add("count", record_count_)
+            .add("term", view::null_if_empty(raw(term_)))
+            .add("timestamp_ms", view::null_if_empty(timestamp_ms_));
+        if (is_duplicate_) json.add("repeated", true);
+        if (batch_count_ > 1) json.add("batches", batch_count_);
+        if (lsn_ranges_ > 1) json.add("interleaved", true);
+        return json;
+    }
+
+    /// Returns the response for a request whose batches in `receipt_` may or may not be committed.
+    HttpError unknown_outcome_error(const Error& cause) {
+        HttpError http_error{424,
+                             error(Errc::unknown, "the outcome of the append is unknown: " + cause.message)};
+        const std::string producer = std::to_string(receipt_.producer);
+        if (batch_id_) {
+            http_error.status = 504;  // The sequence number makes a retry safe.
+            http_error.number_fields = {{"producer", batch_id_->producer}, {"sequence", batch_id_->sequence}};
+            http_error.resolve_request = "POST /v1/producers?id=" + producer +
+                                         "&epoch=" + std::to_string(batch_id_->epoch) + "&key=" + key_;
+            http_error.error.hint =
+                "repeat the request; or send the request in `resolve`, compare `last_sequence`, and continue "
+                "with the new `epoch`";
+            return http_error;
+        }
+        receipt_.committed = record_count_;
+        uint64_t records = 0;
+        for (const auto& batch : receipt_.unknown) records += batch.count;
+        http_error.number_fields = {{"unknown", records}};
+        http_error.resolve_request =
+            "GET /v1/producers/" + producer + "?receipt=" + context_.append_queue.signer()->encode(receipt_);
+        http_error.error.hint = "the request in `resolve` returns how many records were committed";
+        return http_error;
+    }
+
+    bool finish_with_error() {
+        HttpError http_error = receipt_.unknown.empty() ? *error_ : unknown_outcome_error(error_->error);
+        if (record_count_ > 0) {
+            http_error.error.message +=
+                "; the first " + std::to_string(record_count_) + " records are committed";
+            if (last_lsn_ != Lsn{}) http_error.number_fields.emplace_back("last_lsn", raw(last_lsn_));
+        }
+        if (record_count_ > 0 && receipt_.unknown.empty()) {
+            http_error.string_fields.emplace_back("cause", view::http_error_code(http_error.error));
+            http_error.status = 422;
+            http_error.error.reason = Reason::partially_committed;
+            http_error.error.code = Errc::failed;
+            http_error.retry_after_s = 0;
+        }
+        if (!batch_id_) http_error.number_fields.emplace_back("committed", record_count_);
+        return respond_error(http_error);
+    }
+
+    const std::string caller_;
+    const Framing framing_;
+    const bool is_single_record_;               // the body is one record
+    const std::optional<uint64_t> body_bytes_;  // nothing: it comes as it is made
+    uint64_t expected_lsn_;                     // of the first record; 0: any
+    const bool is_conditional_ = expected_lsn_ != 0;
+    const std::string key_;
+    const bool is_atomic_;          // the body must not be split into several batches
+    const Instant start_deadline_;  // the cluster's limits must be known
+    Instant progress_at_;           // the start of the request or its latest commit
+    uint64_t record_bytes_max_ = 0, batch_bytes_max_ = 0;
+    std::optional<view::RecordSplitter> splitter_;
+    std::optional<SequencedAppender::BatchId> batch_id_;
+    BatchBuilder builder_;
+    std::deque<client::Batch> unsubmitted_;  // not submitted yet
+    std::deque<Submitted> in_flight_;
+    std::shared_ptr<client::BatchSeries> series_;  // null if the request is a single batch
+    std::optional<Failure> failure_;
+    Signer::Receipt receipt_;
+    std::optional<HttpError> error_;
+    bool is_body_complete_ = false, needs_read_ = false;
+    // Committed so far:
+    Lsn first_lsn_{}, last_lsn_{};
+    uint64_t record_count_ = 0, batch_count_ = 0, timestamp_ms_ = 0;
+    uint32_t lsn_ranges_ = 0;  // of LSNs without another's in between
+    Term term_{};
+    bool is_duplicate_ = false;
+};
+
+}  // namespace
+
+HandlerPtr make_append_handler(Context& context, io::HttpId id, const ParsedRequest& parsed,
+                               const io::HttpRequest& request, const std::string& caller) {
+    return std::make_unique<AppendHandler>(context, id, parsed, request, caller);
+}
+
+}  // namespace raftd::gateway

@@ -1,0 +1,429 @@
+// Cursors and producers: questions to the leader, each with its own call, and the answer as a document.
+#include "conf/units.h"
+#include "gateway/backend/append_queue.h"
+#include "gateway/backend/quotas.h"
+#include "gateway/http/request_handler.h"
+#include "proto/client.h"
+#include "proto/control.pb.h"
+
+namespace raftd::gateway {
+namespace {
+
+using client::LeaderResponse;
+using client::Resolution;
+
+view::Json to_json(const pb::CursorInfo& cursor) {
+    return view::Json::object()
+        .add("name", cursor.name())
+        .add("lsn", cursor.lsn())
+        .add("hold", cursor.hold())
+        .add("hold_max_bytes", view::null_if_empty(cursor.hold_bytes_max()))
+        .add("hold_over", cursor.hold_over())
+        .add("set_ms", cursor.set_ms());
+}
+
+view::Json to_json(const client::ProducerInfo& info) {
+    return view::Json::object()
+        .add("id", info.id)
+        .add("name", view::null_if_empty(info.name))
+        .add("epoch", info.epoch)
+        .add("last_sequence", info.last_sequence)
+        .add("records", info.records)
+        .add("unsure", info.is_uncertain);
+}
+
+uint64_t parse_id(const std::string& text) {
+    const bool is_numeric =
+        !text.empty() && text.size() < 19 && text.find_first_not_of("0123456789") == std::string::npos;
+    return is_numeric ? std::stoull(text) : 0;
+}
+
+pb::Request cursor_change_request(const ParsedRequest& parsed) {
+    pb::Request request;
+    pb::CursorChange& change = *request.mutable_change_cursor();
+    change.set_name(parsed.path_param);
+    change.set_op(parsed.route->operation == Operation::delete_cursor ? pb::CursorChange::REMOVE
+                  : parsed.flag("advance")                            ? pb::CursorChange::ADVANCE
+                                                                      : pb::CursorChange::SET);
+    change.set_lsn(parsed.number("lsn"));
+    change.set_hold(parsed.flag("hold") || parsed.has("hold_max"));
+    change.set_hold_bytes_max(conf::parse_bytes(parsed.text("hold_max")).value_or(0));
+    request.set_caller(parsed.caller);
+    return request;
+}
+
+/// Parses `TERM.SERIAL`. Returns false if `text` has a different form.
+bool parse_precondition(std::string_view text, pb::Precondition& into) {
+    const size_t dot = text.find('.');
+    if (dot == std::string_view::npos) return false;
+    into.set_term(parse_id(std::string(text.substr(0, dot))));
+    into.set_serial(parse_id(std::string(text.substr(dot + 1))));
+    return into.term() != 0 && into.serial() != 0;
+}
+
+/// Returns the `epoch` parameter. Saturates, because an epoch truncated to 32 bits could be the current one.
+uint32_t parse_epoch(const ParsedRequest& parsed) {
+    return static_cast<uint32_t>(std::min<uint64_t>(parsed.number("epoch"), UINT32_MAX));
+}
+
+std::string cursors_request(const std::string& name) {
+    pb::Request request;
+    request.mutable_cursors()->set_name(name);
+    return request.SerializeAsString();
+}
+
+std::string retention_request() {
+    pb::Request request;
+    request.mutable_retention();
+    return request.SerializeAsString();
+}
+
+class ControlHandler final : public RequestHandler {
+public:
+    ControlHandler(Context& context, io::HttpId id, const ParsedRequest& parsed, const std::string& caller)
+        : RequestHandler(context, id),
+          request_(parsed),
+          usage_(context.quotas, caller),
+          leader_call_(context.session.open_leader_call()),
+          deadline_(context.clock.now() + context.timeout) {}
+    ~ControlHandler() override { context_.session.close(leader_call_); }
+
+    bool run(Instant now) override {
+        if (is_detached_) return leader_call_.has_response() || now >= deadline_;
+        if (signer_ == nullptr) {
+            if (context_.append_queue.signer() == nullptr)
+                return now >= deadline_ &&
+                       respond_error(gateway::to_http_error(
+                           error(Errc::unreachable, context_.append_queue.connection_summary())));
+            if (now >= deadline_)
+                return respond_error(gateway::to_http_error(
+                    error(Errc::unavailable, "the request timed out in the gateway's queue")));
+            if (!acquire_quota()) return false;
+            signer_ = context_.append_queue.signer();
+            if (const auto http_error = start()) return respond_error(*http_error);
+        }
+        const auto response = leader_call_.take_response();
+        if (out_of_range_ && (response || now >= deadline_)) {
+            std::optional<uint64_t> first_lsn;
+            if (response && response->retention) first_lsn = response->retention->first_lsn();
+            return respond_error(cursor_range_error(*out_of_range_, request_.number("lsn"), first_lsn));
+        }
+        if (!response && now < deadline_) return false;
+        if (!response) {
+            const auto last_error = leader_call_.last_error();
+            leader_call_.cancel();
+            const Error cause = last_error ? *last_error : error(Errc::unavailable, "no leader answered");
+            if (is_in_doubt()) return respond_unknown(cause);
+            return respond_error(
+                gateway::to_http_error(wrap_error(cause, Errc::unavailable, cause.message, cause.hint)));
+        }
+        if (receipt_) return resolve_receipt(*response);
+        if (response->error) return handle_error(*response);
+        if (response->fenced) return respond_fenced(response->producer);
+        switch (request_.route->operation) {
+            case Operation::open_producer:
+                return this->respond_json(
+                    to_json(response->producer).add("key", signer_->make_key(response->producer.id)));
+            case Operation::get_producer: return respond_producer(*response);
+            case Operation::list_cursors: return respond_cursors(*response);
+            case Operation::get_cursor: return respond_cursor(*response);
+            case Operation::get_retention: return respond_retention(*response);
+            default: return respond_no_content();
+        }
+    }
+    Instant deadline() const override { return deadline_; }
+    /// A change is dropped instead, because retrying it could overwrite the client's next change.
+    bool detach() override {
+        is_detached_ = true;
+        return leader_call_.is_active() && request_.route->method == "GET";
+    }
+
+private:
+    /// Returns false if the request has to wait for earlier queries.
+    bool acquire_quota() {
+        if (request_.route->operation == Operation::list_cursors &&
+            usage_.held(Resource::cursor_lists) == 0 && !usage_.acquire(Resource::cursor_lists, 1))
+            return false;
+        return usage_.acquire(Resource::queries, 1);
+    }
+
+    /// Sends a document that contains LSNs. Always returns true.
+    bool respond_with_cluster(const view::Json& document) {
+        context_.http.respond(id_, with_cluster_header({200, {{"Content-Type", "application/json"}}}),
+                              document.to_line());
+        return true;
+    }
+
+    /// Sends the first request to the leader, or returns the reason for not sending it.
+    std::optional<HttpError> start() {
+        switch (request_.route->operation) {
+            case Operation::open_producer: return start_open();
+            case Operation::get_producer: return start_query();
+            case Operation::close_producer:
+                if (auto http_error = signer_->check_key(parse_id(request_.path_param), request_.text("key")))
+                    return http_error;
+                leader_call_.start(
+                    client::close_producer_request(parse_id(request_.path_param), parse_epoch(request_)));
+                break;
+            case Operation::list_cursors: leader_call_.start(cursors_request({})); break;
+            case Operation::get_cursor: leader_call_.start(cursors_request(request_.path_param)); break;
+            case Operation::get_retention: leader_call_.start(retention_request()); break;
+            default: return start_change(cursor_change_request(request_));
+        }
+        return std::nullopt;
+    }
+
+    /// Sends `request` with the caller's precondition. Without one, the call obtains its own.
+    std::optional<HttpError> start_change(pb::Request request) {
+        const std::string precondition = request_.text("precondition");
+        if (precondition == "new") {
+            request.mutable_precondition();
+        } else if (!precondition.empty()) {
+            if (auto http_error = signer_->check_cluster("precondition", precondition)) return http_error;
+            if (!parse_precondition(precondition.substr(signer_->prefix().size()),
+                                    *request.mutable_precondition()))
+                return HttpError{400, error(Errc::bad_input, "invalid value for `precondition`",
+                                            "pass `new` or the value from a 412 response")};
+        }
+        leader_call_.start(request.SerializeAsString());
+        return std::nullopt;
+    }
+
+    std::optional<HttpError> start_open() {
+        const int reopen_params = request_.has("id") + request_.has("key") + request_.has("epoch");
+        const bool is_valid = request_.has("name") ? reopen_params == 0
+                                                   : reopen_params % 3 == 0 && !request_.has("precondition");
+        if (!is_valid)
+            return HttpError{400,
+                             error(Errc::bad_input, "invalid combination of parameters",
+                                   "pass `name` with an optional `precondition`; or `id`, `key` and `epoch`; "
+                                   "or no parameters")};
+        if (reopen_params != 0)
+            if (auto http_error = signer_->check_key(request_.number("id"), request_.text("key")))
+                return http_error;
+        pb::Request request;
+        request.ParseFromString(client::open_producer_request(request_.text("name"), request_.number("id"),
+                                                              parse_epoch(request_)));
+        request.set_caller(usage_.caller());
+        return start_change(std::move(request));
+    }
+
+    std::optional<HttpError> start_query() {
+        if (request_.params.size() > 1)
+            return HttpError{400,
+                             error(Errc::bad_input, "pass only one of `sequence`, `batches` and `receipt`")};
+        const uint64_t id = parse_id(request_.path_param);
+        if (request_.has("receipt")) {
+            if (auto http_error = signer_->decode(id, request_.text("receipt"), receipt_.emplace()))
+                return http_error;
+            // Reopening fences the batches that are still in flight, which makes the result final.
+            leader_call_.start(client::open_producer_request({}, id, 0));
+        } else {
+            leader_call_.start(client::query_producer_request(id == 0 ? request_.path_param : "", id,
+                                                              request_.number("sequence")));
+        }
+        return std::nullopt;
+    }
+
+    /// Counts the receipt's committed records after the producer was reopened, then looks up their last LSN.
+    bool resolve_receipt(const LeaderResponse& response) {
+        if (response.error && response.error->code != Errc::not_found)
+            return respond_error(gateway::to_http_error(*response.error));
+        const bool is_reopened = !std::exchange(has_followed_up_, true);
+        if (is_reopened && !response.error) last_sequence_ = response.producer.last_sequence;
+        uint64_t committed = receipt_->committed, sequence = 0;
+        for (const auto& batch : receipt_->unknown) {
+            if (batch.sequence > last_sequence_) break;
+            committed += batch.count;
+            sequence = batch.sequence;
+        }
+        if (is_reopened && sequence != 0) {
+            leader_call_.start(client::query_producer_request({}, receipt_->producer, sequence));
+            return false;
+        }
+        const char* outcome = response.error                                  ? "forgotten"
+                              : sequence == 0                                 ? "never"
+                              : sequence == receipt_->unknown.back().sequence ? "committed"
+                                                                              : "partial";
+        const uint64_t last_lsn =
+            response.batch ? raw(response.batch->first_lsn) + response.batch->count - 1 : 0;
+        return respond_json(view::Json::object()
+                                .add("outcome", outcome)
+                                .add("committed", committed)
+                                .add("last_lsn", view::null_if_empty(last_lsn)));
+    }
+
+    bool respond_no_content() {
+        context_.http.respond(id_, {204}, {});
+        return true;
+    }
+
+    /// Returns true if the request is a change and an attempt without a response may have taken effect.
+    bool is_in_doubt() { return request_.route->method != "GET" && leader_call_.take_lost_attempts() != 0; }
+
+    bool respond_unknown(const Error& cause) {
+        return respond_error(gateway::to_http_error(
+            error(Errc::unknown, "the change may have taken effect: " + cause.message)));
+    }
+
+    bool handle_error(const LeaderResponse& response) {
+        const Error& cause = *response.error;
+        // A retry would overwrite the newer change that the call detected, so the status is not 504.
+        if (cause.code == Errc::unknown) return respond_error({424, cause});
+        if (is_in_doubt())
+            return request_.route->method == "DELETE" && cause.code == Errc::not_found
+                       ? respond_no_content()
+                       : respond_unknown(cause);
+        const pb::Error& refusal = response.message->error();
+        if (!refusal.has_precondition()) return handle_refusal(cause);
+        const std::string message = request_.text("precondition") == "new"
+                                        ? "nothing was changed; this response contains a new precondition"
+                                        : cause.message;
+        HttpError http_error{
+            412,
+            error(Errc::conflict, refusal.superseded() ? Reason::superseded : Reason::precondition_expired,
+                  message, "repeat the request with the value of `precondition`")};
+        http_error.string_fields.emplace_back(
+            "precondition", signer_->prefix() + std::to_string(refusal.precondition().term()) + "." +
+                                std::to_string(refusal.precondition().serial()));
+        return respond_error(http_error);
+    }
+
+    /// An attempt of this very request may have raised the epoch: then the client hears of a doubt, as it
+    /// would if the answer had been lost on the way to it.
+    bool respond_fenced(const client::ProducerInfo& info) {
+        HttpError http_error = gateway::to_http_error(
+            error(Errc::conflict, "producer " + std::to_string(info.id) + " was opened again: its epoch is " +
+                                      std::to_string(info.epoch)));
+        if (is_in_doubt()) return respond_unknown(http_error.error);
+        http_error.error.reason = Reason::fenced;
+        http_error.number_fields = {{"epoch", info.epoch}, {"last_sequence", info.last_sequence}};
+        return respond_error(http_error);
+    }
+
+    /// A place in the log that isn't there has the status that it has for readers.
+    bool handle_refusal(const Error& cause) {
+        HttpError http_error = gateway::to_http_error(cause);
+        // The leader's message names the gateway, but granting the gateway more would not help this caller.
+        if (cause.code == Errc::denied && request_.route->permission == Permission::read &&
+            !request_.permissions.admin)
+            http_error.error =
+                permission_error({{}, {}, request_.permissions, request_.caller}, Permission::admin,
+                                 "a cursor with a hold can be advanced only by an admin or by the client "
+                                 "with the cursor's name");
+        if (cause.code == Errc::not_found && request_.route->operation == Operation::set_cursor) {
+            if (cause.reason == Reason::beyond_end)
+                return respond_error(cursor_range_error(cause, request_.number("lsn"), {}));
+            out_of_range_ = cause;
+            leader_call_.start(retention_request());  // The response contains the first LSN.
+            return false;
+        }
+        return respond_error(http_error);
+    }
+
+    bool respond_cursors(const LeaderResponse& response) {
+        view::Json list = view::Json::array();
+        if (response.retention)
+            for (const pb::CursorInfo& cursor : response.retention->cursors()) list.add(to_json(cursor));
+        return respond_with_cluster(view::Json::object().add("cursors", list));
+    }
+    bool respond_cursor(const LeaderResponse& response) {
+        if (response.retention && !response.retention->cursors().empty())
+            return respond_with_cluster(to_json(response.retention->cursors(0)));
+        return respond_error(gateway::to_http_error(
+            error(Errc::not_found, "there is no cursor " + request_.path_param, "GET /v1/cursors")));
+    }
+
+    bool respond_retention(const LeaderResponse& response) {
+        if (!response.retention)
+            return respond_error(
+                gateway::to_http_error(error(Errc::failed, "the leader gave another answer")));
+        const pb::RetentionInfo& state = *response.retention;
+        return respond_with_cluster(view::Json::object()
+                                        .add("bytes", view::null_if_empty(state.bytes()))
+                                        .add("age_ms", view::null_if_empty(state.age_ms()))
+                                        .add("records", view::null_if_empty(state.records()))
+                                        .add("first_lsn", state.first_lsn())
+                                        .add("last_lsn", state.last_lsn())
+                                        .add("kept_records", state.last_lsn() + 1 - state.first_lsn())
+                                        .add("kept_bytes", state.kept_bytes()));
+    }
+
+    /// Lists the latest batches. That takes a second query, because the first one finds the last sequence.
+    bool respond_batches(const LeaderResponse& response) {
+        if (!std::exchange(has_followed_up_, true) && response.producer.last_sequence != 0) {
+            last_sequence_ = response.producer.last_sequence;
+            const uint64_t count =
+                std::min<uint64_t>(request_.number("batches"), proto::kProducerInFlightMax);
+            leader_call_.start(client::query_producer_request({}, response.producer.id, last_sequence_,
+                                                              static_cast<uint32_t>(count - 1)));
+            return false;
+        }
+        std::vector<client::BatchInfo> batches(response.earlier_batches.rbegin(),
+                                               response.earlier_batches.rend());
+        if (response.batch) batches.push_back(*response.batch);
+        view::Json list = view::Json::array();
+        uint64_t sequence = last_sequence_ - batches.size();
+        for (const client::BatchInfo& batch : batches)
+            list.add(view::Json::object()
+                         .add("sequence", ++sequence)
+                         .add("first_lsn", raw(batch.first_lsn))
+                         .add("count", batch.count));
+        return respond_json(to_json(response.producer).add("batches", list));
+    }
+
+    bool respond_producer(const LeaderResponse& response) {
+        const uint64_t sequence = request_.number("sequence");
+        const client::ProducerInfo& info = response.producer;
+        if (info.id == 0 && parse_id(request_.path_param) != 0 && !std::exchange(has_tried_name_, true)) {
+            leader_call_.start(client::query_producer_request(request_.path_param, 0, 0));
+            return false;
+        }
+        // Other programs may have given a producer a name of digits. Of a batch that would say something
+        // about the wrong one.
+        if (has_tried_name_ && info.id != 0 && sequence != 0)
+            return respond_error(gateway::to_http_error(error(
+                Errc::conflict, "no producer has the id " + request_.path_param + ", but one has that name",
+                "GET /v1/producers/" + std::to_string(info.id) + "?sequence=" + std::to_string(sequence))));
+        if (sequence == 0) {
+            if (info.id != 0)
+                return request_.has("batches") ? respond_batches(response)
+                                               : this->respond_json(to_json(info));
+            return respond_error(
+                gateway::to_http_error(error(Errc::not_found, "there is no producer " + request_.path_param,
+                                             "POST /v1/producers?name=NAME opens one")));
+        }
+        if (info.id == 0 && parse_id(request_.path_param) == 0)
+            return respond_error(
+                gateway::to_http_error(error(Errc::not_found, "there is no producer " + request_.path_param,
+                                             "POST /v1/producers?name=NAME opens one")));
+        const Resolution resolution = client::resolve_sequence(response, sequence);
+        return this->respond_json(view::Json::object()
+                                      .add("producer", info.id == 0 ? parse_id(request_.path_param) : info.id)
+                                      .add("sequence", sequence)
+                                      .add("outcome", status_name(resolution.status))
+                                      .add("first_lsn", view::null_if_empty(raw(resolution.first_lsn)))
+                                      .add("count", view::null_if_empty(resolution.count)));
+    }
+
+    const ParsedRequest request_;
+    Quotas::Usage usage_;
+    client::LeaderCall& leader_call_;
+    const Instant deadline_;
+    const Signer* signer_ = nullptr;  // null until the request has left the queue
+    std::optional<Signer::Receipt> receipt_;
+    bool has_followed_up_ = false;  // the first of two responses from the leader has been handled
+    uint64_t last_sequence_ = 0;    // from that first response
+    bool has_tried_name_ = false;
+    bool is_detached_ = false;
+    std::optional<Error> out_of_range_;  // the leader's refusal, while the first LSN is being requested
+};
+
+}  // namespace
+
+HandlerPtr make_control_handler(Context& context, io::HttpId id, const ParsedRequest& parsed,
+                                const std::string& caller) {
+    return std::make_unique<ControlHandler>(context, id, parsed, caller);
+}
+
+}  // namespace raftd::gateway

@@ -1,0 +1,71 @@
+// Rejects headers that would change the meaning of a request if the gateway supported them.
+#include <algorithm>
+
+#include "gateway/http/auth.h"
+#include "gateway/http/request_handler.h"
+
+namespace raftd::gateway {
+namespace {
+
+struct UnsupportedHeader {
+    std::string_view name;
+    int status;
+    std::string_view harmless_value;  // empty if no value is harmless
+    const char* hint;
+};
+
+constexpr const char* kSendPlainBody = "send the records without compression or encoding";
+constexpr const char* kUseProducer =
+    "to make retries safe, open a producer and pass `producer`, `key`, `epoch` and `sequence`";
+constexpr const char* kUseCondition = "use the parameter `expect_lsn` or `precondition`";
+
+constexpr UnsupportedHeader kUnsupportedHeaders[] = {
+    {"content-encoding", 415, "identity", kSendPlainBody},
+    {"content-transfer-encoding", 415, "binary", kSendPlainBody},
+    {"transfer-encoding", 415, "chunked", kSendPlainBody},
+    {"content-range", 400, {}, "send whole records in each request"},
+    {"idempotency-key", 400, {}, kUseProducer},
+    {"x-idempotency-key", 400, {}, kUseProducer},
+    {"if-match", 400, {}, kUseCondition},
+    {"if-none-match", 400, {}, kUseCondition},
+    {"if-unmodified-since", 400, {}, kUseCondition},
+    {"x-http-method-override", 400, {}, "use the method itself"},
+};
+
+/// A body whose `Content-Type` contains one of these strings cannot be split at single delimiter bytes.
+constexpr std::string_view kUnsplittableTypes[] = {"zip", "zstd", "x-xz", "utf-16", "utf-32"};
+
+bool is_supported_type(const std::string& type, const ParsedRequest& parsed) {
+    if (type.starts_with("multipart/")) return false;
+    return !parsed.has("format") || std::ranges::none_of(kUnsplittableTypes, [&](std::string_view part) {
+        return type.find(part) != std::string::npos;
+    });
+}
+
+HttpError unsupported_header_error(const std::string& name, const std::string& value, int status,
+                                   const char* hint) {
+    return {status,
+            error(Errc::bad_input, "the header `" + name + ": " + value.substr(0, 100) + "` is not supported",
+                  hint),
+            "unsupported_header"};
+}
+
+}  // namespace
+
+std::optional<HttpError> check_headers(const io::HttpRequest& request, const ParsedRequest& parsed) {
+    if (parsed.route->method == "GET") return std::nullopt;
+    const bool is_append = parsed.route->operation == Operation::append;
+    if (!is_append && request.body_bytes.value_or(1) != 0)
+        return HttpError{400, error(Errc::bad_input, "this request does not accept a body",
+                                    "pass the parameters in the URL")};
+    for (const auto& [name, value] : request.headers) {
+        for (const UnsupportedHeader& header : kUnsupportedHeaders)
+            if (name == header.name && !value.empty() && to_lower(value) != header.harmless_value)
+                return unsupported_header_error(name, value, header.status, header.hint);
+        if (is_append && name == "content-type" && !is_supported_type(to_lower(value), parsed))
+            return unsupported_header_error(name, value, 415, kSendPlainBody);
+    }
+    return std::nullopt;
+}
+
+}  // namespace raftd::gateway

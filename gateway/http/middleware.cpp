@@ -1,0 +1,240 @@
+#include "gateway/http/middleware.h"
+
+#include <algorithm>
+
+namespace raftd::gateway {
+namespace {
+
+/// An upload that buffers no more than this is covered by the fixed cost of its connection and never waits.
+constexpr uint64_t kFreeUploadBytes = 4u << 10;
+/// A body up to this size does not queue behind larger bodies.
+constexpr uint64_t kSmallUploadBytes = 128u << 10;
+/// A full-size read occupies the connection's input buffer and the piece that is made from that buffer.
+constexpr uint64_t kFullReadBytes = 128u << 10;
+constexpr uint64_t kTypicalBatchBytes = 1u << 20;
+/// While another caller waits for its memory, an upload must deliver kStepBytes within each kStepTime.
+constexpr uint64_t kStepBytes = 128u << 10;
+constexpr Duration kStepTime = seconds(5), kUploadCheckInterval = seconds(1);
+
+io::HttpResponse with_cors(io::HttpResponse response_head, const std::string& origin) {
+    if (origin.empty()) return response_head;
+    response_head.headers.emplace_back("Access-Control-Allow-Origin", origin);
+    response_head.headers.emplace_back("Access-Control-Expose-Headers", "*");
+    response_head.headers.emplace_back("Vary", "Origin");
+    return response_head;
+}
+
+}  // namespace
+
+bool accepts_event_stream(const io::HttpRequest& request, const Route* route) {
+    return route != nullptr &&
+           (route->operation == Operation::read_records || route->operation == Operation::watch) &&
+           request.header("accept").find("text/event-stream") != std::string_view::npos;
+}
+
+Middleware::RequestState* Middleware::find(io::HttpId id) {
+    const auto it = requests_.find(id);
+    return it == requests_.end() ? nullptr : &it->second;
+}
+
+void Middleware::open(io::HttpId id, const io::HttpRequest& request, const Route* route,
+                      bool is_cors_allowed) {
+    RequestState& opened = requests_[id];
+    opened.route = route;
+    opened.peer = request.peer;
+    opened.body_bytes = request.body_bytes;
+    opened.accepts_event_stream = accepts_event_stream(request, route);
+    if (is_cors_allowed) opened.cors_origin = request.header("origin");
+}
+
+std::optional<HttpError> Middleware::admit(io::HttpId id, const std::string& caller, bool is_stream) {
+    server_.mark_authenticated(id, caller);
+    Quotas::Usage& usage = requests_.at(id).usage.emplace(quotas_, caller);
+    if (!usage.try_add(Resource::connections, 1))
+        return quota_error(caller + " has too many requests in progress",
+                           "caller_connections_max and connections_max");
+    if (is_stream && !usage.try_add(Resource::streams, 1))
+        return quota_error(caller + " has too many open streams", "caller_streams_max and connections_max");
+    return std::nullopt;
+}
+
+void Middleware::attach(io::HttpId id, const RequestHandler& handler) {
+    if (RequestState* request = find(id)) request->handler = &handler;
+}
+
+void Middleware::charge_upload(io::HttpId id) {
+    RequestState* request = find(id);
+    if (request == nullptr || !request->usage) return;
+    const uint64_t bytes = std::max(request->buffered_bytes(), request->reserved_bytes);
+    request->usage->set(Resource::upload_bytes,
+                        (bytes > kFreeUploadBytes ? bytes : 0) + request->read_ahead_bytes);
+}
+
+bool Middleware::has_begun(io::HttpId id) const {
+    const auto it = requests_.find(id);
+    return it == requests_.end() || it->second.has_begun;
+}
+
+void Middleware::read_body(io::HttpId id) {
+    RequestState* request = find(id);
+    if (request != nullptr) request->reading_since = clock_.now();
+    // A body of known length is read in small pieces until its memory has been reserved.
+    if (request == nullptr || !request->usage || (request->body_bytes && request->reserved_bytes == 0))
+        return server_.read_body_small(id);
+    charge_upload(id);
+    Quotas::Usage& usage = *request->usage;
+    const bool is_reserved = request->buffered_bytes() + kFullReadBytes <= usage.held(Resource::upload_bytes);
+    if (is_reserved) return server_.read_body(id);
+    if (!usage.has_headroom(Resource::upload_bytes) || !usage.try_add(Resource::upload_bytes, kFullReadBytes))
+        return server_.read_body_small(id);
+    request->read_ahead_bytes = kFullReadBytes;
+    server_.read_body(id);
+}
+
+void Middleware::record_progress(const io::HttpBodyChunk& chunk) {
+    RequestState* request = find(chunk.id);
+    if (request == nullptr || !request->reading_since) return;
+    request->waited = request->waited + (clock_.now() - *request->reading_since);
+    request->reading_since.reset();
+    request->step_bytes += chunk.bytes.size();
+    if (request->step_bytes < kStepBytes) return;
+    request->waited = {};
+    request->step_bytes = 0;
+}
+
+bool Middleware::can_deliver(const io::HttpBodyChunk& chunk) {
+    RequestState* request = find(chunk.id);
+    if (request == nullptr || !request->usage) return true;
+    const uint64_t needed = request->buffered_bytes() + chunk.bytes.size();
+    if (needed <= kFreeUploadBytes || chunk.parse_error != io::HttpParseError::none) {
+        request->read_ahead_bytes = 0;
+        return true;
+    }
+    // A body of known length reserves memory for a whole batch at once. Otherwise, many slow uploads would
+    // fill the memory with partial batches that none of them can complete.
+    const uint64_t reservation = std::min(request->body_bytes.value_or(0), kTypicalBatchBytes) * 3 / 2;
+    Quotas::Usage& usage = *request->usage;
+    const uint64_t held = usage.held(Resource::upload_bytes);
+    const uint64_t missing = std::max({needed, reservation, held}) - held;
+    const bool is_small = request->body_bytes.value_or(UINT64_MAX) <= kSmallUploadBytes;
+    if (missing > 0 && !(is_small && usage.try_add(Resource::upload_bytes, missing)) &&
+        !usage.acquire(Resource::upload_bytes, missing))
+        return false;
+    usage.stop_waiting(Resource::upload_bytes);
+    request->reserved_bytes = reservation;
+    request->read_ahead_bytes = 0;
+    return true;
+}
+
+bool Middleware::take_event(io::HttpEvent& into) {
+    while (server_.take_event(into)) {
+        auto* chunk = std::get_if<io::HttpBodyChunk>(&into);
+        if (chunk != nullptr) record_progress(*chunk);
+        if (const auto* dropped = std::get_if<io::HttpDropped>(&into)) {
+            rejections_.add(clock_.now(),
+                            {.reason = dropped->reason, .peer = dropped->peer, .detail = dropped->detail});
+        } else if (chunk != nullptr && !can_deliver(*chunk)) {
+            withheld_.emplace(chunk->id, std::move(*chunk));
+        } else {
+            if (const auto* closed = std::get_if<io::HttpClosed>(&into)) close(closed->id);
+            return true;
+        }
+    }
+    if (withheld_.empty()) return false;
+    if (take_slow_upload(into) || take_withheld(into)) return true;
+    clock_.wake_at(check_uploads_at_);
+    return false;
+}
+
+/// Takes the oldest piece for which there is memory. Callers that hold no memory go first.
+bool Middleware::take_withheld(io::HttpEvent& into) {
+    for (const bool is_holder : {false, true}) {
+        const auto next = std::ranges::find_if(withheld_, [&](const auto& entry) {
+            return (requests_.at(entry.first).usage->held_by_caller(Resource::upload_bytes) > 0) ==
+                       is_holder &&
+                   can_deliver(entry.second);
+        });
+        if (next == withheld_.end()) continue;
+        into = std::move(withheld_.extract(next).mapped());
+        return true;
+    }
+    return false;
+}
+
+/// Fails the body of one slow upload whose caller holds more memory than some waiting caller.
+bool Middleware::take_slow_upload(io::HttpEvent& into) {
+    const Instant now = clock_.now();
+    if (now < check_uploads_at_) return false;
+    uint64_t least_held = UINT64_MAX;
+    for (const auto& [id, piece] : withheld_)
+        least_held = std::min(least_held, requests_.at(id).usage->held_by_caller(Resource::upload_bytes));
+    for (auto& [id, request] : requests_) {
+        if (!request.reading_since || !request.usage) continue;
+        charge_upload(id);  // batches may have been committed since the read began
+        if (request.usage->held(Resource::upload_bytes) <= request.read_ahead_bytes ||
+            request.usage->held_by_caller(Resource::upload_bytes) <= least_held ||
+            request.waited + (now - *request.reading_since) < kStepTime)
+            continue;
+        request.reading_since.reset();
+        into = io::HttpBodyChunk{id, {}, false, io::HttpParseError::timed_out};
+        return true;
+    }
+    check_uploads_at_ = now + kUploadCheckInterval;
+    return false;
+}
+
+void Middleware::count_rejection(const RequestState& request, int status, std::string_view document) {
+    const Route* route = request.route;
+    if (route != nullptr && route->operation == Operation::readyz && status == 503)
+        return;  // a result, not a rejection
+    constexpr std::string_view kMessage = "\"message\":\"";
+    const size_t key = document.find(kMessage);
+    const std::string_view rest = key == document.npos ? "" : document.substr(key + kMessage.size());
+    // The query is not logged, because a misconfigured client may put a secret there.
+    rejections_.add(clock_.now(),
+                    {std::to_string(status), request.peer, request.usage ? request.usage->caller() : "",
+                     route == nullptr ? "" : std::string(route->method) + " " + std::string(route->path),
+                     rest.substr(0, rest.find("\",\""))});
+}
+
+void Middleware::respond(io::HttpId id, const io::HttpResponse& response_head, std::string body) {
+    const RequestState* request = find(id);
+    if (request == nullptr) return;
+    if (response_head.status >= 400) count_rejection(*request, response_head.status, body);
+    if (request->accepts_event_stream && (response_head.status == 429 || response_head.status >= 500)) {
+        // An EventSource closes permanently after an error status, but reconnects after an empty stream.
+        const io::HttpResponse retry{200,
+                                     {{"Content-Type", "text/event-stream"}, {"Cache-Control", "no-store"}}};
+        if (!request->retry_id.empty()) body += "id: " + request->retry_id + "\n";
+        server_.respond(id, with_cors(retry, request->cors_origin), "retry: 1000\n: " + body + "\n");
+    } else if (request->cors_origin.empty()) {
+        server_.respond(id, response_head, std::move(body));
+    } else {
+        server_.respond(id, with_cors(response_head, request->cors_origin), std::move(body));
+    }
+    close(id);
+}
+
+void Middleware::begin_response(io::HttpId id, const io::HttpResponse& response_head) {
+    RequestState* request = find(id);
+    if (request == nullptr) return;
+    request->has_begun = true;
+    server_.begin_response(id, with_cors(response_head, request->cors_origin));
+}
+
+void Middleware::end_response(io::HttpId id) {
+    server_.end_response(id);
+    close(id);
+}
+
+void Middleware::abort_response(io::HttpId id) {
+    server_.abort_response(id);
+    close(id);
+}
+
+void Middleware::close(io::HttpId id) {
+    requests_.erase(id);
+    withheld_.erase(id);
+}
+
+}  // namespace raftd::gateway

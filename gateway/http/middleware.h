@@ -1,0 +1,82 @@
+// Applies the rules that hold for every HTTP request, whichever exchange handles the request: quotas,
+// backpressure on request bodies, CORS headers, and the log of rejections. Exchanges use this io::Http, which
+// wraps the real server. Single-threaded.
+#pragma once
+
+#include <map>
+#include <optional>
+
+#include "gateway/backend/quotas.h"
+#include "gateway/http/rejection_log.h"
+#include "gateway/http/request_handler.h"
+
+namespace raftd::gateway {
+
+/// Returns true if the response to `request` is to be a stream of server-sent events.
+bool accepts_event_stream(const io::HttpRequest& request, const Route* route);
+
+class Middleware final : public io::Http {
+public:
+    Middleware(io::Http& server, io::Clock& clock, Quotas& quotas, RejectionLog& rejections)
+        : server_(server), clock_(clock), quotas_(quotas), rejections_(rejections) {}
+
+    /// Registers a request before any response to it. `route` is null if the request matches no route.
+    void open(io::HttpId id, const io::HttpRequest& request, const Route* route, bool is_cors_allowed);
+    /// Sets the event ID with which the client reconnects if its event stream fails before it has begun.
+    void set_retry_id(io::HttpId id, std::string event_id) {
+        requests_.at(id).retry_id = std::move(event_id);
+    }
+    /// Counts an authenticated request against the quotas of `caller`. Returns a 429 if a quota is exhausted.
+    std::optional<HttpError> admit(io::HttpId id, const std::string& caller, bool is_stream);
+    /// Names the exchange whose buffers count as the request's upload bytes.
+    void attach(io::HttpId id, const RequestHandler& handler);
+    /// Updates the request's upload bytes after its exchange has handled a piece of the body.
+    void charge_upload(io::HttpId id);
+    /// Returns true if the response headers have been sent.
+    bool has_begun(io::HttpId id) const;
+
+    /// Returns the next event. Withholds a piece of a body until there is memory to process the piece.
+    /// Reports the fault timed_out for a slow upload that holds memory for which another caller is waiting.
+    bool take_event(io::HttpEvent& into) override;
+    void read_body(io::HttpId id) override;
+    void respond(io::HttpId id, const io::HttpResponse& response_head, std::string body) override;
+    void begin_response(io::HttpId id, const io::HttpResponse& response_head) override;
+    void send_body(io::HttpId id, std::string_view bytes) override { server_.send_body(id, bytes); }
+    void end_response(io::HttpId id) override;
+    void abort_response(io::HttpId id) override;
+    uint64_t queued_bytes(io::HttpId id) override { return server_.queued_bytes(id); }
+
+private:
+    struct RequestState {
+        const Route* route = nullptr;
+        const RequestHandler* handler = nullptr;
+        std::string peer, cors_origin, retry_id;
+        std::optional<uint64_t> body_bytes;
+        std::optional<Quotas::Usage> usage;    // once the caller is known
+        uint64_t reserved_bytes = 0;           // upload bytes that are held until the request ends
+        uint64_t read_ahead_bytes = 0;         // upload bytes that are held for the pending read
+        std::optional<Instant> reading_since;  // set while the gateway waits for the client
+        Duration waited{};                     // for the client, since the last full step of progress
+        uint64_t step_bytes = 0;               // received since the last full step of progress
+        bool accepts_event_stream = false, has_begun = false;
+
+        uint64_t buffered_bytes() const { return handler == nullptr ? 0 : handler->buffered_bytes(); }
+    };
+    RequestState* find(io::HttpId id);
+    void record_progress(const io::HttpBodyChunk& chunk);
+    bool can_deliver(const io::HttpBodyChunk& chunk);
+    bool take_withheld(io::HttpEvent& into);
+    bool take_slow_upload(io::HttpEvent& into);
+    void count_rejection(const RequestState& request, int status, std::string_view document);
+    void close(io::HttpId id);
+
+    io::Http& server_;
+    io::Clock& clock_;
+    Quotas& quotas_;
+    RejectionLog& rejections_;
+    std::map<io::HttpId, RequestState> requests_;
+    std::map<io::HttpId, io::HttpBodyChunk> withheld_;
+    Instant check_uploads_at_{};
+};
+
+}  // namespace raftd::gateway

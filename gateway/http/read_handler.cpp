@@ -1,0 +1,404 @@
+// Serves one record, a range of records, or the log as it grows.
+//
+// The response headers wait for the first record or for confirmation that there is none, so that an early
+// failure still gets a status. After that, a response ends normally only if it is complete.
+//
+// A reader's position is an LSN and a byte offset into the encoded records from that LSN on. A reader can
+// therefore release all of its buffers at any time and fetch the records again later. That keeps memory
+// bounded without ever aborting a slow client.
+#include <algorithm>
+
+#include "gateway/backend/leader_probe.h"
+#include "gateway/backend/quotas.h"
+#include "gateway/backend/signer.h"
+#include "gateway/http/read_query.h"
+#include "gateway/http/request_handler.h"
+
+namespace raftd::gateway {
+namespace {
+
+using client::StartPosition;
+using FormatKind = RecordFormat::Kind;
+
+constexpr Resource kDownload = Resource::download_bytes;
+constexpr uint64_t kTailWindowBytes = 512u << 10, kSmallTailWindowBytes = 64u << 10;
+constexpr size_t kRecordsPerRead = 256, kSendChunkBytes = 128u << 10;
+constexpr Duration kHeartbeatInterval = seconds(15);
+/// A reader keeps its buffers for kTimeSlice while other readers wait, and for kStallTimeout while its client
+/// does not read.
+constexpr Duration kTimeSlice = milliseconds(100), kStallTimeout = seconds(1);
+
+class ReadHandler final : public RequestHandler {
+public:
+    ReadHandler(Context& context, io::HttpId id, const ParsedRequest& parsed, const io::HttpRequest& request,
+                const std::string& caller)
+        : RequestHandler(context, id),
+          query_(parsed, request, context.clock.wall_ms()),
+          last_event_id_(request.header("last-event-id")),
+          usage_(context.quotas, caller),
+          headers_deadline_(context.clock.now() + context.timeout) {}
+    ~ReadHandler() override { close_tail(); }
+
+    bool run(Instant now) override {
+        if (query_.parse_error) return respond_error(*query_.parse_error);
+        if (is_event_stream() && query_.record_format.id_prefix.empty()) {
+            const client::ConnectionPool& links = context_.session.pool();
+            if (!links.has_connected() || !links.cluster())
+                return now >= headers_deadline_ &&
+                       respond_error(gateway::to_http_error(error(Errc::unreachable, links.summary())));
+            query_.record_format.id_prefix = short_cluster_id(*links.cluster()) + "-";
+            if (!last_event_id_.empty() && !query_.resume(last_event_id_))
+                return respond_error(*query_.parse_error);
+            if (query_.count == 0) {
+                context_.http.respond(id_, {204}, {});  // stops an EventSource from reconnecting
+                return true;
+            }
+        }
+        if (channel_) read_channel(now);
+        if (!channel_ && read_tail(now)) return true;
+        if (!has_begun_) return now >= headers_deadline_ && respond_error(timeout_error());
+        if (is_blocked()) {
+            progress_at_ = now;  // the stream waits for its client, not for the cluster
+            usage_.stop_waiting(kDownload);
+        }
+        if (context_.probe.is_partitioned_since(progress_at_, now)) {
+            context_.http.abort_response(id_);  // lets the client try another gateway
+            return true;
+        }
+        if (now >= heartbeat_at_) send_heartbeat(now);
+        update_usage();
+        if (tail_ && (now >= release_at() || (is_blocked() && usage_.is_over_limit(kDownload)))) {
+            release_buffers();
+            context_.clock.wake_at(now);
+        }
+        ran_at_ = now;
+        return false;
+    }
+
+    bool is_unbounded_stream() const override { return query_.tail.follow; }
+    bool is_waiting_for_records() const override {
+        return channel_ && channel_->can_serve(awaited_lsn()) && !channel_->has_record(awaited_lsn());
+    }
+    Instant deadline() const override {
+        if (!has_begun_) return headers_deadline_;
+        return std::min(ran_at_ + LeaderProbe::kInterval / 2, tail_ ? release_at() : kNever);
+    }
+
+private:
+    bool is_event_stream() const { return query_.record_format.kind == FormatKind::event_stream; }
+    bool is_bounded() const {
+        return query_.count != kUnbounded || query_.tail.to || query_.to_ms != kUnbounded;
+    }
+    bool is_blocked() const { return context_.http.queued_bytes(id_) > 0; }
+    Lsn awaited_lsn() const { return next_lsn_ != Lsn{} ? next_lsn_ : log_end_; }
+
+    /// Reads through the reader's own tail. Returns true if the response has ended.
+    bool read_tail(Instant now) {
+        while (send_pending(now)) {
+            if (query_.count == 0) return finish(now);
+            if (!tail_ && !open_tail(now)) return false;
+            client::TailStream& tail = context_.session.tail(*tail_);
+            client::Record records[kRecordsPerRead];
+            const size_t count = tail.next({records, std::min<uint64_t>(kRecordsPerRead, query_.count)});
+            if (is_finding_end() && (count > 0 || (tail.has_ended() && !tail.failure()))) {
+                last_lsn_ = count > 0 ? raw(records[0].lsn) - 1 : tail.commit_lsn();
+                close_tail();
+            } else if (count > 0) {
+                if (next_lsn_ == Lsn{} && set_start(records[0], tail, now)) return true;
+                encode({records, std::min<uint64_t>(count, query_.count)});
+                tail.next({});  // releases the frames of the encoded records
+            } else if (tail.has_ended()) {
+                if (handle_tail_end(tail, now)) return true;
+            } else if (tail.is_caught_up() && (query_.tail.follow || has_begun_)) {
+                if (next_lsn_ == Lsn{}) set_start_without_records(tail, now);
+                if (query_.count != 0) return wait_at_end(tail), false;
+            } else {
+                break;
+            }
+        }
+        return false;
+    }
+
+    /// Returns true while a range that ends at a time looks up its last LSN, which the headers need.
+    bool is_finding_end() const {
+        return !query_.tail.follow && query_.to_ms != kUnbounded && last_lsn_ == kUnbounded;
+    }
+
+    /// Returns false if the reader has to wait for memory.
+    bool open_tail(Instant now) {
+        client::TailOptions options = query_.tail;
+        if (is_finding_end()) {
+            options.from = StartPosition::time_ms;
+            options.value = query_.to_ms + 1;
+        } else if (next_lsn_ != Lsn{}) {
+            // Following makes a member that lags behind the previous member wait instead of ending early.
+            options = {.from = StartPosition::lsn, .value = raw(next_lsn_), .follow = true};
+            if (query_.count != kUnbounded) options.to = next_lsn_ + (query_.count - 1);
+        }
+        const bool is_short = query_.count == 1 || is_finding_end();
+        options.window_bytes =
+            is_short || !usage_.has_headroom(kDownload) ? kSmallTailWindowBytes : kTailWindowBytes;
+        // A member may exceed the window by one entry.
+        const client::Limits& limits = context_.session.pool().limits();
+        const uint64_t bytes =
+            options.window_bytes + std::max(limits.record_bytes_max, limits.batch_bytes_max);
+        if (!usage_.acquire(kDownload, bytes)) return false;
+        tail_bytes_ = bytes;
+        tail_ = context_.session.open_tail(options);
+        opened_at_ = now;
+        has_used_slice_ = false;
+        return true;
+    }
+
+    void close_tail() {
+        if (tail_) context_.session.close_tail(*tail_);
+        tail_.reset();
+        tail_bytes_ = 0;
+        update_usage();
+    }
+
+    void release_buffers() {
+        std::string().swap(pending_);
+        pending_records_ = 0;
+        is_last_chunk_ = false;
+        close_tail();
+    }
+
+    /// Returns the time at which a reader with a tail has to release its buffers.
+    Instant release_at() const {
+        if (has_used_slice_ && context_.quotas.is_contended(kDownload)) return opened_at_ + kTimeSlice;
+        return is_blocked() ? sent_at_ + kStallTimeout : kNever;
+    }
+
+    void update_usage() {
+        const uint64_t queued = has_begun_ ? context_.http.queued_bytes(id_) : 0;
+        usage_.set(kDownload, tail_bytes_ + (tail_ ? pending_.capacity() : 0) +
+                                  (queued > 2 * io::kSmallWriteBytes ? queued : 0));
+    }
+
+    /// Fixes the first LSN and expresses all bounds except a time as a number of records.
+    void set_position(Lsn first) {
+        next_lsn_ = first;
+        if (query_.tail.to) last_lsn_ = std::min(last_lsn_, raw(*query_.tail.to));
+        if (last_lsn_ != kUnbounded)
+            query_.count = std::min(query_.count, std::max(last_lsn_ + 1, raw(first)) - raw(first));
+    }
+
+    /// Sends the headers when the first record has arrived. Returns true if that completes the response.
+    bool set_start(const client::Record& first, const client::TailStream& tail, Instant now) {
+        if (!query_.tail.follow) last_lsn_ = std::min(last_lsn_, std::max(tail.commit_lsn(), raw(first.lsn)));
+        set_position(first.lsn);
+        if (query_.is_single) return begin_single(first, now);
+        if (has_begun_) return false;
+        begin_response(now);
+        // If the connection breaks within the first event, a relative start must not be resolved again.
+        if (is_event_stream() && query_.tail.from != StartPosition::lsn &&
+            query_.tail.from != StartPosition::first)
+            send_id(std::to_string(raw(next_lsn_) - 1));
+        return false;
+    }
+
+    void set_start_without_records(const client::TailStream& tail, Instant now) {
+        if (tail.next_lsn() != Lsn{}) set_position(tail.next_lsn());
+        if (has_begun_) return;
+        begin_response(now);
+        if (is_event_stream())
+            send_id(next_lsn_ != Lsn{} ? std::to_string(raw(next_lsn_) - 1)
+                                       : "@" + std::to_string(query_.tail.value));
+    }
+
+    /// Replaces the tail of a reader that has caught up with a broadcast channel, if possible.
+    void wait_at_end(const client::TailStream& tail) {
+        has_used_slice_ = true;
+        log_end_ = Lsn{tail.commit_lsn()} + 1;
+        if (!is_bounded() && next_lsn_ != Lsn{})
+            channel_ = context_.fanout.subscribe(query_.record_format, next_lsn_, log_end_);
+        if (!channel_ && context_.quotas.is_contended(kDownload))
+            channel_ = context_.fanout.subscribe({.kind = FormatKind::none}, awaited_lsn(), log_end_);
+        if (channel_) release_buffers();
+    }
+
+    void read_channel(Instant now) {
+        while (channel_->can_serve(awaited_lsn())) {
+            if (!channel_->has_record(awaited_lsn())) return;
+            Lsn after = next_lsn_;
+            if (!send_text(channel_->read(after, kSendChunkBytes), now)) return;
+            next_lsn_ = after;
+        }
+        channel_.reset();
+    }
+
+    void encode(std::span<const client::Record> records) {
+        const bool has_suffix = is_event_stream() && is_bounded();
+        for (const client::Record& record : records) {
+            is_last_chunk_ = record.timestamp_ms > query_.to_ms;
+            if (is_last_chunk_) return;
+            ++pending_records_;
+            query_.record_format.encode(pending_, record,
+                                        has_suffix ? query_.id_suffix(count_after_pending()) : "");
+        }
+    }
+
+    uint64_t count_after_pending() const {
+        return query_.count == kUnbounded ? kUnbounded : query_.count - pending_records_;
+    }
+
+    /// Sends the encoded records and advances the position. Returns false if the client has to read first.
+    bool send_pending(Instant now) {
+        if (!send_text(pending_, now)) return false;
+        next_lsn_ = next_lsn_ + pending_records_;
+        query_.count = is_last_chunk_ ? 0 : count_after_pending();
+        pending_records_ = 0;
+        pending_.clear();
+        if (pending_.capacity() > 2 * kSendChunkBytes) pending_.shrink_to_fit();
+        return !is_blocked();
+    }
+
+    /// Sends `text`, which encodes records from next_ on, except for the offset_ bytes that were sent before.
+    /// Returns true once all of the text has been sent.
+    bool send_text(std::string_view text, Instant now) {
+        while (offset_ < text.size()) {
+            if (is_blocked()) return false;
+            // The server keeps what the socket does not accept, and cannot release that memory.
+            const std::string_view chunk =
+                text.substr(offset_, usage_.has_headroom(kDownload) ? kSendChunkBytes : io::kSmallWriteBytes);
+            context_.http.send_body(id_, chunk);
+            offset_ += chunk.size();
+            sent_at_ = progress_at_ = now;
+            heartbeat_at_ = now + kHeartbeatInterval;
+            has_used_slice_ = true;
+        }
+        offset_ -= text.size();
+        return true;
+    }
+
+    void send_id(const std::string& position) {
+        context_.http.send_body(id_, "id: " + query_.record_format.id_prefix + position +
+                                         query_.id_suffix(query_.count) + "\n\n");
+    }
+
+    /// JSON parsers skip a space before the next line. The other formats have no room for a heartbeat.
+    void send_heartbeat(Instant now) {
+        heartbeat_at_ = now + kHeartbeatInterval;
+        if (!query_.tail.follow || query_.record_format.kind == FormatKind::framed || offset_ > 0 ||
+            is_blocked())
+            return;
+        context_.http.send_body(id_, is_event_stream() ? ":\n\n" : " ");
+    }
+
+    bool begin_single(const client::Record& record, Instant now) {
+        io::HttpResponse response_head{200,
+                                       {{"Content-Type", "application/octet-stream"},
+                                        {"X-Content-Type-Options", "nosniff"},
+                                        {"Raftd-Lsn", std::to_string(raw(record.lsn))},
+                                        {"Raftd-Term", std::to_string(raw(record.term))},
+                                        {"Raftd-Timestamp-Ms", std::to_string(record.timestamp_ms)}}};
+        if (record.data.size() <= io::kSmallWriteBytes) {
+            context_.http.respond(id_, with_cluster_header(response_head), std::string(as_text(record.data)));
+            return true;
+        }
+        response_head.headers.emplace_back("Content-Length", std::to_string(record.data.size()));
+        query_.record_format = {.kind = FormatKind::framed, .framing = view::Framing::raw};
+        send_headers(response_head, now);
+        return false;
+    }
+
+    void begin_response(Instant now) {
+        const char* type = is_event_stream()                                     ? "text/event-stream"
+                           : query_.record_format.kind == FormatKind::json_lines ? "application/x-ndjson"
+                                                                                 : "application/octet-stream";
+        io::HttpResponse response_head{
+            200,
+            {{"Content-Type", type}, {"Cache-Control", "no-store"}, {"X-Content-Type-Options", "nosniff"}}};
+        // Some proxies turn an aborted response into a normal end. The count reveals that truncation, too.
+        if (query_.tail.follow)
+            response_head.headers.emplace_back("X-Accel-Buffering", "no");
+        else
+            response_head.headers.emplace_back("Raftd-Count", std::to_string(query_.count));
+        send_headers(response_head, now);
+    }
+
+    void send_headers(const io::HttpResponse& response_head, Instant now) {
+        context_.http.begin_response(id_, with_cluster_header(response_head));
+        has_begun_ = true;
+        sent_at_ = progress_at_ = now;
+        heartbeat_at_ = now + kHeartbeatInterval;
+    }
+
+    /// Ends a complete response. Always returns true.
+    bool finish(Instant now) {
+        query_.count = 0;
+        if (!has_begun_) begin_response(now);
+        if (is_event_stream()) {
+            context_.http.send_body(id_, ": end\n");
+            send_id(std::to_string(std::max<uint64_t>(raw(next_lsn_), 1) - 1));
+        }
+        context_.http.end_response(id_);
+        return true;
+    }
+
+    /// Returns true if the response has ended, and false if the reader continues with a new tail.
+    bool handle_tail_end(const client::TailStream& tail, Instant now) {
+        const auto& failure = tail.failure();
+        if (has_begun_ && failure) {
+            context_.http.abort_response(id_);
+            return true;
+        }
+        if (has_begun_ && next_lsn_ == Lsn{}) return finish(now);  // `to` was reached before the start time
+        if (has_begun_) return close_tail(), false;  // the member lacks records that are still due
+        // A log without records, and one that has none after the last one asked for, have nothing to show.
+        const client::TailOptions& options = query_.tail;
+        const bool is_next = options.value == raw(tail.nearest_lsn()) + 1 && !query_.is_single;
+        const bool is_empty =
+            failure && failure->code == Errc::not_found && (options.from != StartPosition::lsn || is_next);
+        if (failure && !is_empty) return respond_error(tail_error(*failure, tail));
+        if (query_.is_single)
+            return respond_error(gateway::to_http_error(error(Errc::not_found, "there is no such record")));
+        return finish(now);
+    }
+
+    HttpError timeout_error() const {
+        if (tail_) return gateway::to_http_error(error(Errc::unavailable, "no member answered in time"));
+        return quota_error("timed out waiting for memory to read records",
+                           "caller_buffer_bytes_max and memory_bytes_max");
+    }
+
+    HttpError tail_error(const Error& failure, const client::TailStream& tail) const {
+        HttpError http_error = gateway::to_http_error(failure);
+        if (failure.code != Errc::not_found) return http_error;
+        const bool trimmed = raw(tail.nearest_lsn()) > query_.tail.value;
+        http_error.status = trimmed ? 410 : 416;
+        http_error.error.reason = trimmed ? Reason::trimmed : Reason::beyond_end;
+        http_error.number_fields.emplace_back(trimmed ? "first_lsn" : "last_lsn", raw(tail.nearest_lsn()));
+        return http_error;
+    }
+
+    ReadQuery query_;  // query_.count is the number of records that remain from next_ on
+    const std::string last_event_id_;
+    Quotas::Usage usage_;
+    const Instant headers_deadline_;  // for the response headers
+
+    Lsn next_lsn_{};                  // the first record that has not been sent completely; 0 until known
+    uint64_t offset_ = 0;             // encoded bytes from next_ on that have been sent
+    uint64_t last_lsn_ = kUnbounded;  // the last LSN of the range
+    Lsn log_end_{};                   // the LSN after the log's last record, when the reader last caught up
+    bool has_begun_ = false;
+
+    std::optional<client::TailId> tail_;
+    uint64_t tail_bytes_ = 0;  // reserved for tail_
+    std::string pending_;      // encoded records from next_ on
+    uint64_t pending_records_ = 0;
+    bool is_last_chunk_ = false;   // the record after pending_ is beyond query_.to_ms
+    bool has_used_slice_ = false;  // the reader has sent data or caught up since it opened tail_
+    std::shared_ptr<TailFanout::Channel> channel_;
+    Instant opened_at_{}, sent_at_{}, progress_at_{}, heartbeat_at_{}, ran_at_{};
+};
+
+}  // namespace
+
+HandlerPtr make_read_handler(Context& context, io::HttpId id, const ParsedRequest& parsed,
+                             const io::HttpRequest& request, const std::string& caller) {
+    return std::make_unique<ReadHandler>(context, id, parsed, request, caller);
+}
+
+}  // namespace raftd::gateway

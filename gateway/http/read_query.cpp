@@ -1,0 +1,147 @@
+#include "gateway/http/read_query.h"
+
+#include <algorithm>
+#include <charconv>
+
+#include "conf/units.h"
+#include "gateway/http/middleware.h"
+#include "view/position.h"
+
+namespace raftd::gateway {
+namespace {
+
+using client::StartPosition;
+using view::DataEncoding;
+using view::Framing;
+using FormatKind = RecordFormat::Kind;
+
+constexpr uint64_t kDefaultRecordCount = 10;
+constexpr std::string_view kAnyClusterPrefix = "any-@";
+
+/// Removes a number below 2^53 from the front of `text`. Returns false if the text does not start with one.
+bool consume_number(std::string_view& text, uint64_t& number) {
+    const auto [end, parse_status] = std::from_chars(text.data(), text.data() + text.size(), number);
+    text.remove_prefix(static_cast<size_t>(end - text.data()));
+    return parse_status == std::errc() && number < uint64_t{1} << 53;
+}
+
+/// Removes "-" and an optional number from the front of `text`. Returns false if the text starts otherwise.
+bool consume_bound(std::string_view& text, uint64_t& bound) {
+    if (!text.starts_with('-')) return false;
+    text.remove_prefix(1);
+    return text.empty() || text.starts_with('-') || consume_number(text, bound);
+}
+
+}  // namespace
+
+ReadQuery::ReadQuery(const ParsedRequest& parsed, const io::HttpRequest& request, int64_t now_ms)
+    : is_single(parsed.route->operation == Operation::get_record) {
+    const bool is_event_stream = accepts_event_stream(request, parsed.route);
+    const std::string format = parsed.text("format");
+    if (!format.empty() && format != "jsonl") record_format.kind = FormatKind::framed;
+    if (is_event_stream) record_format.kind = FormatKind::event_stream;
+    if (is_event_stream && !format.empty() && format != "jsonl")
+        reject("format=" + format + " has no place in a stream of events", "leave out format, or Accept");
+    record_format.framing = format == "nul"      ? Framing::nul
+                            : format == "length" ? Framing::length
+                            : format == "raw"    ? Framing::raw
+                                                 : Framing::lines;
+    record_format.encoding = parsed.text("data") == "text"     ? DataEncoding::text
+                             : parsed.text("data") == "base64" ? DataEncoding::encode_base64
+                                                               : DataEncoding::automatic;
+    tail.follow = is_event_stream || parsed.flag("follow");
+    tail.linearizable = !parsed.flag("local") && !tail.follow;
+    if (parsed.has("max_lag")) {
+        if (!parsed.flag("local") || tail.follow) reject("max_lag is for local reads", "local=true");
+        tail.max_lag_ms = static_cast<uint32_t>(conf::parse_duration(parsed.text("max_lag"))->ns / 1'000'000);
+    }
+    if (parsed.has("bytes")) record_format.bytes_max = parsed.number("bytes");
+    if (parsed.has("count")) count = parsed.number("count");
+    is_single ? set_single(parsed.path_param) : set_range(parsed, now_ms);
+    if (tail.from == StartPosition::last_n && !tail.follow) count = std::min(count, tail.value);
+}
+
+void ReadQuery::reject(std::string message, std::string hint) {
+    parse_error = HttpError{400, error(Errc::bad_input, std::move(message), std::move(hint))};
+}
+
+void ReadQuery::set_single(const std::string& text) {
+    uint64_t lsn = 0;
+    const auto [end, parse_status] = std::from_chars(text.data(), text.data() + text.size(), lsn);
+    if (parse_status != std::errc() || end != text.data() + text.size() || lsn == 0) {
+        reject("`" + text.substr(0, 200) + "` is no LSN", "LSNs are numbers from 1 on");
+        return;
+    }
+    tail.from = StartPosition::lsn;
+    tail.value = lsn;
+    tail.to = Lsn{lsn};
+    count = 1;
+}
+
+void ReadQuery::set_range(const ParsedRequest& parsed, int64_t now_ms) {
+    if (parsed.has("from") && parsed.has("last"))
+        reject("from and last both say where to begin", "leave out one of them");
+    tail.from = StartPosition::last_n;
+    tail.value = parsed.has("last") ? parsed.number("last") : kDefaultRecordCount;
+    using Kind = view::LogPosition::Kind;
+    if (parsed.has("from")) {
+        const auto from = view::parse_position(parsed.text("from"), now_ms);
+        tail.value = from->value;
+        tail.from = from->kind == Kind::lsn     ? StartPosition::lsn
+                    : from->kind == Kind::first ? StartPosition::first
+                    : from->kind == Kind::end   ? StartPosition::end
+                                                : StartPosition::time_ms;
+    }
+    if (!parsed.has("to") || parsed.text("to") == "end") {
+        if (parsed.has("to") && tail.follow) reject("to=end stops at the last record, and following goes on");
+        return;
+    }
+    if (!parsed.has("from")) reject("to needs from: where to begin", "from=first");
+    const auto to = view::parse_position(parsed.text("to"), now_ms);
+    if (to->kind == Kind::first) reject("to needs an LSN, end, or a time");
+    if (to->kind == Kind::time) to_ms = to->value;
+    if (to->kind == Kind::lsn) tail.to = Lsn{to->value};
+    const bool backwards = (tail.from == StartPosition::lsn && tail.to && raw(*tail.to) < tail.value) ||
+                           (tail.from == StartPosition::time_ms && to_ms < tail.value);
+    if (backwards) reject("to is before from");
+}
+
+std::string ReadQuery::id_suffix(uint64_t count_left) const {
+    if (count_left == kUnbounded && to_ms == kUnbounded) return {};
+    const auto text = [](uint64_t bound) { return bound == kUnbounded ? "-" : "-" + std::to_string(bound); };
+    return text(count_left) + text(to_ms);
+}
+
+std::string ReadQuery::retry_id(int64_t now_ms) const {
+    if (parse_error || (tail.from != StartPosition::end && tail.from != StartPosition::time_ms)) return {};
+    const uint64_t start_ms = tail.from == StartPosition::end ? static_cast<uint64_t>(now_ms) : tail.value;
+    return std::string(kAnyClusterPrefix) + std::to_string(start_ms) + id_suffix(count);
+}
+
+bool ReadQuery::resume(const std::string& id) {
+    const size_t prefix_bytes = id.find('-') + 1;
+    std::string_view rest = std::string_view(id).substr(prefix_bytes);
+    const bool is_time = rest.starts_with('@');
+    rest.remove_prefix(is_time);
+    uint64_t position = 0;
+    if (prefix_bytes == 0 || !consume_number(rest, position) ||
+        !(rest.empty() || (consume_bound(rest, count) && consume_bound(rest, to_ms) && rest.empty()))) {
+        reject("invalid Last-Event-ID `" + id.substr(0, 100) + "`",
+               "send the ID of the last event unchanged");
+        return false;
+    }
+    if (id.substr(0, prefix_bytes) != record_format.id_prefix && !id.starts_with(kAnyClusterPrefix)) {
+        parse_error =
+            HttpError{409, error(Errc::conflict,
+                                 "Last-Event-ID is of another cluster: this one may have other records there",
+                                 "GET /v1/records?from=first shows what is there")};
+        parse_error->error.reason = Reason::wrong_cluster;
+        return false;
+    }
+    tail.from = is_time ? StartPosition::time_ms : StartPosition::lsn;
+    tail.value = is_time ? position : position + 1;
+    if (!is_time && tail.to && position >= raw(*tail.to)) count = 0;
+    return true;
+}
+
+}  // namespace raftd::gateway

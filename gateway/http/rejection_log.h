@@ -1,0 +1,60 @@
+// Counts the requests and connections that the gateway rejects, and logs them with a rate limit.
+#pragma once
+
+#include <map>
+#include <string>
+#include <string_view>
+
+#include "base/instant.h"
+#include "base/log.h"
+
+namespace raftd::gateway {
+
+struct Rejection {
+    std::string_view reason;  // from a small fixed set, because it becomes a metric label
+    std::string_view peer;
+    std::string_view caller = {}, request = {}, detail = {};  // may be empty
+};
+
+class RejectionLog {
+public:
+    struct Counter {
+        uint64_t total = 0;
+        uint64_t suppressed = 0;  // since the last log line
+        uint32_t lines = 0;       // in the current interval
+        Instant interval_end{INT64_MIN};
+    };
+
+    /// `log` may be null.
+    explicit RejectionLog(LogSink* log) : log_(log) {}
+
+    /// Counts the rejection. Each reason has its own rate limit, so a flood does not hide other reasons.
+    void add(Instant now, const Rejection& rejection) {
+        Counter& counter = by_reason_[std::string(rejection.reason)];
+        ++counter.total;
+        if (now >= counter.interval_end) counter.interval_end = now + kInterval, counter.lines = 0;
+        if (log_ == nullptr || counter.lines == kLinesPerInterval) {
+            ++counter.suppressed;
+            return;
+        }
+        ++counter.lines;
+        LogLine line(*log_, LogLevel::warn, "rejected");
+        line("reason", rejection.reason)("peer", rejection.peer);
+        if (!rejection.caller.empty()) line("caller", rejection.caller);
+        if (!rejection.request.empty()) line("request", rejection.request);
+        if (!rejection.detail.empty()) line("why", rejection.detail.substr(0, kDetailBytesMax));
+        if (counter.suppressed > 0) line("suppressed", counter.suppressed);
+        counter.suppressed = 0;
+    }
+    const std::map<std::string, Counter>& by_reason() const { return by_reason_; }
+
+private:
+    static constexpr Duration kInterval = seconds(10);
+    static constexpr uint32_t kLinesPerInterval = 5;
+    static constexpr size_t kDetailBytesMax = 300;
+
+    LogSink* const log_;
+    std::map<std::string, Counter> by_reason_;
+};
+
+}  // namespace raftd::gateway

@@ -1,0 +1,158 @@
+// What the observer sees: documents, metrics, and the stream of both that the page lives on.
+#include "gateway/backend/cluster_poller.h"
+#include "gateway/backend/quotas.h"
+#include "gateway/http/rejection_log.h"
+#include "gateway/http/request_handler.h"
+#include "view/metrics.h"
+
+namespace raftd::gateway {
+namespace {
+
+constexpr uint64_t kDefaultEventCount = 20;
+constexpr Duration kWatchHeartbeat = seconds(15);
+
+view::Json events_json(const ClusterPoller& poller, uint64_t count) {
+    view::Json list = view::Json::array();
+    const auto& events = poller.events();
+    for (size_t i = events.size() - std::min<uint64_t>(events.size(), count); i < events.size(); ++i)
+        list.add(view::to_json(events[i]));
+    return view::Json::object().add("events", list);
+}
+
+view::Json diagnosis_json(const view::ClusterView& cluster, uint64_t lsn) {
+    return view::to_json(cluster, view::diagnose(cluster, {}, lsn));
+}
+
+/// The gate's own numbers, beside the members'.
+std::vector<view::MetricFamily> gateway_metrics(const Context& context) {
+    view::MetricFamily requests{"raftgate_requests_total", "Requests since the gate was started.", true, {}};
+    for (const auto& [route, count] : context.request_counts)
+        requests.samples.push_back(
+            {{{"method", std::string(route->method)}, {"path", std::string(route->path)}},
+             static_cast<double>(count)});
+    view::MetricFamily rejected{"raftgate_rejections_total",
+                                "Error responses by status, and dropped connections by cause.",
+                                true,
+                                {}};
+    for (const auto& [reason, counter] : context.rejections.by_reason())
+        rejected.samples.push_back({{{"reason", reason}}, static_cast<double>(counter.total)});
+    view::MetricFamily buffered{
+        "raftgate_buffered_bytes", "Memory in use or reserved for request and response bodies.", false, {}};
+    for (const auto& [direction, resource] :
+         {std::pair{"upload", Resource::upload_bytes}, {"download", Resource::download_bytes}})
+        buffered.samples.push_back(
+            {{{"direction", direction}}, static_cast<double>(context.quotas.used(resource))});
+    return {requests,
+            rejected,
+            buffered,
+            {"raftgate_requests_open",
+             "Requests under way, streams among them.",
+             false,
+             {{{}, static_cast<double>(context.open_requests)}}}};
+}
+
+/// Waits for a look that is recent enough, and shows it once.
+class StatusHandler final : public RequestHandler {
+public:
+    StatusHandler(Context& context, io::HttpId id, const ParsedRequest& parsed)
+        : RequestHandler(context, id), request_(parsed), deadline_(context.clock.now() + context.timeout) {}
+
+    bool run(Instant now) override {
+        const ClusterPoller& poller = context_.poller;
+        if (!context_.poller.request_refresh(now) && now < deadline_) return false;
+        const view::ClusterView& cluster = poller.cluster();
+        switch (request_.route->operation) {
+            case Operation::status: return respond_json(view::to_json(cluster));
+            case Operation::why: return respond_json(diagnosis_json(cluster, request_.number("lsn")));
+            case Operation::events:
+                return respond_json(events_json(
+                    poller, request_.has("count") ? request_.number("count") : kDefaultEventCount));
+            case Operation::metrics: return respond_metrics(cluster);
+            default: return respond_readiness(cluster);
+        }
+    }
+    Instant deadline() const override { return deadline_; }
+
+private:
+    bool respond_metrics(const view::ClusterView& cluster) {
+        auto families = view::collect_metrics(cluster, "");
+        for (view::MetricFamily& family : gateway_metrics(context_)) families.push_back(std::move(family));
+        context_.http.respond(id_, {200, {{"Content-Type", "text/plain; version=0.0.4; charset=utf-8"}}},
+                              view::format_prometheus(families));
+        return true;
+    }
+
+    bool respond_readiness(const view::ClusterView& cluster) {
+        if (cluster.refusal_name.empty())
+            return respond_json(
+                view::Json::object().add("ready", true).add("state", view::to_string(cluster.state)));
+        // With TLS anybody may ask this, and who leads isn't for everybody.
+        const std::string message =
+            request_.permissions.read ? view::format_summary(cluster) : "appends aren't taken";
+        return respond_error(
+            gateway::to_http_error(error(Errc::unavailable, cluster.refusal(), message, "GET /v1/why")));
+    }
+
+    const ParsedRequest request_;
+    const Instant deadline_;
+};
+
+class WatchHandler final : public RequestHandler {
+public:
+    WatchHandler(Context& context, io::HttpId id) : RequestHandler(context, id) {
+        context.http.begin_response(id, {200,
+                                         {{"Content-Type", "text/event-stream"},
+                                          {"Cache-Control", "no-store"},
+                                          {"X-Accel-Buffering", "no"}}});
+    }
+
+    bool run(Instant now) override {
+        ClusterPoller& poller = context_.poller;
+        const bool is_fresh = poller.request_refresh(now);
+        // A reader that is behind gets the newest look once it has taken the others.
+        if (context_.http.queued_bytes(id_) == 0 && is_fresh && poller.poll_count() != sent_poll_) {
+            sent_poll_ = poller.poll_count();
+            const view::ClusterView& cluster = poller.cluster();
+            send_if_changed("status", view::to_json(cluster).to_line(), last_status_, now);
+            send_if_changed("why", diagnosis_json(cluster, 0).to_line(), last_diagnosis_, now);
+            if (sent_events_ != poller.events_seen() || !has_begun_) {
+                const uint64_t new_events =
+                    has_begun_ ? poller.events_seen() - sent_events_ : kDefaultEventCount;
+                sent_events_ = poller.events_seen();
+                std::string no_previous;
+                send_if_changed("events", events_json(poller, new_events).to_line(), no_previous, now);
+            }
+            has_begun_ = true;
+        }
+        if (now >= sent_at_ + kWatchHeartbeat) send(":\n\n", now);
+        return false;
+    }
+    bool is_unbounded_stream() const override { return true; }
+    Instant deadline() const override { return sent_at_ + kWatchHeartbeat; }
+
+private:
+    void send(std::string_view bytes, Instant now) {
+        context_.http.send_body(id_, bytes);
+        sent_at_ = now;
+    }
+    /// Unless it is what was told before. A document is one line, and ends it.
+    void send_if_changed(const char* event, std::string document, std::string& previous, Instant now) {
+        if (document == previous) return;
+        send(std::string("event: ") + event + "\ndata: " + document + "\n", now);
+        previous = std::move(document);
+    }
+
+    uint64_t sent_poll_ = 0, sent_events_ = 0;
+    bool has_begun_ = false;
+    std::string last_status_, last_diagnosis_;
+    Instant sent_at_ = context_.clock.now();
+};
+
+}  // namespace
+
+HandlerPtr make_status_handler(Context& context, io::HttpId id, const ParsedRequest& parsed) {
+    if (parsed.route->operation == Operation::watch) return std::make_unique<WatchHandler>(context, id);
+    return std::make_unique<StatusHandler>(context, id, parsed);
+}
+
+}  // namespace raftd::gateway

@@ -1,0 +1,102 @@
+#include "gateway/member_files.h"
+
+#include <fcntl.h>
+#include <poll.h>
+#include <sys/file.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#include <cerrno>
+#include <cstring>
+#include <filesystem>
+
+#include "conf/gateway.h"
+#include "conf/load.h"
+#include "conf/tokens.h"
+
+namespace raftd::gateway {
+namespace fs = std::filesystem;
+namespace {
+
+/// Returns false if `path` exists and its mode cannot be changed as requested.
+bool change_mode(const fs::path& path, mode_t removed, mode_t added) {
+    struct stat status {};
+    if (::stat(path.c_str(), &status) != 0) return true;
+    const mode_t before = status.st_mode & ALLPERMS, after = (before & ~removed) | added;
+    return before == after || ::chmod(path.c_str(), after) == 0;
+}
+
+void create_if_missing(const fs::path& path, const std::string& contents) {
+    const int file = ::open(path.c_str(), O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
+    if (file < 0) return;
+    const bool is_complete = ::write(file, contents.data(), contents.size()) == std::ssize(contents);
+    if (!is_complete) ::unlink(path.c_str());
+    ::close(file);
+}
+
+}  // namespace
+
+Result<void> share_files(const std::string& config) {
+    TRY(settings, conf::load_node_settings(config));
+    const fs::path member = conf::resolve_relative_to_file(config, ".");
+    const fs::path cluster_file = conf::resolve_relative_to_file(config, settings.cluster);
+    const fs::path cluster = cluster_file.parent_path();
+    const fs::path tls = settings.tls.folder.empty() ? member / "tls" : fs::path(settings.tls.folder);
+    // The secrets come first, because so far a directory above them may have been their only protection.
+    for (const fs::path& secret : {fs::path(settings.data_dir), tls / "member.key",
+                                   cluster / "tls/client.key", cluster / "tls/authority"})
+        if (!change_mode(secret, S_IRWXG | S_IRWXO, 0))
+            return os_error(Errc::denied, "cannot protect " + secret.string() + " from the gateway", errno,
+                            "chmod go= " + secret.string());
+    // raftctl keeps the mode of a file that it replaces, so the gateway can also read later versions.
+    create_if_missing(member / "LOCK", "");
+    create_if_missing(cluster / "tls/tokens", conf::render_tokens({}));
+    for (const fs::path& directory : {cluster, cluster / "tls", member, tls})
+        change_mode(directory, S_IWGRP, S_IXGRP);
+    for (const fs::path& file :
+         {fs::path(config), cluster_file, cluster / "tls/tokens", member / "LOCK", member / "gateway.toml",
+          tls / "gate.pem", tls / "gate.key", tls / "members-ca.pem", tls / "clients-ca.pem"})
+        change_mode(file, S_IWGRP, S_IRGRP);
+    return {};
+}
+
+std::string load_signing_secret(const std::string& key_file, const std::string& reissue_command,
+                                LogSink& log) {
+    const auto text = conf::read_text_file(key_file);
+    std::string secret = text ? conf::find_signing_secret(*text) : std::string();
+    if (secret.empty())
+        LogLine(log, LogLevel::warn, "no_signing_secret")(
+            "why", key_file + " has no signing secret, so callers can forge producer keys")("hint",
+                                                                                            reissue_command);
+    return secret;
+}
+
+Result<GatewayLock> GatewayLock::acquire(const std::string& directory) {
+    constexpr int kAttempts = 100, kRetryMs = 10;
+    const std::string path = directory + "/LOCK";
+    constexpr int kFlags = O_CLOEXEC | O_NOFOLLOW | O_NONBLOCK;
+    int file = ::open(path.c_str(), O_RDWR | O_CREAT | kFlags, 0600);  // NFS locks only writable files
+    if (file < 0) file = ::open(path.c_str(), O_RDONLY | kFlags);
+    struct stat status {};
+    if (file < 0 || ::fstat(file, &status) != 0) return os_error(Errc::io, "cannot open " + path, errno);
+    // raftctl holds the lock for a moment when it checks for a gateway, and so does a gateway that is
+    // exiting.
+    for (int attempt = 1; ::flock(file, LOCK_EX | LOCK_NB) != 0; ++attempt) {
+        const int failure = errno;
+        if (failure == EWOULDBLOCK && attempt < kAttempts) {
+            ::poll(nullptr, 0, kRetryMs);
+            continue;
+        }
+        ::close(file);
+        if (failure != EWOULDBLOCK) return os_error(Errc::io, "cannot lock " + path, failure);
+        return error(Errc::conflict, "another raftgate runs for " + directory, "raftctl stop");
+    }
+    return GatewayLock(path, status.st_ino);
+}
+
+bool GatewayLock::is_lost() const {
+    struct stat status {};
+    return ::stat(path_.c_str(), &status) != 0 || status.st_ino != inode_;
+}
+
+}  // namespace raftd::gateway

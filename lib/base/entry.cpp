@@ -1,0 +1,124 @@
+#include "base/entry.h"
+
+#include <algorithm>
+
+#include "base/check.h"
+#include "base/checksum.h"
+
+namespace raftd {
+namespace {
+
+constexpr uint32_t kChainedBytes = 88;  // all of the header before the chain itself
+static_assert(offsetof(EntryHeader, chain) == kChainedBytes);
+
+}  // namespace
+
+uint64_t chain_after(uint64_t previous_chain, const EntryHeader& header) {
+    return checksum({reinterpret_cast<const std::byte*>(&header), kChainedBytes}, previous_chain);
+}
+
+void finalize_header(EntryHeader& header, const LogPoint& previous, Term term, uint64_t now_ms) {
+    header.term = raw(term);
+    header.index = raw(previous.index) + 1;
+    header.lsn_first = raw(previous.lsn_next);
+    header.timestamp_ms = std::max(previous.timestamp_ms, now_ms);
+    header.chain = chain_after(previous.chain, header);
+}
+
+const char* text_of(EntryError entry_error) {
+    switch (entry_error) {
+        case EntryError::none: return "none";
+        case EntryError::truncated: return "truncated";
+        case EntryError::invalid_header: return "unknown codec or flags";
+        case EntryError::out_of_sequence: return "out of place";
+        case EntryError::chain_mismatch: return "chain doesn't match";
+        case EntryError::checksum_mismatch: return "body checksum doesn't match";
+        case EntryError::invalid_records: return "record lengths don't add up";
+    }
+    return "?";
+}
+
+// Newer kinds have a good form, too: the member that would have to apply one reports that it is too old
+// (H17).
+EntryError check_header_format(const EntryHeader& header) {
+    if (header.kind < EntryKind::batch || header.codec != 0 || header.flags != 0 || header.reserved[0] != 0 ||
+        header.reserved[1] != 0)
+        return EntryError::invalid_header;
+    if (header.kind != EntryKind::batch) {
+        return header.record_count == 0 ? EntryError::none : EntryError::invalid_records;
+    }
+    if (header.record_count == 0 || uint64_t{header.record_count} * 4 > header.body_bytes)
+        return EntryError::invalid_records;
+    return EntryError::none;
+}
+
+EntryError check_continuity(const LogPoint& previous, const EntryHeader& header) {
+    if (header.index != raw(previous.index) + 1 || header.term < raw(previous.term) ||
+        header.lsn_first != raw(previous.lsn_next) || header.timestamp_ms < previous.timestamp_ms)
+        return EntryError::out_of_sequence;
+    if (header.chain != chain_after(previous.chain, header)) return EntryError::chain_mismatch;
+    return EntryError::none;
+}
+
+EntryError check_body(const EntryHeader& header, ByteView body) {
+    if (body.size() != header.body_bytes) return EntryError::truncated;
+    if (checksum(body) != header.body_checksum) return EntryError::checksum_mismatch;
+    if (header.kind != EntryKind::batch) return EntryError::none;
+    uint64_t total = uint64_t{header.record_count} * 4;
+    if (header.record_count == 0 || total > body.size()) return EntryError::invalid_records;
+    for (uint32_t i = 0; i < header.record_count; ++i) {
+        uint32_t length;
+        std::memcpy(&length, body.data() + uint64_t{i} * 4, 4);
+        total += length;
+    }
+    return total == body.size() ? EntryError::none : EntryError::invalid_records;
+}
+
+const EntryHeader* EntryCursor::next() & {
+    if (remaining() < kEntryHeaderBytes) return nullptr;
+    std::memcpy(&header_, bytes_.data() + position_, kEntryHeaderBytes);
+    if (remaining() < encoded_bytes(header_)) return nullptr;
+    entry_ = bytes_.subspan(position_, encoded_bytes(header_));
+    body_ = entry_.subspan(kEntryHeaderBytes);
+    position_ += entry_.size();
+    return &header_;
+}
+
+void encode_body(std::span<const ByteView> records, MutableBytes out) {
+    uint64_t position = records.size() * 4;
+    for (size_t i = 0; i < records.size(); ++i) {
+        auto length = static_cast<uint32_t>(records[i].size());
+        CHECK_LE(position + length, out.size());
+        std::memcpy(out.data() + i * 4, &length, 4);
+        if (length != 0) std::memcpy(out.data() + position, records[i].data(), length);
+        position += length;
+    }
+    CHECK_EQ(position, out.size());
+}
+
+EntryHeader make_batch_header(uint32_t record_count, ByteView body) {
+    EntryHeader header{};
+    header.kind = EntryKind::batch;
+    header.record_count = record_count;
+    header.body_bytes = static_cast<uint32_t>(body.size());
+    header.body_checksum = checksum(body);
+    return header;
+}
+
+RecordReader::RecordReader(const EntryHeader& header, ByteView body)
+    : lengths_(body.first(uint64_t{header.record_count} * 4)),
+      payload_(body.subspan(uint64_t{header.record_count} * 4)),
+      remaining_(header.record_count) {}
+
+std::optional<ByteView> RecordReader::next() {
+    if (remaining_ == 0) return std::nullopt;
+    uint32_t length;
+    std::memcpy(&length, lengths_.data(), 4);
+    lengths_ = lengths_.subspan(4);
+    ByteView record = payload_.first(length);
+    payload_ = payload_.subspan(length);
+    --remaining_;
+    return record;
+}
+
+}  // namespace raftd

@@ -1,0 +1,45 @@
+// A value on its way into a message. Messages are built from this, so that a file that logs or checks doesn't
+// compile a formatter for each type it uses.
+#pragma once
+
+#include <cstdint>
+#include <string>
+#include <string_view>
+#include <type_traits>
+
+namespace raftd {
+
+/// A text isn't copied: it must outlive this.
+struct Printable {
+    enum class Kind : uint8_t { unknown, text, boolean, unsigned_integer, signed_integer, real };
+    Kind kind = Kind::unknown;
+    uint64_t number = 0;  // an integer's bits
+    double real = 0;
+    std::string_view text;
+};
+
+/// What has no text of its own comes out as "?".
+std::string to_string(const Printable& value);
+/// A hint with the member's name in it, for one written where that isn't known: NAME stands for it.
+std::string substitute_member_name(std::string hint, std::string_view member_name);
+
+template <class T>
+Printable to_printable(const T& value) {
+    if constexpr (std::is_same_v<T, bool>)
+        return {Printable::Kind::boolean, value ? 1u : 0u, 0, {}};
+    else if constexpr (std::is_enum_v<T>)
+        return to_printable(static_cast<std::underlying_type_t<T>>(value));
+    else if constexpr (std::is_floating_point_v<T>)
+        return {Printable::Kind::real, 0, static_cast<double>(value), {}};
+    else if constexpr (std::is_integral_v<T>)
+        return {std::is_signed_v<T> ? Printable::Kind::signed_integer : Printable::Kind::unsigned_integer,
+                static_cast<uint64_t>(value),
+                0,
+                {}};
+    else if constexpr (std::is_convertible_v<const T&, std::string_view>)
+        return {Printable::Kind::text, 0, 0, std::string_view(value)};
+    else
+        return {};
+}
+
+}  // namespace raftd

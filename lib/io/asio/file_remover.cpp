@@ -1,0 +1,100 @@
+#include "io/asio/file_remover.h"
+
+#include <fcntl.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <cerrno>
+#include <chrono>
+#include <csignal>
+
+namespace raftd::io::asio {
+namespace {
+
+constexpr int64_t kLogIdleNs = 100'000'000;
+// The log has the disk three times as long as a piece had it. A file system with a journal discards later, so
+// there a piece seems to take no time.
+constexpr int64_t kShrinkPauseFactor = 3, kShrinkPauseMinNs = 2'000'000;
+
+/// Only the sole user of a file is granted a write lease. An open while the lease is held would raise a
+/// signal here, so that is one that does nothing.
+bool is_open_elsewhere(int descriptor) {
+    if (::fcntl(descriptor, F_SETSIG, SIGURG) != 0 || ::fcntl(descriptor, F_SETLEASE, F_WRLCK) != 0)
+        return true;
+    ::fcntl(descriptor, F_SETLEASE, F_UNLCK);
+    return false;
+}
+
+}  // namespace
+
+FileRemover::~FileRemover() {
+    {
+        std::lock_guard lock(mutex_);
+        stopping_ = true;
+    }
+    work_available_.notify_one();
+    if (thread_.joinable()) thread_.join();
+}
+
+int FileRemover::remove(const std::string& path) {
+    UnlinkedFile unlinked;
+    int ignored = 0;
+    if (const int descriptor =
+            is_log_active() && has_capacity() ? posix::open_file(path, O_WRONLY, ignored) : -1;
+        descriptor >= 0) {
+        unlinked.file = std::make_unique<OpenFile>(descriptor, path);
+        unlinked.bytes = posix::size_of(descriptor).bytes;
+    }
+    if (::unlink(path.c_str()) != 0) return errno;
+    // All that are held together take at most a quarter of what is free.
+    if (unlinked.bytes <= kTruncateStepBytes || unlinked.bytes > stats_.free_space.bytes / (4 * kFilesMax))
+        return 0;
+    if (!posix::is_unlinked(unlinked.file->descriptor)) return 0;
+    // Without the sync, a power cut could bring the name back with a part of the file.
+    if (posix::sync_dir(posix::parent_of(path)) == 0) enqueue(unlinked);
+    return 0;
+}
+
+bool FileRemover::is_log_active() const {
+    return stats_.writing || monotonic_ns() - stats_.written_at_ns.load() < kLogIdleNs;
+}
+
+bool FileRemover::has_capacity() {
+    std::lock_guard lock(mutex_);
+    return files_.size() < kFilesMax;
+}
+
+void FileRemover::enqueue(UnlinkedFile& unlinked) {
+    std::lock_guard lock(mutex_);
+    if (files_.size() == kFilesMax) return;  // another thread was quicker
+    files_.push_back(std::move(unlinked));
+    if (!thread_.joinable()) thread_ = start_thread("raftd-remove", [this] { run(); });
+    work_available_.notify_one();
+}
+
+void FileRemover::run() {
+    std::unique_lock lock(mutex_);
+    for (int64_t elapsed_ns = 0;;) {
+        work_available_.wait(lock, [this] { return stopping_ || !files_.empty(); });
+        const std::chrono::nanoseconds pause(std::max(kShrinkPauseMinNs, kShrinkPauseFactor * elapsed_ns));
+        if (work_available_.wait_for(lock, pause, [this] { return stopping_; })) return;
+        UnlinkedFile& oldest = files_.front();  // stays where it is when others are added
+        lock.unlock();
+        const int64_t start_ns = monotonic_ns();
+        const bool more = truncate_step(oldest);
+        elapsed_ns = more ? monotonic_ns() - start_ns : 0;
+        if (!more) oldest.file.reset();
+        lock.lock();
+        if (!more) files_.pop_front();
+    }
+}
+
+/// False: closing it does the rest. A program that has it open, to make a backup perhaps, keeps it whole.
+bool FileRemover::truncate_step(UnlinkedFile& unlinked) const {
+    if (unlinked.bytes <= kTruncateStepBytes || !is_log_active()) return false;
+    if (is_open_elsewhere(unlinked.file->descriptor)) return false;
+    unlinked.bytes = (unlinked.bytes - 1) / kTruncateStepBytes * kTruncateStepBytes;
+    return ::ftruncate(unlinked.file->descriptor, static_cast<off_t>(unlinked.bytes)) == 0;
+}
+
+}  // namespace raftd::io::asio

@@ -1,0 +1,217 @@
+#include "io/asio/file_thread.h"
+
+#include <fcntl.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <cerrno>
+#include <chrono>
+#include <cstdio>
+
+#include "base/check.h"
+#include "io/asio/posix.h"
+#include "io/disk.h"
+
+namespace raftd::io::asio {
+namespace {
+
+// Pieces delay a sync of the log only a little. They come four times as fast as the log grows, or as fast as
+// the disk can while nothing else is written to it: then a full log may be waiting for this very file.
+constexpr uint64_t kFillStepBytes = 256u << 10;
+constexpr uint64_t kFillRateMin = 32u << 20;
+constexpr uint64_t kFillFactor = 4;
+constexpr int64_t kDiskIdleNs = 5'000'000;
+constexpr int64_t kRateWindowNs = 50'000'000;
+constexpr int64_t kSecondNs = 1'000'000'000;
+
+}  // namespace
+
+FileThread::FileThread(CompletionQueue& completions, FileTable& table, FileRemover& remover,
+                       ThreadStats& stats, std::string data_dir)
+    : completions_(completions),
+      table_(table),
+      remover_(remover),
+      stats_(stats),
+      data_dir_(std::move(data_dir)),
+      thread_(start_thread("raftd-files", [this] { run(); })) {}
+
+FileThread::~FileThread() {
+    {
+        std::lock_guard lock(mutex_);
+        stopping_ = true;
+    }
+    work_available_.notify_one();
+    thread_.join();
+}
+
+void FileThread::enqueue(DiskRequestPtr request) {
+    {
+        std::lock_guard lock(mutex_);
+        if (request->kind == DiskRequest::Kind::create) is_expedited_ = false;  // that was for the one before
+        queue_.push_back(std::move(request));
+    }
+    work_available_.notify_one();
+}
+
+void FileThread::expedite() {
+    if (is_expedited_) return;
+    {
+        std::lock_guard lock(mutex_);
+        is_expedited_ = true;
+    }
+    work_available_.notify_one();
+}
+
+void FileThread::run() {
+    for (;;) {
+        DiskRequestPtr request;
+        {
+            std::unique_lock lock(mutex_);
+            work_available_.wait(lock, [this] { return stopping_ || !queue_.empty(); });
+            if (stopping_) return;
+            request = std::move(queue_.front());
+            queue_.pop_front();
+        }
+        execute(*request);
+        request->file.reset();
+        completions_.push(std::move(request));
+    }
+}
+
+void FileThread::execute(DiskRequest& request) {
+    switch (request.kind) {
+        case DiskRequest::Kind::create: create(request); break;
+        case DiskRequest::Kind::remove:
+            request.error = remover_.remove(request.path);
+            // One that isn't there may have been removed by a try whose sync failed.
+            if (request.error == 0 || request.error == ENOENT)
+                if (const int error_number = posix::sync_dir(posix::parent_of(request.path));
+                    error_number != 0)
+                    request.error = error_number;
+            break;
+        case DiskRequest::Kind::free_bytes: break;
+        case DiskRequest::Kind::close: return;  // dropping the descriptor is the work
+        case DiskRequest::Kind::write:
+        case DiskRequest::Kind::job: UNREACHABLE();
+    }
+    // Also after each file made: a fast log takes a segment many times a second, and admission depends on
+    // this.
+    stats_.free_space.refresh(data_dir_);
+    stats_.free_bytes_at_ns = monotonic_ns();
+}
+
+/// Each step is synced before the next: after a crash there is the old file, the new one, or one whose name
+/// says that it is unfinished. False: the old one doesn't fit, and is gone.
+bool FileThread::recycle(DiskRequest& request) {
+    const std::string unfinished = request.path + kUnfinishedSuffix, dir = posix::parent_of(request.path);
+    int error_number = 0;
+    const int descriptor = posix::open_file(request.old_path, O_RDWR, error_number);
+    if (descriptor >= 0) request.file = std::make_shared<OpenFile>(descriptor, request.path);
+    if (error_number == 0 && !posix::has_size_and_single_link(descriptor, request.bytes))
+        error_number = EINVAL;
+    if (error_number == 0 && std::rename(request.old_path.c_str(), unfinished.c_str()) != 0)
+        error_number = errno;
+    if (error_number == 0) error_number = posix::sync_dir(dir);
+    if (error_number == 0)
+        error_number = posix::write_at(descriptor, 0, posix::zeros().first(request.zeroed_bytes)).error;
+    if (error_number == 0) error_number = posix::sync_all(descriptor, request.path);
+    if (error_number == 0 && std::rename(unfinished.c_str(), request.path.c_str()) != 0) error_number = errno;
+    if (error_number == 0) error_number = posix::sync_dir(dir);
+    if (error_number == 0) {
+        request.created_file = table_.add(request.file);
+        return true;
+    }
+    request.file.reset();
+    leftover_path_ = request.path;
+    request.error = remove_leftover();
+    for (const std::string& leftover : {request.old_path, unfinished})
+        if (::unlink(leftover.c_str()) != 0 && errno != ENOENT) request.error = errno;
+    if (request.error == 0) request.error = posix::sync_dir(dir);
+    return request.error != 0;
+}
+
+int FileThread::remove_leftover() {
+    if (!leftover_path_.empty() && ::unlink(leftover_path_.c_str()) != 0 && errno != ENOENT) return errno;
+    leftover_path_.clear();
+    return 0;
+}
+
+void FileThread::create(DiskRequest& request) {
+    // A start can do with a half-made segment at the end of the log, but not with one in its middle.
+    request.error = remove_leftover();
+    if (request.error != 0) return;
+    if (!request.old_path.empty() && recycle(request)) return;
+    int descriptor = posix::open_file(request.path, O_RDWR | O_CREAT | O_EXCL, request.error);
+    if (descriptor < 0) return;
+    request.file = std::make_shared<OpenFile>(descriptor, request.path);
+    preallocate(request);
+    if (request.error == 0) request.error = posix::sync_all(descriptor, request.path);
+    if (request.error == 0) request.error = posix::sync_dir(posix::parent_of(request.path));
+    if (request.error == 0) {
+        request.created_file = table_.add(request.file);
+        return;
+    }
+    leftover_path_ = request.path;
+    remove_leftover();
+}
+
+void FileThread::preallocate(DiskRequest& request) {
+    const int descriptor = request.file->descriptor;
+    int64_t due_ns = monotonic_ns();
+    while (request.bytes_done < request.bytes && request.error == 0 && !is_expedited_ && !stopping_) {
+        const uint64_t piece = std::min<uint64_t>(request.bytes - request.bytes_done, kFillStepBytes);
+        request.error = write_zeros(request, piece);
+        request.bytes_done += piece;
+        due_ns = next_due(due_ns, piece);
+        if (request.bytes_done < request.bytes) wait_until(due_ns);
+    }
+    request.file
+        ->disable_direct_io();  // where a file system can't allocate, the C library writes single bytes
+    if (request.bytes_done >= request.bytes || request.error != 0) return;
+    // Syncs of what is merely allocated are slower, but every append waits for this file.
+    request.file->unwritten = {request.bytes_done, request.bytes};
+    request.error = stopping_ ? ECANCELED
+                              : ::posix_fallocate(descriptor, static_cast<off_t>(request.bytes_done),
+                                                  static_cast<off_t>(request.bytes - request.bytes_done));
+}
+
+/// Past the page cache where possible: through it, a piece took twice as long on busy processors, the next
+/// segment wasn't ready when the log came to its end, and every append waited.
+int FileThread::write_zeros(DiskRequest& request, uint64_t bytes) {
+    int descriptor = request.file->descriptor;
+    ByteView piece = posix::zeros().first(bytes);
+    const int error_number =
+        bytes % kDirectAlign == 0 ? request.file->write_direct(request.bytes_done, piece) : EINVAL;
+    if (error_number != EINVAL) return error_number;
+    request.file->disable_direct_io();
+    if (int error = posix::write_at(descriptor, request.bytes_done, piece).error; error != 0) return error;
+    // Sends each piece to the disk before the next is made: a sync of the log never waits behind a whole
+    // segment of dirty zeros. If that fails, the fsync at the end won't say so again.
+    const int sync_result =
+        ::sync_file_range(descriptor, static_cast<off_t>(request.bytes_done), static_cast<off_t>(bytes),
+                          SYNC_FILE_RANGE_WAIT_BEFORE | SYNC_FILE_RANGE_WRITE | SYNC_FILE_RANGE_WAIT_AFTER);
+    return sync_result != 0 && (errno == EIO || errno == ENOSPC) ? errno : 0;
+}
+
+int64_t FileThread::next_due(int64_t due_ns, uint64_t piece_bytes) {
+    const int64_t now = monotonic_ns();
+    if (const int64_t elapsed_ns = now - rate_window_start_ns_; elapsed_ns > kRateWindowNs) {
+        const uint64_t written = stats_.write_bytes;
+        bytes_per_second_ =
+            (written - rate_window_start_bytes_) * kSecondNs / static_cast<uint64_t>(elapsed_ns);
+        rate_window_start_ns_ = now;
+        rate_window_start_bytes_ = written;
+    }
+    if (!stats_.writing && now - stats_.written_at_ns.load() > kDiskIdleNs) return now;
+    const uint64_t rate = std::max(kFillRateMin, kFillFactor * bytes_per_second_);
+    // From when it was due, not from now: what was late is made up for.
+    return due_ns + static_cast<int64_t>(piece_bytes * kSecondNs / rate);
+}
+
+void FileThread::wait_until(int64_t due_ns) {
+    std::unique_lock lock(mutex_);
+    const std::chrono::nanoseconds remaining(due_ns - monotonic_ns());
+    work_available_.wait_for(lock, remaining, [this] { return stopping_ || is_expedited_; });
+}
+
+}  // namespace raftd::io::asio

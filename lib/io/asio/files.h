@@ -1,0 +1,40 @@
+// Blocking files (lib/io/files.h) over POSIX calls: for recovery, before the loop runs, and for jobs on the
+// pool thread.
+#pragma once
+
+#include "io/asio/file_table.h"
+
+namespace raftd::io::asio {
+
+class FileRemover;
+
+class PosixFiles : public Files {
+public:
+    PosixFiles() : table_(own_table_) {}
+    /// For open files that other code uses, too. With a remover, removals make way for a log's syncs.
+    explicit PosixFiles(FileTable& shared, FileRemover* remover = nullptr)
+        : table_(shared), remover_(remover) {}
+
+    FileId open(std::string_view path, OpenMode mode, int& error) override;
+    void close(FileId file) override;
+    FileResult read(FileId file, uint64_t offset, MutableBytes into) override;
+    FileResult write(FileId file, uint64_t offset, ByteView bytes) override;
+    FileResult write_through(FileId file, uint64_t offset, ByteView bytes, CacheMode cache) override;
+    FileResult sync(FileId file) override;
+    FileResult sync_dir(std::string_view path) override;
+    FileResult rename(std::string_view from, std::string_view to) override;
+    FileResult rename_no_replace(std::string_view from, std::string_view to) override;
+    FileResult remove(std::string_view path) override;
+    FileResult create_dir(std::string_view path) override;
+    FileResult size(FileId file) override;
+    FileResult drop_cache(FileId file) override;
+    FileResult fill_zeros(FileId file, uint64_t from, uint64_t to) override;
+    std::vector<std::string> list(std::string_view dir, int& error) override;
+
+private:
+    FileTable own_table_;
+    FileTable& table_;
+    FileRemover* remover_ = nullptr;
+};
+
+}  // namespace raftd::io::asio

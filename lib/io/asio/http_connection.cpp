@@ -1,0 +1,79 @@
+#include "io/asio/http_connection.h"
+
+#include <sys/socket.h>
+
+#include <algorithm>
+#include <array>
+#include <initializer_list>
+#include <utility>
+
+namespace raftd::io::asio {
+namespace {
+
+constexpr size_t kKeptOutputBytes = 4u << 10;  // of a connection that sent more once
+constexpr size_t kTlsRecordBytes = 16u << 10;  // the most that one record of TLS carries
+
+std::string chunk_header(size_t bytes) {
+    char text[24];
+    return {text, static_cast<size_t>(std::snprintf(text, sizeof text, "%zx\r\n", bytes))};
+}
+
+/// How much of it the socket takes at once, without a copy of its own.
+size_t send_parts(int socket, std::initializer_list<std::string_view> parts) {
+    std::array<iovec, 3> iovecs{};
+    size_t count = 0;
+    for (const std::string_view part : parts)
+        iovecs.at(count++) = {const_cast<char*>(part.data()), part.size()};
+    msghdr message{};
+    message.msg_iov = iovecs.data();
+    message.msg_iovlen = count;
+    return static_cast<size_t>(
+        std::max<ssize_t>(::sendmsg(socket, &message, MSG_DONTWAIT | MSG_NOSIGNAL), 0));
+}
+
+}  // namespace
+
+void HttpConnection::write_body(std::string_view chunk) {
+    const std::string prefix = is_chunked ? chunk_header(chunk.size()) : std::string();
+    const std::string_view suffix = is_chunked ? "\r\n" : "";
+    size_t sent_bytes =
+        is_flushed() && !tls ? send_parts(socket.native_handle(), {prefix, chunk, suffix}) : 0;
+    for (const std::string_view part : {std::string_view(prefix), chunk, suffix}) {
+        const size_t skipped = std::min(sent_bytes, part.size());
+        output += part.substr(skipped);
+        sent_bytes -= skipped;
+    }
+}
+
+void HttpConnection::decrypt(std::string_view ciphertext) {
+    tls->feed(as_bytes(ciphertext));
+    std::array<std::byte, kTlsRecordBytes> plaintext;
+    while (const size_t count = tls->read(plaintext)) parser.feed(as_text(ByteView(plaintext).first(count)));
+    tls->release_empty_buffers();
+}
+
+void HttpConnection::set_abortive(bool is_on) {
+    if (std::exchange(is_abortive, is_on) == is_on) return;
+    const ::linger option{is_on, 0};
+    ::setsockopt(socket.native_handle(), SOL_SOCKET, SO_LINGER, &option, sizeof option);
+}
+
+std::string_view HttpConnection::pending_output() {
+    const std::string_view plaintext = std::string_view(output).substr(output_offset);
+    if (!tls) return plaintext;
+    if (tls->pending_output().empty() && tls->is_established() && !plaintext.empty()) {
+        const std::string_view chunk = plaintext.substr(0, kTlsRecordBytes);
+        tls->write(as_bytes(chunk));
+        output_offset += chunk.size();
+    }
+    return as_text(tls->pending_output());
+}
+
+void HttpConnection::compact_output() {
+    if (tls) tls->release_empty_buffers();
+    if (output_offset * 2 < output.size()) return;
+    output.erase(0, std::exchange(output_offset, 0));
+    if (output.size() * 2 < output.capacity() && output.capacity() > kKeptOutputBytes) output.shrink_to_fit();
+}
+
+}  // namespace raftd::io::asio

@@ -1,0 +1,429 @@
+#include "io/asio/http_server.h"
+
+#include <poll.h>
+#include <sys/socket.h>
+
+#include <algorithm>
+#include <cerrno>
+#include <chrono>
+#include <system_error>
+
+#include "io/asio/http_server_impl.h"
+#include "io/asio/sockets.h"
+
+namespace raftd::io::asio {
+namespace {
+
+constexpr std::string_view kContinue = "HTTP/1.1 100 Continue\r\n\r\n";
+constexpr std::chrono::milliseconds kSweepInterval{250};
+
+/// Whether the other end has gone, though something of it is still unread. `silent`: it sends no more, which
+/// is all that shows when it has closed the connection. But it may have said all, and wait for the answer.
+bool has_peer_closed(int socket, bool includes_half_close) {
+    pollfd poll_entry{socket, includes_half_close ? short{POLLRDHUP} : short{0}, 0};
+    return ::poll(&poll_entry, 1, 0) == 1;
+}
+
+using Ptr = std::shared_ptr<HttpConnection>;
+using Phase = HttpConnection::Phase;
+
+}  // namespace
+
+void HttpServer::Impl::wait_to_read(const Ptr& conn) {
+    const bool is_peer_finished = conn->tls && conn->tls->failure() == TlsSession::Failure::peer_closed;
+    if (is_peer_finished && conn->phase != Phase::lingering) return close_connection(conn);
+    if (reads_this_turn >= kReadsPerTurn) return defer(conn);
+    if (std::exchange(conn->is_waiting_readable, true)) return;
+    conn->socket.async_wait(Descriptor::wait_read,
+                            [this, is_alive = alive, conn](const boost::system::error_code& error) {
+                                conn->is_waiting_readable = false;
+                                if (!error && *is_alive && conn->phase != Phase::closed) read(conn);
+                            });
+}
+
+void HttpServer::Impl::wait_to_write(const Ptr& conn) {
+    if (std::exchange(conn->is_waiting_writable, true)) return;
+    conn->socket.async_wait(Descriptor::wait_write,
+                            [this, is_alive = alive, conn](const boost::system::error_code& error) {
+                                conn->is_waiting_writable = false;
+                                if (!error && *is_alive && conn->phase != Phase::closed) flush(conn);
+                            });
+}
+
+void HttpServer::Impl::read(const Ptr& conn) {
+    if (conn->is_deferred) return;
+    ++reads_this_turn;
+    // Between the pieces of an answer only the end of the connection is looked for.
+    const bool is_peeking =
+        (conn->phase == Phase::handling && !conn->is_body_requested) || conn->phase == Phase::flushing;
+    char bytes[64 << 10];
+    const size_t bytes_max =
+        conn->phase == Phase::reading_headers ? kSmallReadBytes : std::min(conn->read_bytes, sizeof bytes);
+    const ssize_t count = ::recv(conn->socket.native_handle(), bytes, is_peeking ? 1 : bytes_max,
+                                 MSG_DONTWAIT | (is_peeking ? MSG_PEEK : 0));
+    if (count < 0 && (errno == EAGAIN || errno == EINTR)) return wait_to_read(conn);
+    if (count <= 0) {
+        // Somebody who has said all may still want the answer; a stream would go on for ever.
+        if (count == 0 && conn->phase == Phase::flushing) return;
+        return close_connection(conn);
+    }
+    if (is_peeking) return;  // the next request: it has to wait
+    if (conn->phase == Phase::lingering) return wait_to_read(conn);
+    const std::string_view received(bytes, static_cast<size_t>(count));
+    if (!conn->tls)
+        conn->parser.feed(received);
+    else if (!decrypt(conn, received))
+        return;
+    parse_input(conn);
+}
+
+/// False: nothing more is read, and the other end was told why, if it can be.
+bool HttpServer::Impl::decrypt(const Ptr& conn, std::string_view ciphertext) {
+    TlsSession& session = *conn->tls;
+    if (conn->is_flushed()) conn->last_write_at = now();  // the handshake has something to say
+    conn->decrypt(ciphertext);
+    const TlsSession::Failure failure = session.failure();
+    if (failure == TlsSession::Failure::none) {
+        if (!session.pending_output().empty()) flush(conn);
+        return conn->phase != Phase::closed;
+    }
+    if (failure == TlsSession::Failure::peer_closed) {  // with its last words, perhaps
+        conn->keep_alive = false;
+        return true;
+    }
+    events.emplace_back(HttpDropped{"tls_error", conn->peer, session.failure_message()});
+    if (failure == TlsSession::Failure::no_tls) {
+        send_tls_required(conn);
+    } else if (conn->phase != Phase::reading_headers) {
+        close_connection(conn);
+    } else {
+        conn->keep_alive = false;
+        conn->phase = Phase::flushing;  // the alert
+        flush(conn);
+    }
+    return false;
+}
+
+/// Of somebody who speaks plain HTTP, the only thing that is answered in the clear.
+void HttpServer::Impl::send_tls_required(const Ptr& conn) {
+    const std::string& text = options.tls_required_body;
+    conn->tls.reset();
+    conn->output =
+        format_response_head({400, {{"Content-Type", "application/json"}}},
+                             {{"Connection", "close"}, {"Content-Length", std::to_string(text.size())}}) +
+        text;
+    conn->keep_alive = false;
+    conn->phase = Phase::flushing;
+    flush(conn);
+}
+
+void HttpServer::Impl::dispatch_request(const Ptr& conn, HttpRequest request) {
+    // The keys may have been replaced while it shook hands by the old ones.
+    if (conn->tls && !conn->tls->is_trusted_by(*tls)) return close_connection(conn);
+    conn->phase = Phase::handling;
+    conn->has_request_begun = conn->is_streaming = conn->is_chunked = false;
+    conn->keep_alive &= request.parse_error == HttpParseError::none;
+    conn->has_content_length = request.body_bytes.has_value();
+    conn->body_wait = {}, conn->body_received = 0;
+    conn->is_head_request = conn->parser.is_head_request();
+    if (conn->tls && !conn->tls->peer().name.empty()) request.principal = conn->tls->peer();
+    request.peer = conn->peer;
+    conn->id = HttpId{++last_id};
+    active_requests.emplace(conn->id, conn);
+    events.emplace_back(HttpRequestEvent{conn->id, std::move(request)});
+}
+
+/// Parses what has come, as far as it is wanted.
+void HttpServer::Impl::parse_input(const Ptr& conn) {
+    if (conn->phase == Phase::reading_headers) {
+        HttpRequest request;
+        if (conn->parser.parse_headers(request)) return dispatch_request(conn, std::move(request));
+        if (!std::exchange(conn->has_request_begun, conn->parser.has_request_begun()) &&
+            conn->has_request_begun)
+            conn->wait_started_at = now();
+        return wait_to_read(conn);
+    }
+    if (conn->phase != Phase::handling || !conn->is_body_requested) return;
+    HttpBodyChunk body{conn->id, {}};
+    if (!conn->parser.parse_body(body, conn->read_bytes)) return wait_to_read(conn);
+    conn->is_body_requested = false;
+    conn->keep_alive &= body.parse_error == HttpParseError::none;
+    conn->body_wait = conn->body_wait + (now() - conn->wait_started_at);
+    conn->body_received += body.bytes.size();
+    // Who doesn't say how long the body is may send what happens, whenever it does.
+    if (conn->body_received >= options.body_step_bytes || !conn->has_content_length)
+        conn->body_wait = {}, conn->body_received = 0;
+    events.emplace_back(std::move(body));
+}
+
+void HttpServer::Impl::flush(const Ptr& conn) {
+    for (std::string_view next = conn->pending_output(); !next.empty(); next = conn->pending_output()) {
+        const ssize_t count =
+            ::send(conn->socket.native_handle(), next.data(), next.size(), MSG_DONTWAIT | MSG_NOSIGNAL);
+        if (count < 0 && errno == EINTR) continue;
+        if (count < 0 && (errno == EAGAIN || errno == EWOULDBLOCK)) {
+            conn->compact_output();
+            return wait_to_write(conn);
+        }
+        if (count < 0) return close_connection(conn);
+        conn->consume_output(static_cast<size_t>(count));
+        conn->last_write_at = now();
+    }
+    conn->compact_output();
+    on_output_drained(conn);
+}
+
+void HttpServer::Impl::on_output_drained(const Ptr& conn) {
+    if (conn->phase == Phase::handling && conn->is_streaming) events.emplace_back(HttpWritable{conn->id});
+    if (conn->phase != Phase::flushing) return;
+    conn->wait_started_at = now();
+    conn->set_abortive(false);
+    if (conn->keep_alive && is_listening) {
+        conn->phase = Phase::reading_headers;
+        conn->parser.start_next_request();
+        // A pipelined request waits for the next turn, so that one client cannot monopolize the loop.
+        return conn->parser.has_request_begun() ? defer(conn) : parse_input(conn);
+    }
+    if (conn->tls) conn->tls->shutdown();
+    if (!conn->is_flushed()) return flush(conn);
+    // A connection that is closed with bytes unread is reset, and the other end may lose the answer.
+    conn->phase = Phase::lingering;
+    ::shutdown(conn->socket.native_handle(), SHUT_WR);
+    wait_to_read(conn);
+}
+
+/// All of the answer is queued.
+void HttpServer::Impl::finish_response(const Ptr& conn) {
+    active_requests.erase(conn->id);
+    conn->phase = Phase::flushing;
+    flush(conn);
+    if (conn->output.size() > kSmallWriteBytes) limit_unread_responses();
+}
+
+void HttpServer::Impl::close_connection(const Ptr& conn) {
+    if (conn->phase == Phase::closed) return;
+    remove_owner(*conn);
+    if (conn->phase == Phase::handling && active_requests.erase(conn->id) != 0)
+        events.emplace_back(HttpClosed{conn->id});
+    conn->phase = Phase::closed;
+    conn->is_body_requested = false;
+    boost::system::error_code ignored;
+    conn->socket.close(ignored);
+    std::erase(connections, conn);
+}
+
+void HttpServer::Impl::schedule_sweep() {
+    if (std::exchange(is_sweep_scheduled, true)) return;
+    timer.expires_after(kSweepInterval);
+    timer.async_wait([this, is_alive = alive](const boost::system::error_code& error) {
+        if (error || !*is_alive) return;
+        is_sweep_scheduled = false;
+        sweep();
+    });
+}
+
+void HttpServer::Impl::sweep() {
+    const Instant at = now();
+    for (const Ptr& conn : std::vector<Ptr>(connections)) check_timeouts(conn, at);
+    if (is_listening) accept();  // what there was no descriptor for
+    if (!connections.empty()) schedule_sweep();
+}
+
+void HttpServer::Impl::check_timeouts(const Ptr& conn, Instant at) {
+    if (conn->tls && conn->tls->is_peer_expired()) return close_connection(conn);
+    if (!conn->is_flushed() && at > conn->last_write_at + options.write_timeout)
+        return drop(conn, "not_reading");
+    switch (conn->phase) {
+        case Phase::reading_headers:
+            if (conn->tls && !conn->tls->is_established()) {
+                if (at > conn->wait_started_at + options.header_timeout) drop(conn, "handshake_timeout");
+                return;
+            }
+            if (!conn->has_request_begun && at > conn->wait_started_at + options.idle_timeout)
+                return close_connection(conn);
+            if (conn->has_request_begun && at > conn->wait_started_at + options.header_timeout) {
+                HttpRequest request;
+                request.parse_error = HttpParseError::timed_out;
+                dispatch_request(conn, std::move(request));
+            }
+            return;
+        case Phase::handling:
+            // Its next request waits to be read, so that the socket itself says nothing any more.
+            if (!conn->is_body_requested && !conn->is_waiting_readable &&
+                has_peer_closed(conn->socket.native_handle(), conn->is_streaming))
+                return close_connection(conn);
+            if (!conn->is_body_requested ||
+                conn->body_wait + (at - conn->wait_started_at) <= options.body_timeout)
+                return;
+            conn->is_body_requested = conn->keep_alive = false;
+            events.emplace_back(HttpBodyChunk{conn->id, {}, false, HttpParseError::timed_out});
+            return;
+        case Phase::lingering:
+            if (at > conn->wait_started_at + options.linger) close_connection(conn);
+            return;
+        case Phase::flushing:
+        case Phase::closed: return;
+    }
+}
+
+HttpHeaders HttpServer::Impl::default_headers(HttpConnection& conn) const {
+    conn.keep_alive &= conn.parser.keep_alive() && !conn.parser.is_http10() && is_listening;
+    HttpHeaders headers{{"Date", format_http_date(loop.world().clock.wall_ms() / 1000)}};
+    if (!conn.keep_alive) headers.emplace_back("Connection", "close");
+    return headers;
+}
+
+HttpServer::HttpServer(Loop& loop, HttpOptions options) : impl_(std::make_unique<Impl>(loop, options)) {}
+
+HttpServer::~HttpServer() {
+    *impl_->alive = false;
+    for (const Ptr& conn : std::vector<Ptr>(impl_->connections)) impl_->close_connection(conn);
+}
+
+Result<void> HttpServer::listen(const std::string& text) {
+    Address address;
+    if (!parse_address(text, address) || address.is_unix)
+        return error(Errc::bad_input, "`" + text + "` is not HOST:PORT");
+    int error_number = 0;
+    const int socket = listen_on(address, error_number);
+    if (socket < 0)
+        return error(error_number == EADDRINUSE ? Errc::conflict : Errc::io,
+                     "can't listen on " + text + ": " + std::generic_category().message(error_number));
+    impl_->acceptor.assign(socket);
+    impl_->is_listening = true;
+    impl_->wait_to_accept();
+    return {};
+}
+
+void HttpServer::set_tls_keys(std::shared_ptr<const TlsKeys> tls) {
+    impl_->tls = std::move(tls);
+    for (const Ptr& conn : std::vector<Ptr>(impl_->connections)) {
+        if (conn->tls && !conn->tls->is_trusted_by(*impl_->tls)) {  // also in the middle of a request
+            impl_->close_connection(conn);
+            continue;
+        }
+        conn->keep_alive = false;
+        // One that is new may be about to send its only request, which nobody would send again.
+        const bool has_served_request = conn->id != HttpId{};
+        if (conn->phase == Phase::reading_headers && !conn->has_request_begun && has_served_request)
+            impl_->close_connection(conn);
+    }
+}
+
+void HttpServer::set_certificate(std::shared_ptr<const ServerCertificate> certificate) {
+    impl_->certificate = std::move(certificate);
+}
+
+std::string HttpServer::address() const { return text_of(local_address(impl_->acceptor.native_handle())); }
+
+void HttpServer::stop_listening() {
+    impl_->is_listening = false;
+    boost::system::error_code ignored;
+    impl_->acceptor.close(ignored);
+    for (const Ptr& conn : std::vector<Ptr>(impl_->connections))
+        if (conn->phase == Phase::reading_headers) impl_->close_connection(conn);
+}
+
+bool HttpServer::has_events() const {
+    return !impl_->events.empty() || !impl_->deferred.empty() ||
+           impl_->accepts_this_turn >= Impl::kAcceptsPerTurn;
+}
+bool HttpServer::is_idle() const {
+    return std::all_of(impl_->connections.begin(), impl_->connections.end(),
+                       [](const Ptr& conn) { return conn->phase == Phase::lingering; });
+}
+
+bool HttpServer::take_event(HttpEvent& into) {
+    if (impl_->events.empty()) {
+        impl_->resume_deferred();
+        return false;
+    }
+    into = std::move(impl_->events.front());
+    impl_->events.pop_front();
+    return true;
+}
+
+void HttpServer::Impl::read_body(HttpId id, size_t bytes_max) {
+    const Ptr conn = find(id);
+    if (!conn || conn->is_body_requested) return;
+    conn->is_body_requested = true;
+    conn->read_bytes = bytes_max;
+    conn->wait_started_at = now();
+    parse_input(conn);
+    if (!conn->is_body_requested || !conn->parser.expects_continue() || conn->is_streaming) return;
+    conn->parser.on_continue_sent();
+    conn->output += kContinue;
+    flush(conn);
+}
+
+void HttpServer::read_body(HttpId id) { impl_->read_body(id, impl_->options.body_chunk_bytes); }
+void HttpServer::read_body_small(HttpId id) { impl_->read_body(id, kSmallReadBytes); }
+
+void HttpServer::mark_authenticated(HttpId id, const std::string& caller) {
+    const Ptr conn = impl_->find(id);
+    if (!conn || (conn->is_authenticated() && conn->owner->first.second == caller)) return;
+    impl_->remove_owner(*conn);
+    impl_->set_owner(*conn, true, caller);
+}
+
+void HttpServer::respond(HttpId id, const HttpResponse& response, std::string body) {
+    const Ptr conn = impl_->find(id);
+    if (!conn || conn->is_streaming) return;
+    HttpHeaders headers = impl_->default_headers(*conn);
+    if (response.status != 204) headers.emplace_back("Content-Length", std::to_string(body.size()));
+    conn->output += format_response_head(response, headers);
+    if (!conn->is_head_request && response.status != 204) conn->output += body;
+    conn->last_write_at = impl_->now();
+    impl_->finish_response(conn);
+}
+
+void HttpServer::begin_response(HttpId id, const HttpResponse& response) {
+    const Ptr conn = impl_->find(id);
+    if (!conn || conn->is_streaming) return;
+    const bool is_sized =
+        std::ranges::count(response.headers, "Content-Length", &HttpHeaders::value_type::first) != 0;
+    conn->is_chunked = !is_sized && !conn->parser.is_http10();
+    // An HTTP/1.0 response ends with its connection, so only a reset distinguishes an abort from the end.
+    conn->set_abortive(!is_sized && !conn->is_chunked);
+    HttpHeaders headers = impl_->default_headers(*conn);
+    if (conn->is_chunked) headers.emplace_back("Transfer-Encoding", "chunked");
+    conn->output += format_response_head(response, headers);
+    conn->last_write_at = impl_->now();
+    if (conn->is_head_request) {
+        impl_->events.emplace_back(HttpClosed{id});
+        return impl_->finish_response(conn);
+    }
+    conn->is_streaming = true;
+    impl_->flush(conn);
+    if (conn->phase == Phase::handling) impl_->wait_to_read(conn);
+}
+
+void HttpServer::send_body(HttpId id, std::string_view bytes) {
+    const Ptr conn = impl_->find(id);
+    if (!conn || !conn->is_streaming || bytes.empty()) return;
+    const bool was_flushed = conn->is_flushed();
+    if (was_flushed) conn->last_write_at = impl_->now();
+    conn->write_body(bytes);
+    if (was_flushed && !conn->is_flushed()) impl_->flush(conn);
+}
+
+void HttpServer::end_response(HttpId id) {
+    const Ptr conn = impl_->find(id);
+    if (!conn || !conn->is_streaming) return;
+    if (conn->is_chunked) conn->output += "0\r\n\r\n";
+    impl_->finish_response(conn);
+}
+
+void HttpServer::abort_response(HttpId id) {
+    const Ptr conn = impl_->find(id);
+    if (!conn) return;
+    impl_->active_requests.erase(id);
+    impl_->close_connection(conn);
+}
+
+uint64_t HttpServer::queued_bytes(HttpId id) {
+    const Ptr conn = impl_->find(id);
+    return conn ? conn->queued_bytes() : 0;
+}
+
+}  // namespace raftd::io::asio

@@ -1,0 +1,265 @@
+#include "io/asio/log_file.h"
+
+#include <fcntl.h>
+#include <poll.h>
+#include <sys/socket.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#include <array>
+#include <cerrno>
+#include <chrono>
+#include <climits>
+#include <cstdio>
+#include <ctime>
+#include <system_error>
+
+namespace raftd::io::asio {
+namespace {
+
+constexpr std::array<std::string_view, 4> kLevelNames = {"error", "warn", "info", "debug"};
+
+std::string format_timestamp(int64_t wall_ms) {
+    auto seconds = static_cast<std::time_t>(wall_ms / 1000);
+    std::tm parts{};
+    ::gmtime_r(&seconds, &parts);
+    char text[40];
+    size_t length = std::strftime(text, sizeof text, "%Y-%m-%dT%H:%M:%S", &parts);
+    std::snprintf(text + length, sizeof text - length, ".%03dZ", static_cast<int>(wall_ms % 1000));
+    return text;
+}
+
+void append_json_string(std::string& into, std::string_view text) {
+    static constexpr char kHex[] = "0123456789abcdef";
+    into += '"';
+    for (char c : text) {
+        auto byte = static_cast<unsigned char>(c);
+        if (c == '"' || c == '\\') {
+            into += '\\';
+            into += c;
+        } else if (byte < ' ' || byte >= 0x7f) {  // no claim about the encoding of what was logged
+            into += "\\u00";
+            into += kHex[byte >> 4];
+            into += kHex[byte & 15];
+        } else {
+            into += c;
+        }
+    }
+    into += '"';
+}
+
+int hex_digit(char c) { return c <= '9' ? c - '0' : c - 'a' + 10; }
+
+/// Takes one `word`, or one quoted text as LogLine makes it, from the front.
+std::string take_value(std::string_view& rest, bool& quoted) {
+    std::string value;
+    quoted = !rest.empty() && rest.front() == '"';
+    if (!quoted) {
+        size_t end = std::min(rest.find(' '), rest.size());
+        value = rest.substr(0, end);
+        rest.remove_prefix(end);
+        return value;
+    }
+    size_t i = 1;
+    for (; i < rest.size() && rest[i] != '"'; ++i) {
+        if (rest[i] == '\\' && i + 3 < rest.size() && rest[i + 1] == 'x') {
+            value += static_cast<char>(hex_digit(rest[i + 2]) * 16 + hex_digit(rest[i + 3]));
+            i += 3;
+        } else if (rest[i] == '\\' && i + 1 < rest.size()) {
+            value += rest[++i];
+        } else {
+            value += rest[i];
+        }
+    }
+    rest.remove_prefix(std::min(i + 1, rest.size()));
+    return value;
+}
+
+/// True for what JSON writes without quotes and reads back as the same.
+bool is_json_literal(std::string_view value) {
+    if (value == "true" || value == "false") return true;
+    std::string_view digits = value.starts_with('-') ? value.substr(1) : value;
+    if (digits.empty() || digits.size() > 15 || (digits.size() > 1 && digits.front() == '0')) return false;
+    return digits.find_first_not_of("0123456789") == std::string_view::npos;
+}
+
+bool is_same_file(int a, int b) {
+    struct stat first {
+    }, second{};
+    return ::fstat(a, &first) == 0 && ::fstat(b, &second) == 0 && first.st_dev == second.st_dev &&
+           first.st_ino == second.st_ino;
+}
+
+}  // namespace
+
+bool is_writable(int descriptor) {
+    pollfd poll_entry{descriptor, POLLOUT, 0};
+    return ::poll(&poll_entry, 1, 0) == 1 && (poll_entry.revents & POLLOUT) != 0;
+}
+
+bool parse_log_level(std::string_view name, LogLevel& level) {
+    for (size_t i = 0; i < kLevelNames.size(); ++i)
+        if (kLevelNames[i] == name) {
+            level = static_cast<LogLevel>(i);
+            return true;
+        }
+    return false;
+}
+
+std::string format_log_line(bool json, int64_t wall_ms, LogLevel level, std::string_view line) {
+    std::string_view level_name = kLevelNames[static_cast<size_t>(level)];
+    std::string text;
+    text.reserve(line.size() + 48);
+    if (!json) {
+        text.append(format_timestamp(wall_ms))
+            .append(" ")
+            .append(level_name)
+            .append(" ")
+            .append(line)
+            .append("\n");
+        return text;
+    }
+    text.append("{\"time\":\"")
+        .append(format_timestamp(wall_ms))
+        .append("\",\"level\":\"")
+        .append(level_name);
+    text += "\",\"event\":";
+    bool quoted = false;
+    append_json_string(text, take_value(line, quoted));
+    while (line.size() > 1) {
+        line.remove_prefix(1);
+        size_t equals = line.find('=');
+        if (equals == std::string_view::npos) break;
+        text += ',';
+        append_json_string(text, line.substr(0, equals));
+        text += ':';
+        line.remove_prefix(equals + 1);
+        std::string value = take_value(line, quoted);
+        if (!quoted && is_json_literal(value))
+            text += value;
+        else
+            append_json_string(text, value);
+    }
+    return text.append("}\n");
+}
+
+LogFile::LogFile(LogFileOptions options) : options_(std::move(options)), level_(options_.level) {}
+
+LogFile::~LogFile() {
+    if (descriptor_ > 2) ::close(descriptor_);
+}
+
+int LogFile::open() {
+    std::lock_guard lock(mutex_);
+    return open_locked();
+}
+
+int LogFile::open_or_use_stderr() {
+    const int error_number = open();
+    if (error_number == 0 || error_number == ENOENT || error_number == ENOTDIR) return error_number;
+    LogLine(*this, LogLevel::warn, "log_file_failed")("path", options_.path)(
+        "why", std::generic_category().message(error_number));
+    return 0;
+}
+
+int LogFile::reopen() { return open(); }
+
+int LogFile::open_locked() {
+    // Without waiting, in a description of its own: the inherited one is shared with other programs.
+    constexpr int kFlags = O_WRONLY | O_APPEND | O_CLOEXEC | O_NOCTTY | O_NONBLOCK;
+    if (options_.path.empty()) {
+        struct stat info {};
+        const bool shared = ::fstat(2, &info) == 0 && (S_ISFIFO(info.st_mode) || S_ISCHR(info.st_mode));
+        if (int stderr_fd = shared ? ::open("/proc/self/fd/2", kFlags) : -1; stderr_fd >= 0)
+            set_descriptor(stderr_fd);
+        return 0;
+    }
+    const char* path = options_.path.c_str();
+    int fd = ::open(path, kFlags | O_CREAT | O_NOFOLLOW, 0600);
+    // A FIFO that nobody reads yet: it keeps the first lines for who comes.
+    if (fd < 0 && errno == ENXIO) fd = ::open(path, O_RDWR | O_CLOEXEC | O_NOFOLLOW | O_NONBLOCK);
+    if (fd < 0) return errno;
+    set_descriptor(fd);
+    if (!options_.redirect_stderr) return 0;
+    // Else the disk space of a log that was removed would be held until the process ends.
+    if (is_same_file(1, 2)) ::dup2(fd, 1);
+    ::dup2(fd, 2);
+    return 0;
+}
+
+void LogFile::set_descriptor(int descriptor) {
+    if (descriptor_ > 2) ::close(descriptor_);
+    descriptor_ = descriptor;
+    unwritten_.clear();
+    struct stat info {};
+    is_regular_file_ = ::fstat(descriptor, &info) == 0 && S_ISREG(info.st_mode);
+    bytes_ = is_regular_file_ ? static_cast<uint64_t>(info.st_size) : 0;
+}
+
+void LogFile::configure(LogLevel level, bool json, uint64_t bytes_max) {
+    level_.store(level, std::memory_order_relaxed);
+    std::lock_guard lock(mutex_);
+    options_.json = json;
+    options_.bytes_max = bytes_max;
+}
+
+void LogFile::rotate() {
+    std::string rotated_path = options_.path + ".1";
+    if (std::rename(options_.path.c_str(), rotated_path.c_str()) != 0 || open_locked() != 0)
+        bytes_ = 0;  // tries again later
+}
+
+void LogFile::write(LogLevel level, std::string_view line) {
+    std::lock_guard lock(mutex_);
+    if (!report_dropped_lines() || !try_write_line(level, line)) ++dropped_lines_;
+}
+
+void LogFile::flush_dropped_count() {
+    if (dropped_lines_ == 0) return;
+    std::lock_guard lock(mutex_);
+    report_dropped_lines();
+}
+
+/// False: there is still no room.
+bool LogFile::report_dropped_lines() {
+    if (dropped_lines_ != 0 &&
+        try_write_line(LogLevel::warn, "log_lines_lost count=" + std::to_string(dropped_lines_)))
+        dropped_lines_ = 0;
+    return dropped_lines_ == 0;
+}
+
+/// False: nothing of the line was written.
+bool LogFile::try_write_line(LogLevel level, std::string_view line) {
+    unwritten_.erase(0, write_nonblocking(unwritten_));
+    if (!unwritten_.empty()) return false;
+    int64_t wall_ms = std::chrono::duration_cast<std::chrono::milliseconds>(
+                          std::chrono::system_clock::now().time_since_epoch())
+                          .count();
+    std::string text = format_log_line(options_.json, wall_ms, level, line);
+    if (is_regular_file_ && bytes_ > 0 && bytes_ + text.size() > options_.bytes_max) rotate();
+    const size_t written = write_nonblocking(text);
+    if (written == 0) return false;
+    bytes_ += text.size();
+    unwritten_ = text.substr(written);
+    return true;
+}
+
+/// How many bytes went out without waiting.
+size_t LogFile::write_nonblocking(std::string_view text) const {
+    size_t written = 0;
+    while (written < text.size()) {
+        std::string_view part = text.substr(written);
+        ssize_t count = ::send(descriptor_, part.data(), part.size(), MSG_DONTWAIT | MSG_NOSIGNAL);
+        if (count < 0 && errno == ENOTSOCK) {
+            // Another user's pipe can't be opened again. If it has room at all, then for this much.
+            if (descriptor_ <= 2 && !is_writable(descriptor_)) break;
+            if (descriptor_ <= 2) part = part.substr(0, PIPE_BUF);
+            count = ::write(descriptor_, part.data(), part.size());
+        }
+        if (count <= 0) break;
+        written += static_cast<size_t>(count);
+    }
+    return written;
+}
+
+}  // namespace raftd::io::asio

@@ -1,0 +1,373 @@
+#include "io/asio/network.h"
+
+#include <linux/sockios.h>
+#include <sys/ioctl.h>
+#include <sys/socket.h>
+
+#include <algorithm>
+#include <cerrno>
+#include <chrono>
+
+#include "base/check.h"
+
+namespace raftd::io::asio {
+namespace {
+
+constexpr size_t kIovecsMax = 128;  // of one sendmsg
+constexpr uint64_t kHandshakesPerTurn = 16;
+constexpr Duration kClientsTurnMax =
+    milliseconds(10);  // heartbeats and acknowledgements wait so long, at most
+
+size_t gather(const Connection& conn, std::span<iovec> into) {
+    if (conn.tls == nullptr) return conn.queue.gather(into);
+    const ByteView ciphertext = conn.tls->pending_output();
+    into[0] = {const_cast<std::byte*>(ciphertext.data()), ciphertext.size()};
+    return 1;
+}
+
+CloseReason reason_of(int error) {
+    if (error == ETIMEDOUT) return CloseReason::timed_out;
+    if (error == EHOSTUNREACH || error == ENETUNREACH || error == ENETDOWN) return CloseReason::unreachable;
+    return CloseReason::reset;
+}
+
+}  // namespace
+
+Instant RealNetwork::now() {
+    return {std::chrono::duration_cast<std::chrono::nanoseconds>(
+                std::chrono::steady_clock::now().time_since_epoch())
+                .count()};
+}
+
+Connection* RealNetwork::find(ConnId conn) {
+    auto found = connections_.find(static_cast<uint64_t>(conn));
+    return found == connections_.end() ? nullptr : found->second.get();
+}
+
+void RealNetwork::send(ConnId id, std::span<const Slice> parts) {
+    Connection* conn = find(id);
+    if (conn == nullptr || conn->send_error != 0) return;
+    if (conn->state > Connection::State::open) return;
+    if (conn->queue.empty()) conn->sent_at = now();
+    for (const Slice& part : parts) conn->queue.push(part);
+    if (queued_bytes(id) >= high_water(*conn)) conn->above_high_water = true;
+    if (conn->queue.bytes() > options_.queued_bytes_max) {
+        LogLine(log_, LogLevel::warn, "connection_dropped")("why", "send queue too long")(
+            "bytes", conn->queue.bytes());
+        disconnect(*conn, CloseReason::timed_out);
+        return;
+    }
+    schedule_flush(*conn);
+    update_queued_total(*conn);
+    if (client_queued_bytes_ > options_.client_bytes_max) drop_slowest_reader();
+}
+
+uint64_t RealNetwork::queued_bytes(ConnId id) {
+    const Connection* conn = find(id);
+    if (conn == nullptr) return 0;
+    return conn->queue.bytes() + (conn->tls == nullptr ? 0 : conn->tls->pending_output().size());
+}
+
+uint64_t RealNetwork::send_capacity(ConnId id) {
+    Connection* conn = find(id);
+    if (conn == nullptr) return 0;
+    const uint64_t queued = queued_bytes(id), limit = high_water(*conn);
+    if (queued < limit) return limit - queued;
+    conn->above_high_water = true;  // the caller waits for Writable
+    return 0;
+}
+
+uint64_t RealNetwork::unacknowledged_bytes(ConnId id) {
+    Connection* conn = find(id);
+    if (conn == nullptr || !conn->socket.is_open()) return 0;
+    int in_kernel = 0;
+    if (::ioctl(conn->socket.native_handle(), SIOCOUTQ, &in_kernel) != 0) in_kernel = 0;
+    return queued_bytes(id) + static_cast<uint64_t>(in_kernel);
+}
+
+void RealNetwork::pause_reading(ConnId id, bool paused) {
+    Connection* conn = find(id);
+    if (conn == nullptr || conn->state != Connection::State::open || conn->paused == paused) return;
+    conn->paused = paused;
+    resume_reading(*conn);
+}
+
+/// The reason for the pause is gone, or a part of it.
+void RealNetwork::resume_reading(Connection& conn) {
+    conn.stalled_checks = 0;
+    if (conn.can_read() && !conn.is_waiting_readable) mark_ready(conn);
+}
+
+void RealNetwork::schedule_flush(Connection& conn) {
+    if (conn.needs_flush) return;
+    conn.needs_flush = true;
+    flush_list_.push_back(conn.id);
+}
+
+void RealNetwork::mark_ready(Connection& conn) {
+    if (conn.ready) return;
+    conn.ready = true;
+    ready_[static_cast<size_t>(conn.kind)].push_back(conn.id);
+}
+
+bool RealNetwork::has_events() const {
+    return !notices_.empty() ||
+           std::any_of(ready_.begin(), ready_.end(), [](const auto& list) { return !list.empty(); });
+}
+
+void RealNetwork::deliver(Handler& handler, TurnBudget& total) {
+    deliver_notices(handler, total);
+    // A quarter of the turn is kept for clients: a leader that sends without end can't keep them from being
+    // heard.
+    TurnBudget peers{total.bytes / 4 * 3, total.events / 4 * 3};
+    deliver_frames(handler, peers, static_cast<size_t>(ConnClass::peer_control), total);
+    deliver_frames(handler, peers, static_cast<size_t>(ConnClass::peer_bulk), total);
+    TurnBudget clients = total;
+    clients.deadline = now() + kClientsTurnMax;
+    deliver_frames(handler, clients, static_cast<size_t>(ConnClass::admin), total);
+    deliver_frames(handler, clients, static_cast<size_t>(ConnClass::client), total);
+}
+
+void RealNetwork::deliver_notices(Handler& handler, TurnBudget& budget) {
+    // Those that come up meanwhile wait for the next turn.
+    for (size_t count = notices_.size(); count > 0 && !budget.is_exhausted(); --count) {
+        Notice notice = std::move(notices_.front());
+        notices_.pop_front();
+        ConnId id = std::visit([](const auto& event_data) { return event_data.conn; }, notice);
+        Connection* conn = find(id);
+        bool closing = std::holds_alternative<Closed>(notice);
+        if (conn == nullptr || conn->state == Connection::State::draining ||
+            conn->state == Connection::State::half_closed)
+            continue;  // closed by the node meanwhile
+        if (std::holds_alternative<Writable>(notice) && conn->state != Connection::State::open) continue;
+        if (closing) destroy(*conn);
+        // Data that came right after the handshake may be handed on from now on.
+        if (std::holds_alternative<Opened>(notice) && conn->tls != nullptr) mark_ready(*conn);
+        budget.consume(0);
+        ++counters_.events;
+        Event event{now(), {}};
+        std::visit([&event](auto& event_data) { event.payload = std::move(event_data); }, notice);
+        handler.handle(event);
+    }
+}
+
+/// Round robin: each ready connection gives what one receive brings, then goes to the end of the line.
+void RealNetwork::deliver_frames(Handler& handler, TurnBudget& budget, size_t kind, TurnBudget& total) {
+    std::deque<ConnId>& list = ready_[kind];
+    while (!list.empty() && !budget.is_exhausted()) {
+        Connection* conn = find(list.front());
+        list.pop_front();
+        if (conn == nullptr) continue;
+        conn->ready = false;
+        TurnBudget before = budget;
+        bool has_more = receive(*conn, handler, budget);
+        total.bytes -= std::min(total.bytes, before.bytes - budget.bytes);
+        total.events -= std::min(total.events, before.events - budget.events);
+        if (has_more) mark_ready(*conn);
+    }
+}
+
+/// True when there may be more to take in without waiting.
+bool RealNetwork::receive(Connection& conn, Handler& handler, TurnBudget& budget) {
+    if (conn.state == Connection::State::half_closed || conn.state == Connection::State::draining) {
+        discard_input(conn);
+        return false;
+    }
+    if (conn.state == Connection::State::handshaking) {
+        // Signatures take as long as many frames: many new connections at once must not delay a leader's
+        // heartbeats.
+        budget.consume(kTurnBytesMax / kHandshakesPerTurn);
+        continue_handshake(conn);
+        return false;
+    }
+    if (!dispatch_frames(conn, handler, budget))
+        return conn.state == Connection::State::open && conn.can_read();
+    if (!try_reserve_quota(conn)) return false;
+    MutableBytes buffer = conn.reader.prepare();
+    bool has_more = false;
+    const ssize_t received =
+        conn.tls == nullptr ? receive_raw(conn, buffer, has_more) : receive_decrypted(conn, buffer, has_more);
+    if (conn.state != Connection::State::open) return false;
+    if (received < 0 && errno != EAGAIN && errno != EWOULDBLOCK) {
+        disconnect(conn, reason_of(conn.send_error != 0 ? conn.send_error : errno));
+        return false;
+    }
+    if (received == 0) {
+        disconnect(conn, conn.send_error != 0 ? reason_of(conn.send_error) : CloseReason::remote);
+        return false;
+    }
+    if (received > 0) {
+        counters_.recv_bytes += static_cast<uint64_t>(received);
+        conn.reader.commit(static_cast<uint32_t>(received));
+        conn.stalled_checks = 0;
+        if (!dispatch_frames(conn, handler, budget))
+            return conn.state == Connection::State::open && conn.can_read();
+        if (has_more) return true;
+    }
+    if (has_more) {  // with TLS: no data was in it yet, and more has arrived
+        budget.consume(buffer.size());
+        return true;
+    }
+    conn.reader.release_idle_memory();
+    if (conn.is_client() && conn.reader.pending_bytes() > 0) track_partial_frame(conn);
+    wait_readable(conn);
+    return false;
+}
+
+/// As recv(). `more`: it may have something left.
+ssize_t RealNetwork::receive_raw(Connection& conn, MutableBytes into, bool& has_more) {
+    ssize_t received = 0;
+    do {
+        received = ::recv(conn.socket.native_handle(), into.data(), into.size(), MSG_DONTWAIT);
+        ++counters_.recv_calls;
+    } while (received < 0 && errno == EINTR);
+    has_more = received == static_cast<ssize_t>(into.size());
+    return received;
+}
+
+/// Hands on the frames that are whole. False when it stopped before the last: out of budget, paused, or
+/// ended.
+bool RealNetwork::dispatch_frames(Connection& conn, Handler& handler, TurnBudget& budget) {
+    proto::FrameHeader header;
+    Event event{now(), {}};  // one reading of the clock for what one receive brought
+    for (;;) {
+        if (conn.state != Connection::State::open || !conn.can_read() || budget.is_exhausted()) return false;
+        Slice payload;
+        FrameReader::Status status = conn.reader.next(header, payload);
+        if (status == FrameReader::Status::need_more) return true;
+        if (status == FrameReader::Status::invalid) {
+            const bool is_tls =
+                conn.accepted && conn.tls == nullptr &&
+                is_tls_record_start({reinterpret_cast<const std::byte*>(&header), sizeof header});
+            LogLine(log_, LogLevel::warn, "bad_frame")(
+                "why", is_tls ? "it speaks TLS, and this member has no certificate"
+                              : proto::text_of(conn.reader.last_error()))(
+                "peer", text_of(remote_address(conn.socket.native_handle())));
+            if (is_tls) conn.queue.push(options_.tls_mismatch_frame), flush_connection(conn);
+            disconnect(conn, CloseReason::protocol);
+            return false;
+        }
+        release_quota(conn);
+        budget.consume(header.length);
+        ++counters_.events;
+        ++counters_.frames;
+        event.payload = Frame{conn.id, header.type, header.flags, header.stream, std::move(payload)};
+        handler.handle(event);
+        event.payload = Wakeup{};  // lets go of the payload before the reader looks who holds its chunk
+        if (budget.deadline != kNever && now() >= budget.deadline) budget.events = 0;
+    }
+}
+
+/// A connection that was closed here reads on until the other end has closed too: closing with unread input
+/// would reset it, and take back what was sent last.
+void RealNetwork::discard_input(Connection& conn) {
+    std::byte scratch[4096];
+    for (int calls = 0; calls < 16; ++calls) {
+        ssize_t received = ::recv(conn.socket.native_handle(), scratch, sizeof scratch, MSG_DONTWAIT);
+        if (received > 0 || (received < 0 && errno == EINTR)) continue;
+        if (received < 0 && (errno == EAGAIN || errno == EWOULDBLOCK)) break;
+        destroy(conn);
+        return;
+    }
+    wait_readable(conn);
+}
+
+void RealNetwork::wait_readable(Connection& conn) {
+    if (conn.is_waiting_readable) return;
+    conn.is_waiting_readable = true;
+    conn.socket.async_wait(boost::asio::posix::stream_descriptor::wait_read,
+                           [this, id = conn.id](boost::system::error_code error) {
+                               Connection* connection = error ? nullptr : find(id);
+                               if (connection == nullptr) return;
+                               connection->is_waiting_readable = false;
+                               if (connection->can_read() || connection->state != Connection::State::open)
+                                   mark_ready(*connection);
+                           });
+}
+
+void RealNetwork::wait_writable(Connection& conn) {
+    if (conn.is_waiting_writable) return;
+    conn.is_waiting_writable = true;
+    conn.socket.async_wait(boost::asio::posix::stream_descriptor::wait_write,
+                           [this, id = conn.id](boost::system::error_code error) {
+                               Connection* connection = error ? nullptr : find(id);
+                               if (connection == nullptr) return;
+                               connection->is_waiting_writable = false;
+                               if (!clear_write_interest(*connection)) return;
+                               if (connection->state == Connection::State::connecting)
+                                   on_connected(*connection);
+                               else
+                                   schedule_flush(*connection);
+                           });
+}
+
+/// Once Asio has waited for a socket to take bytes, it asks the system about that with each wait for input,
+/// too. The answer comes at once, and wakes the loop for nothing. To end that, Asio is given the socket
+/// again. False: the system refused, and the connection has ended.
+bool RealNetwork::clear_write_interest(Connection& conn) {
+    if (conn.state > Connection::State::open) return true;
+    if (!attach(conn, conn.socket.release())) {
+        disconnect(conn, CloseReason::reset);
+        return false;
+    }
+    if (std::exchange(conn.is_waiting_readable, false)) wait_readable(conn);  // release() has cancelled it
+    return true;
+}
+
+void RealNetwork::flush() {
+    disconnect_expired();
+    // By number: what write_out touches again is of the next turn.
+    for (size_t i = 0, count = flush_list_.size(); i < count; ++i) {
+        Connection* conn = find(flush_list_[i]);
+        if (conn == nullptr) continue;
+        conn->needs_flush = false;
+        if (conn->can_send() || conn->state == Connection::State::handshaking) flush_connection(*conn);
+    }
+    flush_list_.clear();
+    for (auto& listener : listeners_)
+        if (!listener->waiting) wait_for_connections(*listener);
+    destroyed_.clear();
+}
+
+void RealNetwork::flush_connection(Connection& conn) {
+    if (conn.is_waiting_writable) return;
+    std::array<iovec, kIovecsMax> impl;
+    while (conn.tls == nullptr ? !conn.queue.empty() : encrypt_queued(conn)) {
+        msghdr message{};
+        message.msg_iov = impl.data();
+        message.msg_iovlen = gather(conn, impl);
+        uint64_t requested = 0;
+        for (size_t i = 0; i < message.msg_iovlen; ++i) requested += impl[i].iov_len;
+        ssize_t sent = ::sendmsg(conn.socket.native_handle(), &message, MSG_DONTWAIT | MSG_NOSIGNAL);
+        ++counters_.send_calls;
+        if (sent < 0 && errno == EINTR) continue;
+        if (sent < 0 && errno != EAGAIN && errno != EWOULDBLOCK && errno != ENOBUFS) {
+            conn.send_error = errno;
+            conn.queue.clear();
+            if (conn.state == Connection::State::draining)
+                destroy(conn);
+            else if (!conn.can_read())
+                disconnect(conn, reason_of(conn.send_error));
+            return;  // else receiving tells of the end, after what came before it
+        }
+        uint64_t accepted_bytes = sent < 0 ? 0 : static_cast<uint64_t>(sent);
+        counters_.send_bytes += accepted_bytes;
+        conn.tls == nullptr ? conn.queue.consume(accepted_bytes) : conn.tls->consume_output(accepted_bytes);
+        if (accepted_bytes > 0) conn.sent_at = now();
+        if (accepted_bytes < requested) {
+            wait_writable(conn);
+            break;
+        }
+    }
+    update_queued_total(conn);
+    if (conn.above_high_water && queued_bytes(conn.id) < high_water(conn) / 2) {
+        conn.above_high_water = false;
+        if (conn.state == Connection::State::open) {
+            notices_.push_back(Writable{conn.id});
+            resume_reading(conn);
+        }
+    }
+    if (conn.state == Connection::State::draining && queued_bytes(conn.id) == 0) on_drained(conn);
+}
+
+}  // namespace raftd::io::asio

@@ -1,0 +1,374 @@
+// RealNetwork: how connections begin and end. Dialling, listening, limits, draining.
+#include <sys/resource.h>
+#include <sys/socket.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <cerrno>
+#include <cstring>
+#include <system_error>
+
+#include "base/check.h"
+#include "io/asio/network.h"
+
+namespace raftd::io::asio {
+namespace {
+
+constexpr int kAcceptBatchMax = 32;
+constexpr int kRefusalBatchMax = 8;
+constexpr Duration kPauseAtLimit = milliseconds(50);
+constexpr Duration kPauseMin = milliseconds(50), kPauseMax = seconds(1);
+constexpr size_t kClosingMax = 256;  // closed connections that may drain at a time
+constexpr uint32_t kReservedAdminConnections =
+    16;  // connections that admins have when clients took all others
+constexpr Duration kFirstFrameGrace = seconds(1);
+
+bool is_peer(ConnClass kind) { return kind == ConnClass::peer_control || kind == ConnClass::peer_bulk; }
+
+/// Clients get what the descriptor limit leaves when files, peers and the next segment have theirs.
+uint32_t clients_max(const LoopOptions& options) {
+    rlimit limit{};
+    if (::getrlimit(RLIMIT_NOFILE, &limit) != 0) return options.connections_max;
+    uint64_t total = limit.rlim_cur;
+    uint64_t reserve = std::min<uint64_t>(options.reserved_descriptors, total / 2);
+    return static_cast<uint32_t>(std::min<uint64_t>(options.connections_max, total - reserve));
+}
+
+CloseReason reason_of_connect(int error) {
+    if (error == ECONNREFUSED || error == ENOENT) return CloseReason::refused;
+    return error == ETIMEDOUT ? CloseReason::timed_out : CloseReason::unreachable;
+}
+
+auto chrono_of(Duration duration) { return std::chrono::nanoseconds(duration.ns); }
+
+}  // namespace
+
+RealNetwork::RealNetwork(boost::asio::io_context& context, const LoopOptions& options, LogSink& log,
+                         LoopCounters& counters)
+    : context_(context),
+      options_(options),
+      log_(log),
+      counters_(counters),
+      lookup_signal_(context),
+      tls_(options.tls),
+      clients_max_(clients_max(options)),
+      partial_frame_timer_(context) {}
+
+RealNetwork::~RealNetwork() {
+    if (lookup_signal_.is_open()) unsubscribe_from_lookups(lookup_signal_.native_handle());
+    for (const auto& listener : listeners_)
+        if (!listener->unix_path.empty()) ::unlink(listener->unix_path.c_str());
+}
+
+Connection& RealNetwork::add(ConnClass kind, bool accepted) {
+    ConnId id{++last_id_};
+    const uint32_t first_frame_max = accepted ? options_.first_frame_bytes_max : options_.frame_bytes_max;
+    FrameReader::Options reader_options{options_.frame_bytes_max, is_peer(kind), first_frame_max};
+    auto conn = std::make_unique<Connection>(context_, pool_, id, kind, reader_options);
+    conn->accepted = accepted;
+    if (accepted) ++accepted_count(kind);
+    return *connections_.emplace(last_id_, std::move(conn)).first->second;
+}
+
+ConnId RealNetwork::connect(ConnClass kind, std::string_view text) {
+    Connection& conn = add(kind, false);
+    set_timer(conn, options_.connect_timeout);
+    Address address;
+    conn.connect_error = EADDRNOTAVAIL;
+    if (!parse_address(text, address)) {
+        try_next_address(conn);
+    } else if (address.is_unix) {
+        int socket = begin_connect_unix(address.host, conn.connect_error);
+        if (socket < 0) {
+            try_next_address(conn);
+        } else if (attach(conn, socket)) {
+            wait_writable(conn);
+        } else {
+            try_next_address(conn);
+        }
+    } else {
+        resolve(conn, address);
+    }
+    return conn.id;
+}
+
+/// Gives the socket to the connection and the reactor; closes it when the system refuses.
+bool RealNetwork::attach(Connection& conn, int socket) {
+    boost::system::error_code error;
+    conn.socket.assign(socket, error);
+    if (!error) return true;
+    conn.connect_error = error.value();
+    ::close(socket);
+    return false;
+}
+
+void RealNetwork::try_next_address(Connection& conn) {
+    while (!conn.untried_addresses.empty()) {
+        SocketAddress address = conn.untried_addresses.front();
+        conn.untried_addresses.erase(conn.untried_addresses.begin());
+        int socket = begin_connect(address, conn.connect_error);
+        if (socket < 0 || !attach(conn, socket)) continue;
+        wait_writable(conn);
+        return;
+    }
+    // A socket file of another user is no matter of routes.
+    const bool local = conn.connect_error == EACCES || conn.connect_error == ENOTSOCK;
+    disconnect(conn, reason_of_connect(conn.connect_error), local ? std::strerror(conn.connect_error) : "");
+}
+
+void RealNetwork::on_connected(Connection& conn) {
+    conn.connect_error = connect_result(conn.socket.native_handle());
+    if (conn.connect_error != 0) {
+        conn.socket.close();
+        try_next_address(conn);
+        return;
+    }
+    conn.address = text_of(remote_address(conn.socket.native_handle()));
+    start_session(conn);
+}
+
+void RealNetwork::start_session(Connection& conn) {
+    const int socket = conn.socket.native_handle();
+    set_socket_options(socket, conn.kind, options_.peer_user_timeout);
+    // The owner's file rights guard a unix socket.
+    if (tls_ != nullptr && remote_address(socket).storage.ss_family != AF_UNIX) return start_handshake(conn);
+    mark_open(conn);
+    wait_readable(conn);
+}
+
+void RealNetwork::mark_open(Connection& conn) {
+    conn.timer.cancel();
+    conn.state = Connection::State::open;
+    conn.started_at = now();
+    Opened notice{conn.id, conn.kind, conn.accepted, conn.address};
+    if (conn.tls != nullptr) {
+        notice.principal = conn.tls->peer();
+        notice.certificate_expiry_s = conn.tls->peer_expiry_s();
+    }
+    notices_.push_back(std::move(notice));
+    if (!conn.queue.empty()) schedule_flush(conn);
+}
+
+int RealNetwork::listen(ConnClass kind, std::string_view text) {
+    Address address;
+    if (!parse_address(text, address)) return EINVAL;
+    int error = 0;
+    int socket = listen_on(address, error);
+    if (socket < 0) return error;
+    auto listener = std::make_unique<Listener>(context_);
+    listener->kind = kind;
+    boost::system::error_code assign_error;
+    listener->socket.assign(socket, assign_error);
+    if (assign_error) {
+        ::close(socket);
+        return assign_error.value();
+    }
+    if (address.is_unix) listener->unix_path = address.host;
+    listener->address = address.is_unix ? std::string(text) : text_of(local_address(socket));
+    listeners_.push_back(std::move(listener));
+    wait_for_connections(*listeners_.back());
+    return 0;
+}
+
+std::vector<std::string> RealNetwork::listen_addresses() const {
+    std::vector<std::string> addresses;
+    for (const auto& listener : listeners_) addresses.push_back(listener->address);
+    return addresses;
+}
+
+void RealNetwork::wait_for_connections(Listener& listener) {
+    listener.waiting = true;
+    listener.socket.async_wait(boost::asio::posix::stream_descriptor::wait_read,
+                               [this, &listener](boost::system::error_code error) {
+                                   if (error) return;
+                                   listener.waiting = false;  // asked for again at the end of the turn
+                                   accept_connections(listener);
+                               });
+}
+
+uint32_t& RealNetwork::accepted_count(ConnClass kind) {
+    if (is_peer(kind)) return accepted_peers_;
+    return kind == ConnClass::admin ? accepted_admins_ : accepted_clients_;
+}
+
+bool RealNetwork::has_capacity(ConnClass kind) const {
+    if (is_peer(kind)) return accepted_peers_ < options_.peer_connections_max;
+    return accepted_clients_ + accepted_admins_ < clients_max_ ||
+           (kind == ConnClass::admin && accepted_admins_ < kReservedAdminConnections);
+}
+
+/// One that is over makes way for a new one; else a connection that hasn't shown a certificate yet, or sent
+/// anything. The oldest goes first. Otherwise strangers could keep the members apart.
+bool RealNetwork::evict_connection(ConnClass kind) {
+    using State = Connection::State;
+    const Instant cutoff = now() - kFirstFrameGrace;
+    Connection* oldest = nullptr;
+    for (const auto& [id, conn] : connections_)
+        if (is_peer(conn->kind) == is_peer(kind) && conn->accepted &&
+            (conn->state == State::draining || conn->state == State::half_closed) &&
+            (oldest == nullptr || conn->id < oldest->id))
+            oldest = conn.get();
+    if (oldest != nullptr) return destroy(*oldest), true;
+    for (const auto& [id, conn] : connections_)
+        if (is_peer(conn->kind) == is_peer(kind) && conn->is_unidentified() &&
+            (conn->state == Connection::State::handshaking || conn->started_at <= cutoff) &&
+            (oldest == nullptr || conn->id < oldest->id))
+            oldest = conn.get();
+    if (oldest != nullptr) drop_unidentified(*oldest);
+    return oldest != nullptr;
+}
+
+void RealNetwork::drop_unidentified(Connection& conn) {
+    conn.state == Connection::State::handshaking ? destroy(conn) : disconnect(conn, CloseReason::timed_out);
+}
+
+/// Strangers take memory before it is known who they are, with certificates some 70 KiB. So only as many are
+/// let in as may hold a block; the next one waits until some have spoken, or the oldest of them has had its
+/// time.
+bool RealNetwork::should_throttle_accept(const Listener& listener) {
+    if (listener.kind != ConnClass::client || accepted_clients_ < blocks_max()) return false;
+    size_t count = 0;
+    Connection* oldest = nullptr;
+    for (const auto& [id, conn] : connections_) {
+        if (conn->kind != ConnClass::client || !conn->is_unidentified()) continue;
+        ++count;
+        if (oldest == nullptr || conn->id < oldest->id) oldest = conn.get();
+    }
+    if (count < blocks_max()) return false;
+    if (oldest->started_at + kFirstFrameGrace > now()) return true;
+    drop_unidentified(*oldest);
+    return false;
+}
+
+/// Out of descriptors or room, it pauses by the timer: an acceptor that tries again at once spins, one that
+/// gives up is deaf for good.
+void RealNetwork::accept_connections(Listener& listener) {
+    int refused = 0;
+    for (int i = 0; i < kAcceptBatchMax; ++i) {
+        if (should_throttle_accept(listener)) {
+            pause_accepting(listener, kPauseAtLimit, "many clients that haven't greeted yet");
+            return;
+        }
+        int socket =
+            ::accept4(listener.socket.native_handle(), nullptr, nullptr, SOCK_NONBLOCK | SOCK_CLOEXEC);
+        if (socket < 0) {
+            if (errno == EAGAIN || errno == EWOULDBLOCK) break;
+            if (errno == EINTR || errno == ECONNABORTED || errno == EPROTO) continue;
+            Duration pause = std::clamp(listener.pause * 2, kPauseMin, kPauseMax);
+            pause_accepting(listener, pause, std::generic_category().message(errno));
+            return;
+        }
+        if (has_capacity(listener.kind) || evict_connection(listener.kind)) {
+            adopt(socket, listener);
+            continue;
+        }
+        ::close(socket);
+        if (++refused == kRefusalBatchMax) {
+            pause_accepting(listener, kPauseAtLimit, "limit of connections");
+            return;
+        }
+    }
+    listener.pause = {};
+}
+
+void RealNetwork::pause_accepting(Listener& listener, Duration pause, const std::string& reason) {
+    if (listener.pause == Duration{})
+        LogLine(log_, LogLevel::warn, "accept_paused")("address", listener.address)("why", reason)(
+            "clients", accepted_clients_ + accepted_admins_);
+    listener.pause = pause;
+    listener.waiting = true;
+    listener.timer.expires_after(chrono_of(pause));
+    listener.timer.async_wait([&listener](boost::system::error_code cancelled) {
+        if (!cancelled) listener.waiting = false;
+    });
+}
+
+void RealNetwork::adopt(int socket, const Listener& listener) {
+    Connection& conn = add(listener.kind, true);
+    if (!attach(conn, socket)) {
+        destroy(conn);
+        return;
+    }
+    conn.address = listener.unix_path.empty() ? text_of(remote_address(socket)) : listener.address;
+    conn.started_at = now();
+    start_session(conn);
+}
+
+void RealNetwork::set_timer(Connection& conn, Duration after) {
+    conn.timer.expires_after(chrono_of(after));
+    conn.timer.async_wait([this, id = conn.id](boost::system::error_code cancelled) {
+        Connection* connection = cancelled ? nullptr : find(id);
+        // A timer that was set again after it expired still runs its old handler.
+        if (connection == nullptr || connection->timer.expiry() > std::chrono::steady_clock::now()) return;
+        if (connection->state == Connection::State::connecting && connection->resolving)
+            return connect_resolved(*connection, CloseReason::timed_out);
+        const bool is_unreported =
+            connection->accepted && connection->state == Connection::State::handshaking;
+        if (connection->state == Connection::State::connecting ||
+            (connection->state == Connection::State::handshaking && !is_unreported))
+            disconnect(*connection, CloseReason::timed_out);
+        if (is_unreported) destroy(*connection);
+        if (connection->state == Connection::State::draining ||
+            connection->state == Connection::State::half_closed)
+            destroy(*connection);
+    });
+}
+
+/// The node will hear of it in a later turn, once; until then the connection keeps its id.
+void RealNetwork::disconnect(Connection& conn, CloseReason reason, const std::string& detail) {
+    if (conn.state == Connection::State::disconnected || conn.state == Connection::State::destroyed) return;
+    conn.state = Connection::State::disconnected;
+    conn.timer.cancel();
+    if (conn.socket.is_open()) conn.socket.close();
+    conn.queue.clear();
+    update_queued_total(conn);
+    release_quota(conn);
+    if (conn.tls != nullptr)
+        notices_.push_back(Closed{conn.id, reason, conn.tls->failure_message(), conn.tls->expiry_reason()});
+    else
+        notices_.push_back(Closed{conn.id, reason, detail,
+                                  detail.empty() ? Reason::none : reason_of_errno(conn.connect_error)});
+}
+
+void RealNetwork::close(ConnId id) {
+    Connection* conn = find(id);
+    if (conn == nullptr) return;
+    if (conn->state != Connection::State::open || conn->send_error != 0) {
+        if (conn->state != Connection::State::draining && conn->state != Connection::State::half_closed)
+            destroy(*conn);
+        return;
+    }
+    conn->state = Connection::State::draining;
+    conn->paused = false;
+    release_quota(*conn);
+    set_timer(*conn, options_.linger);
+    schedule_flush(*conn);
+}
+
+/// All that was queued is sent. Says so to the other end, and waits for it to close.
+void RealNetwork::on_drained(Connection& conn) {
+    size_t closing =
+        static_cast<size_t>(std::count_if(connections_.begin(), connections_.end(), [](const auto& each) {
+            return each.second->state == Connection::State::half_closed;
+        }));
+    ::shutdown(conn.socket.native_handle(), SHUT_WR);
+    conn.state = Connection::State::half_closed;
+    if (closing >= kClosingMax)
+        destroy(conn);
+    else
+        discard_input(conn);
+}
+
+void RealNetwork::destroy(Connection& conn) {
+    if (conn.state == Connection::State::destroyed) return;
+    conn.state = Connection::State::destroyed;
+    conn.timer.cancel();
+    if (conn.socket.is_open()) conn.socket.close();
+    if (conn.accepted) --accepted_count(conn.kind);
+    update_queued_total(conn);
+    release_quota(conn);
+    auto node = connections_.extract(static_cast<uint64_t>(conn.id));
+    destroyed_.push_back(std::move(node.mapped()));
+}
+
+}  // namespace raftd::io::asio

@@ -1,0 +1,133 @@
+// RealNetwork where there are certificates: the handshake, which the node doesn't hear of until both ends
+// have shown who they are, and then sealing and unsealing between the socket and the frames.
+#include <sys/socket.h>
+
+#include <array>
+#include <cerrno>
+
+#include "io/asio/network.h"
+
+namespace raftd::io::asio {
+namespace {
+
+constexpr Duration kHandshakeTimeout = seconds(5), kExpiryCheckInterval = seconds(1);
+constexpr size_t kReceiveBytes = 128u << 10;        // records are of 16 KiB, a system call is expensive
+constexpr size_t kCiphertextBytesMax = 256u << 10;  // of a connection, ahead of the kernel
+
+CloseReason reason_of(TlsSession::Failure failure) {
+    using Failure = TlsSession::Failure;
+    switch (failure) {
+        case Failure::no_tls: return CloseReason::no_tls;
+        case Failure::peer_untrusted: return CloseReason::peer_untrusted;
+        case Failure::certificate_rejected: return CloseReason::certificate_rejected;
+        case Failure::peer_closed: return CloseReason::remote;
+        case Failure::none:
+        case Failure::protocol: break;
+    }
+    return CloseReason::protocol;
+}
+
+}  // namespace
+
+void RealNetwork::start_handshake(Connection& conn) {
+    using Role = TlsSession::Role;
+    const bool client = conn.kind == ConnClass::client || conn.kind == ConnClass::admin;
+    const Role role = !conn.accepted ? Role::connects
+                      : client       ? Role::accepts_clients
+                                     : Role::accepts_members;
+    conn.tls = std::make_unique<TlsSession>(tls_, role);
+    conn.state = Connection::State::handshaking;
+    if (conn.accepted) set_timer(conn, kHandshakeTimeout);  // a dialed one has the timer of connecting
+    ciphertext_.resize(kReceiveBytes);
+    schedule_flush(conn);
+    wait_readable(conn);
+}
+
+void RealNetwork::set_tls_keys(std::shared_ptr<const TlsKeys> tls) {
+    // The other end goes by who dialed: a program that is somebody else now has other rights there.
+    const bool has_new_identity = tls_ != nullptr && !(tls_->principal() == tls->principal());
+    tls_ = std::move(tls);
+    for (const auto& [id, conn] : connections_) {
+        if (conn->tls == nullptr) continue;
+        if (conn->is_client() && !conn->tls->is_trusted_by(*tls_))
+            disconnect(*conn, CloseReason::peer_untrusted);
+        else if (has_new_identity && !conn->accepted && conn->kind == ConnClass::client)
+            disconnect(*conn, CloseReason::local);
+    }
+}
+
+/// A right that ends must end also where it is in use, and many a client stays connected for good. Members
+/// stay connected to each other: that somebody forgot to renew a certificate must not stop the cluster.
+void RealNetwork::disconnect_expired() {
+    if (tls_ == nullptr || now() < expiry_checked_at_ + kExpiryCheckInterval) return;
+    expiry_checked_at_ = now();
+    for (const auto& [id, conn] : connections_)
+        if (conn->is_client() && conn->tls != nullptr && conn->tls->is_peer_expired())
+            disconnect(*conn, CloseReason::peer_untrusted);
+}
+
+/// Handles received bytes of the handshake. The node hears of the connection when it is done, and only then
+/// of data that came right after it.
+void RealNetwork::continue_handshake(Connection& conn) {
+    bool has_more = false;
+    const ssize_t received = receive_raw(conn, ciphertext_, has_more);
+    if (received < 0 && errno == EAGAIN) return wait_readable(conn);
+    if (received <= 0) return conn.accepted ? destroy(conn) : disconnect(conn, CloseReason::remote);
+    conn.tls->feed(ByteView(ciphertext_).first(static_cast<size_t>(received)));
+    schedule_flush(conn);
+    if (conn.tls->failure() != TlsSession::Failure::none) return fail_handshake(conn);
+    if (!conn.tls->is_established()) return wait_readable(conn);
+    if (conn.tls->is_trusted_by(*tls_)) return mark_open(conn);
+    // The keys were replaced meanwhile. The next attempt is told why it fails.
+    conn.accepted ? destroy(conn) : disconnect(conn, CloseReason::peer_untrusted);
+}
+
+/// The other end is told why before the connection ends, whatever it has sent meanwhile.
+void RealNetwork::fail_handshake(Connection& conn) {
+    LogLine(log_, LogLevel::warn, "tls_refused")("peer", conn.address)("why", conn.tls->failure_message());
+    conn.queue.clear();
+    if (!conn.accepted) {
+        flush_connection(conn);
+        return disconnect(conn, reason_of(conn.tls->failure()));
+    }
+    if (conn.tls->failure() == TlsSession::Failure::no_tls && !options_.tls_mismatch_frame.empty()) {
+        conn.tls.reset();
+        conn.queue.push(options_.tls_mismatch_frame);
+    }
+    conn.state = Connection::State::draining;
+    set_timer(conn, options_.linger);
+}
+
+/// As take_in(), of what the other end said.
+ssize_t RealNetwork::receive_decrypted(Connection& conn, MutableBytes into, bool& has_more) {
+    size_t plaintext_bytes = conn.tls->read(into);
+    if (plaintext_bytes == 0 && conn.tls->failure() == TlsSession::Failure::none) {
+        const ssize_t received = receive_raw(conn, ciphertext_, has_more);
+        if (received <= 0) return received;
+        conn.is_socket_drained = !has_more;
+        conn.tls->feed(ByteView(ciphertext_).first(static_cast<size_t>(received)));
+        plaintext_bytes = conn.tls->read(into);
+    }
+    has_more = plaintext_bytes == into.size() || !conn.is_socket_drained ||
+               conn.tls->failure() != TlsSession::Failure::none;
+    if (plaintext_bytes > 0) return static_cast<ssize_t>(plaintext_bytes);
+    if (conn.tls->failure() != TlsSession::Failure::none) disconnect(conn, reason_of(conn.tls->failure()));
+    errno = EAGAIN;
+    return -1;
+}
+
+/// Seals what is queued, as far as the kernel may take it at once. False when there is nothing to send.
+bool RealNetwork::encrypt_queued(Connection& conn) {
+    TlsSession& tls = *conn.tls;
+    std::array<iovec, 1> part;
+    while (tls.is_established() && !conn.queue.empty() && tls.pending_output().size() < kCiphertextBytesMax) {
+        conn.queue.gather(part);
+        const size_t bytes = std::min(part[0].iov_len, kCiphertextBytesMax);
+        tls.write({static_cast<const std::byte*>(part[0].iov_base), bytes});
+        conn.queue.consume(bytes);
+    }
+    if (conn.state == Connection::State::draining && conn.queue.empty()) tls.shutdown();
+    return !tls.pending_output().empty();
+}
+
+}  // namespace raftd::io::asio

@@ -1,0 +1,246 @@
+#include "io/asio/posix.h"
+
+#include <fcntl.h>
+#include <sys/mman.h>
+#include <sys/stat.h>
+#include <sys/statvfs.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <cerrno>
+#include <climits>
+#include <cstdio>
+#include <memory>
+#include <system_error>
+
+#include "base/check.h"
+
+namespace raftd::io::asio::posix {
+namespace {
+
+/// Runs `call` again while a signal interrupts it.
+template <class Call>
+auto retry_on_eintr(Call call) {
+    for (;;) {
+        auto result = call();
+        if (result >= 0 || errno != EINTR) return result;
+    }
+}
+
+bool is_file_system_failure(int error) {
+    return error == EIO || error == EROFS || error == ENOSPC || error == EDQUOT;
+}
+
+bool are_different_regular_files(const std::string& path_a, const std::string& path_b) {
+    struct stat first {
+    }, second{};
+    return ::lstat(path_a.c_str(), &first) == 0 && ::lstat(path_b.c_str(), &second) == 0 &&
+           S_ISREG(first.st_mode) && S_ISREG(second.st_mode) && first.st_ino != second.st_ino;
+}
+
+}  // namespace
+
+int open_file(std::string_view path, int flags, int& error) {
+    std::string name(path);
+    // O_NONBLOCK: opening a pipe in the file's place would block until the pipe has another end.
+    int descriptor = retry_on_eintr(
+        [&] { return ::open(name.c_str(), flags | O_NOFOLLOW | O_CLOEXEC | O_NONBLOCK, 0600); });
+    error = descriptor < 0 ? errno : 0;
+    return descriptor;
+}
+
+FileResult read_at(int descriptor, uint64_t offset, MutableBytes into) {
+    uint64_t done = 0;
+    while (done < into.size()) {
+        ssize_t count = retry_on_eintr([&] {
+            return ::pread(descriptor, into.data() + done, into.size() - done,
+                           static_cast<off_t>(offset + done));
+        });
+        if (count < 0) return {errno, done};
+        if (count == 0) break;
+        done += static_cast<uint64_t>(count);
+    }
+    return {0, done};
+}
+
+FileResult write_at(int descriptor, uint64_t offset, ByteView bytes) {
+    uint64_t done = 0;
+    while (done < bytes.size()) {
+        ssize_t written = retry_on_eintr([&] {
+            return ::pwrite(descriptor, bytes.data() + done, bytes.size() - done,
+                            static_cast<off_t>(offset + done));
+        });
+        if (written < 0) return {errno, done};
+        if (written == 0) return {ENOSPC, done};
+        done += static_cast<uint64_t>(written);
+    }
+    return {0, done};
+}
+
+FileResult write_parts_at(int descriptor, uint64_t offset, std::span<iovec> parts, uint64_t& calls) {
+    uint64_t done = 0;
+    while (!parts.empty()) {
+        auto count = static_cast<int>(std::min<size_t>(parts.size(), IOV_MAX));
+        ++calls;
+        ssize_t written = retry_on_eintr(
+            [&] { return ::pwritev(descriptor, parts.data(), count, static_cast<off_t>(offset + done)); });
+        if (written < 0) return {errno, done};
+        if (written == 0) return {ENOSPC, done};
+        auto left = static_cast<size_t>(written);
+        done += left;
+        while (!parts.empty() && left >= parts.front().iov_len) {
+            left -= parts.front().iov_len;
+            parts = parts.subspan(1);
+        }
+        if (left > 0) {
+            parts.front().iov_base = static_cast<std::byte*>(parts.front().iov_base) + left;
+            parts.front().iov_len -= left;
+        }
+    }
+    return {0, done};
+}
+
+namespace {
+bool returns_sync_errors = false;
+
+int on_sync_failed(std::string_view operation, std::string_view path, int error) {
+    if (returns_sync_errors) return error;
+    fatal(ExitCode::sync_failed, std::string(operation) + " failed, " + std::string(path) + ": " +
+                                     std::generic_category().message(error));
+}
+}  // namespace
+
+void return_sync_errors() { returns_sync_errors = true; }
+
+int sync_data(int descriptor, std::string_view path) {
+    return retry_on_eintr([&] { return ::fdatasync(descriptor); }) == 0 ? 0
+                                                                        : on_sync_failed("sync", path, errno);
+}
+
+namespace {
+/// Of an open file, without its times. Who asks for those, as fstat does, makes the next write change them
+/// (since Linux 6.13), and then a sync of the log writes the inode too: two waits for the disk, not one.
+int stat_fields(int descriptor, unsigned fields, struct statx& info) {
+    if (::statx(descriptor, "", AT_EMPTY_PATH, fields, &info) != 0) return errno;
+    return (info.stx_mask & fields) == fields ? 0 : EIO;
+}
+}  // namespace
+
+FileResult size_of(int descriptor) {
+    struct statx info {};
+    const int error = stat_fields(descriptor, STATX_SIZE, info);
+    return {error, error == 0 ? info.stx_size : 0};
+}
+
+bool is_unlinked(int descriptor) {
+    struct statx info {};
+    return stat_fields(descriptor, STATX_NLINK, info) == 0 && info.stx_nlink == 0;
+}
+
+bool has_size_and_single_link(int descriptor, uint64_t bytes) {
+    struct statx info {};
+    return stat_fields(descriptor, STATX_NLINK | STATX_SIZE, info) == 0 && info.stx_nlink == 1 &&
+           info.stx_size == bytes;
+}
+
+int sync_all(int descriptor, std::string_view path) {
+    return retry_on_eintr([&] { return ::fsync(descriptor); }) == 0 ? 0 : on_sync_failed("sync", path, errno);
+}
+
+int sync_dir(std::string_view path) {
+    // A folder may be reached by a link (a data directory on another disk), a file may not.
+    std::string name(path);
+    int descriptor = retry_on_eintr([&] { return ::open(name.c_str(), O_RDONLY | O_DIRECTORY | O_CLOEXEC); });
+    if (descriptor < 0) return errno;
+    const int error = sync_all(descriptor, path);
+    ::close(descriptor);
+    return error;
+}
+
+int rename_file(std::string_view from, std::string_view to) {
+    const std::string old_name(from), new_name(to);
+    // rename() frees the file that it replaces. On ext4 without a journal, the freed inode can reach the disk
+    // before the directory does, and after a power loss `to` then names neither file. So exchange the files,
+    // and free the replaced one only when the directory is synced.
+    if (are_different_regular_files(old_name, new_name)) {
+        if (::renameat2(AT_FDCWD, old_name.c_str(), AT_FDCWD, new_name.c_str(), RENAME_EXCHANGE) == 0) {
+            // The rename has happened, so neither step may fail it. The caller syncs the directory again.
+            (void)sync_dir(parent_of(new_name));
+            ::unlink(old_name.c_str());
+            return 0;
+        }
+        if (const int error = errno; is_file_system_failure(error))
+            return on_sync_failed("rename", to, error);
+    }
+    if (std::rename(old_name.c_str(), new_name.c_str()) == 0) return 0;
+    const int error = errno;
+    return is_file_system_failure(error) ? on_sync_failed("rename", to, error) : error;
+}
+
+int rename_no_replace(std::string_view from, std::string_view to) {
+    const std::string old_name(from), new_name(to);
+    if (::renameat2(AT_FDCWD, old_name.c_str(), AT_FDCWD, new_name.c_str(), RENAME_NOREPLACE) == 0) return 0;
+    const int error = errno;
+    if (error == EINVAL || error == ENOSYS) return rename_by_link(from, to);  // NFS, for one
+    return is_file_system_failure(error) ? on_sync_failed("rename", to, error) : error;
+}
+
+int rename_by_link(std::string_view from, std::string_view to) {
+    const std::string old_name(from), new_name(to);
+    struct stat info {};
+    // A folder has one name only. But a rename replaces an empty one at most.
+    if (::lstat(old_name.c_str(), &info) == 0 && S_ISDIR(info.st_mode)) return rename_file(from, to);
+    const int error = ::link(old_name.c_str(), new_name.c_str()) == 0 ? 0 : errno;
+    if (error == 0) ::unlink(old_name.c_str());  // a second name that stays does no harm
+    return is_file_system_failure(error) ? on_sync_failed("link", to, error) : error;
+}
+
+std::string parent_of(std::string_view path) {
+    size_t slash = path.rfind('/');
+    if (slash == std::string_view::npos) return ".";
+    return std::string(slash == 0 ? path.substr(0, 1) : path.substr(0, slash));
+}
+
+AlignedBuffer::AlignedBuffer(size_t bytes) {
+    const size_t align = bytes >= kHugePageBytes ? kHugePageBytes : kDirectAlign;
+    size_t mapped_bytes = bytes + align;
+    void* at = ::mmap(nullptr, mapped_bytes, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
+    if (at == MAP_FAILED) throw std::bad_alloc();
+    mapped_ = {static_cast<std::byte*>(at), mapped_bytes};
+    bytes_ = {static_cast<std::byte*>(std::align(align, bytes, at, mapped_bytes)), bytes};
+    if (align == kHugePageBytes) (void)::madvise(at, bytes, MADV_HUGEPAGE);  // small pages are only slower
+}
+
+AlignedBuffer::~AlignedBuffer() { ::munmap(mapped_.data(), mapped_.size()); }
+
+ByteView zeros() {
+    static const AlignedBuffer* const kZeros =
+        new AlignedBuffer(kHugePageBytes);  // other threads may outlive main()
+    return kZeros->bytes().first(1u << 20);
+}
+
+bool set_direct(int descriptor, bool on) {
+    int flags = ::fcntl(descriptor, F_GETFL);
+    return flags >= 0 && ::fcntl(descriptor, F_SETFL, on ? flags | O_DIRECT : flags & ~O_DIRECT) == 0;
+}
+
+namespace {
+void store_free_space(FreeSpace& space, const struct statvfs& info) {
+    space.bytes = static_cast<uint64_t>(info.f_bavail) * static_cast<uint64_t>(info.f_frsize);
+    space.has_inodes = info.f_files == 0 || info.f_favail != 0;  // 0 of 0: it makes them as needed
+}
+}  // namespace
+
+void FreeSpace::refresh(int descriptor) {
+    struct statvfs info {};
+    if (retry_on_eintr([&] { return ::fstatvfs(descriptor, &info); }) == 0) store_free_space(*this, info);
+}
+
+void FreeSpace::refresh(const std::string& path) {
+    struct statvfs info {};
+    const int error_number = retry_on_eintr([&] { return ::statvfs(path.c_str(), &info); });
+    if (error_number == 0) store_free_space(*this, info);
+    directory_exists = error_number == 0 || errno != ENOENT;
+}
+
+}  // namespace raftd::io::asio::posix

@@ -1,0 +1,255 @@
+#include "io/asio/sockets.h"
+
+#include <fcntl.h>
+#include <netdb.h>
+#include <netinet/tcp.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#include <cerrno>
+#include <cstring>
+
+#include "io/asio/resolver.h"
+
+namespace raftd::io::asio {
+namespace {
+
+constexpr int kBacklog = 1024;
+
+void set_option(int socket, int level, int name, int value) {
+    ::setsockopt(socket, level, name, &value, sizeof value);  // an option that a system lacks is no error
+}
+
+/// A path too long for a socket address is reached through its folder's descriptor.
+class SocketPath {
+public:
+    explicit SocketPath(const std::string& path) : path_(path) {
+        if (path.size() < sizeof(sockaddr_un::sun_path)) return;
+        size_t slash = path.rfind('/');
+        if (slash == std::string::npos) return;
+        dir_fd_ = ::open(path.substr(0, slash).c_str(), O_PATH | O_DIRECTORY | O_CLOEXEC);
+        if (dir_fd_ >= 0) path_ = "/proc/self/fd/" + std::to_string(dir_fd_) + path.substr(slash);
+    }
+    ~SocketPath() {
+        if (dir_fd_ >= 0) ::close(dir_fd_);
+    }
+    SocketPath(const SocketPath&) = delete;
+    SocketPath& operator=(const SocketPath&) = delete;
+
+    bool fill(SocketAddress& address) const {
+        auto* local = reinterpret_cast<sockaddr_un*>(&address.storage);
+        if (path_.size() >= sizeof local->sun_path) return false;
+        local->sun_family = AF_UNIX;
+        std::memcpy(local->sun_path, path_.c_str(), path_.size() + 1);
+        address.bytes = static_cast<socklen_t>(sizeof(sockaddr_un));
+        return true;
+    }
+
+private:
+    std::string path_;
+    int dir_fd_ = -1;
+};
+
+int new_socket(int family, int& error) {
+    int socket = ::socket(family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
+    error = socket < 0 ? errno : 0;
+    return socket;
+}
+
+int close_with_error(int socket, int error_number, int& error) {
+    ::close(socket);
+    error = error_number;
+    return -1;
+}
+
+/// True when the socket file has no listener: what a killed process leaves.
+bool is_stale_socket(const SocketAddress& address) {
+    int error = 0;
+    int socket = new_socket(AF_UNIX, error);
+    if (socket < 0) return false;
+    bool refused = ::connect(socket, address.get(), address.bytes) != 0 && errno == ECONNREFUSED;
+    ::close(socket);
+    return refused;
+}
+
+int listen_unix(const std::string& path, int& error) {
+    SocketPath socket_path(path);
+    SocketAddress address;
+    if (!socket_path.fill(address)) {
+        error = ENAMETOOLONG;
+        return -1;
+    }
+    int socket = new_socket(AF_UNIX, error);
+    if (socket < 0) return -1;
+    mode_t old_umask = ::umask(0177);
+    int bound = ::bind(socket, address.get(), address.bytes);
+    if (bound != 0 && errno == EADDRINUSE) {
+        if (is_stale_socket(address)) ::unlink(path.c_str());
+        bound = ::bind(socket, address.get(), address.bytes);
+    }
+    int error_number = errno;
+    ::umask(old_umask);
+    if (bound != 0) return close_with_error(socket, error_number, error);
+    if (::listen(socket, kBacklog) != 0) return close_with_error(socket, errno, error);
+    return socket;
+}
+
+SocketAddress query_address(int socket, int (*query)(int, sockaddr*, socklen_t*)) {
+    SocketAddress address;
+    address.bytes = sizeof address.storage;
+    if (query(socket, reinterpret_cast<sockaddr*>(&address.storage), &address.bytes) != 0) address.bytes = 0;
+    return address;
+}
+
+}  // namespace
+
+bool parse_address(std::string_view text, Address& address) {
+    constexpr std::string_view kUnix = "unix:";
+    if (text.starts_with(kUnix)) {
+        address = {true, std::string(text.substr(kUnix.size())), {}};
+        return !address.host.empty();
+    }
+    size_t colon = text.rfind(':');
+    if (colon == std::string_view::npos || colon == 0 || colon + 1 == text.size()) return false;
+    std::string_view host = text.substr(0, colon), service = text.substr(colon + 1);
+    if (host.front() == '[' && host.back() == ']')
+        host = host.substr(1, host.size() - 2);
+    else if (host.find(':') != std::string_view::npos)
+        return false;  // an IPv6 address needs its brackets: where the port begins would be a guess
+    unsigned port = 0;
+    for (char c : service) {
+        if (c < '0' || c > '9') return false;
+        port = port * 10 + static_cast<unsigned>(c - '0');
+        if (port > 65535) return false;
+    }
+    address = {false, std::string(host), std::string(service)};
+    return !host.empty();
+}
+
+std::vector<SocketAddress> numeric_addresses(const Address& address) {
+    std::vector<SocketAddress> addresses;
+    addrinfo hints{};
+    hints.ai_socktype = SOCK_STREAM;
+    hints.ai_flags = AI_NUMERICSERV | AI_NUMERICHOST;
+    addrinfo* list = nullptr;
+    if (::getaddrinfo(address.host.c_str(), address.service.c_str(), &hints, &list) != 0) return addresses;
+    for (const addrinfo* each = list; each != nullptr; each = each->ai_next) {
+        SocketAddress resolved;
+        std::memcpy(&resolved.storage, each->ai_addr, each->ai_addrlen);
+        resolved.bytes = each->ai_addrlen;
+        addresses.push_back(resolved);
+    }
+    ::freeaddrinfo(list);
+    return addresses;
+}
+
+void set_port(SocketAddress& address, uint16_t port) {
+    if (address.storage.ss_family == AF_INET6)
+        reinterpret_cast<sockaddr_in6*>(&address.storage)->sin6_port = htons(port);
+    else
+        reinterpret_cast<sockaddr_in*>(&address.storage)->sin_port = htons(port);
+}
+
+bool is_loopback(const SocketAddress& address) {
+    const std::string host = host_of(address);
+    return host.starts_with("127.") || host == "[::1]";
+}
+
+bool is_loopback_alias(const Address& address, const SocketAddress& resolved) {
+    return is_loopback(resolved) && address.host != "localhost" && numeric_addresses(address).empty();
+}
+
+bool is_own_address(SocketAddress address) {
+    int error = 0;
+    const int socket = new_socket(address.storage.ss_family, error);
+    if (socket < 0) return error != EAFNOSUPPORT;
+    set_port(address, 0);
+    const bool is_missing = ::bind(socket, address.get(), address.bytes) != 0 && errno == EADDRNOTAVAIL;
+    ::close(socket);
+    return !is_missing;
+}
+
+std::string host_of(const SocketAddress& address) {
+    const std::string text = text_of(address);
+    return text.substr(0, text.rfind(':'));
+}
+
+std::string text_of(const SocketAddress& address) {
+    if (address.bytes == 0) return "?";
+    if (address.storage.ss_family == AF_UNIX) {
+        const auto* local = reinterpret_cast<const sockaddr_un*>(&address.storage);
+        return address.bytes <= sizeof(sa_family_t) ? "unix:" : std::string("unix:") + local->sun_path;
+    }
+    char host[NI_MAXHOST], service[NI_MAXSERV];
+    if (::getnameinfo(address.get(), address.bytes, host, sizeof host, service, sizeof service,
+                      NI_NUMERICHOST | NI_NUMERICSERV) != 0)
+        return "?";
+    bool v6 = address.storage.ss_family == AF_INET6;
+    return (v6 ? "[" : "") + std::string(host) + (v6 ? "]:" : ":") + service;
+}
+
+int listen_on(const Address& address, int& error) {
+    if (address.is_unix) return listen_unix(address.host, error);
+    error = EADDRNOTAVAIL;
+    Resolution resolution = last_resolution(address);
+    if (resolution.addresses.empty()) resolution = resolve_blocking(address, kBlockingLookupWait);
+    for (const SocketAddress& candidate : resolution.addresses) {
+        int socket = new_socket(candidate.storage.ss_family, error);
+        if (socket < 0) continue;
+        set_option(socket, SOL_SOCKET, SO_REUSEADDR, 1);
+        if (::bind(socket, candidate.get(), candidate.bytes) == 0 && ::listen(socket, kBacklog) == 0)
+            return socket;
+        close_with_error(socket, errno, error);
+    }
+    return -1;
+}
+
+int begin_connect(const SocketAddress& address, int& error) {
+    int socket = new_socket(address.storage.ss_family, error);
+    if (socket < 0) return -1;
+    if (::connect(socket, address.get(), address.bytes) != 0 && errno != EINPROGRESS)
+        return close_with_error(socket, errno, error);
+    return socket;
+}
+
+int begin_connect_unix(const std::string& path, int& error) {
+    SocketPath socket_path(path);
+    SocketAddress address;
+    if (socket_path.fill(address)) return begin_connect(address, error);
+    error = ENAMETOOLONG;
+    return -1;
+}
+
+int connect_result(int socket) {
+    int error = 0;
+    socklen_t bytes = sizeof error;
+    if (::getsockopt(socket, SOL_SOCKET, SO_ERROR, &error, &bytes) != 0) return errno;
+    if (error != 0) return error;
+    // TCP lets a socket connect to itself when the system picked the dialled port for it: nothing listens
+    // there.
+    SocketAddress local = local_address(socket), remote = remote_address(socket);
+    if (remote.bytes == 0) return ENOTCONN;
+    if (local.storage.ss_family != AF_UNIX && text_of(local) == text_of(remote)) return ECONNREFUSED;
+    return 0;
+}
+
+SocketAddress local_address(int socket) { return query_address(socket, ::getsockname); }
+SocketAddress remote_address(int socket) { return query_address(socket, ::getpeername); }
+
+void set_socket_options(int socket, ConnClass kind, Duration peer_user_timeout) {
+    bool peer = kind == ConnClass::peer_control || kind == ConnClass::peer_bulk;
+    set_option(socket, IPPROTO_TCP, TCP_NODELAY, 1);
+    set_option(socket, SOL_SOCKET, SO_KEEPALIVE, 1);
+    set_option(socket, IPPROTO_TCP, TCP_KEEPIDLE, peer ? 3 : 30);
+    set_option(socket, IPPROTO_TCP, TCP_KEEPINTVL, peer ? 1 : 10);
+    set_option(socket, IPPROTO_TCP, TCP_KEEPCNT, 3);
+    if (peer) {
+        set_option(socket, IPPROTO_TCP, TCP_USER_TIMEOUT, static_cast<int>(peer_user_timeout.ns / 1'000'000));
+        // Bounds what waits unsent in the kernel, not what is under way: a long fat link still fills.
+        set_option(socket, IPPROTO_TCP, TCP_NOTSENT_LOWAT, 1 << 20);
+    } else {
+        set_option(socket, SOL_SOCKET, SO_SNDBUF, 1 << 20);
+    }
+}
+
+}  // namespace raftd::io::asio

@@ -1,0 +1,285 @@
+#include "io/asio/tls.h"
+
+#include <openssl/err.h>
+#include <openssl/ssl.h>
+
+#include <algorithm>
+#include <cstring>
+#include <ctime>
+#include <vector>
+
+#include "base/check.h"
+#include "io/asio/tls_keys.h"
+
+namespace raftd::io::asio {
+namespace {
+
+// A buffer that held more than this is let go of when it is empty: connections are many, and mostly idle.
+constexpr size_t kKeptBufferBytes = 4u << 10;
+// A record without data, such as one that changes keys, costs as much as many with data and brings nothing:
+// this many are free, each further one only after this much data.
+constexpr uint64_t kEmptyRecordsFree = 16, kBytesPerEmptyRecord = 1u << 20;
+
+/// Bytes in order, taken from the front.
+class Pipe {
+public:
+    ByteView view() const { return ByteView(bytes_).subspan(consumed_); }
+    size_t capacity() const { return bytes_.capacity(); }
+    void append(ByteView data) { bytes_.insert(bytes_.end(), data.begin(), data.end()); }
+    void consume(size_t count) {
+        consumed_ += count;
+        // While more is added before all is taken, it must not grow by what has gone already.
+        if (consumed_ * 2 < bytes_.size()) return;
+        bytes_.erase(bytes_.begin(), bytes_.begin() + static_cast<std::ptrdiff_t>(consumed_));
+        consumed_ = 0;
+        if (bytes_.empty() && bytes_.capacity() > kKeptBufferBytes) bytes_ = {};
+    }
+    void release_if_empty() {
+        if (bytes_.empty() && bytes_.capacity() > kKeptBufferBytes) bytes_.shrink_to_fit();
+    }
+
+private:
+    std::vector<std::byte> bytes_;
+    size_t consumed_ = 0;
+};
+
+/// Finds the lengths of unencrypted handshake messages before OpenSSL sees them. OpenSSL allocates up to
+/// 128 KiB as soon as a peer announces a ClientHello of that size, and has no setting to lower this limit.
+class HelloSizeCheck {
+public:
+    /// Scans the next received bytes. Returns false if they announce a message that is too large.
+    bool accepts(ByteView bytes) {
+        for (const std::byte byte : bytes) {
+            if (record_left_ == 0) {
+                if (record_header_bytes_++ == 0) is_handshake_ = byte == std::byte{SSL3_RT_HANDSHAKE};
+                record_header_ = record_header_ << 8 | std::to_integer<uint32_t>(byte);
+                record_header_bytes_ %= SSL3_RT_HEADER_LENGTH;
+                if (record_header_bytes_ == 0) record_left_ = record_header_ & 0xffff;
+                continue;
+            }
+            --record_left_;
+            if (is_handshake_ && !accepts_message_byte(byte)) return false;
+        }
+        return true;
+    }
+
+private:
+    static constexpr uint32_t kMessageBytesMax = 8u << 10;
+
+    bool accepts_message_byte(std::byte byte) {
+        if (message_left_ > 0) {
+            --message_left_;
+            return true;
+        }
+        message_header_ = message_header_ << 8 | std::to_integer<uint32_t>(byte);
+        message_header_bytes_ = (message_header_bytes_ + 1) % SSL3_HM_HEADER_LENGTH;
+        if (message_header_bytes_ == 0) message_left_ = message_header_ & 0xffffff;
+        return message_left_ <= kMessageBytesMax;
+    }
+
+    // A message and its header may span several records.
+    uint32_t record_header_ = 0, record_header_bytes_ = 0, record_left_ = 0;
+    uint32_t message_header_ = 0, message_header_bytes_ = 0, message_left_ = 0;
+    bool is_handshake_ = false;
+};
+
+int write_pipe(BIO* bio, const char* bytes, int count) {
+    static_cast<Pipe*>(BIO_get_data(bio))->append(as_bytes({bytes, static_cast<size_t>(count)}));
+    return count;
+}
+
+int read_pipe(BIO* bio, char* into, int capacity) {
+    BIO_clear_retry_flags(bio);
+    auto& pipe = *static_cast<Pipe*>(BIO_get_data(bio));
+    const size_t count = std::min(pipe.view().size(), static_cast<size_t>(capacity));
+    if (count == 0) {
+        BIO_set_retry_read(bio);
+        return -1;
+    }
+    std::memcpy(into, pipe.view().data(), count);
+    pipe.consume(count);
+    return static_cast<int>(count);
+}
+
+long control_pipe(BIO*, int command, long, void*) { return command == BIO_CTRL_FLUSH ? 1 : 0; }
+
+BIO* make_bio(Pipe& pipe) {
+    static BIO_METHOD* const kMethod = [] {
+        BIO_METHOD* method = BIO_meth_new(BIO_get_new_index() | BIO_TYPE_SOURCE_SINK, "pipe");
+        BIO_meth_set_write(method, write_pipe);
+        BIO_meth_set_read(method, read_pipe);
+        BIO_meth_set_ctrl(method, control_pipe);
+        return method;
+    }();
+    BIO* bio = BIO_new(kMethod);
+    CHECK(bio != nullptr);
+    BIO_set_data(bio, &pipe);
+    BIO_set_init(bio, 1);
+    return bio;
+}
+
+/// Alerts about certificates: 42 (bad) to 49 (access denied), and 116 (none was shown).
+bool is_certificate_alert(int alert) { return (alert >= 42 && alert <= 49) || alert == 116; }
+
+}  // namespace
+
+bool is_tls_record_start(ByteView bytes) {
+    const auto first = static_cast<uint8_t>(bytes[0]);
+    return (first == 21 || first == 22) && (bytes.size() == 1 || static_cast<uint8_t>(bytes[1]) == 3);
+}
+
+struct TlsSession::Impl {
+    std::shared_ptr<const TlsKeys> keys;
+    SslPointer ssl;
+    TlsPeer peer;
+    Pipe in, out;
+    HelloSizeCheck hello_size;
+    bool has_received = false;       // anything at all
+    uint64_t empty_record_debt = 0;  // bytes of data, for records that had none
+    bool is_established = false;
+    Failure failure = Failure::none;
+    Reason expiry = Reason::none;
+    std::string failure_message;
+
+    void continue_handshake();
+    void handle_ssl_error(int result);
+    /// Also to who has said all: it may still listen.
+    bool can_write() const { return failure == Failure::none || failure == Failure::peer_closed; }
+    void set_failure(Failure kind, std::string message) {
+        failure = kind;
+        failure_message = std::move(message);
+    }
+};
+
+TlsSession::TlsSession(std::shared_ptr<const TlsKeys> keys, Role role) : impl_(std::make_unique<Impl>()) {
+    Impl& impl = *impl_;
+    impl.keys = std::move(keys);
+    const auto& key_data = *impl.keys->impl_;
+    impl.peer.cluster = key_data.principal.cluster;
+    const bool is_client_port = role == Role::accepts_clients || role == Role::accepts_http_clients;
+    impl.peer.is_member = !is_client_port;
+    SSL_CTX* context = is_client_port ? key_data.clients.get() : key_data.members.get();
+    impl.ssl.reset(SSL_new(context));
+    CHECK(impl.ssl != nullptr);
+    SSL_set_app_data(impl.ssl.get(), &impl.peer);
+    if (role == Role::accepts_http_clients)  // one that is shown has to be right all the same
+        SSL_set_verify(impl.ssl.get(), SSL_VERIFY_PEER, SSL_get_verify_callback(impl.ssl.get()));
+    SSL_set_bio(impl.ssl.get(), make_bio(impl.in), make_bio(impl.out));
+    role == Role::connects ? SSL_set_connect_state(impl.ssl.get()) : SSL_set_accept_state(impl.ssl.get());
+    if (role == Role::connects) impl.continue_handshake();
+}
+TlsSession::~TlsSession() = default;
+
+void TlsSession::set_certificate(const ServerCertificate& certificate) {
+    SSL_CTX* source = certificate.impl_->context.get();
+    STACK_OF(X509)* intermediates = nullptr;
+    SSL_CTX_get0_chain_certs(source, &intermediates);
+    SSL_certs_clear(impl_->ssl.get());  // OpenSSL would otherwise keep one certificate for each key type
+    CHECK_EQ(SSL_use_cert_and_key(impl_->ssl.get(), SSL_CTX_get0_certificate(source),
+                                  SSL_CTX_get0_privatekey(source), intermediates, 1),
+             1);
+}
+
+void TlsSession::feed(ByteView ciphertext) {
+    if (ciphertext.empty()) return;
+    if (!std::exchange(impl_->has_received, true) && !is_tls_record_start(ciphertext))
+        return impl_->set_failure(Failure::no_tls, "doesn't speak TLS");
+    if (!impl_->is_established && !impl_->hello_size.accepts(ciphertext))
+        return impl_->set_failure(Failure::protocol, "the TLS hello message exceeds 8 KiB");
+    impl_->in.append(ciphertext);
+    if (!impl_->is_established && impl_->failure == Failure::none) impl_->continue_handshake();
+}
+
+void TlsSession::Impl::continue_handshake() {
+    ERR_clear_error();
+    const int result = SSL_do_handshake(ssl.get());
+    if (result == 1)
+        is_established = true;
+    else
+        handle_ssl_error(result);
+}
+
+/// Sorts out why a call didn't do what it was to do; that it waits for the network is no fault.
+void TlsSession::Impl::handle_ssl_error(int result) {
+    const int error = SSL_get_error(ssl.get(), result);
+    if (error == SSL_ERROR_WANT_READ || error == SSL_ERROR_WANT_WRITE) return;
+    if (error == SSL_ERROR_ZERO_RETURN)
+        return set_failure(Failure::peer_closed, "the other end closed the connection");
+    const unsigned long first = ERR_peek_error();
+    const int reason = ERR_GET_REASON(first), alert = reason - SSL_AD_REASON_OFFSET;
+    const char* text = ERR_reason_error_string(first);
+    const std::string description = text == nullptr ? "TLS failed" : text;
+    if (peer.is_expired) expiry = Reason::peer_certificate_expired;
+    if (alert == SSL_AD_CERTIFICATE_EXPIRED) expiry = Reason::certificate_expired;
+    if (!peer.rejection.empty()) return set_failure(Failure::peer_untrusted, peer.rejection);
+    if (reason == SSL_R_PEER_DID_NOT_RETURN_A_CERTIFICATE)
+        return set_failure(Failure::peer_untrusted, "shows no certificate");
+    if (is_certificate_alert(alert))
+        return set_failure(Failure::certificate_rejected,
+                           "refuses the certificate of this end: " + description);
+    set_failure(Failure::protocol, description);
+}
+
+size_t TlsSession::read(MutableBytes into) {
+    size_t total = 0;
+    while (impl_->is_established && impl_->failure == Failure::none && total < into.size()) {
+        size_t count = 0;
+        ERR_clear_error();
+        const int result = SSL_read_ex(impl_->ssl.get(), into.data() + total, into.size() - total, &count);
+        if (result == 1) {
+            total += count;
+            impl_->empty_record_debt -= std::min<uint64_t>(impl_->empty_record_debt, count);
+            continue;
+        }
+        impl_->handle_ssl_error(result);
+        if (impl_->failure != Failure::none || impl_->in.view().empty()) break;
+        impl_->empty_record_debt += kBytesPerEmptyRecord;
+        if (impl_->empty_record_debt > kEmptyRecordsFree * kBytesPerEmptyRecord)
+            impl_->set_failure(Failure::protocol, "changes its keys without end");
+    }
+    return total;
+}
+
+void TlsSession::write(ByteView plaintext) {
+    CHECK(impl_->is_established);
+    if (plaintext.empty() || !impl_->can_write()) return;
+    ERR_clear_error();
+    size_t count = 0;
+    const int result = SSL_write_ex(impl_->ssl.get(), plaintext.data(), plaintext.size(), &count);
+    if (result != 1) impl_->handle_ssl_error(result);
+}
+
+void TlsSession::shutdown() {
+    ERR_clear_error();
+    const bool is_shutdown_sent = (SSL_get_shutdown(impl_->ssl.get()) & SSL_SENT_SHUTDOWN) != 0;
+    if (impl_->is_established && impl_->can_write() && !is_shutdown_sent) SSL_shutdown(impl_->ssl.get());
+}
+
+ByteView TlsSession::pending_output() const { return impl_->out.view(); }
+void TlsSession::consume_output(size_t bytes) { impl_->out.consume(bytes); }
+size_t TlsSession::buffer_bytes() const { return impl_->in.capacity() + impl_->out.capacity(); }
+void TlsSession::release_empty_buffers() {
+    impl_->in.release_if_empty();
+    impl_->out.release_if_empty();
+}
+bool TlsSession::is_established() const { return impl_->is_established; }
+bool TlsSession::is_trusted_by(const TlsKeys& keys) const {
+    if (&keys == impl_->keys.get()) return !is_peer_expired();  // the handshake has checked the rest
+    X509* certificate = impl_->is_established ? SSL_get0_peer_certificate(impl_->ssl.get()) : nullptr;
+    if (certificate == nullptr) return true;
+    const auto& key_data = *keys.impl_;
+    SSL_CTX* context = impl_->peer.is_member ? key_data.members.get() : key_data.clients.get();
+    std::unique_ptr<X509_STORE_CTX, void (*)(X509_STORE_CTX*)> chain(X509_STORE_CTX_new(),
+                                                                     X509_STORE_CTX_free);
+    CHECK(chain != nullptr);
+    return X509_STORE_CTX_init(chain.get(), SSL_CTX_get_cert_store(context), certificate, nullptr) == 1 &&
+           X509_verify_cert(chain.get()) == 1;
+}
+bool TlsSession::is_peer_expired() const { return ::time(nullptr) >= impl_->peer.expiry_s; }
+int64_t TlsSession::peer_expiry_s() const { return impl_->peer.expiry_s; }
+const Principal& TlsSession::peer() const { return impl_->peer.principal; }
+TlsSession::Failure TlsSession::failure() const { return impl_->failure; }
+const std::string& TlsSession::failure_message() const { return impl_->failure_message; }
+Reason TlsSession::expiry_reason() const { return impl_->expiry; }
+
+}  // namespace raftd::io::asio

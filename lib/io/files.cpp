@@ -1,0 +1,62 @@
+#include "io/files.h"
+
+#include <cerrno>
+
+namespace raftd::io {
+
+FileResult Files::rename_no_replace(std::string_view from, std::string_view to) {
+    int error = 0;
+    const FileId existing = open(to, OpenMode::read, error);
+    if (existing != kNoFile) close(existing);
+    if (existing != kNoFile || error != ENOENT) return {EEXIST, 0};
+    return rename(from, to);
+}
+
+FileResult read_file(Files& files, std::string_view path, uint64_t bytes_max, std::string& into) {
+    int error = 0;
+    FileId file = files.open(path, OpenMode::read, error);
+    if (file == kNoFile) return {error, 0};
+    FileResult size = files.size(file);
+    if (size.error == 0 && size.bytes > bytes_max) size.error = EFBIG;
+    if (size.error == 0) {
+        into.resize(size.bytes);
+        FileResult read_result =
+            files.read(file, 0, {reinterpret_cast<std::byte*>(into.data()), into.size()});
+        into.resize(read_result.bytes);
+        size = read_result;
+    }
+    files.close(file);
+    return size;
+}
+
+int write_with_periodic_sync(Files& files, FileId file, uint64_t offset, ByteView bytes, CacheMode cache) {
+    // What is written stays in the disk's own cache, and the next sync of any file waits for all of it. For a
+    // whole archive that took 200 ms.
+    constexpr uint64_t kSyncIntervalBytes = 4u << 20;
+    const FileResult result = files.write_through(file, offset, bytes, cache);
+    if (result.error != 0) return result.error;
+    if (result.bytes != bytes.size()) return ENOSPC;
+    const bool is_sync_due = (offset + bytes.size()) / kSyncIntervalBytes != offset / kSyncIntervalBytes;
+    return is_sync_due ? files.sync(file).error : 0;
+}
+
+FileResult write_file_atomically(Files& files, std::string_view dir, std::string_view name,
+                                 ByteView content) {
+    std::string path = std::string(dir) + "/" + std::string(name);
+    std::string temporary = path + ".tmp";
+    int error = 0;
+    FileId file = files.open(temporary, OpenMode::truncate, error);
+    if (file == kNoFile) return {error, 0};
+    FileResult result = files.write(file, 0, content);
+    if (result.error == 0 && result.bytes != content.size()) result.error = ENOSPC;
+    if (result.error == 0) result = files.sync(file);
+    files.close(file);
+    if (result.error == 0) result = files.rename(temporary, path);
+    if (result.error != 0) {
+        (void)files.remove(temporary);  // a full disk needs its room
+        return result;
+    }
+    return files.sync_dir(dir);
+}
+
+}  // namespace raftd::io

@@ -1,0 +1,16 @@
+// Findings and hints of lib/view/diagnosis.cpp that do not depend on the state of the other members.
+#pragma once
+
+#include <string>
+#include <vector>
+
+#include "view/diagnosis.h"
+
+namespace raftd::view {
+
+/// Returns `finding` with a hint to restart `members`.
+Finding with_restart_hint(Finding finding, std::vector<std::string> members);
+/// Returns the finding for a member whose process runs on this machine but does not respond.
+Finding diagnose_running_member(const MemberView& member, const LocalProcessInfo& process);
+
+}  // namespace raftd::view

@@ -1,0 +1,504 @@
+#include "view/cluster.h"
+
+#include <algorithm>
+#include <functional>
+#include <map>
+
+#include "base/uuid.h"
+#include "view/text.h"
+
+namespace raftd::view {
+namespace {
+
+using MembersById = std::map<uint64_t, MemberView>;
+
+/// The members, by id. The newest configuration among the answers counts. The file may say something else,
+/// but that is only a wish: it counts only if no member answers.
+MembersById configured_members(const std::vector<MemberResponse>& responses,
+                               const std::optional<conf::ClusterSpec>& spec) {
+    const pb::Status* newest = nullptr;
+    for (const MemberResponse& response : responses)
+        if (response.has_status() && response.response->status().members_size() != 0 &&
+            (newest == nullptr || response.response->status().config_index() > newest->config_index()))
+            newest = &response.response->status();
+    MembersById members;
+    auto add = [&](uint64_t id, const std::string& name, const std::string& peer, const std::string& client,
+                   bool voter) {
+        MemberView& member = members[id];
+        member.id = id, member.name = name, member.peer = peer, member.client = client,
+        member.is_voter = voter;
+    };
+    if (newest != nullptr) {
+        for (const pb::MemberInfo& info : newest->members())
+            add(info.id(), info.name(), info.peer(), info.client(), info.voter());
+    } else if (spec) {
+        for (const conf::MemberSpec& entry : spec->members)
+            if (entry.id != NodeId{})  // else it is yet to be added
+                add(raw(entry.id), entry.name, entry.peer, entry.client, !entry.learner);
+    }
+    return members;
+}
+
+void apply_response(MembersById& members, const MemberResponse& response) {
+    if (response.has_status()) {
+        const pb::Status& status = response.response->status();
+        MemberView& member = members[status.node_id()];
+        member.id = status.node_id();
+        if (member.name.empty()) member.name = status.name();
+        if (member.client.empty()) member.client = response.endpoint;
+        member.status = status;
+        member.rtt_ms = response.rtt_ms;
+        return;
+    }
+    std::string failure = response.failure;
+    if (response.response && response.response->has_error()) failure = response.response->error().message();
+    for (auto& [id, member] : members)
+        if (member.client == response.endpoint && !member.status) {
+            member.failure = failure;
+            member.reason = response.reason;
+            member.is_wrong_cluster = response.is_wrong_cluster;
+            member.is_denied = response.is_denied;
+        }
+}
+
+/// Endpoints may be of two clusters: the first that answers is meant, and the others aren't its members.
+std::vector<MemberResponse> mark_other_clusters(std::vector<MemberResponse> responses) {
+    const pb::Status* first = nullptr;
+    for (MemberResponse& response : responses) {
+        if (!response.has_status()) continue;
+        const pb::Status& status = response.response->status();
+        if (first == nullptr) first = &status;
+        if (status.cluster_id().high() == first->cluster_id().high() &&
+            status.cluster_id().low() == first->cluster_id().low())
+            continue;
+        response.failure = "belongs to another cluster, " + status.cluster_name();
+        response.is_wrong_cluster = true;
+        response.response.reset();
+    }
+    return responses;
+}
+
+/// The last record that a follower has. The leader can say it only while it has that entry in memory; else
+/// the member's own word has to do.
+uint64_t follower_last_lsn(const pb::FollowerStatus& follower, const MemberView& member) {
+    return follower.match_lsn() != 0 || !member.status ? follower.match_lsn() : member.status->last_lsn();
+}
+
+void apply_leader_status(ClusterView& view) {
+    const pb::Status& status = *view.leader->status;
+    for (MemberView& member : view.members) {
+        if (&member == view.leader) {
+            member.is_connected = true;
+            member.lag_records = 0;
+            member.match_index = status.durable_index();
+            continue;
+        }
+        for (const pb::LinkStatus& link : status.links()) {
+            if (link.id() != member.id) continue;
+            if (member.status && !link.failure().empty()) member.failure = link.failure();
+            member.hint = link.hint();
+        }
+        for (const pb::FollowerStatus& follower : status.followers()) {
+            if (follower.id() != member.id) continue;
+            bool is_overdue =
+                status.election_timeout_ms() != 0 && follower.heard_ago_ms() > status.election_timeout_ms();
+            member.is_connected = follower.connected() && !is_overdue;
+            member.is_silent = follower.connected() && is_overdue;
+            if (member.is_silent) member.failure = "the leader hears nothing from it";
+            // For one election timeout, the leader still counts its contact with a previous process.
+            if (member.status && member.status->leader() == 0 &&
+                member.status->uptime_ms() < 2 * status.election_timeout_ms())
+                member.is_connected = false;
+            const uint64_t leader_lsn = status.last_lsn();
+            const uint64_t follower_lsn = follower_last_lsn(follower, member);
+            member.match_index = follower.match_index();
+            if (member.status) member.lag_records = leader_lsn - std::min(leader_lsn, follower_lsn);
+        }
+        if (member.status && !member.is_connected && !member.is_silent)
+            member.failure =
+                "not connected to the leader" + (member.failure.empty() ? "" : ": " + member.failure);
+    }
+}
+
+/// Whether the leader is connected to a majority of these voters.
+template <class Ids>
+bool is_quorum_connected(const ClusterView& view, const Ids& voters) {
+    const auto connected =
+        std::count_if(view.members.begin(), view.members.end(), [&](const MemberView& member) {
+            return member.is_connected && std::count(voters.begin(), voters.end(), member.id) != 0;
+        });
+    return connected * 2 > voters.size();
+}
+
+/// A member that a majority follows and is connected with, though it doesn't answer here, as behind a
+/// firewall.
+std::string find_reported_leader(const ClusterView& view) {
+    for (const MemberView& leader : view.members) {
+        const VoterCount supporters = view.count_voters([&](const MemberView& member) {
+            return member.id == leader.id ||
+                   (member.status && member.status->leader() == leader.id &&
+                    std::ranges::any_of(member.status->links(), [&](const pb::LinkStatus& link) {
+                        return link.id() == leader.id && link.connected();
+                    }));
+        });
+        if (!leader.status && !leader.is_denied && supporters.matching > 1 && supporters.has_quorum())
+            return leader.name;
+    }
+    return {};
+}
+
+/// There may be a leader among the members that don't let us in: another one follows it, or they are enough.
+bool may_have_hidden_leader(const ClusterView& view) {
+    const auto is_followed = [&](const MemberView& leader) {
+        return leader.is_denied && std::ranges::any_of(view.members, [&](const MemberView& member) {
+                   return member.status && member.status->leader() == leader.id;
+               });
+    };
+    return view.leader == nullptr &&
+           (!view.reported_leader.empty() || std::ranges::any_of(view.members, is_followed) ||
+            view.count_voters([](const MemberView& member) { return member.is_denied; }).has_quorum());
+}
+
+/// The one place that says whether appends are taken.
+std::string compute_refusal(const ClusterView& view) {
+    if (may_have_hidden_leader(view)) return "unknown";
+    if (view.leader == nullptr) return "no_leader";
+    const pb::Status& leader = *view.leader->status;
+    if (!leader.appends_refused().empty()) return leader.appends_refused();
+    if (!is_quorum_connected(view, leader.voters()) ||
+        (leader.config_joint() && !is_quorum_connected(view, leader.next_voters())))
+        return "no_majority";
+    return leader.has_committed_in_term() ? "" : "new_term";
+}
+
+/// The first alarm of such a kind; null: it has none.
+template <class Kind>
+const AlarmInfo* find_member_alarm(const MemberView& member, Kind predicate) {
+    if (!member.status) return nullptr;
+    for (const std::string& alarm : member.status->alarms())
+        if (const AlarmInfo* info = find_alarm(alarm); info != nullptr && predicate(*info)) return info;
+    return nullptr;
+}
+
+ClusterState compute_state(const ClusterView& view) {
+    if (view.count_up() == 0) return ClusterState::unknown;
+    if (view.leader == nullptr)
+        return may_have_hidden_leader(view) ? ClusterState::unknown : ClusterState::unavailable;
+    const bool all_healthy =
+        std::all_of(view.members.begin(), view.members.end(), [](const MemberView& member) {
+            // A voter that is fetching a snapshot cannot acknowledge appends.
+            if (!member.status || !member.is_connected || (member.is_voter && member.status->has_install()))
+                return false;
+            return find_member_alarm(member, [](const AlarmInfo& entry) {
+                       return entry.write_failure != nullptr || entry.degrades_cluster;
+                   }) == nullptr;
+        });
+    return all_healthy && view.refusal_name.empty() ? ClusterState::healthy : ClusterState::degraded;
+}
+
+}  // namespace
+
+const char* to_string(ClusterState state) {
+    switch (state) {
+        case ClusterState::healthy: return "healthy";
+        case ClusterState::degraded: return "degraded";
+        case ClusterState::unavailable: return "unavailable";
+        case ClusterState::unknown: return "unknown";
+    }
+    return "unknown";
+}
+
+size_t ClusterView::count_up() const {
+    return static_cast<size_t>(std::count_if(
+        members.begin(), members.end(), [](const MemberView& member) { return member.status.has_value(); }));
+}
+
+VoterCount ClusterView::count_voters(const std::function<bool(const MemberView&)>& predicate) const {
+    VoterCount result;
+    for (const MemberView& member : members)
+        if (member.is_voter) ++result.total, result.matching += predicate(member);
+    return result;
+}
+VoterCount ClusterView::count_voters_up() const {
+    return count_voters([](const MemberView& member) { return member.status.has_value(); });
+}
+
+const MemberView* ClusterView::find(std::string_view member_name) const {
+    for (const auto* list : {&members, &non_members})
+        for (const MemberView& member : *list)
+            if (member.name == member_name) return &member;
+    return nullptr;
+}
+
+const char* member_state_name(const MemberView& member) {
+    return member.status ? "up" : member.is_denied ? "denied" : "down";
+}
+
+bool is_stopped(const MemberView& member) {
+    return !member.status && member.reason == Reason::connection_refused;
+}
+
+const AlarmInfo* find_write_alarm(const MemberView& member) {
+    return find_member_alarm(member, [](const AlarmInfo& entry) { return entry.write_failure != nullptr; });
+}
+
+bool was_removed(const MemberView& other) {
+    const pb::Status& status = *other.status;
+    return status.config_index() != 0 ||
+           std::any_of(status.members().begin(), status.members().end(),
+                       [&](const auto& entry) { return entry.id() == other.id; });
+}
+
+bool has_known_commit(const pb::Status& status) {
+    return status.role() == "leader" ? status.has_committed_in_term()
+                                     : status.commit_index() != 0 || status.last_index() == 0;
+}
+
+ClusterView build_cluster_view(const std::vector<MemberResponse>& all_responses,
+                               const std::optional<conf::ClusterSpec>& spec) {
+    ClusterView view;
+    if (spec) view.name = spec->name, view.id = spec->id;
+
+    const std::vector<MemberResponse> responses = mark_other_clusters(all_responses);
+    const MembersById configured = configured_members(responses, spec);
+    MembersById all = configured;
+    for (const MemberResponse& response : responses) {
+        apply_response(all, response);
+        if (response.has_status()) {
+            const pb::Status& status = response.response->status();
+            view.name = status.cluster_name();
+            view.id = ClusterId{status.cluster_id().high(), status.cluster_id().low()};
+        } else {
+            view.failed_endpoints.push_back({response.endpoint, response.failure});
+        }
+    }
+    for (auto& [id, member] : all) {
+        const bool is_member = configured.empty() || configured.contains(id);
+        (is_member ? view.members : view.non_members).push_back(std::move(member));
+    }
+    // An old leader that doesn't know yet has the lower term. One that is being removed may lead for a
+    // moment.
+    for (const auto* list : {&view.members, &view.non_members})
+        for (const MemberView& member : *list)
+            if (member.status && member.status->role() == "leader" &&
+                (view.leader == nullptr || member.status->term() > view.leader->status->term()))
+                view.leader = &member;
+    if (view.leader != nullptr) apply_leader_status(view);
+    if (view.leader == nullptr) view.reported_leader = find_reported_leader(view);
+    view.refusal_name = compute_refusal(view);
+    view.state = compute_state(view);
+    return view;
+}
+
+uint64_t install_percent(const pb::InstallStatus& install) {
+    return install.bytes_total() == 0 ? 0 : install.bytes() * 100 / install.bytes_total();
+}
+
+std::string to_string(const pb::InstallStatus& install) {
+    if (install.bytes_total() == 0) return "of a size that isn't known yet";
+    return std::to_string(install_percent(install)) + " % of " + format_bytes(install.bytes_total());
+}
+
+std::string describe_write_failures(const ClusterView& view, std::string_view alarm_filter) {
+    std::map<std::string, std::string> names;  // by what is said of them
+    for (const MemberView& member : view.members)
+        if (const AlarmInfo* alarm = find_write_alarm(member);
+            alarm != nullptr && (alarm_filter.empty() || alarm_name(alarm->kind) == alarm_filter)) {
+            std::string& list = names[alarm->write_failure];
+            list += (list.empty() ? "" : ", ") + member.name;
+        }
+    std::string text;
+    for (const auto& [what, list] : names) text += (text.empty() ? "" : "; ") + what + " " + list;
+    return text;
+}
+
+std::string describe_refusal(const ClusterView& view) {
+    switch (view.refusal()) {
+        case Reason::no_majority: return "too few voters are connected to " + view.leader->name;
+        case Reason::new_term: return "nothing is committed yet in the term of " + view.leader->name;
+        case Reason::leader_stopping:
+        case Reason::leadership_transfer: return "another member takes over from " + view.leader->name;
+        default: break;
+    }
+    const std::string members = describe_write_failures(view, view.refusal_name);
+    if (!members.empty()) return members;
+    const AlarmInfo* alarm = find_alarm(view.refusal_name);
+    return alarm == nullptr || alarm->write_failure == nullptr
+               ? view.refusal_name
+               : alarm->write_failure + (" " + view.leader->name);
+}
+
+std::string format_summary_details(const ClusterView& view) {
+    std::string up =
+        std::to_string(view.count_up()) + " of " + std::to_string(view.members.size()) + " members up";
+    std::string problems = describe_write_failures(view);
+    if (!problems.empty()) problems = "; " + problems;
+    for (const MemberView& member : view.members)
+        if (const AlarmInfo* alarm =
+                find_member_alarm(member, [](const AlarmInfo& entry) { return entry.degrades_cluster; }))
+            problems += "; " + member.name + " " + alarm->description;
+    for (const GatewayView* gateway : failed_gateways(view))
+        problems += "; the gateway of " + gateway->member + " is down";
+    if (view.leader == nullptr) {
+        // Before the very first election a rule of `init` may apply.
+        for (const MemberView& member : view.members)
+            if (member.status && member.status->last_index() == 0 &&
+                member.status->min_members() > view.count_up())
+                return "waiting for members (" + std::to_string(view.count_up()) + " of the " +
+                       std::to_string(member.status->min_members()) + " that the first election needs)";
+        const auto any = [&](bool MemberView::*flag) { return std::ranges::any_of(view.members, flag); };
+        if (view.count_up() == 0)
+            return (any(&MemberView::is_denied)          ? "its members don't let this client in"
+                    : any(&MemberView::is_wrong_cluster) ? "another cluster answers at its addresses"
+                                                         : "no member answers");
+        std::string denied_names;
+        for (const MemberView& member : view.members)
+            if (member.is_denied) denied_names += (denied_names.empty() ? "" : ", ") + member.name;
+        if (!view.reported_leader.empty()) return view.reported_leader + " leads, and doesn't answer here";
+        if (view.state == ClusterState::unknown) return "this client isn't let in by " + denied_names;
+        return "no leader, " + up + problems;
+    }
+    const pb::Status& leader = *view.leader->status;
+    std::string text = view.leader->name + " leads term " + std::to_string(leader.term()) + ", " + up;
+    if (leader.has_committed_in_term()) {
+        const uint64_t next = leader.commit_lsn() + 1, first = std::max<uint64_t>(leader.first_lsn(), 1);
+        text += ", " + format_count(next - std::min(next, first), "record");
+    }
+    if (!view.refusal_name.empty()) return text + "; appends are refused: " + describe_refusal(view);
+    return text + problems;
+}
+
+namespace {
+
+/// The member's scrub, which reads its files back: how far it is, and what it found since the start.
+Json scrub_json(const pb::Status& status) {
+    Json json = Json::object();
+    for (const auto& [key, counter] : {std::pair{"passes", "scrub_passes"},
+                                       {"percent", "scrub_percent"},
+                                       {"bytes", "scrub_bytes"},
+                                       {"damages", "scrub_damages"},
+                                       {"repaired_entries", "repaired_entries"},
+                                       {"repaired_files", "repaired_files"}}) {
+        const auto it = status.counters().find(counter);
+        json.add(key, it == status.counters().end() ? uint64_t{0} : uint64_t{it->second});
+    }
+    return json;
+}
+
+Json to_json(const pb::InstallStatus& install) {
+    return Json::object()
+        .add("index", install.index())
+        .add("bytes", install.bytes())
+        .add("bytes_total", install.bytes_total())
+        .add("percent", install_percent(install));
+}
+
+Json to_json(const MemberView& member) {
+    const pb::Status* status = member.status ? &*member.status : nullptr;
+    // Nothing if the member doesn't answer.
+    auto get = [&](auto value) {
+        return status == nullptr ? std::nullopt : std::optional(std::invoke(value, *status));
+    };
+    const bool has_commit = status != nullptr && has_known_commit(*status);
+    const bool is_installing = status != nullptr && status->has_install();
+    return Json::object()
+        .add("id", member.id)
+        .add("name", member.name)
+        .add("peer", null_if_empty(member.peer))
+        .add("client", null_if_empty(member.client))
+        .add("role", get([](const pb::Status& s) { return s.role(); }))
+        .add("state", member_state_name(member))
+        .add("reachable", status != nullptr)
+        .add("term", get(&pb::Status::term))
+        .add("commit_index", has_commit ? get(&pb::Status::commit_index) : std::nullopt)
+        .add("commit_lsn", has_commit ? get(&pb::Status::commit_lsn) : std::nullopt)
+        .add("match_index", member.match_index)
+        .add("lag_records", member.lag_records)
+        .add("wal_bytes", get(&pb::Status::wal_bytes))
+        .add("applied_index", get(&pb::Status::applied_index))
+        .add("producers", get(&pb::Status::producers))
+        .add("archive_bytes", get(&pb::Status::archive_bytes))
+        .add("snapshot_lsn", null_if_empty(status == nullptr ? 0 : status->snapshot_lsn()))
+        .add("rtt_ms", status == nullptr ? std::nullopt : std::optional(member.rtt_ms))
+        .add("sync_p99_ms", get(&pb::Status::sync_p99_ms))
+        .add("sync_max_ms", get(&pb::Status::sync_max_ms))
+        .add("unsynced_ms", get(&pb::Status::unsynced_ms))
+        .add("disk_free_bytes", get(&pb::Status::disk_free_bytes))
+        .add("uptime_s", get([](const pb::Status& s) { return s.uptime_ms() / 1000; }))
+        .add("version", get([](const pb::Status& s) { return s.version(); }))
+        .add("install", is_installing ? std::optional(to_json(status->install())) : std::nullopt)
+        .add("scrub", get(scrub_json))
+        .add("certificates_end_s", null_if_empty(status == nullptr ? 0 : status->certificates_end_s()))
+        .add("alarms", status == nullptr ? Json::array() : Json::string_array(status->alarms()))
+        .add("error", null_if_empty(member.failure));
+}
+
+/// The members of these ids.
+template <class Ids>
+Json member_names_json(const ClusterView& view, const Ids& ids) {
+    Json names = Json::array();
+    for (const MemberView& member : view.members)
+        if (std::count(ids.begin(), ids.end(), member.id) != 0) names.add(member.name);
+    return names;
+}
+
+/// As the leader has it; without one, the newest that a member knows.
+Json config_json(const ClusterView& view) {
+    const pb::Status* source = view.leader == nullptr ? nullptr : &*view.leader->status;
+    for (const MemberView& member : view.members)
+        if (view.leader == nullptr && member.status &&
+            (source == nullptr || member.status->config_index() > source->config_index()))
+            source = &*member.status;
+    Json voters = Json::array(), learners = Json::array();
+    for (const MemberView& member : view.members) (member.is_voter ? voters : learners).add(member.name);
+    const bool joint = source != nullptr && source->config_joint();
+    return Json::object()
+        .add("phase", joint ? "joint" : "simple")
+        .add("index", source == nullptr ? std::nullopt : std::optional(source->config_index()))
+        .add("voters", joint ? member_names_json(view, source->voters()) : voters)
+        .add("next_voters", joint ? member_names_json(view, source->next_voters()) : Json::array())
+        .add("learners", learners)
+        .add("min_members", null_if_empty(source == nullptr ? 0 : source->min_members()))
+        .add("max_members", null_if_empty(source == nullptr ? 0 : source->max_members()));
+}
+
+}  // namespace
+
+Json to_json(const ClusterView& view) {
+    const pb::Status* leader = view.leader == nullptr ? nullptr : &*view.leader->status;
+    auto get = [&](uint64_t (pb::Status::*field)() const) {
+        return leader == nullptr ? std::nullopt : std::optional((leader->*field)());
+    };
+    auto committed = [&](uint64_t (pb::Status::*field)() const) {
+        return leader != nullptr && leader->has_committed_in_term() ? get(field) : std::nullopt;
+    };
+    Json members = Json::array(), others = Json::array();
+    for (const MemberView& member : view.members) members.add(to_json(member));
+    for (const MemberView& other : view.non_members)
+        others.add(Json::object()
+                       .add("id", other.id)
+                       .add("name", other.name)
+                       .add("client", other.client)
+                       .add("removed", was_removed(other)));
+    Json json = Json::object()
+                    .add("cluster", view.name)
+                    .add("cluster_id", view.id ? std::optional(to_hex(*view.id)) : std::nullopt)
+                    .add("state", to_string(view.state))
+                    .add("summary", format_summary(view))
+                    .add("details", format_summary_details(view))
+                    .add("leader", leader == nullptr ? std::nullopt : std::optional(view.leader->name))
+                    .add("term", get(&pb::Status::term))
+                    .add("first_lsn", committed(&pb::Status::first_lsn))
+                    .add("commit_lsn", committed(&pb::Status::commit_lsn))
+                    .add("last_lsn", get(&pb::Status::last_lsn))
+                    .add("commit_index", committed(&pb::Status::commit_index))
+                    .add("config", config_json(view))
+                    .add("members", members);
+    // There only when there is something to say.
+    if (!view.refusal_name.empty()) json.add("appends_refused", view.refusal_name);
+    if (!view.non_members.empty()) json.add("others", others);
+    if (!view.gateways.empty()) json.add("gateways", to_json(view.gateways));
+    return json;
+}
+
+}  // namespace raftd::view

@@ -1,0 +1,514 @@
+#include "view/diagnosis.h"
+
+#include <algorithm>
+
+#include "view/advice.h"
+#include "view/text.h"
+
+namespace raftd::view {
+namespace {
+
+std::string format_millis(uint64_t ms) { return format_duration(milliseconds(static_cast<int64_t>(ms))); }
+
+class Diagnoser {
+public:
+    Diagnoser(const ClusterView& view, const std::map<std::string, LocalProcessInfo>& processes)
+        : view_(view), processes_(processes) {}
+
+    std::vector<Finding> run(uint64_t lsn) {
+        if (view_.state == ClusterState::unknown) {
+            diagnose_unknown_state();
+        } else if (view_.leader == nullptr) {
+            diagnose_no_leader();
+        } else if (view_.leader->status->transfer_to() != 0) {
+            diagnose_transfer();
+        }
+        check_joint_config();
+        for (const MemberView& member : view_.members) check_member(member);
+        for (const MemberView& other : view_.non_members) diagnose_non_member(other);
+        for (const GatewayView* gateway : failed_gateways(view_))
+            add({"gateway_down", gateway->member,
+                 "the gateway of " + gateway->member + " at " + gateway->url +
+                     " is down: " + gateway->failure,
+                 "raftctl start " + gateway->member +
+                     (processes_.contains(gateway->member) ? "" : " on its machine")});
+        if (view_.leader != nullptr) check_lag();
+        if (view_.leader != nullptr) diagnose_refusal();
+        if (lsn != 0) diagnose_record(lsn);
+        std::stable_sort(findings_.begin(), findings_.end(), [](const Finding& a, const Finding& b) {
+            return a.blocks_commits > b.blocks_commits;
+        });
+        return std::move(findings_);
+    }
+
+private:
+    void add(Finding finding) { findings_.push_back(std::move(finding)); }
+
+    static bool is_reachable(const MemberView& member) { return member.status.has_value(); }
+    const MemberView* find_member(uint64_t id) const {
+        for (const MemberView& member : view_.members)
+            if (member.id == id) return &member;
+        return nullptr;
+    }
+
+    void diagnose_unknown_state() {
+        if (!view_.reported_leader.empty())
+            return add({"leader_unreachable", view_.reported_leader,
+                        view_.reported_leader + " leads, as the others say, and doesn't answer here",
+                        "check the network between this machine and " + view_.reported_leader, true});
+        const bool has_stopped = std::any_of(processes_.begin(), processes_.end(), [](const auto& entry) {
+            return entry.second.is_local && !entry.second.is_running;
+        });
+        // Where all run, what helps one of them helps.
+        const MemberView* first = nullptr;
+        for (const MemberView& member : view_.members)
+            if (first == nullptr || (member.is_denied && !first->is_denied)) first = &member;
+        if (first != nullptr && first->is_denied)
+            return add({"denied", "", "the members run, and don't let this client in: " + first->failure,
+                        access_denied_hint(first->reason), true});
+        const auto wrong_cluster = std::ranges::find_if(view_.members, &MemberView::is_wrong_cluster);
+        if (wrong_cluster != view_.members.end())
+            return add({"other_cluster", "",
+                        "another cluster answers at the addresses in cluster.toml: " + wrong_cluster->failure,
+                        kWrongClusterHint, true});
+        const auto processes = first == nullptr ? processes_.end() : processes_.find(first->name);
+        const bool is_local = processes != processes_.end() && processes->second.is_local;
+        Finding finding{"nobody_answers", "", "no member of the cluster answers",
+                        has_stopped ? "raftctl start" : "start the members on their machines: raftctl start",
+                        true};
+        if (!has_stopped && is_local) {
+            Finding first_finding = diagnose_unreachable(*first);
+            finding.hint = std::move(first_finding.hint);
+            finding.members_to_restart = std::move(first_finding.members_to_restart);
+        }
+        add(std::move(finding));
+    }
+
+    /// Appends are refused, and nothing else that was found says why.
+    void diagnose_refusal() {
+        const bool is_explained = std::any_of(findings_.begin(), findings_.end(),
+                                              [](const Finding& entry) { return entry.blocks_commits; });
+        if (is_explained || view_.refusal_name.empty()) return;
+        const bool lacks_majority = view_.refusal() == Reason::no_majority;
+        const Finding finding{
+            view_.refusal_name, "", "appends are refused: " + describe_refusal(view_),
+            lacks_majority ? "check the network between the members: raftctl events" : "raftctl wait healthy",
+            true};
+        add(lacks_majority && !view_.count_voters_up().has_quorum() ? with_start_hint(finding) : finding);
+    }
+
+    void diagnose_transfer() {
+        const MemberView* to = find_member(view_.leader->status->transfer_to());
+        std::string name = to != nullptr ? to->name : "another member";
+        add({"transfer", name,
+             view_.leader->name + " hands leadership over to " + name +
+                 ": appends wait until it leads, and go on after " +
+                 format_millis(view_.leader->status->election_timeout_ms()) + " at the latest",
+             "raftctl wait leader", true});
+    }
+
+    /// The newest configuration that any member reports.
+    const pb::Status* newest_config() const {
+        const pb::Status* result = nullptr;
+        for (const MemberView& member : view_.members)
+            if (member.status &&
+                (result == nullptr || member.status->config_index() > result->config_index()))
+                result = &*member.status;
+        return result;
+    }
+
+    void diagnose_no_leader() {
+        if (newest_config()->config_joint() && !has_joint_quorum()) return;  // halves() says what is missing
+        if (const VoterCount up = view_.count_voters_up(); !up.has_quorum())
+            return add(
+                with_start_hint({"no_quorum",
+                                 "",
+                                 "only " + std::to_string(up.matching) + " of " + std::to_string(up.total) +
+                                     " voters answer, " + std::to_string(up.quorum()) + " are needed",
+                                 {},
+                                 true}));
+        check_peer_links();
+        // One whose disk is full still has room for a vote, until its writes wait.
+        const VoterCount voting = view_.count_voters([](const MemberView& entry) {
+            return is_reachable(entry) &&
+                   std::none_of(entry.status->alarms().begin(), entry.status->alarms().end(),
+                                [](const std::string& text) {
+                                    const AlarmInfo* alarm = find_alarm(text);
+                                    return alarm != nullptr && (alarm->kind == AlarmKind::disk_stalled ||
+                                                                alarm->kind == AlarmKind::log_removed);
+                                });
+        });
+        add({"no_leader", "",
+             "a majority answers, but there is no leader: " +
+                 (voting.has_quorum()
+                      ? "an election is in progress, or they can't reach each other"
+                      : "too few voters can write their vote: " + describe_write_failures(view_)),
+             "raftctl wait leader; if that times out, look for peer_lost and peer_refused in raftctl logs",
+             true});
+    }
+
+    /// Without a leader: which members can't reach each other.
+    void check_peer_links() {
+        for (const MemberView& from : view_.members) {
+            if (!is_reachable(from)) continue;
+            for (const pb::LinkStatus& link : from.status->links()) {
+                const MemberView* to = find_member(link.id());
+                if (link.connected() || to == nullptr || !is_reachable(*to) || from.id > to->id) continue;
+                add(diagnose_broken_link(from, *to, link));
+            }
+        }
+    }
+
+    /// A member as another one, or it itself, has it.
+    static pb::MemberInfo member_info(const MemberView& subject, const MemberView& observer) {
+        for (const pb::MemberInfo& info : observer.status->members())
+            if (info.id() == subject.id) return info;
+        return {};
+    }
+    /// One member dials another at an address where that isn't: they moved without the cluster.
+    Finding diagnose_broken_link(const MemberView& from, const MemberView& to,
+                                 const pb::LinkStatus& link) const {
+        const std::string dialed = member_info(to, from).peer(), advertised = member_info(to, to).peer();
+        Finding finding{"not_connected", from.name,
+                        from.name + " isn't connected to " + to.name + " at " + dialed +
+                            (link.failure().empty() ? "" : ": " + link.failure()),
+                        link.hint().empty()
+                            ? "check the network between their machines: raftctl events " + from.name
+                            : link.hint()};
+        if (advertised.empty() || advertised == dialed) return finding;
+        finding.message += "; " + to.name + " listens at " + advertised;
+
+        std::string command = "raftctl member set " + to.name + " --peer " + advertised;
+        const auto client = [&](const MemberView& observer) { return member_info(to, observer).client(); };
+        if (client(to) != client(from)) command += " --client " + client(to);
+        finding.hint = view_.leader != nullptr
+                           ? command
+                           : "set that address for " + to.name + " in the cluster.toml of " + from.name +
+                                 ", then: raftctl restart " + from.name;
+        return finding;
+    }
+
+    /// Returns `finding` with the hint for a cluster in which too few members respond.
+    Finding with_start_hint(Finding finding) const {
+        std::string stopped_names;
+        std::vector<std::string> silent;
+        const bool would_have_quorum =
+            view_.count_voters([](const MemberView& entry) { return is_reachable(entry) || entry.is_denied; })
+                .has_quorum();
+        for (const MemberView& member : view_.members) {
+            if (member.is_denied && would_have_quorum) {
+                finding.hint = access_denied_hint(member.reason);
+                return finding;
+            }
+            const auto processes = processes_.find(member.name);
+            if (is_reachable(member) || processes == processes_.end() || !processes->second.is_local)
+                continue;
+            if (processes->second.is_running)
+                silent.push_back(member.name);
+            else if (processes->second.has_data)
+                stopped_names += " " + member.name;
+        }
+        if (stopped_names.empty() && !silent.empty())
+            return with_restart_hint(std::move(finding), std::move(silent));
+        finding.hint = stopped_names.empty() ? recovery_hint() : "raftctl start" + stopped_names;
+        return finding;
+    }
+
+    /// Returns the hint for a cluster whose missing members cannot be started from this machine.
+    std::string recovery_hint() const {
+        const auto survivor = std::ranges::find_if(processes_, [this](const auto& entry) {
+            const MemberView* member = view_.find(entry.first);
+            return entry.second.is_local && entry.second.has_data && member != nullptr &&
+                   is_reachable(*member);
+        });
+        const bool is_local = survivor != processes_.end();
+        std::string remote_names;  // their disks may be whole
+        for (const MemberView& member : view_.members)
+            if (!is_reachable(member) && !processes_.contains(member.name)) remote_names += " " + member.name;
+        return (remote_names.empty() ? "the missing members' data is gone: "
+                                     : "raftctl start " + remote_names.substr(1) +
+                                           " on their machines; only if their disks are lost for good: ") +
+               "raftctl recover --force-new-cluster " +
+               (is_local ? survivor->second.data_dir : "DATA_DIR, on a survivor");
+    }
+
+    struct VoterSetStatus {
+        std::string missing;
+        bool has_quorum = false;
+    };
+    template <class Ids>
+    VoterSetStatus check_voter_set(const Ids& ids) const {
+        VoterSetStatus voter_set;
+        int up = 0;
+        for (uint64_t id : ids) {
+            const MemberView* member = find_member(id);
+            bool is_up = member != nullptr && is_reachable(*member);
+            up += is_up;
+            if (!is_up)
+                voter_set.missing += (voter_set.missing.empty() ? "" : ", ") +
+                                     (member != nullptr ? member->name : "member " + std::to_string(id));
+        }
+        voter_set.has_quorum = up * 2 > ids.size();
+        return voter_set;
+    }
+    bool has_joint_quorum() const {
+        return check_voter_set(newest_config()->voters()).has_quorum &&
+               check_voter_set(newest_config()->next_voters()).has_quorum;
+    }
+
+    /// A joint configuration needs a majority of each half.
+    void check_joint_config() {
+        if (newest_config() == nullptr || !newest_config()->config_joint()) return;
+        for (bool is_new : {false, true}) {
+            VoterSetStatus voter_set =
+                check_voter_set(is_new ? newest_config()->next_voters() : newest_config()->voters());
+            if (voter_set.has_quorum) continue;
+            add(with_start_hint({"joint_half",
+                                 "",
+                                 std::string("the membership change waits for a majority of its ") +
+                                     (is_new ? "new" : "old") + " half; missing: " + voter_set.missing,
+                                 {},
+                                 true}));
+        }
+    }
+
+    void check_member(const MemberView& member) {
+        if (!is_reachable(member) && member.name == view_.reported_leader) return;  // said already
+        if (!is_reachable(member)) return add(diagnose_unreachable(member));
+        if (member.is_silent)
+            diagnose_silent_link(member);
+        else if (!member.is_connected && view_.leader != nullptr)
+            diagnose_disconnected(member);
+        if (member.status->has_install()) diagnose_snapshot_install(member);
+        const AlarmInfo* first = find_write_alarm(member);  // what keeps it from writing stalls the disk, too
+        for (const std::string& alarm : member.status->alarms()) {
+            const AlarmInfo* info = find_alarm(alarm);
+            if (info == nullptr || info->kind != AlarmKind::disk_stalled || info == first)
+                check_member(member, alarm);
+        }
+    }
+
+    void diagnose_disconnected(const MemberView& member) {
+        const std::string advertised = member_info(member, member).peer();
+        for (const pb::LinkStatus& link : view_.leader->status->links())
+            if (link.id() == member.id && !advertised.empty() &&
+                advertised != member_info(member, *view_.leader).peer())
+                return add(diagnose_broken_link(*view_.leader, member, link));
+        add({"not_connected", member.name,
+             member.name + " is up and " + member.failure + " (" + view_.leader->name + ")",
+             !member.hint.empty()
+                 ? member.hint
+                 : "raftctl events " + member.name + " shows its links; check the network between them"});
+    }
+
+    void diagnose_non_member(const MemberView& other) {
+        if (was_removed(other))
+            return add({"not_a_member", other.name,
+                        other.name + " runs, but isn't a member any more: it was removed from the cluster",
+                        "raftctl stop " + other.name + " on its machine ends it; raftctl member add " +
+                            other.name + " --local makes a new member there, under a new id"});
+        add({"not_a_member", other.name, other.name + " runs, but isn't a member yet",
+             "give the same raftctl member add or replace again to finish it"});
+    }
+
+    /// Its log ends before the leader's begins: it catches up by a snapshot.
+    void diagnose_snapshot_install(const MemberView& member) {
+        const pb::InstallStatus& install = member.status->install();
+        const MemberView* from = find_member(install.from());
+        std::string message = member.name + " fetches a snapshot from " +
+                              (from != nullptr ? from->name : "the leader") + ": " + to_string(install);
+        if (!install.why().empty()) message += "; it waits: " + install.why();
+        add({"snapshot_install", member.name, message, "raftctl wait caught-up " + member.name});
+    }
+
+    /// The member's answer shows which direction is cut: whether it hears the leader.
+    void diagnose_silent_link(const MemberView& member) {
+        const std::string& leader = view_.leader->name;
+        bool hears_leader = member.status->leader() == view_.leader->id &&
+                            member.status->term() == view_.leader->status->term();
+        add({"link_cut", member.name,
+             "nothing gets from " +
+                 (hears_leader ? member.name + " to the leader " + leader
+                               : "the leader " + leader + " to " + member.name) +
+                 ", though they are connected",
+             "raftctl events " + member.name + " shows its links; check that way of the network"});
+    }
+
+    void check_member(const MemberView& member, const std::string& alarm) {
+        const AlarmParts parts = split_alarm(alarm);
+        const std::string cause(parts.name);
+        const AlarmInfo* info = find_alarm(alarm);
+        if (info == nullptr)
+            return add(
+                {cause, member.name, member.name + " has the alarm " + alarm, "raftctl logs " + member.name});
+        const bool blocks = info->write_failure != nullptr && !view_.refusal_name.empty() &&
+                            (&member == view_.leader || cause == view_.refusal_name);
+        std::string detail = parts.detail == info->detail ? "" : " (" + std::string(parts.detail) + ")";
+        if (info->kind == AlarmKind::disk_stalled && member.status->unsynced_ms() != 0)
+            detail = " (a write waits for its sync for " + format_millis(member.status->unsynced_ms()) + ")";
+        const auto processes = processes_.find(member.name);
+        if (info->kind == AlarmKind::log_removed && processes != processes_.end() &&
+            processes->second.has_data)
+            return add(
+                with_restart_hint({cause,
+                                   member.name,
+                                   member.name + " runs, and its folder was moved: it can't write any more",
+                                   {},
+                                   blocks},
+                                  {member.name}));
+        // The leader says it of another one.
+        const std::string subject = info->kind == AlarmKind::clock_skew ? parse_alarm_member(alarm) : "";
+        if (!subject.empty())
+            return add({cause, subject, subject + " " + info->description + detail,
+                        format_alarm_hint(*info, subject, view_.members.size() == 1)});
+        if (info->kind == AlarmKind::disk_full)
+            detail = " (" + format_bytes(member.status->disk_free_bytes()) + ")";
+        add({cause, member.name, member.name + " " + info->description + detail,
+             format_alarm_hint(*info, member.name, view_.members.size() == 1), blocks});
+    }
+
+    /// `member=n2` in an alarm; empty: it has none.
+    static std::string parse_alarm_member(const std::string& alarm) {
+        constexpr std::string_view kMember = " member=";
+        const size_t at = alarm.find(kMember);
+        if (at == std::string::npos) return {};
+        const size_t begin = at + kMember.size();
+        return alarm.substr(begin, alarm.find(' ', begin) - begin);
+    }
+
+    /// Why a member doesn't answer.
+    Finding diagnose_unreachable(const MemberView& member) const {
+        const std::string &name = member.name, &failure = member.failure;
+        const auto it = processes_.find(name);
+        const LocalProcessInfo process = it == processes_.end() ? LocalProcessInfo() : it->second;
+        if (member.is_wrong_cluster && view_.count_up() == 0)
+            return {"other_cluster", name,
+                    name + "'s address " + member.client + " is that of another cluster", kWrongClusterHint};
+        if (member.is_wrong_cluster)
+            return {"other_cluster", name,
+                    "at " + name + "'s address " + member.client + " another cluster answers: " + failure,
+                    "stop that one, or give the member another address: raftctl member set " + name +
+                        " --peer HOST:PORT --client HOST:PORT"};
+        if (member.is_denied)
+            return {"denied", name,
+                    name +
+                        (member.reason == Reason::peer_certificate_untrusted ||
+                                 member.reason == Reason::peer_certificate_expired
+                             ? " runs, and this client doesn't let it in: "
+                             : " runs, and doesn't let this client in: ") +
+                        failure,
+                    access_denied_hint(member.reason)};
+        if (member.reason == Reason::name_unresolved && (!process.is_local || process.is_running))
+            return {"name_unresolved", name, "cannot reach " + name + " at " + member.client + ": " + failure,
+                    "check the name, the name server and /etc/hosts"};
+        if (!process.is_local) {
+            // Nothing came in time: a process may hang there, and start would be content with it.
+            Finding down{"member_down", name, name + " at " + member.client + " doesn't answer: " + failure,
+                         "raftctl start " + name};
+            if (member.reason == Reason::response_timeout) down = with_restart_hint(std::move(down), {name});
+            down.hint += " on its machine";
+            return down;
+        }
+        if (process.is_running) return diagnose_running_member(member, process);
+        if (!process.has_data) {
+            const Finding lost{"member_down", name,
+                               name + " has lost its data: nothing is in " + process.data_dir,
+                               "raftctl member replace " + name + " --local"};
+            return view_.count_voters_up().has_quorum() ? lost : with_start_hint(lost);
+        }
+        if (!process.exit_reason.message.empty())
+            return {"member_ended", name, name + " ended by itself: " + process.exit_reason.message,
+                    process.exit_reason.hint.empty() ? "raftctl logs " + name : process.exit_reason.hint};
+        return {"member_down", name, name + " isn't running", "raftctl start " + name};
+    }
+
+    void check_lag() {
+        const pb::Status& leader = *view_.leader->status;
+        for (const auto& follower : leader.followers()) {
+            const MemberView* member = find_member(follower.id());
+            if (member == nullptr || !is_reachable(*member) || !follower.connected()) continue;
+            // Before its first answer the leader knows of nothing.
+            const uint64_t match_index =
+                follower.match_index() != 0 ? follower.match_index() : member->status->last_index();
+            const uint64_t missing = leader.last_index() - std::min(leader.last_index(), match_index);
+            if (missing < 1000) continue;
+            add({member->is_voter ? "follower_behind" : "learner_behind", member->name,
+                 member->name + " is " + std::to_string(missing) + " entries behind" +
+                     (member->is_voter ? "" : "; it votes once it has caught up"),
+                 "raftctl wait caught-up " + member->name});
+        }
+    }
+
+    /// The member with the longest log: the leader, if there is one.
+    const MemberView* find_longest_log() const {
+        const MemberView* best = view_.leader;
+        for (const MemberView& member : view_.members)
+            if (view_.leader == nullptr && member.status &&
+                (best == nullptr || member.status->last_lsn() > best->status->last_lsn()))
+                best = &member;
+        return best;
+    }
+
+    void diagnose_record(uint64_t lsn) {
+        const MemberView* best = find_longest_log();
+        if (best == nullptr) return;
+        const pb::Status& status = *best->status;
+        std::string name = "record " + std::to_string(lsn);
+        if (lsn < status.first_lsn())
+            add({"lsn_trimmed", "",
+                 name + " was trimmed; the first there is has LSN " + std::to_string(status.first_lsn()),
+                 "raftctl tail --from first"});
+        else if (lsn <= status.commit_lsn())
+            add({"lsn_committed", "", name + " is committed", "raftctl get " + std::to_string(lsn)});
+        else if (lsn > status.last_lsn() && view_.leader == nullptr)
+            add({"lsn_waits", "",
+                 name + " isn't in the logs of the members that answer; others may have it, and there is no "
+                        "leader",
+                 "raftctl wait leader", true});
+        else if (lsn > status.last_lsn())
+            add({"lsn_beyond_end", "",
+                 name + " doesn't exist: the last one has LSN " + std::to_string(status.last_lsn()),
+                 "raftctl tail -n 1"});
+        else
+            add({"lsn_waits", "",
+                 name + " is in the log of " + best->name + " and not known to be on a majority: " +
+                     (view_.leader == nullptr ? "there is no leader"
+                                              : describe_missing_replicas(lsn, status)),
+                 "raftctl wait lsn " + std::to_string(lsn), true});
+    }
+
+    std::string describe_missing_replicas(uint64_t lsn, const pb::Status& leader) const {
+        std::string missing_on;
+        for (const auto& follower : leader.followers()) {
+            const MemberView* member = find_member(follower.id());
+            if (member != nullptr && member->is_voter && follower.match_lsn() < lsn)
+                missing_on += (missing_on.empty() ? "" : ", ") + member->name;
+        }
+        return missing_on.empty() ? "the leader's own disk is behind" : "missing on " + missing_on;
+    }
+
+    const ClusterView& view_;
+    const std::map<std::string, LocalProcessInfo>& processes_;
+    std::vector<Finding> findings_;
+};
+
+}  // namespace
+
+std::vector<Finding> diagnose(const ClusterView& view,
+                              const std::map<std::string, LocalProcessInfo>& processes, uint64_t lsn) {
+    return Diagnoser(view, processes).run(lsn);
+}
+
+Json to_json(const ClusterView& view, const std::vector<Finding>& findings) {
+    Json list = Json::array();
+    for (const Finding& entry : findings)
+        list.add(Json::object()
+                     .add("cause", entry.cause)
+                     .add("member", null_if_empty(entry.member))
+                     .add("blocks", entry.blocks_commits)
+                     .add("what", entry.message)
+                     .add("hint", entry.hint));
+    return Json::object().add("state", to_string(view.state)).add("findings", list);
+}
+
+}  // namespace raftd::view

@@ -1,0 +1,65 @@
+#include "view/gateways.h"
+
+#include <algorithm>
+#include <filesystem>
+
+#include "conf/http_address.h"
+#include "conf/units.h"
+#include "view/cluster.h"
+
+namespace raftd::view {
+
+void GatewayView::set_result(std::string result) {
+    state = result.empty() ? State::up : State::down;
+    failure = std::move(result);
+}
+
+std::vector<GatewayView> list_gateways(const conf::ClusterSpec& spec, const std::string& directory,
+                                       bool uses_tls) {
+    std::vector<GatewayView> gateways;
+    for (const conf::MemberSpec& member : spec.members) {
+        std::optional<conf::HostPort> http = conf::parse_host_port(member.http);
+        const std::optional<conf::HostPort> client = conf::parse_host_port(member.client);
+        if (!http || !client) continue;
+        if (conf::is_wildcard_host(http->host)) http->host = client->host;
+        const std::string address = conf::format_host_port(*http);
+        std::error_code ignored;
+        const bool is_local =
+            conf::is_loopback(member.peer) ||
+            (!member.data.empty() && is_directory(std::filesystem::path(directory) / member.data, ignored));
+        gateways.push_back({member.name, (uses_tls ? "https://" : "http://") + address,
+                            is_local || !conf::is_loopback(address) ? address : ""});
+    }
+    return gateways;
+}
+
+void add_gateways(ClusterView& view, std::vector<GatewayView> gateways) {
+    std::erase_if(gateways, [&](const GatewayView& gateway) {
+        return std::ranges::find(view.members, gateway.member, &MemberView::name) == view.members.end();
+    });
+    view.gateways = std::move(gateways);
+    if (view.state == ClusterState::healthy && !failed_gateways(view).empty())
+        view.state = ClusterState::degraded;
+}
+
+std::vector<const GatewayView*> failed_gateways(const ClusterView& view) {
+    std::vector<const GatewayView*> failed;
+    for (const GatewayView& gateway : view.gateways)
+        if (gateway.state == GatewayView::State::down && view.find(gateway.member)->status)
+            failed.push_back(&gateway);
+    return failed;
+}
+
+Json to_json(const std::vector<GatewayView>& gateways) {
+    constexpr const char* kGatewayStates[] = {"unknown", "up", "down"};
+    Json list = Json::array();
+    for (const GatewayView& gateway : gateways)
+        list.add(Json::object()
+                     .add("member", gateway.member)
+                     .add("url", gateway.url)
+                     .add("state", kGatewayStates[static_cast<size_t>(gateway.state)])
+                     .add("error", null_if_empty(gateway.failure)));
+    return list;
+}
+
+}  // namespace raftd::view

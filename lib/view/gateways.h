@@ -1,0 +1,43 @@
+// The members' HTTP gateways as part of a view of the cluster. The members do not know about their gateways,
+// so the addresses come from cluster.toml and the states from health checks.
+#pragma once
+
+#include <string>
+#include <vector>
+
+#include "conf/settings.h"
+#include "view/json.h"
+
+namespace raftd::view {
+
+struct ClusterView;
+
+struct GatewayView {
+    enum class State : uint8_t { unknown, up, down };
+
+    std::string member, url;
+    /// Where a health check connects. Empty if the gateway listens on the loopback address of another
+    /// machine.
+    std::string address;
+    State state = State::unknown;
+    std::string failure = {};  // why the gateway is down
+
+    /// Records the result of a health check. An empty `result` means success.
+    void set_result(std::string result);
+};
+
+/// Returns the configured gateways, in an unknown state. `directory` is the location of cluster.toml; a
+/// member is on this machine if its `data` directory exists there.
+std::vector<GatewayView> list_gateways(const conf::ClusterSpec& spec, const std::string& directory,
+                                       bool uses_tls);
+
+/// Adds the gateways of current members to `view`. A gateway that is down makes a healthy cluster degraded.
+void add_gateways(ClusterView& view, std::vector<GatewayView> gateways);
+
+/// Returns the gateways that are down although their members are up.
+std::vector<const GatewayView*> failed_gateways(const ClusterView& view);
+
+/// Returns the gateways as they appear in `raftctl status -o json`.
+Json to_json(const std::vector<GatewayView>& gateways);
+
+}  // namespace raftd::view

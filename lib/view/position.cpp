@@ -1,0 +1,190 @@
+#include "view/position.h"
+
+#include <algorithm>
+#include <chrono>
+#include <ctime>
+#include <optional>
+#include <string>
+
+#include "conf/units.h"
+
+namespace raftd::view {
+namespace {
+
+constexpr const char* kPositionHint = "an LSN from 1 on, first, end, @2026-11-20T10:00, @1732100000, or -2h";
+
+Error invalid_time_error(const std::string& message) { return error(Errc::bad_input, message); }
+
+bool is_all_digits(std::string_view text) {
+    return !text.empty() && text.find_first_not_of("0123456789") == std::string_view::npos;
+}
+
+/// Takes parts from the front of a text.
+class TimeScanner {
+public:
+    explicit TimeScanner(std::string_view text) : remaining_(text) {}
+
+    std::optional<int> consume_number(size_t digits, int low, int high) {
+        if (remaining_.size() < digits || !is_all_digits(remaining_.substr(0, digits))) return std::nullopt;
+        int value = std::stoi(std::string(remaining_.substr(0, digits)));
+        if (value < low || value > high) return std::nullopt;
+        remaining_.remove_prefix(digits);
+        return value;
+    }
+    bool consume_any_of(std::string_view characters) {
+        if (remaining_.empty() || characters.find(remaining_[0]) == std::string_view::npos) return false;
+        remaining_.remove_prefix(1);
+        return true;
+    }
+    /// `.5`, `,250`: milliseconds, what is finer is dropped. 0 when there is none.
+    std::optional<int> consume_fraction() {
+        if (!consume_any_of(".,")) return 0;
+        size_t digits = std::min(remaining_.find_first_not_of("0123456789"), remaining_.size());
+        if (digits == 0) return std::nullopt;
+        std::string text(remaining_.substr(0, std::min<size_t>(digits, 3)));
+        text.resize(3, '0');
+        remaining_.remove_prefix(digits);
+        return std::stoi(text);
+    }
+    /// Seconds east of Greenwich of `Z`, `+01:00`, `-0530`.
+    std::optional<int> consume_zone() {
+        if (consume_any_of("Zz")) return 0;
+        int sign = consume_any_of("+") ? 1 : consume_any_of("-") ? -1 : 0;
+        auto hours = consume_number(2, 0, 23);
+        consume_any_of(":");
+        auto minutes = consume_number(2, 0, 59);
+        if (sign == 0 || !hours || !minutes) return std::nullopt;
+        return sign * (*hours * 3600 + *minutes * 60);
+    }
+    bool is_at_end() const { return remaining_.empty(); }
+    std::string_view remaining() const { return remaining_; }
+
+private:
+    std::string_view remaining_;
+};
+
+Result<int64_t> parse_epoch(std::string_view text) {
+    std::string_view seconds = text.substr(0, text.find_first_of(".,"));
+    if (seconds.size() > 11)
+        return invalid_time_error(
+            "\"" + std::string(text) +
+            "\" is farther away than any record: seconds since 1970 are meant, and these look "
+            "like milliseconds");
+    TimeScanner scanner(text.substr(seconds.size()));
+    auto ms = scanner.consume_fraction();
+    if (!ms || !scanner.is_at_end())
+        return invalid_time_error("\"" + std::string(text) + "\" is not a number of seconds");
+    return std::stoll(std::string(seconds)) * 1000 + *ms;
+}
+
+Result<int64_t> local_time_to_ms(std::chrono::year_month_day day, int second_of_day) {
+    std::tm requested{};
+    requested.tm_year = static_cast<int>(day.year()) - 1900;
+    requested.tm_mon = static_cast<int>(static_cast<unsigned>(day.month())) - 1;
+    requested.tm_mday = static_cast<int>(static_cast<unsigned>(day.day()));
+    requested.tm_hour = second_of_day / 3600;
+    requested.tm_min = second_of_day / 60 % 60;
+    requested.tm_sec = second_of_day % 60;
+    requested.tm_isdst = -1;
+    std::tm normalized = requested;
+    std::time_t at = ::mktime(&normalized);
+    if (normalized.tm_hour != requested.tm_hour || normalized.tm_min != requested.tm_min)
+        return invalid_time_error(
+            "the clocks of the local time zone leave this time out; add a zone, like Z");
+    return int64_t{at} * 1000;
+}
+
+struct TimeOfDay {
+    int seconds = 0, ms = 0;
+    std::optional<int> zone;
+};
+
+Result<TimeOfDay> parse_time_of_day(TimeScanner& scanner) {
+    TimeOfDay time;
+    auto hour = scanner.consume_number(2, 0, 23);
+    auto minute = hour && scanner.consume_any_of(":") ? scanner.consume_number(2, 0, 59) : std::nullopt;
+    if (!minute) return invalid_time_error("the time of day must look like 10:00 or 23:59:59.250");
+    time.seconds = *hour * 3600 + *minute * 60;
+    if (scanner.consume_any_of(":")) {
+        auto second = scanner.consume_number(2, 0, 60);
+        auto ms = second ? scanner.consume_fraction() : std::nullopt;
+        if (!ms) return invalid_time_error("the seconds must look like 05 or 59.250");
+        time.seconds += std::min(*second, 59);  // a leap second is the one before it, as in Unix time
+        time.ms = *ms;
+    }
+    if (scanner.is_at_end()) return time;
+    std::string zone(scanner.remaining());
+    time.zone = scanner.consume_zone();
+    if (!time.zone || !scanner.is_at_end())
+        return invalid_time_error(
+            "\"" + zone + "\" is not a time zone: Z, +01:00 and -0530 are, and none means local time");
+    return time;
+}
+
+}  // namespace
+
+Result<ParsedTime> parse_timestamp(std::string_view text) {
+    using namespace std::chrono;
+    if (is_all_digits(text.substr(0, text.find_first_of(".,")))) {
+        TRY(ms, parse_epoch(text));
+        return ParsedTime{ms};
+    }
+    TimeScanner scanner(text);
+    auto y = scanner.consume_number(4, 0, 9999);
+    auto m = y && scanner.consume_any_of("-") ? scanner.consume_number(2, 0, 99) : std::nullopt;
+    auto d = m && scanner.consume_any_of("-") ? scanner.consume_number(2, 0, 99) : std::nullopt;
+    if (!d)
+        return invalid_time_error("\"" + std::string(text) + "\" is not a time: 2026-11-20T10:00:00Z is one");
+    year_month_day date{year(*y), month(static_cast<unsigned>(*m)), day(static_cast<unsigned>(*d))};
+    if (!date.ok()) return invalid_time_error("there is no day " + std::string(text.substr(0, 10)));
+    if (date.year() < year(1970)) return invalid_time_error("times begin with 1970");
+    TimeOfDay time;
+    if (!scanner.is_at_end()) {
+        if (!scanner.consume_any_of("Tt "))
+            return invalid_time_error("after the day, T and a time of day are expected");
+        TRY(parsed, parse_time_of_day(scanner));
+        time = parsed;
+    }
+    if (!time.zone) {
+        TRY(ms, local_time_to_ms(date, time.seconds));
+        return ParsedTime{std::max<int64_t>(ms + time.ms, 0), true};
+    }
+    int64_t days = sys_days(date).time_since_epoch().count();
+    int64_t seconds_utc = days * 86'400 + time.seconds - *time.zone;
+    return ParsedTime{std::max<int64_t>(seconds_utc * 1000 + time.ms, 0)};
+}
+
+Result<int64_t> parse_time_ms(std::string_view text) {
+    TRY(timestamp, parse_timestamp(text));
+    return timestamp.ms;
+}
+
+Result<LogPosition> parse_position(std::string_view text, int64_t now_ms) {
+    using Kind = LogPosition::Kind;
+    if (text == "first") return LogPosition{Kind::first, 0};
+    if (text == "end") return LogPosition{Kind::end, 0};
+    std::string message = "\"" + std::string(text) + "\" is not a position in the log";
+    if (text.starts_with("@")) {
+        auto time = parse_timestamp(text.substr(1));
+        if (!time)
+            return wrap_error(time.error(), Errc::bad_input, message + ": " + time.error().message,
+                              kPositionHint);
+        return LogPosition{Kind::time, static_cast<uint64_t>(time->ms), time->is_local_time};
+    }
+    const bool dash = text.starts_with("-");
+    const auto ago = conf::parse_duration(text.substr(dash ? 1 : 0));
+    if (dash && (!ago || text == "-0"))
+        return error(Errc::bad_input, message + ": a time ago looks like -30s, -2h or -7d", kPositionHint);
+    if (ago && !is_all_digits(text))
+        return LogPosition{Kind::time,
+                           static_cast<uint64_t>(std::max<int64_t>(now_ms - ago->ns / 1'000'000, 0)), false,
+                           true};
+    if (is_all_digits(text) && text.size() < 19 && text.find_first_not_of('0') != std::string_view::npos)
+        return LogPosition{Kind::lsn, std::stoull(std::string(text))};
+    // People often forget the @ of a time.
+    if (!is_all_digits(text) && parse_time_ms(text))
+        return error(Errc::bad_input, message, "a time begins with @: @" + std::string(text));
+    return error(Errc::bad_input, message, kPositionHint);
+}
+
+}  // namespace raftd::view

@@ -1,0 +1,150 @@
+#include "view/records.h"
+
+#include <algorithm>
+#include <cstring>
+
+#include "view/json.h"
+#include "view/text.h"
+
+namespace raftd::view {
+namespace {
+
+uint32_t decode_big_endian(std::string_view bytes) {
+    uint32_t value = 0;
+    for (char byte : bytes.substr(0, 4)) value = value << 8 | static_cast<unsigned char>(byte);
+    return value;
+}
+
+}  // namespace
+
+FramingNames framing_names() {
+    return {
+        {"length", Framing::length}, {"lines", Framing::lines}, {"nul", Framing::nul}, {"raw", Framing::raw}};
+}
+EncodingNames encoding_names() {
+    return {{"auto", DataEncoding::automatic},
+            {"base64", DataEncoding::encode_base64},
+            {"text", DataEncoding::text}};
+}
+
+Error RecordSplitter::too_long_error(uint64_t bytes) const {
+    const char* unit = framing_ == Framing::lines ? "line " : "record ";
+    return error(
+        Errc::bad_input, Reason::too_large,
+        unit + std::to_string(record_number()) + " is over the limit: at least " + std::to_string(bytes) +
+            " bytes, and a record has at most " + std::to_string(record_bytes_max_),
+        framing_ == Framing::length
+            ? "--format length reads a u32, big-endian, before each record; without it each line is one"
+            : "record_bytes_max under [log] in each member's raftd.toml allows more, up to 16MiB");
+}
+
+Result<void> RecordSplitter::add(ByteView record, std::vector<ByteView>& records) {
+    if (record.size() > record_bytes_max_) return too_long_error(record.size());
+    records.push_back(record);
+    ++record_count_;
+    return {};
+}
+
+Result<void> RecordSplitter::feed_length_prefixed(ByteView chunk, std::vector<ByteView>& records) {
+    while (!chunk.empty()) {
+        uint64_t needed_bytes = partial_.size() < 4 ? 4 : 4 + uint64_t{decode_big_endian(partial_)};
+        if (partial_.empty() && chunk.size() >= 4) {  // whole in this piece: no copy
+            uint64_t length = decode_big_endian(as_text(chunk));
+            if (chunk.size() - 4 >= length) {
+                TRY_VOID(add(chunk.subspan(4, length), records));
+                chunk = chunk.subspan(4 + length);
+                continue;
+            }
+        }
+        uint64_t copy_bytes = std::min<uint64_t>(needed_bytes - partial_.size(), chunk.size());
+        partial_ += as_text(chunk.first(copy_bytes));
+        chunk = chunk.subspan(copy_bytes);
+        if (partial_.size() == 4 && decode_big_endian(partial_) > record_bytes_max_)
+            return too_long_error(decode_big_endian(partial_));
+        if (partial_.size() < 4 || partial_.size() < 4 + uint64_t{decode_big_endian(partial_)}) continue;
+        assembled_ = partial_.substr(4);
+        partial_.clear();
+        TRY_VOID(add(as_bytes(assembled_), records));
+    }
+    return {};
+}
+
+Result<void> RecordSplitter::feed(ByteView chunk, std::vector<ByteView>& records) {
+    if (framing_ == Framing::length) return feed_length_prefixed(chunk, records);
+    const char end = framing_ == Framing::nul ? '\0' : '\n';
+    std::string_view text = as_text(chunk);
+    while (framing_ != Framing::raw) {
+        size_t at = text.find(end);
+        if (at == std::string_view::npos) break;
+        if (partial_.empty()) {
+            TRY_VOID(add(as_bytes(text.substr(0, at)), records));
+        } else {
+            partial_ += text.substr(0, at);
+            assembled_ = std::exchange(partial_, {});
+            TRY_VOID(add(as_bytes(assembled_), records));
+        }
+        text.remove_prefix(at + 1);
+    }
+    partial_ += text;
+    if (partial_.size() > record_bytes_max_) return too_long_error(partial_.size());
+    return {};
+}
+
+Result<void> RecordSplitter::finish(std::vector<ByteView>& records) {
+    if (framing_ == Framing::length && !partial_.empty())
+        return error(Errc::bad_input,
+                     "record " + std::to_string(record_number()) + " is cut off: the input ended in it");
+    if (partial_.empty() && framing_ != Framing::raw) return {};
+    assembled_ = std::exchange(partial_, {});
+    return add(as_bytes(assembled_), records);
+}
+
+void write_record(std::string& into, Framing framing, ByteView data, bool escape) {
+    if (framing == Framing::length) {
+        auto length = static_cast<uint32_t>(data.size());
+        for (int shift = 24; shift >= 0; shift -= 8)
+            into.push_back(static_cast<char>(length >> shift & 0xff));
+    }
+    if (escape)
+        into += escape_unprintable(as_text(data));
+    else
+        into += as_text(data);
+    if (framing == Framing::lines) into.push_back('\n');
+    if (framing == Framing::nul) into.push_back('\0');
+}
+
+std::string encode_base64(ByteView bytes) {
+    static constexpr char kDigits[] = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+    std::string text;
+    text.reserve((bytes.size() + 2) / 3 * 4);
+    for (size_t i = 0; i < bytes.size(); i += 3) {
+        uint32_t group = 0;
+        for (size_t k = 0; k < 3; ++k)
+            group = group << 8 | (i + k < bytes.size() ? static_cast<uint32_t>(bytes[i + k]) : 0u);
+        for (size_t k = 0; k < 4; ++k)
+            text.push_back(i + k <= bytes.size() ? kDigits[group >> (18 - 6 * k) & 63] : '=');
+    }
+    return text;
+}
+
+std::string format_data_field(ByteView data, DataEncoding encoding) {
+    bool text =
+        encoding == DataEncoding::text || (encoding == DataEncoding::automatic && is_utf8(as_text(data)));
+    if (text) return "\"data\":" + quote_json(as_text(data));
+    return "\"data_base64\":\"" + encode_base64(data) + "\"";
+}
+
+std::string format_record_json(uint64_t lsn, uint64_t timestamp_ms, ByteView data, DataEncoding encoding,
+                               uint64_t bytes_max) {
+    std::string json = "{\"schema\":1,\"lsn\":" + std::to_string(lsn) +
+                       ",\"timestamp_ms\":" + std::to_string(timestamp_ms) + ",";
+    if (data.size() > bytes_max) {
+        json += "\"size\":" + std::to_string(data.size()) + ",";
+        size_t end = bytes_max;
+        while (end > 0 && (data[end] & std::byte{0xc0}) == std::byte{0x80}) --end;  // not within a character
+        data = data.first(bytes_max - end < 4 ? end : bytes_max);
+    }
+    return json + format_data_field(data, encoding) + "}";
+}
+
+}  // namespace raftd::view

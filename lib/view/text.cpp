@@ -1,0 +1,145 @@
+#include "view/text.h"
+
+#include <algorithm>
+#include <cstdio>
+
+namespace raftd::view {
+
+size_t utf8_sequence_length(std::string_view text) {
+    auto at = [&](size_t i) { return i < text.size() ? static_cast<unsigned char>(text[i]) : 0u; };
+    const unsigned first = at(0), second = at(1);
+    if (first < 0x80) return text.empty() ? 0 : 1;
+    const size_t count = first >= 0xc2 && first < 0xe0   ? 2
+                         : (first & 0xf0) == 0xe0        ? 3
+                         : first >= 0xf0 && first < 0xf5 ? 4
+                                                         : 0;
+    // The second byte rules out longer forms than needed, surrogates, and what lies beyond U+10FFFF.
+    const unsigned low = first == 0xe0 ? 0xa0 : first == 0xf0 ? 0x90 : 0x80;
+    const unsigned high = first == 0xed ? 0x9f : first == 0xf4 ? 0x8f : 0xbf;
+    if (second < low || second > high) return 0;
+    for (size_t i = 2; i < count; ++i)
+        if ((at(i) & 0xc0) != 0x80) return 0;
+    return count;
+}
+
+bool is_utf8(std::string_view text) {
+    while (!text.empty()) {
+        const size_t count = static_cast<unsigned char>(text.front()) < 0x80 ? 1 : utf8_sequence_length(text);
+        if (count == 0) return false;
+        text.remove_prefix(count);
+    }
+    return true;
+}
+
+void append_hex(std::string& text, const char* prefix, unsigned char byte) {
+    static constexpr char kDigits[] = "0123456789abcdef";
+    text.append(prefix).push_back(kDigits[byte >> 4]);
+    text.push_back(kDigits[byte & 15]);
+}
+
+std::string escape_unprintable(std::string_view bytes) {
+    std::string out;
+    while (!bytes.empty()) {
+        size_t count = utf8_sequence_length(bytes);
+        auto c = static_cast<unsigned char>(bytes.front());
+        bool control =
+            c < 0x20 || c == 0x7f || (count == 2 && c == 0xc2 && static_cast<unsigned char>(bytes[1]) < 0xa0);
+        if (count == 0 || (control && c != '\t')) {
+            for (char byte : bytes.substr(0, count == 0 ? 1 : count))
+                append_hex(out, "\\x", static_cast<unsigned char>(byte));
+        } else {
+            out += bytes.substr(0, count);
+        }
+        bytes.remove_prefix(count == 0 ? 1 : count);
+    }
+    return out;
+}
+
+std::string format_count(uint64_t count, const char* noun) {
+    return std::to_string(count) + " " + noun + (count == 1 ? "" : "s");
+}
+
+std::string format_record_range(uint64_t first_lsn, uint64_t next_lsn) {
+    const std::string text = format_count(next_lsn - std::min(next_lsn, first_lsn), "record");
+    if (next_lsn <= first_lsn) return text;
+    return text + " (LSN " + std::to_string(first_lsn) + " to " + std::to_string(next_lsn - 1) + ")";
+}
+
+std::string format_bytes(uint64_t bytes) {
+    static constexpr const char* kUnits[] = {"B", "KiB", "MiB", "GiB", "TiB"};
+    size_t unit = 0;
+    double value = static_cast<double>(bytes);
+    while (value >= 1024 && unit < 4) value /= 1024, ++unit;
+    char text[32];
+    bool is_integer = unit == 0 || value >= 100 || value == static_cast<double>(static_cast<uint64_t>(value));
+    std::snprintf(text, sizeof text, is_integer ? "%.0f %s" : "%.1f %s", value, kUnits[unit]);
+    return text;
+}
+
+/// `4 d 4 h`: exact, as it may be what somebody has set.
+static std::string format_long_duration(int64_t seconds) {
+    constexpr std::pair<int64_t, const char*> kUnits[] = {
+        {86'400, " d"}, {3600, " h"}, {60, " min"}, {1, " s"}};
+    std::string text;
+    for (const auto& [unit, name] : kUnits) {
+        if (seconds >= unit) text += (text.empty() ? "" : " ") + std::to_string(seconds / unit) + name;
+        seconds %= unit;
+    }
+    return text;
+}
+
+std::string format_duration(Duration duration) {
+    char text[32];
+    double ms = static_cast<double>(duration.ns) / 1e6;
+    if (ms < 1)
+        std::snprintf(text, sizeof text, "%.0f us", ms * 1000);
+    else if (ms < 1000)
+        std::snprintf(text, sizeof text, "%.4g ms", ms);
+    else if (ms < 120'000)
+        std::snprintf(text, sizeof text, "%.3g s", ms / 1000);
+    else
+        return format_long_duration(duration.ns / 1'000'000'000);
+    return text;
+}
+
+std::string colorize(std::string text, Highlight highlight) {
+    if (highlight == Highlight::none || text.empty()) return text;
+    return (highlight == Highlight::error ? "\x1b[31m" : "\x1b[33m") + std::move(text) + "\x1b[0m";
+}
+
+std::string format_table(const std::vector<std::vector<std::string>>& rows, std::string_view alignment) {
+    std::vector<std::vector<Cell>> cells;
+    for (const auto& row : rows) cells.emplace_back(row.begin(), row.end());
+    return format_table(std::move(cells), alignment, false);
+}
+
+std::string format_table(std::vector<std::vector<Cell>> rows, std::string_view alignment, bool color) {
+    const auto is_right_aligned = [alignment](size_t column) {
+        return column < alignment.size() && alignment[column] == 'r';
+    };
+    std::vector<size_t> widths;
+    for (auto& row : rows) {
+        for (size_t i = 0; i < row.size(); ++i) {
+            row[i].text = escape_unprintable(row[i].text);
+            if (i == widths.size()) widths.push_back(0);
+            if (i + 1 < row.size() || is_right_aligned(i))
+                widths[i] = std::max(widths[i], row[i].text.size());
+        }
+        while (!row.empty() && row.back().text.empty()) row.pop_back();  // no spaces at a line's end
+    }
+    std::string text;
+    for (const auto& row : rows) {
+        for (size_t i = 0; i < row.size(); ++i) {
+            const auto& [cell, highlight] = row[i];
+            const std::string pad(widths[i] - std::min(widths[i], cell.size()), ' ');
+            if (i != 0) text += "  ";
+            if (is_right_aligned(i)) text += pad;
+            text += color ? colorize(cell, highlight) : cell;
+            if (!is_right_aligned(i) && i + 1 < row.size()) text += pad;
+        }
+        text += "\n";
+    }
+    return text;
+}
+
+}  // namespace raftd::view

@@ -1,0 +1,112 @@
+#include "view/top.h"
+
+#include <algorithm>
+#include <cmath>
+
+#include "view/text.h"
+
+namespace raftd::view {
+namespace {
+
+constexpr size_t kRateSamplesMax = 60;
+void push_sample(std::deque<double>& values, double value) {
+    values.push_back(value);
+    if (values.size() > kRateSamplesMax) values.pop_front();
+}
+
+/// The first `width` characters of each line; a byte that goes on with one costs nothing, nor does colour.
+std::string clip_lines(const std::string& text, size_t width) {
+    std::string out;
+    size_t column = 0;
+    bool in_escape = false;
+    for (char c : text) {
+        if (c == '\x1b') in_escape = true;
+        if (in_escape) {
+            out += c;
+            in_escape = c != 'm';
+            continue;
+        }
+        bool is_lead_byte = (static_cast<unsigned char>(c) & 0xc0) != 0x80;
+        if (c == '\n') column = 0;
+        if (c != '\n' && is_lead_byte) ++column;
+        if (column <= width) out += c;
+    }
+    return out;
+}
+
+std::string format_rate_row(const std::string& name, const std::deque<double>& values, bool bytes) {
+    auto text = [&](double value) {
+        auto rounded = static_cast<uint64_t>(std::llround(value));
+        return (bytes ? format_bytes(rounded) : std::to_string(rounded)) + "/s";
+    };
+    double last = values.empty() ? 0 : values.back();
+    double peak = values.empty() ? 0 : *std::max_element(values.begin(), values.end());
+    std::string row = name + text(last);
+    row.resize(std::max<size_t>(row.size(), 24), ' ');
+    return row + format_sparkline(values) + "  most: " + text(peak) + "\n";
+}
+
+std::vector<Cell> make_member_row(const MemberView& member) {
+    if (!member.status)
+        return {member.name, "-", {member_state_name(member), Highlight::error},
+                "-",         "-", "-",
+                "-",         "-", {member.failure, Highlight::error}};
+    const pb::Status& status = *member.status;
+    auto ms = [](double value) { return format_duration(microseconds(std::llround(value * 1000))); };
+    std::string notes = member.failure;
+    if (status.unsynced_ms() != 0)
+        notes += "  a write waits for " + ms(static_cast<double>(status.unsynced_ms()));
+    if (status.has_install()) notes += "  fetches a snapshot: " + to_string(status.install());
+    for (const std::string& alarm : status.alarms()) notes += "  " + alarm;
+    notes.erase(0, notes.find_first_not_of(' '));
+    return {member.name,
+            status.role(),
+            "up",
+            has_known_commit(status) ? std::to_string(status.commit_lsn()) : "-",
+            member.lag_records ? std::to_string(*member.lag_records) : "-",
+            ms(member.rtt_ms),
+            ms(status.sync_p99_ms()),
+            format_bytes(status.disk_free_bytes()),
+            {notes, Highlight::warning}};
+}
+
+}  // namespace
+
+void RateHistory::sample(const ClusterView& view, Duration elapsed) {
+    if (view.leader == nullptr || !view.leader->status->has_committed_in_term()) {
+        push_sample(records_, 0), push_sample(bytes_, 0);
+        return;
+    }
+    const pb::Status& leader = *view.leader->status;
+    const auto it = leader.counters().find("append_bytes");
+    const uint64_t lsn = leader.commit_lsn(), bytes = it == leader.counters().end() ? 0 : it->second;
+    // Each leader counts its own bytes, from its start on; LSNs are the same on all.
+    const bool is_same_leader = last_leader_ == view.leader->id && bytes >= last_bytes_;
+    const double time = static_cast<double>(elapsed.ns) / 1e9;
+    if (last_leader_ != 0 && time > 0) {
+        push_sample(records_, static_cast<double>(lsn - std::min(lsn, last_lsn_)) / time);
+        push_sample(bytes_, is_same_leader ? static_cast<double>(bytes - last_bytes_) / time : 0);
+    }
+    last_lsn_ = std::max(lsn, last_lsn_), last_bytes_ = bytes, last_leader_ = view.leader->id;
+}
+
+std::string format_sparkline(const std::deque<double>& values) {
+    static constexpr const char* kHeights[] = {" ", "▁", "▂", "▃", "▄", "▅", "▆", "▇", "█"};
+    double peak = values.empty() ? 0 : *std::max_element(values.begin(), values.end());
+    std::string text;
+    // Any value above 0 is visible, however small.
+    for (double value : values) text += kHeights[value <= 0 ? 0 : std::lround(std::ceil(value / peak * 8))];
+    return text;
+}
+
+std::string format_top(const ClusterView& view, const RateHistory& rates, size_t width, bool color) {
+    std::vector<std::vector<Cell>> rows = {
+        {"MEMBER", "ROLE", "STATE", "COMMIT", "LAG", "ANSWERS IN", "SYNC P99", "DISK FREE", ""}};
+    for (const MemberView& member : view.members) rows.push_back(make_member_row(member));
+    return clip_lines(
+        format_colored_summary(view, color) + "\n\n" + format_rate_row("records  ", rates.records(), false) +
+            format_rate_row("bytes    ", rates.bytes(), true) + "\n" + format_table(rows, "lllrrrrrl", color),
+        width);
+}
+
+}  // namespace raftd::view

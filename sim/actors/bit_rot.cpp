@@ -1,0 +1,149 @@
+#include "sim/actors/bit_rot.h"
+
+#include <algorithm>
+#include <vector>
+
+#include "snapshot/datadir/boots.h"
+#include "wal/format.h"
+
+namespace raftd::sim {
+namespace {
+
+struct GroupExtent {
+    uint64_t at, bytes;  // what is used of it, without padding
+    uint64_t header_number;
+    bool has_entries;
+};
+/// What one segment file holds, as far as it is on the disk.
+struct SegmentLayout {
+    std::string path;
+    bool sealed = false;
+    bool closed = false;  // the last group only witnesses the one before
+    uint64_t footer_at = 0, footer_bytes = 0;
+    std::vector<GroupExtent> groups;
+};
+
+uint64_t used_bytes(ByteView file, uint64_t at, const wal::GroupHeader& group) {
+    uint64_t end = at + wal::kGroupHeaderBytes;
+    for (uint32_t i = 0; i < group.entry_count && end + kEntryHeaderBytes <= file.size(); ++i) {
+        EntryHeader entry;
+        std::memcpy(&entry, file.data() + end, sizeof entry);
+        end += encoded_bytes(entry);
+    }
+    return std::min<uint64_t>(end - at, group.group_bytes);
+}
+
+std::optional<SegmentLayout> read_layout(const SimStorage& storage, const std::string& path) {
+    std::optional<uint64_t> id = wal::parse_segment_name(std::string_view(path).substr(path.rfind('/') + 1));
+    std::vector<std::byte> bytes = storage.durable_bytes(path);
+    wal::SegmentHeader header;
+    ByteView file(bytes);
+    if (!id || file.size() < wal::kFirstGroupOffset ||
+        wal::parse_segment_header(file.first(wal::kBlockBytes), *id, header) != wal::BlockStatus::valid)
+        return std::nullopt;
+    SegmentLayout layout;
+    layout.path = path;
+    wal::SegmentKey key{*id, header.salt};
+    wal::Seal seal;
+    if (wal::parse_seal(file.subspan(wal::kSealOffset, wal::kBlockBytes), key, seal) ==
+        wal::BlockStatus::valid) {
+        layout.sealed = true;
+        layout.footer_at = seal.footer_offset, layout.footer_bytes = seal.footer_bytes;
+    }
+    HardState hard = header.hard.state;
+    wal::GroupHeader group;
+    for (uint64_t at = wal::kFirstGroupOffset;
+         at < file.size() && wal::parse_group_header(file.subspan(at), key, at, group);
+         at += group.group_bytes) {
+        layout.groups.push_back({at, used_bytes(file, at, group), group.hard.number, group.entry_count != 0});
+        layout.closed = group.entry_count == 0 && group.hard.state == hard;
+        hard = group.hard.state;
+    }
+    return layout;
+}
+
+/// Makes the range unreadable, or overwrites it with zeros or random bytes.
+void wipe_range(SimStorage& storage, const std::string& path, uint64_t from, uint64_t bytes, Random& random) {
+    if (random.chance(0.3)) return storage.make_unreadable(path, from, bytes);
+    std::vector<std::byte> garbage(bytes);
+    if (random.chance(0.5))
+        for (std::byte& value : garbage) value = std::byte(random.below(256));
+    storage.overwrite(path, from, garbage);
+}
+
+void corrupt_range(SimStorage& storage, const std::string& path, uint64_t from, uint64_t bytes,
+                   Random& random) {
+    uint64_t at = from + random.below(bytes);
+    if (random.chance(0.6)) {
+        storage.flip_bit(path, at, static_cast<int>(random.below(8)));
+        return;
+    }
+    wipe_range(storage, path, at / kSectorBytes * kSectorBytes, kSectorBytes, random);
+}
+
+/// Destroys several blocks from the start of a group. If no later group survives, the range includes entries
+/// that the recorded durable end covers.
+std::optional<std::string> wipe_groups(SimStorage& storage, const SegmentLayout& layout,
+                                       uint64_t recorded_number, Random& random) {
+    std::vector<uint64_t> starts;
+    for (const GroupExtent& group : layout.groups)
+        if (layout.sealed || (group.has_entries && group.header_number <= recorded_number))
+            starts.push_back(group.at);
+    if (starts.empty()) return std::nullopt;
+    const bool is_end = !layout.sealed && random.chance(0.7);
+    const uint64_t from =
+        starts[starts.size() - 1 - random.below(is_end ? std::min<size_t>(starts.size(), 2) : starts.size())];
+    wipe_range(storage, layout.path, from,
+               is_end ? storage.size_of(layout.path) - from : wal::kBlockBytes * random.between(2, 16),
+               random);
+    return (is_end ? "end of " : "range of ") + layout.path;
+}
+
+}  // namespace
+
+snapshot::BootState synced_boots(const SimStorage& storage, const std::string& dir) {
+    auto found = snapshot::parse_boots(storage.durable_bytes(dir + "/boots"));
+    return found ? found->boots : snapshot::BootState{};
+}
+
+std::optional<std::string> inject_bit_rot(SimStorage& storage, const std::string& dir, Random& random) {
+    std::vector<std::string> other_files, segments;
+    for (const std::string& path : storage.durable_paths()) {
+        if (!path.starts_with(dir + "/") || storage.size_of(path) == 0) continue;
+        (path.starts_with(dir + "/wal/") ? segments : other_files).push_back(path);
+    }
+    auto corrupt = [&](const char* part, const std::string& path, uint64_t from, uint64_t bytes) {
+        corrupt_range(storage, path, from, bytes, random);
+        return std::string(part) + " of " + path;
+    };
+    const uint64_t kind = random.below(9);
+    if (kind == 0 && !other_files.empty()) {
+        const std::string& path = other_files[random.below(other_files.size())];
+        return corrupt("content", path, 0, storage.size_of(path));
+    }
+    if (segments.empty()) return std::nullopt;
+    // The newest ones more often: there the rules are the finest.
+    size_t index = random.chance(0.5)
+                       ? segments.size() - 1 - random.below(std::min<size_t>(segments.size(), 3))
+                       : random.below(segments.size());
+    std::optional<SegmentLayout> layout = read_layout(storage, segments[index]);
+    if (!layout) return std::nullopt;
+    if (kind >= 6) {
+        const std::optional<DurableEnd> end = synced_boots(storage, dir).durable_end;
+        return wipe_groups(storage, *layout, end ? end->header_number : 0, random);
+    }
+    if (kind == 1) return corrupt("header", layout->path, 0, sizeof(wal::SegmentHeader));
+    if (kind == 2) return corrupt("seal", layout->path, wal::kSealOffset, sizeof(wal::Seal));
+    if (kind == 3 && layout->footer_bytes != 0)
+        return corrupt("footer", layout->path, layout->footer_at, layout->footer_bytes);
+    size_t witnessed = layout->groups.size();
+    if (!layout->sealed && !layout->closed && witnessed > 0) --witnessed;
+    if (witnessed == 0) return std::nullopt;
+    bool last = kind == 4;  // or the one before the marker that follows it
+    size_t chosen =
+        last ? witnessed - 1 - random.below(std::min<size_t>(witnessed, 2)) : random.below(witnessed);
+    const GroupExtent& group = layout->groups[chosen];
+    return corrupt("group", layout->path, group.at, group.bytes);
+}
+
+}  // namespace raftd::sim

@@ -1,0 +1,21 @@
+// Corruption of a member's files at rest: flipped bits, overwritten sectors and ranges of blocks, and sectors
+// that cannot be read. Corruption that is confined to groups after the recorded durable end looks like a torn
+// write, so it is not injected (docs/guarantees.md, P5).
+#pragma once
+
+#include <optional>
+#include <string>
+
+#include "sim/world/storage.h"
+#include "snapshot/datadir/data_dir.h"
+
+namespace raftd::sim {
+
+/// Corrupts one part of the data directory `dir`. Returns "KIND of PATH", or std::nullopt if the chosen part
+/// does not exist. The kind "end" is a range of blocks that extends to the end of the log.
+std::optional<std::string> inject_bit_rot(SimStorage& storage, const std::string& dir, Random& random);
+
+/// Returns the synced content of the file `boots` in `dir`, or an empty value if the file is corrupt.
+snapshot::BootState synced_boots(const SimStorage& storage, const std::string& dir);
+
+}  // namespace raftd::sim

@@ -1,0 +1,29 @@
+#include "sim/actors/control_client.h"
+
+namespace raftd::sim {
+
+void ControlClient::restart(std::vector<std::string> endpoints) {
+    session_.reset();
+    machine_.reset();
+    machine_ = std::make_unique<Machine>(kernel_, storage_, disk_, clock_, network_, host_, random_.next());
+    client::ClientOptions options;
+    options.endpoints = std::move(endpoints);
+    options.timeout = seconds(6);  // half of it for one attempt
+    options.seed = random_.next();
+    session_ = std::make_unique<client::Session>(machine_->io().network, machine_->io().clock, options);
+    machine_->set_handler(session_.get());
+}
+
+void ControlClient::send(const pb::Request& request) {
+    session_->leader_call().start(request.SerializeAsString(), true);
+    machine_->io().clock.wake_at(machine_->io().clock.now());
+}
+
+std::optional<pb::Response> ControlClient::take_response() {
+    auto response = session_->leader_call().take_response();
+    if (!response) return std::nullopt;
+    responder_ = response->responder;
+    return *response->message;
+}
+
+}  // namespace raftd::sim

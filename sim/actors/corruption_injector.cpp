@@ -1,0 +1,91 @@
+#include "sim/actors/corruption_injector.h"
+
+#include <iterator>
+
+#include "sim/actors/bit_rot.h"
+
+namespace raftd::sim {
+bool CorruptionInjector::can_corrupt(uint32_t member) const {
+    return !cluster_.is_retired(member) && !corrupted_.contains(member) &&
+           corrupted_.size() < (cluster_.count() - 1) / 2;
+}
+
+std::string CorruptionInjector::inject(uint32_t& member) {
+    member = 1 + static_cast<uint32_t>(random_.below(cluster_.count()));
+    if (!images_.empty() && random_.chance(0.5))  // else an image would hardly ever be used
+        member = std::next(images_.begin(), static_cast<ptrdiff_t>(random_.below(images_.size())))->first;
+    if (!can_corrupt(member)) return {};
+    if (random_.chance(0.4)) return rot_disk(member);
+    if (images_.contains(member))
+        return has_churn_ || random_.chance(0.3) ? roll_back_log(member) : roll_back_disk(member);
+    save_image(member);
+    return "image_kept";
+}
+
+std::string CorruptionInjector::rot_disk(uint32_t member) {
+    const std::optional<std::string> corrupted =
+        inject_bit_rot(cluster_.storage(member), Cluster::kDataDir, random_);
+    if (!corrupted) return {};
+    const std::string kind = corrupted->substr(0, corrupted->find(' '));
+    corrupted_.insert(member);
+    cluster_.expect_corruption(member);
+    coverage_.hit(CoveragePoint::rotted);
+    if (kind == "end") {
+        coverage_.hit(CoveragePoint::log_end_corrupted);
+        cluster_.kill(member);  // before a later group can prove that the corrupt ones were synced
+        cluster_.start_in(member, milliseconds(100));
+    }
+    return "rot_" + kind;
+}
+
+/// As a power cut would leave it now.
+void CorruptionInjector::save_image(uint32_t member) {
+    SimStorage disk = cluster_.storage(member);
+    disk.crash(random_, CrashPolicy::sample(random_));
+    uint64_t boot = synced_boots(disk, Cluster::kDataDir).own.number;
+    images_.insert_or_assign(member, DiskImage{std::move(disk), boot, Index{cluster_.checker().index_max()}});
+}
+
+/// Only an image that every other member can know to be old. An image of the member's last start, or of a
+/// start that some haven't heard of, looks like the member itself to them (a stated assumption). The others
+/// include those whose disk was hit too, as long as they run.
+bool CorruptionInjector::is_detectably_stale(uint32_t member, const DiskImage& image) {
+    for (uint32_t other = 1; other <= cluster_.count(); ++other) {
+        if (other == member || cluster_.is_retired(other)) continue;
+        auto peers = synced_boots(cluster_.storage(other), Cluster::kDataDir).peers;
+        auto seen = peers.find(NodeId{member});
+        if (seen == peers.end() || seen->second.number <= image.boot) return false;
+    }
+    return true;
+}
+
+/// Replaces only wal/. Entries that were synced within the last second are outside the guarantee, so the
+/// recorded durable end must be newer than the image.
+std::string CorruptionInjector::roll_back_log(uint32_t member) {
+    const DiskImage& image = images_.at(member);
+    const std::optional<DurableEnd> end =
+        synced_boots(cluster_.storage(member), Cluster::kDataDir).durable_end;
+    if (!end || end->last.index <= image.last) return {};
+    corrupted_.insert(member);
+    coverage_.hit(CoveragePoint::log_rolled_back);
+    cluster_.expect_corruption(member);
+    cluster_.cut_power(member, CrashPolicy::keep_all());
+    cluster_.storage(member).copy_directory(image.disk, std::string(Cluster::kDataDir) + "/wal");
+    cluster_.start_in(member, milliseconds(100));
+    return "log_rolled_back";
+}
+
+std::string CorruptionInjector::roll_back_disk(uint32_t member) {
+    const DiskImage& image = images_.at(member);
+    if (!is_detectably_stale(member, image)) {
+        if (random_.chance(0.2)) save_image(member);
+        return {};
+    }
+    corrupted_.insert(member);
+    coverage_.hit(CoveragePoint::put_back);
+    cluster_.roll_back_disk(member, image.disk);
+    cluster_.start_in(member, milliseconds(100));
+    return "put_back";
+}
+
+}  // namespace raftd::sim

@@ -1,0 +1,425 @@
+#include "sim/actors/fault_injector.h"
+
+#include <algorithm>
+
+namespace raftd::sim {
+namespace {
+
+/// Faults as a history has them: @ is the member, and the last column does the same in a scenario. Members
+/// that go down or stand still say so themselves.
+struct FaultDescription {
+    const char *name, *text, *scenario_line;
+    const char* disk_label = nullptr;  // for a disk fault: its label in the timeline
+};
+constexpr FaultDescription kFaultDescriptions[] = {
+    {"heal_links", "All links work again", "heal"},
+    {"isolate", "@ is cut off from all others", "isolate @"},
+    {"isolate_leader", "@, which leads, is cut off from all others", "isolate @"},
+    {"halves", "The network falls into two parts", ""},
+    {"cut_one_way", "One link of @ is cut, one way", ""},
+    {"mute", "Nobody hears @, though it hears the others", ""},
+    {"deaf", "@ hears nobody, though the others hear it", ""},
+    {"bridge", "The others reach each other only through @", ""},
+    {"reset", "Connections of @ break", ""},
+    {"disk_slow", "The disk of @ gets slow", "", "gets slow"},
+    {"disk_tail", "The disk of @ gets slow from time to time", "", "gets slow from time to time"},
+    {"disk_hung", "The disk of @ hangs", "", "hangs"},
+    {"disk_full", "The disk of @ is full", "health @ ack=0", "is full"},
+    {"sync_fails", "The next sync of @ fails", ""},
+    {"power_bomb", "The power of @ will go in the middle of a write", ""},
+    {"kill_in_job", "@ will be killed in the middle of a background job", ""},
+    {"name_slow", "Lookups of the name of @ become slow", ""},
+    {"name_fails", "Lookups of the name of @ fail", ""},
+    {"wall_jump", "The clock of @ jumps", ""},
+    {"left_dead", "@ stays dead", "gone @"},
+    {"left_isolated", "@ stays cut off", "isolate @"},
+    {"left_mute", "Nobody hears @ any more", ""},
+    {"left_deaf", "@ hears nobody any more", ""},
+    {"left_hung", "The disk of @ hangs for good", "", "hangs for good"},
+};
+
+std::string substitute_member(std::string text, uint32_t member) {
+    if (const size_t at = text.find('@'); at != std::string::npos)
+        text.replace(at, 1, Cluster::name_of(member));
+    return text;
+}
+
+}  // namespace
+
+FaultInjector::FaultInjector(SimContext& context, Cluster& cluster,
+                             std::vector<std::unique_ptr<SimClient>>& clients, const Knobs& knobs)
+    : SimActor(context),
+      cluster_(cluster),
+      clients_(clients),
+      knobs_(knobs),
+      random_(context.kernel.random.next()),
+      corruption_(cluster, context.coverage, random_, knobs.churn) {}
+
+void FaultInjector::start() {
+    if (knobs_.time)
+        for (uint32_t i = 1; i <= cluster_.count(); ++i) {
+            double offset = static_cast<double>(random_.below(2001)) / 1000 - 1;
+            cluster_.clock(i).set_rate(kernel_.now(), 1 + offset * knobs_.rate_spread);
+        }
+    schedule_recovery_check();
+}
+
+void FaultInjector::schedule_recovery_check() {
+    const uint64_t wait = random_.below(static_cast<uint64_t>(knobs_.audit_every.ns) * 2) + 1;
+    kernel_.schedule_in(Duration{static_cast<int64_t>(wait)}, actor_, recovery_check, 0);
+}
+
+void FaultInjector::inject(Schedule::Event& event) {
+    using Group = Schedule::Group;
+    const Random saved_random = std::exchange(random_, Random(event.seed));
+    event_ = &event;
+    switch (event.group) {
+        case Group::topology: inject_network_fault(); break;
+        case Group::process: inject_process_fault(); break;
+        case Group::disk: inject_disk_fault(); break;
+        case Group::clock: inject_clock_fault(); break;
+        case Group::client: inject_client_fault(); break;
+        case Group::damage: inject_corruption(); break;
+        default: UNREACHABLE();
+    }
+    event_ = nullptr;
+    random_ = saved_random;
+}
+
+void FaultInjector::record(std::string_view name, uint32_t member) {
+    ++counts_[std::string(name)];
+    if (history_ != nullptr) add_to_history(name, member);
+    const std::string text = std::string(name) + (member == 0 ? "" : " n" + std::to_string(member));
+    if (event_ != nullptr) event_->description += (event_->description.empty() ? "" : ", ") + text;
+    if (trace_.enabled) trace_.print(kernel_.now(), "!", text);
+}
+
+void FaultInjector::add_to_history(std::string_view name, uint32_t member) {
+    const auto* description = std::find_if(std::begin(kFaultDescriptions), std::end(kFaultDescriptions),
+                                           [&](const FaultDescription& entry) { return name == entry.name; });
+    if (description == std::end(kFaultDescriptions)) return;
+    const bool is_disk_fault = description->disk_label != nullptr;
+    if (is_disk_fault)
+        history_->on_disk_fault(
+            kernel_.now(), member, description->disk_label,
+            name == "disk_hung" || name == "left_hung" ? cluster_.disk(member).hung_until : kNever);
+    history_->add({kernel_.now(), is_disk_fault ? History::Kind::fault : History::Kind::link_changed, member,
+                   0, substitute_member(description->text, member), "", "",
+                   substitute_member(description->scenario_line, member)});
+}
+
+uint32_t FaultInjector::random_member() {
+    const std::vector<uint32_t> machines = cluster_.machines();
+    if (machines.empty()) return cluster_.count();  // corruption has stopped the last member
+    return machines[random_.below(machines.size())];
+}
+
+/// From half an election timeout to twenty, short ones more often.
+Duration FaultInjector::random_duration() {
+    Duration shortest = cluster_.election_timeout() / 2;
+    return shortest * (int64_t{1} << random_.below(6)) +
+           Duration{static_cast<int64_t>(random_.below(static_cast<uint64_t>(shortest.ns)))};
+}
+
+void FaultInjector::fire(uint32_t kind, uint64_t data) {
+    auto member = static_cast<uint32_t>(data);
+    if (kind == resume_client) {
+        if (!clients_[data]->is_running()) clients_[data]->start();
+        clients_[data]->set_paused(false);
+        return;
+    }
+    if (is_stopped_) return;
+    switch (kind) {
+        case recovery_check:
+            cluster_.maybe_check_recovery(random_member(), 1), schedule_recovery_check();
+            break;
+        case resume_member: cluster_.set_paused(member, false); break;
+        case end_disk_fault: clear_disk_fault(member); break;
+        default: UNREACHABLE();
+    }
+}
+
+void FaultInjector::partition(const std::set<uint32_t>& side) {
+    for (uint32_t a = 1; a <= cluster_.count(); ++a)
+        for (uint32_t b = 1; b <= cluster_.count(); ++b)
+            if (side.contains(a) != side.contains(b)) network_.block_link(a, b, true);
+}
+
+void FaultInjector::inject_network_fault() {
+    if ((network_.blocked_link_count() > 0 || network_.has_slow_names()) && random_.chance(0.6)) {
+        record("heal_links", 0);
+        network_.heal_all();
+        return;
+    }
+    uint32_t target = random_member(), other_member = random_member();
+    switch (random_.below(9)) {
+        case 8: {
+            const bool is_failing = random_.chance(0.5);
+            record(is_failing ? "name_fails" : "name_slow", target);
+            network_.delay_lookups(target, random_.chance(0.3) ? milliseconds(1) : random_duration(),
+                                   is_failing);
+            break;
+        }
+        case 0: record("isolate", target), partition({target}); break;
+        case 1: {
+            std::set<uint32_t> side;
+            for (uint32_t i = 1; i <= cluster_.count(); ++i)
+                if (random_.chance(0.5)) side.insert(i);
+            record("halves", 0), partition(side);
+            break;
+        }
+        case 2:
+            if (target != other_member)
+                record("cut_one_way", target), network_.block_link(target, other_member, true);
+            break;
+        case 3:  // hears all others, and none of them hears it, or the other way round
+            record(other_member > target ? "mute" : "deaf", target);
+            for (uint32_t i = 1; i <= cluster_.count(); ++i)
+                if (i != target)
+                    network_.block_link(other_member > target ? target : i,
+                                        other_member > target ? i : target, true);
+            break;
+        case 4:  // a bridge: all talk to `one` only
+            record("bridge", target);
+            for (uint32_t a = 1; a <= cluster_.count(); ++a)
+                for (uint32_t b = 1; b <= cluster_.count(); ++b)
+                    if (a != b && a != target && b != target && (a < target) != (b < target))
+                        network_.block_link(a, b, true);
+            break;
+        case 5: {
+            auto client =
+                100 + 1 + static_cast<uint32_t>(random_.below(std::max<size_t>(clients_.size(), 1)));
+            record("cut_client", target);
+            network_.block_link(client, target, true);
+            if (random_.chance(0.5)) network_.block_link(target, client, true);
+            break;
+        }
+        case 6: {  // and the member that was alone is back: leadership may return to it
+            const uint32_t leader = cluster_.checker().leader();
+            if (leader == 0) break;
+            record("isolate_leader", leader);
+            network_.heal_all();
+            partition({leader});
+            break;
+        }
+        default: record("reset", target), network_.reset_between(target, other_member);
+    }
+}
+
+void FaultInjector::crash(uint32_t member) {
+    if (random_.chance(knobs_.power_loss_share)) {
+        record("power_cut", member);
+        cluster_.cut_power(member, CrashPolicy::sample(random_));
+    } else {
+        record("kill", member);
+        cluster_.kill(member);
+    }
+    if (random_.chance(0.25)) inject_store_fault(member);
+    if (random_.chance(0.1)) break_spare_segment(member);
+    cluster_.start_in(member, random_.chance(0.3) ? milliseconds(5) : random_duration());
+}
+
+void FaultInjector::crash_if_up(uint32_t member) {
+    if (cluster_.is_up(member)) crash(member);
+}
+
+void FaultInjector::inject_process_fault() {
+    uint32_t member = random_member();
+    switch (random_.below(10)) {
+        case 8:
+        case 9:
+            record("kill_in_job", member);
+            arm_kill(member);
+            break;
+        case 0: {
+            record("pause", member);
+            cluster_.set_paused(member, true);
+            kernel_.schedule_in(random_duration(), actor_, resume_member, member);
+            break;
+        }
+        case 1:
+            record("stop", member);
+            cluster_.stop(member);
+            break;
+        case 2:
+            record("power_bomb", member);
+            arm_power_loss(member);
+            break;
+        case 3:
+            if (!random_.chance(0.3)) return crash(member);
+            record("power_cut_all", 0);
+            for (uint32_t i : cluster_.machines()) {
+                if (cluster_.start_count(i) == 0) continue;
+                cluster_.cut_power(i, CrashPolicy::sample(random_));
+                cluster_.start_in(i, Duration{static_cast<int64_t>(random_.below(2'000'000'000))});
+            }
+            break;
+        case 4: {  // a double crash: dies again while it recovers
+            crash(member);
+            arm_power_loss(member);
+            break;
+        }
+        default: crash(member);
+    }
+}
+
+void FaultInjector::inject_clock_fault() {
+    uint32_t member = random_member();
+    record("wall_jump", member);
+    coverage_.hit(CoveragePoint::wall_jumped);
+    int64_t hour = 3'600'000, jump = random_.chance(0.1) ? 365 * 24 * hour : hour;
+    cluster_.clock(member).set_wall_offset(
+        kernel_.now(), random_.chance(0.3)
+                           ? 0
+                           : static_cast<int64_t>(random_.below(static_cast<uint64_t>(2 * jump))) - jump);
+}
+
+void FaultInjector::inject_corruption() {
+    uint32_t member = 0;
+    std::string name = corruption_.inject(member);
+    if (!name.empty()) record(name, member);
+}
+
+void FaultInjector::inject_client_fault() {
+    uint64_t index = random_.below(clients_.size());
+    if (!clients_[index]->is_running()) return;
+    if (random_.chance(0.4)) {  // comes back and continues as if nothing had happened
+        record("client_pause", 0);
+        clients_[index]->set_paused(true);
+    } else {
+        record("client_kill", 0);
+        clients_[index]->kill();
+    }
+    kernel_.schedule_in(random_duration(), actor_, resume_client, index);
+}
+
+void FaultInjector::heal_member(uint32_t member) {
+    if (cluster_.is_retired(member)) return;
+    if (history_ != nullptr) history_->on_disk_healed(kernel_.now(), member);
+    cluster_.storage(member).fault_hook = nullptr;
+    cluster_.reset_disk(member);
+    cluster_.clock(member).set_rate(kernel_.now(), 1);
+    cluster_.set_paused(member, false);
+    if (cluster_.is_stopping(member)) cluster_.kill(member);
+    if (!cluster_.is_reachable(member)) {  // its operator sees to that
+        const ConfigChecker& configs = cluster_.checker().configs;
+        const daemon::MemberInfos& infos = configs.at(configs.committed()).config.infos;
+        if (auto self = infos.find(NodeId{member}); self != infos.end())
+            cluster_.set_peer_address(member, self->second.peer);
+        cluster_.kill(member);
+    }
+    if (!cluster_.is_up(member)) cluster_.start(member);
+}
+
+void FaultInjector::leave_broken(uint32_t member, const std::set<uint32_t>& healed) {
+    cluster_.storage(member).fault_hook = nullptr;
+    switch (random_.below(6)) {
+        case 0: record("left_dead", member), cluster_.kill(member); break;
+        case 1: record("left_isolated", member), partition({member}); break;
+        case 2:
+            record("left_mute", member);
+            for (uint32_t other : healed) network_.block_link(member, other, true);
+            break;
+        case 3:
+            record("left_deaf", member);
+            for (uint32_t other : healed) network_.block_link(other, member, true);
+            break;
+        case 4:
+            cluster_.disk(member).hung_until = kernel_.now() + seconds(1'000'000);
+            record("left_hung", member);
+            break;
+        default: record("left_paused", member), cluster_.set_paused(member, true);
+    }
+}
+
+/// The configuration once its learners have been promoted, except those given: a leader may do that as soon
+/// as they have caught up, in any order.
+static Configuration with_promotions(Configuration config, const std::set<uint32_t>& except = {}) {
+    for (auto* voter_set : {&config.current, &config.incoming})
+        for (Member& member : *voter_set)
+            if (member.promote && !except.contains(static_cast<uint32_t>(raw(member.id))))
+                member.learner = member.promote = false;
+    return config;
+}
+
+/// A change that an operator asked for before may need members that the core would lack. Its leader may wait
+/// for a link, and then until the core has committed what is before it.
+constexpr Duration kInFlightWait = milliseconds(100), kCommitWait = seconds(1);
+
+/// Members that can decide, whatever configuration comes into force among them: a majority of each half of
+/// the committed one, and of later ones in the log of one of them. `core`: these in any case.
+std::set<uint32_t> FaultInjector::choose_majority(std::set<uint32_t> healed) {
+    const ConfigChecker& configs = cluster_.checker().configs;
+    const bool is_first_pass = healed.empty();
+    std::vector<uint32_t> order = cluster_.machines();
+    for (size_t i = order.size(); i > 1; --i) std::swap(order[i - 1], order[random_.below(i)]);
+    std::stable_partition(order.begin(), order.end(),
+                          [&](uint32_t i) { return !cluster_.is_corrupt_or_stale(i); });
+    auto has_majority = [&](const Configuration& config) {
+        return ConfigChecker::has_quorum(
+            config, [&](NodeId id) { return healed.contains(static_cast<uint32_t>(raw(id))); });
+    };
+    // In the worst case all are promoted except those of the core.
+    auto add_quorum = [&](const Configuration& config) {
+        const Configuration all = with_promotions(config);
+        for (uint32_t i : order)
+            if ((!has_majority(config) || !has_majority(with_promotions(config, healed))) &&
+                ConfigChecker::is_voter(all, NodeId{i}))
+                healed.insert(i);
+        is_majority_lost_ |=
+            !has_majority(config) || !has_majority(with_promotions(config, healed)) ||
+            std::ranges::any_of(healed, [&](uint32_t i) { return cluster_.is_corrupt_or_stale(i); });
+    };
+    const TrackedConfig& committed = configs.at(configs.committed());
+    add_quorum(committed.config.membership);
+    if (is_first_pass && random_.chance(0.3))
+        for (uint32_t i : order)
+            if (committed.config.infos.contains(NodeId{i}) && !cluster_.is_corrupt_or_stale(i) &&
+                random_.chance(0.5))
+                healed.insert(i);
+    for (size_t before = 0; before != healed.size();) {
+        before = healed.size();
+        for (uint32_t i : std::set<uint32_t>(healed))
+            for (auto ref : configs.stack(i))
+                if (configs.at(ref).index > committed.index) add_quorum(configs.at(ref).config.membership);
+        if (healed.size() > before) coverage_.hit(CoveragePoint::core_extended);
+    }
+    return healed;
+}
+
+std::set<uint32_t> FaultInjector::heal_majority() {
+    is_stopped_ = true;
+    kernel_.run_until(kernel_.now() + microseconds(10));  // members that ended themselves are cleaned up
+    NetModel healthy;
+    healthy.user_timeout = network_.model.user_timeout;
+    network_.stop_faults(healthy);
+    kernel_.run_until(kernel_.now() + kInFlightWait);
+    std::set<uint32_t> healed = choose_majority({});
+    for (uint32_t i : healed) heal_member(i);
+    kernel_.run_until(kernel_.now() + kCommitWait);
+    healed = choose_majority(healed);
+    if (trace_.enabled) {
+        std::string text = "healed core:";
+        for (uint32_t i : healed) text += " n" + std::to_string(i);
+        trace_.print(kernel_.now(), "!", text);
+    }
+    for (uint32_t i : healed) heal_member(i);
+    for (auto& client : clients_) client->set_paused(false);
+    for (uint32_t i : cluster_.machines())
+        if (!healed.contains(i)) leave_broken(i, healed);
+    if (healed.size() < cluster_.machines().size()) coverage_.hit(CoveragePoint::healed_with_minority_dead);
+    return healed;
+}
+
+void FaultInjector::heal_all() {
+    network_.heal_all();
+    for (uint32_t i : cluster_.machines()) {
+        cluster_.disk(i).hung_until = kernel_.now();
+        if (cluster_.is_corrupt_or_stale(i))
+            cluster_.retire(i);
+        else
+            heal_member(i);
+    }
+}
+
+}  // namespace raftd::sim

@@ -1,0 +1,139 @@
+#include "sim/actors/membership_churn.h"
+
+#include <algorithm>
+
+namespace raftd::sim {
+
+MembershipChurn::MembershipChurn(SimContext& context, Cluster& cluster,
+                                 std::vector<std::unique_ptr<SimClient>>& clients, FaultInjector& faults,
+                                 const Knobs& knobs)
+    : SimActor(context),
+      cluster_(cluster),
+      clients_(clients),
+      faults_(faults),
+      knobs_(knobs),
+      random_(context.kernel.random.next()) {
+    for (uint32_t i = 0; i < knobs.operators; ++i)
+        operators_.push_back(std::make_unique<MemberOperator>(context, cluster, 190 + i));
+    cluster.checker().configs.on_committed = [this](const TrackedConfig& entry) {
+        on_config_committed(entry);
+    };
+    cluster.checker().configs.on_proposed = [this](const TrackedConfig& entry) { on_config_proposed(entry); };
+}
+
+MembershipChurn::~MembershipChurn() {
+    cluster_.checker().configs.on_committed = nullptr;
+    cluster_.checker().configs.on_proposed = nullptr;
+}
+
+void MembershipChurn::start_change(Schedule::Event& event) {
+    is_stopped_ = false;
+    const auto idle = std::ranges::find_if(operators_, [](const auto& admin) { return !admin->is_busy(); });
+    if (idle == operators_.end()) return;
+    random_ = Random(~event.seed);  // the operator draws from the seed itself
+    (*idle)->start({.timeout = seconds(static_cast<int64_t>(random_.between(4, 25))),
+                    .allows_overlap = random_.chance(0.3),
+                    .event = &event});
+    if (random_.chance(0.1))
+        kernel_.schedule_in(Duration{static_cast<int64_t>(random_.below(2'000'000'000))}, actor_,
+                            restart_operator, static_cast<uint64_t>(idle - operators_.begin()));
+}
+
+void MembershipChurn::stop() {
+    is_stopped_ = true;
+    for (auto& admin : operators_) admin->abandon();
+}
+
+ChangeStats MembershipChurn::stats() const {
+    ChangeStats sum;
+    for (const auto& admin : operators_) sum.add(admin->stats);
+    return sum;
+}
+
+/// Clients hear of it too. Machines that are no longer needed are removed only after a while, so that they
+/// are in the way for some time.
+void MembershipChurn::on_config_committed(const TrackedConfig& entry) {
+    if (entry.config.membership.is_joint()) return;
+    std::vector<std::string> names, addresses;
+    for (const auto& [id, info] : entry.config.infos) {
+        names.push_back(info.name);
+        addresses.push_back(info.client);
+    }
+    for (auto& client : clients_) client->set_members(names, addresses);
+    for (uint32_t number : cluster_.machines()) {
+        if (NodeId{number} > entry.id_max || entry.config.infos.contains(NodeId{number})) continue;
+        if (!leaving_.insert(number).second) continue;
+        const bool soon = random_.chance(0.2);
+        kernel_.schedule_in(Duration{static_cast<int64_t>(random_.below(soon ? 50'000'000 : 20'000'000'000))},
+                            actor_, retire_machine, number);
+    }
+}
+
+/// A step of a change was taken: a crash tells most now.
+void MembershipChurn::on_config_proposed(const TrackedConfig& entry) {
+    if (is_stopped_ || !random_.chance(knobs_.change_crash_chance)) return;
+    const Duration wait{static_cast<int64_t>(random_.below(random_.chance(0.5) ? 3'000'000 : 100'000'000))};
+    uint32_t victim = entry.proposer;
+    if (random_.chance(0.3)) {
+        const std::vector<uint32_t> machines = cluster_.machines();
+        victim = machines[random_.below(machines.size())];
+    }
+    kernel_.schedule_in(wait, actor_, crash_member, victim);
+}
+
+void MembershipChurn::fire(uint32_t kind, uint64_t data) {
+    if (is_stopped_) return;
+    if (kind == retire_machine) return cluster_.retire(static_cast<uint32_t>(data));
+    if (kind == crash_member) return faults_.crash_if_up(static_cast<uint32_t>(data));
+    if (operators_[data]->is_busy()) operators_[data]->restart();
+}
+
+void MembershipChurn::start_final_change(const std::set<uint32_t>& healed) {
+    MemberOperator& admin = *operators_[0];
+    const uint64_t variant = random_.below(3);
+    const auto priority = static_cast<uint32_t>(random_.below(4));
+    std::optional<pb::MemberInfo> new_member;
+    auto build_target = [this, &admin, healed, variant, priority,
+                         new_member](const pb::MemberList& list) mutable -> std::optional<TargetMembers> {
+        TargetMembers target;
+        size_t voters = 0, healthy_voters = 0;
+        for (const pb::MemberInfo& member : list.members()) {
+            if (healed.contains(static_cast<uint32_t>(member.id()))) healthy_voters += member.voter();
+            voters += member.voter();
+        }
+        for (pb::MemberInfo member : list.members()) {
+            const bool is_healthy = healed.contains(static_cast<uint32_t>(member.id())) ||
+                                    (new_member && member.id() == new_member->id());  // it may vote already
+            const bool half_replaced =
+                std::any_of(list.members().begin(), list.members().end(), [&](const pb::MemberInfo& other) {
+                    return other.name() == member.name() && other.id() != member.id();
+                });
+            if (half_replaced && !member.voter()) continue;
+            if (variant != 0 && !is_healthy && (!member.voter() || healthy_voters * 2 > voters - 1)) {
+                voters -= member.voter();
+                continue;
+            }
+            if (!is_healthy) member.set_promote(false);  // it will never be caught up
+            target.push_back(std::move(member));
+        }
+        // A member that an earlier change made is as broken as any other that isn't in the core.
+        if (variant == 2 && !new_member && list.members_size() < 9 && cluster_.count() < list.next_id()) {
+            new_member = admin.provision(list, 0, {});
+            if (new_member) new_member->set_promote(true);
+        }
+        const bool joined = new_member && std::any_of(target.begin(), target.end(), [&](const auto& member) {
+                                return member.id() == new_member->id();
+                            });
+        if (new_member && !joined) target.push_back(*new_member);
+        if (!new_member) target.front().set_priority(priority);
+        return target;
+    };
+    admin.start({.kind = ChangeKind::healed, .target = build_target, .timeout = seconds(1000)});
+}
+
+void MembershipChurn::start_final_transfer(uint32_t to) {
+    MemberOperator& admin = *operators_[0];
+    admin.start({.kind = ChangeKind::transfer, .timeout = seconds(1000), .transfer_to = to});
+}
+
+}  // namespace raftd::sim

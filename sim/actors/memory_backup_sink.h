@@ -1,0 +1,24 @@
+// Where a backup goes in the simulator.
+#pragma once
+
+#include <string>
+
+#include "client/backup_fetcher.h"
+#include "snapshot/backup/tar.h"
+
+namespace raftd::sim {
+
+struct MemoryBackupSink final : client::BackupSink {
+    std::string bytes;
+    snapshot::TarWriter tar{[this](ByteView chunk) -> Result<void> {
+                                bytes += as_text(chunk);
+                                return {};
+                            },
+                            0};
+    Result<void> begin_file(std::string_view name, uint64_t size) override {
+        return tar.begin_file(name, size);
+    }
+    Result<void> write(ByteView chunk) override { return tar.add(chunk); }
+};
+
+}  // namespace raftd::sim

@@ -1,0 +1,123 @@
+#include "sim/actors/progress_checker.h"
+
+#include <algorithm>
+#include <bit>
+
+namespace raftd::sim {
+
+ProgressChecker::ProgressChecker(SimContext& context, Cluster& cluster,
+                                 const std::vector<std::unique_ptr<SimClient>>& clients, double spread)
+    : SimActor(context),
+      cluster_(cluster),
+      clients_(clients),
+      window_{
+          static_cast<int64_t>(static_cast<double>((cluster.election_timeout() * 10).ns) / (1 - spread))} {}
+
+void ProgressChecker::start(bool check_members) {
+    checks_members_ = check_members;
+    last_check_ = kernel_.now();
+    kernel_.schedule_in(cluster_.election_timeout() / 4, actor_, 0, 0);
+}
+
+void ProgressChecker::fire(uint32_t, uint64_t) {
+    if (checks_members_) check();
+    for (const auto& client : clients_) client->check_deadline(kernel_.now());
+    kernel_.schedule_in(cluster_.election_timeout() / 4, actor_, 0, 0);
+}
+
+bool ProgressChecker::is_healthy(uint32_t member) const {
+    const DiskModel& disk = cluster_.disk(member);
+    const SimStorage& storage = cluster_.storage(member);
+    return cluster_.is_up(member) && !cluster_.is_paused(member) && !cluster_.is_stopping(member) &&
+           !cluster_.is_corrupt_or_stale(member) && disk.sync_latency == DiskModel{}.sync_latency &&
+           disk.tail_chance == DiskModel{}.tail_chance && disk.hung_until <= kernel_.now() &&
+           (!storage.has_capacity_limit() || cluster_.has_sized_disks()) && !network_.has_slow_name(member);
+}
+
+void ProgressChecker::check() {
+    const Instant now = kernel_.now();
+    bool all_healthy = true;
+    auto update = [&](Since& since, bool healthy) {
+        all_healthy &= healthy;
+        if (!healthy)
+            since = kNever;
+        else if (since == kNever)
+            since = now;
+    };
+    const std::vector<uint32_t> machines = cluster_.machines();
+    std::erase_if(members_, [&](const auto& member) { return cluster_.is_retired(member.first); });
+    for (uint32_t i : machines) {
+        Member& member = members_[i];
+        if (member.start_count != cluster_.start_count(i)) member.healthy_since = kNever;
+        member.start_count = cluster_.start_count(i);
+        update(member.healthy_since, is_healthy(i));
+    }
+    auto update_link = [&](uint32_t a, uint32_t b, bool up) {
+        update(links_.try_emplace({a, b}, kNever).first->second,
+               up && !network_.is_blocked(a, b) && !network_.is_blocked(b, a));
+    };
+    for (size_t i = 0; i < machines.size(); ++i) {
+        for (size_t j = i + 1; j < machines.size(); ++j) update_link(machines[i], machines[j], true);
+        for (const auto& client : clients_)
+            update_link(machines[i], 100 + client->number(), client->is_running());
+    }
+    if (now - last_check_ < window_) return;
+    const Instant cutoff = now - window_;
+    const InvariantChecker& checker = cluster_.checker();
+    if (checker.last_commit_at() >= cutoff && all_healthy) return;  // the usual case costs nothing more
+    configs_ = cluster_.possible_configs();
+    if (!has_stable_majority(cutoff)) return;
+    last_check_ = now;
+    if (!all_healthy) coverage_.hit(CoveragePoint::majority_whole);
+    if (checker.last_commit_at() < cutoff && !checker.is_leader_idle())
+        throw Violation(FailureKind::liveness,
+                        "nothing was committed for 10 election timeouts, though a majority "
+                        "stood whole and connected");
+}
+
+bool ProgressChecker::is_connected(uint32_t a, uint32_t b, Instant cutoff) const {
+    auto link = links_.find({std::min(a, b), std::max(a, b)});
+    return link != links_.end() && link->second <= cutoff;
+}
+
+bool ProgressChecker::has_stable_majority(Instant cutoff) const {
+    MemberSet candidates = 0;
+    for (const auto& [number, member] : members_)
+        if (member.healthy_since <= cutoff && cluster_.is_reachable(number))
+            candidates |= MemberSet{1} << (number - 1);
+    return can_extend_to_quorum(0, candidates, cutoff);
+}
+
+/// Whether some of the candidates can join those that stand together, so that all together decide.
+bool ProgressChecker::can_extend_to_quorum(MemberSet group, MemberSet candidates, Instant cutoff) const {
+    if (group != 0 && is_quorum(group)) return is_reachable_by_client(group, cutoff);
+    while (candidates != 0) {
+        const auto number = static_cast<uint32_t>(std::countr_zero(candidates)) + 1;
+        candidates &= candidates - 1;
+        bool fits = true;
+        for (MemberSet rest = group; rest != 0 && fits; rest &= rest - 1)
+            fits = is_connected(static_cast<uint32_t>(std::countr_zero(rest)) + 1, number, cutoff);
+        if (fits && can_extend_to_quorum(group | MemberSet{1} << (number - 1), candidates, cutoff))
+            return true;
+    }
+    return false;
+}
+
+bool ProgressChecker::is_quorum(MemberSet group) const {
+    auto is_in_group = [&](NodeId id) { return raw(id) <= 64 && (group >> (raw(id) - 1) & 1) != 0; };
+    return std::all_of(configs_.begin(), configs_.end(), [&](const Configuration* membership) {
+        return ConfigChecker::has_quorum(*membership, is_in_group);
+    });
+}
+
+bool ProgressChecker::is_reachable_by_client(MemberSet group, Instant cutoff) const {
+    return std::any_of(clients_.begin(), clients_.end(), [&](const auto& client) {
+        bool reaches = true;
+        for (MemberSet rest = group; rest != 0 && reaches; rest &= rest - 1)
+            reaches = is_connected(static_cast<uint32_t>(std::countr_zero(rest)) + 1, 100 + client->number(),
+                                   cutoff);
+        return reaches;
+    });
+}
+
+}  // namespace raftd::sim

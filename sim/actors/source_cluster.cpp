@@ -1,0 +1,93 @@
+#include "sim/actors/source_cluster.h"
+
+#include "sim/actors/backup.h"
+#include "snapshot/archive_reader.h"
+
+namespace raftd::sim {
+namespace {
+
+constexpr uint64_t kRecordsMin = 20;  // in the backup
+
+ClusterOptions source_options(ClusterOptions options, uint32_t members) {
+    options.members = members;
+    options.priorities.clear();
+    return options;
+}
+
+std::vector<RecordId> records_of(const snapshot::BackupReader& backup) {
+    std::vector<RecordId> records;
+    for (size_t i = 0; i < backup.snapshot().archives.size(); ++i) {
+        auto reader = backup.open_archive(i);
+        CHECK(reader.has_value());
+        for (size_t frame = 0; frame < reader->frames().size(); ++frame) {
+            auto content = reader->read_frame(frame);
+            CHECK(content.has_value());
+            EntryCursor cursor(*content);
+            while (const EntryHeader* header = cursor.next()) {
+                if (header->kind != EntryKind::batch) continue;
+                RecordReader in(*header, cursor.body());
+                while (auto record = in.next()) CHECK(ClientOracle::decode(*record, records.emplace_back()));
+            }
+        }
+    }
+    return records;
+}
+
+}  // namespace
+
+SourceCluster::SourceCluster(SimContext& context, const ClusterOptions& options, uint32_t members,
+                             uint32_t restored_members)
+    : kernel_(context.kernel),
+      cluster_(std::make_unique<Cluster>(context, source_options(options, members))),
+      oracle_(std::make_unique<ClientOracle>(cluster_->checker(), context.coverage)) {
+    std::vector<std::string> names;
+    for (uint32_t i = 1; i <= members + restored_members; ++i) names.push_back(Cluster::name_of(i));
+    for (uint32_t i = 0; i < 2; ++i) {
+        ClientLoad load;
+        load.appends_per_second = 20;
+        load.tail_lifetime = seconds(600);  // one that stays where it is
+        load.producer_chance = 1;           // so it sends again what has no answer
+        clients_.push_back(std::make_unique<SimClient>(context, *oracle_, kFirstClient + i, names, load));
+    }
+    for (uint32_t i = 1; i <= members; ++i) cluster_->start(i);
+    for (auto& client : clients_) client->start();
+}
+
+bool SourceCluster::run_until_backup(bool take_second) {
+    Index snapshot_index{};
+    const Instant until = kernel_.now() + seconds(60);
+    while (kernel_.now() < until) {
+        kernel_.run_until(kernel_.now() + milliseconds(200));
+        const daemon::Node* node = cluster_->node(1);
+        if (node->snapshot() == nullptr || raw(node->snapshot()->at.lsn_next) <= kRecordsMin) continue;
+        if (node->snapshot()->at.index == snapshot_index) continue;
+        kernel_.run_until(kernel_.now() + milliseconds(100));  // some of what follows isn't in it
+        SimFiles files(cluster_->storage(1));
+        std::string tar = make_backup(files, std::string(Cluster::kDataDir) + "/snapshot");
+        if (!backup_.empty()) {
+            later_backup_ = std::move(tar);
+            return true;
+        }
+        backup_ = std::move(tar);
+        snapshot_index = cluster_->node(1)->snapshot()->at.index;
+        SimStorage storage;
+        SimFiles copies(storage);
+        records_ = records_of(write_and_open_backup(copies, "/save", backup_));
+        if (!take_second) return true;
+    }
+    return !backup_.empty();
+}
+
+void SourceCluster::shut_down() {
+    for (uint32_t i = 1; i <= cluster_->count(); ++i) cluster_->kill(i);
+    kernel_.run_until(kernel_.now() + milliseconds(100));
+    for (const auto& client : clients_) acked_at_shutdown_ += client->acked();
+}
+
+bool SourceCluster::has_no_new_acks() const {
+    uint64_t acked = 0;
+    for (const auto& client : clients_) acked += client->acked();
+    return acked == acked_at_shutdown_;
+}
+
+}  // namespace raftd::sim

@@ -1,0 +1,469 @@
+#include "sim/checks/invariant_checker.h"
+
+#include <algorithm>
+
+#include "raft/state.h"
+
+namespace raftd::sim {
+
+using raft::Role;
+
+namespace {
+constexpr uint64_t kStateCheckInterval = 16;  // indexes, by chance
+}
+
+InvariantChecker::InvariantChecker(Kernel& kernel, uint32_t count, const LogPoint& base,
+                                   const daemon::ClusterConfig& genesis, uint64_t lag_max, Coverage& coverage)
+    : log_time(kernel),
+      configs(genesis, base.chain, coverage),
+      kernel_(kernel),
+      coverage_(coverage),
+      base_(base),
+      lag_max_(lag_max),
+      members_(1),
+      versions_(raw(base.index) + 1),
+      committed_(raw(base.index) + 1),
+      reads_(0) {
+    // Of a restored cluster nothing is known up to the entry that it begins after, and nothing asked.
+    versions_[0].push_back({Term{}, base.chain, 0, Lsn{1}, 0, kernel.now()});
+    versions_.back() = {{base.term, base.chain, 0, base.lsn_next, base.timestamp_ms, kernel.now()}};
+    committed_[0] = committed_.back() = base.chain;
+    lsn_end_ = base.lsn_next;
+    // A member that joins a restored cluster later begins before that entry, with nothing.
+    while (count-- > 0) {
+        add_member();
+        members_.back().chains.resize(raw(base.index) + 1, base.chain);
+    }
+}
+
+void InvariantChecker::add_member() {
+    members_.emplace_back().chains = {base_.chain};
+    reads_.add_member();
+    configs.add_member();
+}
+
+void InvariantChecker::fail(uint32_t member, const std::string& message) const {
+    throw Violation(FailureKind::correctness, "member " + std::to_string(member) + ": " + message);
+}
+
+const InvariantChecker::EntryVersion* InvariantChecker::find_version(uint64_t index, uint64_t chain) const {
+    if (index >= versions_.size()) return nullptr;
+    for (const EntryVersion& version : versions_[index])
+        if (version.chain == chain) return &version;
+    return nullptr;
+}
+
+std::optional<uint64_t> InvariantChecker::chain_at(uint64_t index, const LogPoint& end) const {
+    uint64_t at = raw(end.index), chain = end.chain;
+    if (at < index) return std::nullopt;
+    for (; at > index; --at) {
+        const EntryVersion* found = find_version(at, chain);
+        if (found == nullptr) return std::nullopt;
+        chain = found->previous_chain;
+    }
+    return chain;
+}
+
+void InvariantChecker::check_promises(uint32_t number, const HardState& hard, const LogPoint& last) const {
+    const Member& member = members_[number];
+    if (hard.term < member.sent_term)
+        fail(number, "would start in term " + std::to_string(raw(hard.term)) + " after it spoke in term " +
+                         std::to_string(raw(member.sent_term)));
+    auto vote = member.votes.find(hard.term);
+    if (vote != member.votes.end() && vote->second != hard.vote)
+        fail(number, "would start without its vote for " + std::to_string(raw(vote->second)) + " in term " +
+                         std::to_string(raw(hard.term)));
+    if (member.acked_index == 0) return;
+    if (raw(last.index) < member.acked_index)
+        fail(number, "would start with a log that ends at " + std::to_string(raw(last.index)) +
+                         " after it acknowledged " + std::to_string(member.acked_index));
+    std::optional<uint64_t> chain = chain_at(member.acked_index, last);
+    if (!chain || *chain != member.acked_chain)
+        fail(number, "would start with another entry at " + std::to_string(member.acked_index) +
+                         " than the one it acknowledged");
+}
+
+void InvariantChecker::on_started(uint32_t number, const daemon::Node& node) {
+    Member& member = members_[number];
+    if (member.stale) return;
+    LogPoint end = node.log_end();
+    raft::Status view = node.core().status();
+    check_promises(number, {view.term, view.vote}, end);
+    if (member.chains.size() - 1 > raw(end.index) || member.chains.back() != end.chain) {
+        // A member that joined a restored cluster may have installed its first snapshot just before it
+        // crashed. The entries before the restore point are unknown, so the search below must stop there.
+        if (end.index >= base_.index && member.chains.size() <= raw(base_.index))
+            member.chains.resize(raw(base_.index) + 1, base_.chain);
+        // What was lost was never acknowledged, or never cut on the disk: follow the chain down to what is
+        // known.
+        std::vector<uint64_t> chains(raw(end.index) + 1);
+        uint64_t at = raw(end.index), chain = end.chain;
+        while (at >= member.chains.size() || member.chains[at] != chain) {
+            chains[at] = chain;
+            const EntryVersion* found = find_version(at, chain);
+            if (found == nullptr)
+                fail(number, "recovered an entry at " + std::to_string(at) + " nobody ever made");
+            chain = found->previous_chain;
+            --at;
+        }
+        std::copy(member.chains.begin(), member.chains.begin() + static_cast<ptrdiff_t>(at) + 1,
+                  chains.begin());
+        member.chains = std::move(chains);
+        coverage_.hit(CoveragePoint::restarted_torn);
+        configs.truncate(number, at);
+        const uint64_t base = raw(view.base.index);
+        if (base > at) configs.install_snapshot(number, base);
+        track_configs(number, member, node, std::max(at, base));
+    }
+    member.removed_at = {};
+    member.alive = true;
+    member.term = view.term;
+    member.role = view.role;
+    member.commit = view.commit;
+    coverage_.hit(CoveragePoint::restarted);
+}
+
+void InvariantChecker::on_stopped(uint32_t number) {
+    Member& member = members_[number];
+    if (member.alive && member.role == Role::leader &&
+        configs.at(configs.active(number)).config.membership.is_joint())
+        coverage_.hit(CoveragePoint::leader_lost_while_joint);
+    member.alive = false;
+    member.role = Role::follower;
+    if (std::none_of(members_.begin(), members_.end(), [](const Member& m) { return m.alive; }))
+        coverage_.hit(CoveragePoint::all_down);
+}
+
+void InvariantChecker::after_turn(uint32_t number, const daemon::Node& node) {
+    Member& member = members_[number];
+    if (member.stale) return;
+    const raft::Core& core = node.core();
+    LogPoint end = node.log_end();
+    Term term = core.term();
+    Role role = core.role();
+    configs.begin_turn(number);
+    first_lsn_ = std::max(first_lsn_, node.state().first_lsn());
+    member.last_before_turn = member.chains.size() - 1;
+    member.truncated_to = UINT64_MAX;
+    if (raw(end.index) + 1 != member.chains.size() || end.chain != member.chains.back())
+        track_log(number, member, node, end);
+    Term previous_leader_term = member.role == Role::leader ? member.term : Term{};
+    if (term != member.term || role != member.role) {
+        if (term < member.term) fail(number, "its term fell");
+        bool was_leader = member.role == Role::leader, is_leader = role == Role::leader;
+        bool elected = is_leader && (!was_leader || term != member.term);
+        if (was_leader && (!is_leader || term != member.term)) coverage_.hit(CoveragePoint::leader_deposed);
+        member.term = term;
+        member.role = role;
+        term_max_ = std::max(term_max_, term);
+        if (elected) check_new_leader(number, member);
+    }
+    if (const Index at = core.state().removed_at_index; at != member.removed_at) {
+        check_removed(number, number, at);
+        member.removed_at = at;
+        coverage_.hit(CoveragePoint::removed_member_told);
+    }
+    if (core.commit() != member.commit)
+        track_commit(number, member, node, core.commit(), previous_leader_term);
+    if (node.state().applied() != member.applied) {
+        member.applied = node.state().applied();
+        // The same indexes for all, so that members meet there.
+        if (node.state().point().chain % kStateCheckInterval == 0) check_state(number, node.state());
+    }
+}
+
+void InvariantChecker::check_state(uint32_t number, const daemon::State& state) {
+    if (state.applied() > Index{committed()}) fail(number, "applied more than is committed");
+    const uint64_t digest = state.digest();
+    auto [at, is_new] = states_.try_emplace(state.applied(), StateDigest{digest, number});
+    if (at->second.digest != digest)
+        fail(number, "its state at entry " + std::to_string(raw(state.applied())) + " isn't that of n" +
+                         std::to_string(at->second.member));
+    if (!is_new && at->second.member != number) coverage_.hit(CoveragePoint::states_compared);
+}
+
+void InvariantChecker::check_archives(uint32_t number, const std::vector<snapshot::ArchiveInfo>& archives) {
+    for (const snapshot::ArchiveInfo& archive : archives) {
+        auto [at, is_new] = archives_.try_emplace(archive.first(), SeenArchive{archive, number});
+        if (at->second.archive.end != archive.end || at->second.archive.hash != archive.hash)
+            fail(number, "has " + archive.name() + ", n" + std::to_string(at->second.member) + " has " +
+                             at->second.archive.name());
+        if (!is_new && at->second.member != number) coverage_.hit(CoveragePoint::archives_compared);
+    }
+}
+
+void InvariantChecker::track_log(uint32_t number, Member& member, const daemon::Node& node,
+                                 const LogPoint& end) {
+    uint64_t before = member.chains.size() - 1, last = raw(end.index);
+    uint64_t keep = std::min(before, last);
+    for (; keep > 0; --keep) {
+        std::optional<LogPoint> point = node.log_at(Index{keep});
+        if (!point || point->chain == member.chains[keep]) break;
+    }
+    if (keep < before) {
+        if (member.role == Role::leader && node.core().role() == Role::leader &&
+            node.core().term() == member.term)
+            fail(number, "leads and cut its own log at " + std::to_string(keep));
+        if (keep < raw(member.commit))
+            fail(number, "cut its log at " + std::to_string(keep) + ", below its commit index");
+        member.truncated_to = keep;
+        coverage_.hit(CoveragePoint::log_cut);
+        coverage_.hit(CoveragePoint::config_cut, configs.truncate(number, keep));
+        if (before - keep >= 10) coverage_.hit(CoveragePoint::log_cut_long);
+        member.chains.resize(keep + 1);
+        if (member.acked_index > keep) {
+            member.acked_index = keep;
+            member.acked_chain = member.chains[keep];
+        }
+    }
+    const uint64_t base = raw(node.core().state().log.base().index);
+    if (base > keep) {  // an installed snapshot replaced the log
+        if (base > committed()) fail(number, "installed a snapshot of what isn't committed");
+        member.chains.assign(committed_.begin(), committed_.begin() + static_cast<std::ptrdiff_t>(base) + 1);
+        configs.install_snapshot(number, base);
+        coverage_.hit(CoveragePoint::snapshot_installed);
+        keep = base;
+        if (base > last || (base == last && end.chain != committed_[base]))
+            fail(number, "installed a snapshot of another history");
+    }
+    for (uint64_t at = keep + 1; at <= last; ++at) {
+        std::optional<LogPoint> point = at == last ? end : node.log_at(Index{at});
+        if (!point) fail(number, "a new entry isn't in memory");
+        record_entry(number, *point, member.chains.back());
+        member.chains.push_back(point->chain);
+    }
+    track_configs(number, member, node, keep);
+}
+
+/// The configurations of its log after `keep`, nearly always none.
+void InvariantChecker::track_configs(uint32_t number, Member& member, const daemon::Node& node,
+                                     uint64_t keep) {
+    const raft::Core& core = node.core();
+    const std::span<const ConfigEntry> all = core.state().log.configs();
+    size_t first = all.size();
+    while (first > 0 && raw(all[first - 1].index) > keep) --first;
+    for (const ConfigEntry& config : all.subspan(first)) {
+        const uint64_t index = raw(config.index), chain = member.chains[index];
+        const daemon::ClusterConfig& newest = node.config_history().active();
+        const uint64_t commit = raw(core.commit());
+        const Term term = find_version(index, chain)->term;
+        ConfigChecker::Proposer proposer{
+            number, commit,
+            commit < member.chains.size() && find_version(commit, member.chains[commit])->term == term,
+            [&](NodeId id) { return lag(number, id); }, lag_max_};
+        auto violation = configs.append(number, index, chain, config.members,
+                                        newest.index == config.index ? &newest.infos : nullptr, proposer);
+        if (violation) fail(number, *violation);
+    }
+}
+
+/// Entries of this member's log that another one hasn't acknowledged, or doesn't have: what it acknowledged
+/// may have been cut since, by a leader that this one hasn't heard of.
+uint64_t InvariantChecker::lag(uint32_t number, NodeId id) const {
+    const Member& leader_state = members_[number];
+    const uint64_t last = leader_state.chains.size() - 1;
+    if (raw(id) >= members_.size()) return last;
+    const Member& follower = members_[raw(id)];
+    uint64_t at = std::min({last, follower.acked_index, uint64_t{follower.chains.size() - 1}});
+    while (at > 0 && leader_state.chains[at] != follower.chains[at]) --at;
+    return last - at;
+}
+
+bool InvariantChecker::has_quorum_at(uint32_t number, const std::function<bool(NodeId)>& agrees) const {
+    const auto now = configs.active(number), before = configs.active_before_turn(number);
+    return ConfigChecker::has_quorum(configs.at(now).config.membership, agrees) ||
+           (before != now && ConfigChecker::has_quorum(configs.at(before).config.membership, agrees));
+}
+
+std::vector<uint32_t> InvariantChecker::voters_at(uint32_t number) const {
+    std::vector<uint32_t> voters;
+    for (uint32_t id = 1; id < members_.size(); ++id)
+        for (auto ref : {configs.active(number), configs.active_before_turn(number)})
+            if (ConfigChecker::is_voter(configs.at(ref).config.membership, NodeId{id})) {
+                voters.push_back(id);
+                break;
+            }
+    return voters;
+}
+
+/// `by` believes, or says, that this member was left out by the configuration at `at`.
+void InvariantChecker::check_removed(uint32_t reporter, uint32_t number, Index at) const {
+    if (at == Index{}) return;
+    const TrackedConfig& config = configs.committed_at(raw(at));
+    // After the entry itself, too: a snapshot says who the members are where it ends, and not since when.
+    if (raw(at) > committed() || ConfigChecker::is_member(config.config.membership, NodeId{number}))
+        fail(reporter, "takes member " + std::to_string(number) + " for removed at entry " +
+                           std::to_string(raw(at)) + ", which no committed configuration says");
+}
+
+void InvariantChecker::record_entry(uint32_t number, const LogPoint& point, uint64_t chain_before) {
+    uint64_t at = raw(point.index);
+    if (at >= versions_.size()) versions_.resize(at + 1);
+    for (const EntryVersion& known : versions_[at]) {
+        if (known.chain == point.chain) return;
+        if (known.term == point.term)
+            fail(number,
+                 "a second entry at " + std::to_string(at) + " of term " + std::to_string(raw(point.term)));
+    }
+    const EntryVersion& before = *find_version(at - 1, chain_before);
+    if (auto violation = log_time.check_timestamp(point.timestamp_ms, before.timestamp_ms, before.stamped_at,
+                                                  [&] { return voters_at(number); }))
+        fail(number, *violation);
+    // Time that passed while stamps stood still (another leader's clock was behind) may be made up for later.
+    const Instant stamped_at = point.timestamp_ms == before.timestamp_ms ? before.stamped_at : kernel_.now();
+    versions_[at].push_back(
+        {point.term, point.chain, chain_before, point.lsn_next, point.timestamp_ms, stamped_at});
+}
+
+void InvariantChecker::check_new_leader(uint32_t number, const Member& member) {
+    auto [it, is_new] = leaders_.try_emplace(member.term, number);
+    if (!is_new && it->second != number)
+        fail(number, "leads term " + std::to_string(raw(member.term)) + " as does member " +
+                         std::to_string(it->second));
+    if (!is_new) fail(number, "leads term " + std::to_string(raw(member.term)) + " for the second time");
+    check_elected(number, member);
+    coverage_.hit(CoveragePoint::leader_elected);
+    for (const Member& other : members_)
+        if (&other != &member && other.alive && other.role == Role::leader)
+            coverage_.hit(CoveragePoint::two_leaders);
+    auto later = commit_by_term_.lower_bound(member.term);
+    if (later == commit_by_term_.begin()) return;
+    uint64_t needed = std::prev(later)->second;
+    if (needed >= member.chains.size() || member.chains[needed] != committed_[needed])
+        fail(number, "leads term " + std::to_string(raw(member.term)) + " without entry " +
+                         std::to_string(needed) + ", committed in term " +
+                         std::to_string(raw(std::prev(later)->first)));
+}
+
+/// A voter; or one that leaves by a C_new that isn't known to be committed, since its log may be the only one
+/// to have that; or a learner that a newer configuration makes a voter, which it needn't have.
+void InvariantChecker::check_elected(uint32_t number, const Member& member) const {
+    const TrackedConfig& newest = configs.at(configs.active(number));
+    const bool is_voter = ConfigChecker::is_voter(newest.config.membership, NodeId{number});
+    const bool is_leaving =
+        newest.index > raw(member.commit) &&
+        ConfigChecker::is_voter(configs.at(newest.previous).config.membership, NodeId{number});
+    const bool will_vote = ConfigChecker::is_member(newest.config.membership, NodeId{number}) &&
+                           configs.is_voter_after(newest.index, NodeId{number});
+    if (!is_voter && !is_leaving && !will_vote) fail(number, "leads and is no voter");
+    auto voted_for_it = [&](NodeId id) {
+        if (id == NodeId{number}) return true;
+        if (raw(id) >= members_.size()) return false;
+        auto vote = members_[raw(id)].votes.find(member.term);
+        return vote != members_[raw(id)].votes.end() && vote->second == NodeId{number};
+    };
+    if (!has_quorum_at(number, voted_for_it))
+        fail(number, "leads term " + std::to_string(raw(member.term)) + " without a majority's votes");
+}
+
+/// `led_before`: the term it led when the turn began; a leader may commit and step down in one turn.
+void InvariantChecker::track_commit(uint32_t number, Member& member, const daemon::Node& node, Index commit,
+                                    Term previous_leader_term) {
+    if (commit < member.commit) fail(number, "its commit index fell");
+    uint64_t to = raw(commit), known = committed();
+    if (to >= member.chains.size()) fail(number, "its commit index lies behind its log's end");
+    if (to > known) {
+        Term leader_term = member.role == Role::leader ? member.term : previous_leader_term;
+        if (leader_term == Term{}) fail(number, "committed before any leader did");
+        Term last = find_version(to, member.chains[to])->term;
+        if (last != leader_term && last != previous_leader_term)
+            fail(number, "committed entry " + std::to_string(to) + " of an older term by counting");
+        check_majority(number, to, node);
+        if (known > 0 && member.chains[known] != committed_[known])
+            fail(number, "committed another history than was committed before");
+        for (uint64_t at = known + 1; at <= to; ++at) {
+            committed_.push_back(member.chains[at]);
+            if (find_version(at, member.chains[at])->term != last)
+                coverage_.hit(CoveragePoint::old_term_committed);
+        }
+        configs.commit_upto(number, to);
+        lsn_end_ = find_version(to, member.chains[to])->lsn_next;
+        if (commit_by_term_.empty() || commit_by_term_.rbegin()->first < last)
+            for (const Member& other : members_)
+                if (&other != &member && other.role == Role::leader) {
+                    coverage_.hit(CoveragePoint::commit_lead_change);
+                    const auto old = static_cast<uint32_t>(&other - members_.data());
+                    if (configs.active(old) != configs.active(number))
+                        coverage_.hit(CoveragePoint::commit_by_other_members);
+                }
+        commit_by_term_[last] = to;
+        last_commit_at_ = kernel_.now();
+    } else if (member.chains[to] != committed_[to]) {
+        fail(number, "committed other entries up to " + std::to_string(to) + " than the others");
+    }
+    member.commit = commit;
+}
+
+/// Counted from what each has said and, of the leader, from its own disk: never from what the leader
+/// believes.
+void InvariantChecker::check_majority(uint32_t number, uint64_t index, const daemon::Node& node) const {
+    const bool is_durable_locally = raw(node.core().status().durable) >= index;
+    if (!is_durable_locally) coverage_.hit(CoveragePoint::leader_disk_behind);
+    size_t holders = 0;
+    auto holds = [&](NodeId id) {
+        if (raw(id) >= members_.size()) return false;
+        const Member& member = members_[raw(id)];
+        bool has_acked = member.acked_index >= index && member.chains.size() > index &&
+                         member.chains[index] == members_[number].chains[index];
+        bool agrees = id == NodeId{number} ? is_durable_locally : has_acked;
+        holders += agrees;
+        return agrees;
+    };
+    if (!has_quorum_at(number, holds))
+        fail(number, "committed entry " + std::to_string(index) + ", which only " + std::to_string(holders) +
+                         " voters acknowledged");
+}
+
+uint64_t InvariantChecker::committed_time_ms() const {
+    return find_version(committed(), committed_.back())->timestamp_ms;
+}
+
+uint32_t InvariantChecker::leader() const {
+    uint32_t found = 0;
+    for (uint32_t i = 1; i < members_.size(); ++i)
+        if (members_[i].alive && members_[i].role == Role::leader &&
+            (found == 0 || members_[i].term > members_[found].term))
+            found = i;
+    return found;
+}
+
+void InvariantChecker::record_sent_term(uint32_t number, Term term) {
+    Member& member = members_[number];
+    if (member.last_sent_at != kernel_.now()) {
+        member.last_sent_at = kernel_.now();
+        member.earlier_sent_term = member.sent_term;
+    }
+    if (term < member.earlier_sent_term)
+        fail(number, "speaks in term " + std::to_string(raw(term)) + " after it spoke in term " +
+                         std::to_string(raw(member.earlier_sent_term)));
+    member.sent_term = std::max(member.sent_term, term);
+}
+
+void InvariantChecker::record_sent_vote(uint32_t number, Term term, NodeId to) {
+    auto [it, is_new] = members_[number].votes.try_emplace(term, to);
+    if (!is_new && it->second != to)
+        fail(number, "votes for " + std::to_string(raw(to)) + " and " + std::to_string(raw(it->second)) +
+                         " in term " + std::to_string(raw(term)));
+}
+
+void InvariantChecker::check_not_stale(uint32_t number) const {
+    if (members_[number].stale) fail(number, "promises something while it runs on an old image of its disk");
+}
+
+void InvariantChecker::count_lost_terms() {
+    std::map<Term, uint32_t> candidates_by_term;  // members that asked for votes
+    for (uint32_t i = 1; i < members_.size(); ++i)
+        for (auto [term, to] : members_[i].votes)
+            if (to == NodeId{i} && !leaders_.contains(term)) ++candidates_by_term[term];
+    for (auto [term, candidates] : candidates_by_term) {
+        coverage_.hit(CoveragePoint::term_lost);
+        if (candidates > 1) coverage_.hit(CoveragePoint::vote_split);
+    }
+}
+
+bool InvariantChecker::is_leader_idle() const {
+    uint32_t number = leader();
+    return number != 0 && raw(members_[number].commit) + 1 == members_[number].chains.size();
+}
+
+}  // namespace raftd::sim

@@ -1,0 +1,52 @@
+#include "sim/checks/log_time_checker.h"
+
+#include <algorithm>
+
+namespace raftd::sim {
+namespace {
+
+// A frame may go astray for a minute, and then says what a clock showed so long ago; beside that stand
+// clock_skew_max, and what clocks of different rates drift apart in that time.
+constexpr Duration kResponseAgeMax = seconds(65);
+constexpr int64_t kSkewMsMax = 120'000;
+// A machine's monotonic clock runs at most this many times as fast as time, and a bit.
+constexpr int64_t kRateMax = 2;
+constexpr int64_t kJumpMsMin = 1000;
+
+}  // namespace
+
+bool LogTimeChecker::has_shown(const ClockModel& clock, uint64_t timestamp_ms) const {
+    Instant now = kernel_.now();
+    int64_t since_start = kWallStartMs + clock.local_time(now).ns / 1'000'000;
+    auto is_near = [&](int64_t offset_ms) {
+        return std::abs(since_start + offset_ms - static_cast<int64_t>(timestamp_ms)) <= kSkewMsMax;
+    };
+    return is_near(clock.wall_offset_ms) ||
+           std::any_of(clock.past_offsets.begin(), clock.past_offsets.end(),
+                       [&](const ClockModel::PastOffset& past) {
+                           return now - past.until <= kResponseAgeMax && is_near(past.wall_offset_ms);
+                       });
+}
+
+std::optional<std::string> LogTimeChecker::check_timestamp(
+    uint64_t timestamp_ms, uint64_t previous_ms, Instant previous_at,
+    const std::function<std::vector<uint32_t>()>& voters) const {
+    if (timestamp_ms < previous_ms)
+        return "made an entry stamped " + std::to_string(timestamp_ms) + " behind one stamped " +
+               std::to_string(previous_ms);
+    int64_t elapsed_ms = (kernel_.now() - previous_at).ns / 1'000'000;
+    if (timestamp_ms - previous_ms <= static_cast<uint64_t>(elapsed_ms * kRateMax + kJumpMsMin))
+        return std::nullopt;
+    if (clocks_.empty()) return std::nullopt;
+    const std::vector<uint32_t> voter_list = voters();
+    auto agreeing =
+        static_cast<size_t>(std::count_if(voter_list.begin(), voter_list.end(), [&](uint32_t number) {
+            return has_shown(*clocks_[number - 1], timestamp_ms);
+        }));
+    if (agreeing * 2 > voter_list.size()) return std::nullopt;
+    return "stamped an entry " + std::to_string(timestamp_ms - previous_ms) +
+           " ms after the one before, made " + std::to_string(elapsed_ms) + " ms ago: only " +
+           std::to_string(agreeing) + " of " + std::to_string(voter_list.size()) + " clocks stand there";
+}
+
+}  // namespace raftd::sim

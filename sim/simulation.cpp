@@ -1,0 +1,453 @@
+#include "sim/simulation.h"
+
+#include <algorithm>
+
+#include "sim/actors/log_operator.h"
+#include "sim/actors/membership_churn.h"
+#include "sim/actors/progress_checker.h"
+#include "sim/actors/source_cluster.h"
+#include "sim/world/files.h"
+
+namespace raftd::sim {
+namespace {
+
+constexpr int64_t kRecoveryTimeouts = 20;  // election timeouts, until a healed majority works again
+constexpr Duration kCatchUpPerEntry = milliseconds(8);  // to a member that lacks it, whatever its size
+
+class Simulation {
+public:
+    explicit Simulation(const SimulationOptions& options)
+        : knobs_(Knobs::generate(options.seed, options.profile, options.members, options.length)),
+          profile_(options.profile),
+          schedule_(options.schedule ? *options.schedule : Schedule::generate(knobs_, options.seed)),
+          context_(options.seed ^ schedule_.timing << 32) {
+        schedule_.apply_to(knobs_);
+        context_.trace.enabled = options.trace;
+        if (options.history) context_.history = std::make_unique<History>();
+        result.knobs = knobs_.text();
+    }
+
+    void run();
+    void collect_result();
+    SimulationResult result;
+
+private:
+    void set_up();
+    void set_retention();
+    void restore_from_source();
+    void run_fault_phase();
+    void converge(const std::set<uint32_t>& healed, const char* description);
+    bool have_converged(const std::set<uint32_t>& healed) const;
+    std::set<uint32_t> members_in(const std::set<uint32_t>& healed) const;
+    bool is_config_stable() const;
+    void check_reconfiguration(const std::set<uint32_t>& healed);
+    void check_full_reads(const std::set<uint32_t>& healed);
+    SimClient& add_idle_client(const std::set<uint32_t>& healed);
+    void check_stable_leader();
+    void expect_append(const std::set<uint32_t>& members, const std::string& description);
+    void check_dns_outage(const std::set<uint32_t>& all);
+    std::string pending_cleanup(uint32_t member) const;
+    template <class Done>
+    void wait_for(Duration timeout, const std::string& description, Done&& done);
+    [[noreturn]] void fail_liveness(const std::string& description) const;
+
+    Knobs knobs_;
+    Profile profile_;
+    Schedule schedule_;
+    Instant started_at_{};  // of the schedule
+    SimContext context_;
+    Kernel& kernel_ = context_.kernel;
+    Coverage& coverage_ = context_.coverage;
+    std::unique_ptr<SourceCluster> source_;  // of some runs
+    std::unique_ptr<Cluster> cluster_;
+    std::unique_ptr<ClientOracle> oracle_;
+    std::vector<std::unique_ptr<SimClient>> clients_;
+    std::unique_ptr<FaultInjector> faults_;
+    std::unique_ptr<MembershipChurn> churn_;
+    std::unique_ptr<LogOperator> log_operator_;
+    std::unique_ptr<ProgressChecker> progress_;
+};
+
+void Simulation::fail_liveness(const std::string& description) const {
+    throw Violation(FailureKind::liveness, description);
+}
+
+template <class Done>
+void Simulation::wait_for(Duration timeout, const std::string& description, Done&& done) {
+    Instant until = kernel_.now() + timeout;
+    while (!done()) {
+        if (kernel_.now() >= until) fail_liveness(description);
+        kernel_.run_until(std::min(until, kernel_.now() + milliseconds(20)));
+    }
+}
+
+void Simulation::set_up() {
+    if (knobs_.source_members != 0) restore_from_source();
+    if (!cluster_) cluster_ = std::make_unique<Cluster>(context_, knobs_.cluster);
+    context_.network.model = knobs_.net;
+    oracle_ = std::make_unique<ClientOracle>(cluster_->checker(), coverage_);
+    if (source_) oracle_->add_restored_records(source_->records());
+    for (uint32_t i = 1; i <= knobs_.clients; ++i) {
+        ClientLoad load = knobs_.load;
+        if (i <= knobs_.shared_names) load.producer = "shared";  // the first two, or none
+        if (i > knobs_.shared_names && i <= knobs_.shared_names + knobs_.unique_names)
+            load.producer = "client-" + std::to_string(i), load.has_unique_name = true;
+        load.restarts_often = load.has_unique_name && knobs_.few_producers && i != 1;
+        if (knobs_.few_producers && i == 1) load.producer_chance = 0, load.producer.clear();
+        clients_.push_back(std::make_unique<SimClient>(context_, *oracle_, i, cluster_->names(), load));
+    }
+    faults_ = std::make_unique<FaultInjector>(context_, *cluster_, clients_, knobs_);
+    cluster_->disk(1).archive_delay = knobs_.slow_archives;
+    churn_ = std::make_unique<MembershipChurn>(context_, *cluster_, clients_, *faults_, knobs_);
+    log_operator_ = std::make_unique<LogOperator>(context_, *cluster_, 198);
+    progress_ = std::make_unique<ProgressChecker>(context_, *cluster_, clients_, knobs_.rate_spread);
+    for (uint32_t i = 1; i <= cluster_->count(); ++i)
+        cluster_->start_in(i, Duration{static_cast<int64_t>(kernel_.random.below(500'000'000))});
+    if (knobs_.retention_bytes != 0) set_retention();
+    for (auto& client : clients_) client->start();
+}
+
+void Simulation::set_retention() {
+    ControlClient call(kernel_, context_.network, 197);
+    call.restart(cluster_->committed_addresses());
+    pb::Request request;
+    request.mutable_change_retention()->set_bytes(knobs_.retention_bytes);
+    call.send(request);
+    wait_for(knobs_.cluster.election_timeout * kRecoveryTimeouts, "the retention policy cannot be set", [&] {
+        const std::optional<pb::Response> response = call.is_pending() ? std::nullopt : call.take_response();
+        return response && response->has_retained();
+    });
+}
+
+/// The cluster is restored from the backup of another, whose clients go on and don't know of it.
+void Simulation::restore_from_source() {
+    source_ = std::make_unique<SourceCluster>(context_, knobs_.cluster, knobs_.source_members,
+                                              knobs_.cluster.members);
+    if (!source_->run_until_backup(knobs_.one_uses_other_backup))
+        fail_liveness("the former cluster takes no snapshot");
+    source_->shut_down();
+    cluster_ = std::make_unique<Cluster>(context_, knobs_.cluster, source_->backup(), source_->members(),
+                                         source_->later_backup());
+    coverage_.hit(CoveragePoint::restored);
+}
+
+void Simulation::run_fault_phase() {
+    faults_->start();
+    progress_->start(!knobs_.network);  // with lost and late frames no time can be given
+    started_at_ = kernel_.now();
+    for (Schedule::Event& event : schedule_.events) {
+        event.description.clear();
+        kernel_.run_until(started_at_ + event.at);
+        switch (event.group) {
+            case Schedule::Group::change: churn_->start_change(event); break;
+            case Schedule::Group::retention: log_operator_->start_operation(event); break;
+            default: faults_->inject(event);
+        }
+    }
+    kernel_.run_until(started_at_ + schedule_.end);
+    progress_->stop();
+    if (!schedule_.events.empty() || (profile_ != Profile::quiet && profile_ != Profile::speed)) return;
+    if (cluster_->checker().elections() > 2) fail_liveness("more than two elections without any fault");
+    if (oracle_->records_acked() == 0) fail_liveness("nothing was appended without any fault");
+    if (coverage_[CoveragePoint::append_unknown] != 0)
+        throw Violation(FailureKind::correctness, "an append has an unknown outcome without any fault");
+}
+
+/// The members of the core that belong to the cluster by now: a change may have been carried on.
+std::set<uint32_t> Simulation::members_in(const std::set<uint32_t>& healed) const {
+    const ConfigChecker& configs = cluster_->checker().configs;
+    std::set<uint32_t> members;
+    for (uint32_t i : healed)
+        if (ConfigChecker::is_member(configs.at(configs.committed()).config.membership, NodeId{i}))
+            members.insert(i);
+    return members;
+}
+
+bool Simulation::have_converged(const std::set<uint32_t>& healed) const {
+    const InvariantChecker& checker = cluster_->checker();
+    for (uint32_t i : members_in(healed)) {
+        const daemon::Node* node = cluster_->node(i);
+        if (node == nullptr || raw(node->core().commit()) != checker.committed() ||
+            node->core().last() != node->core().commit())
+            return false;
+    }
+    return true;
+}
+
+/// L4: a configuration that isn't joint is in force and committed, and nothing is being handed over.
+bool Simulation::is_config_stable() const {
+    const InvariantChecker& checker = cluster_->checker();
+    const uint32_t leader = checker.leader();
+    const ConfigChecker& configs = checker.configs;
+    return leader != 0 && configs.active(leader) == configs.committed() &&
+           !configs.at(configs.committed()).config.membership.is_joint() &&
+           cluster_->node(leader)->core().accepts_proposals();
+}
+
+/// One that has nothing under way: it knows these members only.
+SimClient& Simulation::add_idle_client(const std::set<uint32_t>& healed) {
+    ClientLoad load = knobs_.load;
+    load.appends_per_second = load.reads_per_second = 0;
+    load.follow = false;
+    load.producer.clear();
+    load.producer_chance = knobs_.few_producers ? 0 : load.producer_chance;
+    std::vector<std::string> names, addresses;
+    for (uint32_t i : healed) {
+        names.push_back(cluster_->member_name(i));
+        addresses.push_back(cluster_->client_address(i));
+    }
+    clients_.push_back(std::make_unique<SimClient>(context_, *oracle_,
+                                                   static_cast<uint32_t>(clients_.size()) + 1, names, load));
+    clients_.back()->set_members(names, addresses);
+    clients_.back()->start();
+    return *clients_.back();
+}
+
+/// Fails the run unless a new client that knows `members` gets an append acknowledged in time.
+void Simulation::expect_append(const std::set<uint32_t>& members, const std::string& description) {
+    SimClient& client = add_idle_client(members);
+    client.probe();
+    wait_for(knobs_.cluster.election_timeout * kRecoveryTimeouts,
+             description + ": no fresh append was acknowledged", [&] {
+                 if (client.probes_acked() > 0) return true;
+                 client.probe();  // one that was refused or lost is made again
+                 return false;
+             });
+}
+
+/// L1 to L5: a leader, a fresh append acknowledged, no change nor transfer under way, and all members of the
+/// core equal.
+void Simulation::converge(const std::set<uint32_t>& healed, const char* description) {
+    const Duration bound = knobs_.cluster.election_timeout * kRecoveryTimeouts;
+    expect_append(healed, description);
+    wait_for(bound, std::string(description) + ": a change of the members or a transfer doesn't end",
+             [&] { return is_config_stable(); });
+    check_reconfiguration(healed);
+    wait_for(bound + kCatchUpPerEntry * static_cast<int64_t>(cluster_->checker().committed()),
+             std::string(description) + ": the members don't agree", [&] { return have_converged(healed); });
+}
+
+/// L5: the members can be changed, and leadership given to another one of the core.
+void Simulation::check_reconfiguration(const std::set<uint32_t>& healed) {
+    // A new member has to get the whole log before it votes.
+    const Duration bound = knobs_.cluster.election_timeout * kRecoveryTimeouts +
+                           kCatchUpPerEntry * static_cast<int64_t>(cluster_->checker().committed());
+    auto done = [&](auto&& begin) {
+        if (churn_->is_final_pending()) return false;
+        if (churn_->is_final_done()) return true;
+        begin();
+        return false;
+    };
+    churn_->start_final_change(healed);
+    wait_for(bound, "the members can't be changed",
+             [&] { return done([&] { churn_->start_final_change(healed); }); });
+    const ConfigChecker& configs = cluster_->checker().configs;
+    const Configuration& current = configs.at(configs.committed()).config.membership;
+    std::vector<uint32_t> others;
+    for (uint32_t i : healed)
+        if (ConfigChecker::is_voter(current, NodeId{i}) && i != cluster_->checker().leader())
+            others.push_back(i);
+    if (others.empty()) return;
+    const uint32_t to = others[kernel_.random.below(others.size())];
+    churn_->start_final_transfer(to);
+    wait_for(bound, "leadership can't be given to n" + std::to_string(to),
+             [&] { return done([&] { churn_->start_final_transfer(to); }); });
+}
+
+/// L6: a fresh tail from the beginning gives all, from each member of the core.
+void Simulation::check_full_reads(const std::set<uint32_t>& healed) {
+    for (uint32_t i : members_in(healed)) {
+        // It knows this address only: a removed member that still runs may have the same name.
+        SimClient& client = add_idle_client({i});
+        auto wanted =
+            static_cast<int64_t>(raw(cluster_->checker().committed_lsn_end()) - 1);  // more may follow
+        client.read_all(cluster_->member_name(i));
+        wait_for(knobs_.cluster.election_timeout * kRecoveryTimeouts +
+                     kCatchUpPerEntry * static_cast<int64_t>(cluster_->checker().committed()),
+                 "the log can't be read from n" + std::to_string(i),
+                 [&] { return client.full_read_end() >= 0; });
+        if (client.full_read_end() < wanted)
+            throw Violation(FailureKind::correctness, "n" + std::to_string(i) + " gave " +
+                                                          std::to_string(client.full_read_end()) +
+                                                          " records of " + std::to_string(wanted));
+    }
+}
+
+/// L7: without faults leadership stays where it is, once the preferred member leads.
+void Simulation::check_stable_leader() {
+    const InvariantChecker& checker = cluster_->checker();
+    auto priority = [&](uint32_t member) {
+        for (const Member& listed : checker.configs.at(checker.configs.committed()).config.membership.current)
+            if (listed.id == NodeId{member}) return static_cast<int>(listed.priority);
+        return -1;
+    };
+    wait_for(knobs_.cluster.election_timeout * kRecoveryTimeouts,
+             "a member of a lower priority goes on leading", [&] {
+                 bool preferred = is_config_stable();
+                 for (const Member& listed :
+                      checker.configs.at(checker.configs.committed()).config.membership.current)
+                     preferred =
+                         preferred && (listed.learner || listed.priority <= priority(checker.leader()) ||
+                                       cluster_->is_retired(static_cast<uint32_t>(raw(listed.id))));
+                 return preferred;
+             });
+    const uint64_t elections = checker.elections();
+    const Term term = checker.term_max();
+    if (context_.history) context_.history->stop_recording_messages();
+    kernel_.run_until(kernel_.now() + seconds(60));
+    if (checker.elections() != elections) fail_liveness("an election without any fault");
+    if (checker.term_max() != term) fail_liveness("terms rise without any fault");
+}
+
+/// L8: no snapshot is owed, and no file is left that nothing names. A start may pass over many archives that
+/// have ended, until the next one does. Returns what isn't so.
+std::string Simulation::pending_cleanup(uint32_t member) const {
+    constexpr auto kOwedMax = 2;
+    const daemon::Node& node = *cluster_->node(member);
+    const auto& marks = node.state().archives().marks();
+    const Index snapshot_index =
+        node.snapshot() != nullptr ? node.snapshot()->at.index : marks.front().first - 1;
+    const auto owed =
+        std::ranges::count_if(marks, [&](const auto& mark) { return mark.first > snapshot_index + 1; });
+    if (owed > 0 && owed <= kOwedMax) return "owes " + std::to_string(owed) + " snapshots";
+    SimStorage image = cluster_->storage(member);
+    SimFiles files(image);
+    const std::string dir = std::string(Cluster::kDataDir) + "/snapshot";
+    const auto current = snapshot::read_current(files, dir);
+    if (!current) return current.error().message;
+    const auto leftovers = snapshot::find_leftovers(files, dir, *current);
+    if (!leftovers) return leftovers.error().message;
+    return leftovers->empty() ? "" : "leaves " + leftovers->front();
+}
+
+/// L9: a lasting outage of name lookups does not stop a majority, and all members recover from it without a
+/// restart. Among the other faults, an outage rarely lasts long enough for Progress to detect a stall.
+void Simulation::check_dns_outage(const std::set<uint32_t>& all) {
+    const Duration bound = knobs_.cluster.election_timeout * kRecoveryTimeouts;
+    Random random(kernel_.random.next());
+    const Duration fails_after = random.chance(0.5) ? milliseconds(1) : bound * 2;
+    if (random.chance(0.3)) {  // the members must reconnect to the last known addresses
+        for (uint32_t i : all) context_.network.fail_name_server(i, fails_after);
+        for (uint32_t i : all) context_.network.reset_between(i, i);
+        expect_append(all, "while the members' name server fails");
+    } else {  // restarted members know no addresses, and one of them cannot resolve its own name
+        const uint32_t unresolved = *std::next(all.begin(), static_cast<ptrdiff_t>(random.below(all.size())));
+        context_.network.delay_lookups(unresolved, fails_after, true);
+        for (uint32_t i : all) {
+            if (i != unresolved && random.chance(0.3)) continue;
+            cluster_->kill(i);
+            cluster_->start(i);
+        }
+        const ConfigChecker& configs = cluster_->checker().configs;
+        const auto is_available = [&](NodeId id) {
+            return id != NodeId{unresolved} && all.contains(static_cast<uint32_t>(raw(id)));
+        };
+        if (ConfigChecker::has_quorum(configs.at(configs.committed()).config.membership, is_available))
+            expect_append(all, "while the name of " + Cluster::name_of(unresolved) + " does not resolve");
+    }
+    context_.network.heal_all();
+    expect_append(all, "after lookups recovered");
+    wait_for(bound, "after lookups recovered: the members do not agree", [&] { return have_converged(all); });
+}
+
+void Simulation::run() {
+    set_up();
+    run_fault_phase();
+    churn_->stop();
+    log_operator_->stop();
+    for (auto& client : clients_) client->set_appending(false);
+    cluster_->auto_restart = false;
+    std::set<uint32_t> healed = faults_->heal_majority();
+    if (knobs_.churn && knobs_.corruption && faults_->is_majority_lost())
+        return coverage_.hit(CoveragePoint::majority_corrupt);
+    converge(healed, "after healing a majority");
+    check_full_reads(healed);
+    // A numbered append is sent again to the new leader. The rest waits for the member that may have it, as
+    // long as it may.
+    auto have_outcomes = [&](bool all) {
+        return std::all_of(clients_.begin(), clients_.end(), [all](const auto& client) {
+            return client->outstanding() == 0 || (!all && !client->is_idempotent());
+        });
+    };
+    wait_for(knobs_.cluster.election_timeout * kRecoveryTimeouts, "appends with numbers without any outcome",
+             [&] { return have_outcomes(false); });
+    wait_for(knobs_.load.timeout, "appends without any outcome", [&] { return have_outcomes(true); });
+    faults_->heal_all();
+    std::set<uint32_t> all;
+    for (uint32_t i : cluster_->machines()) all.insert(i);
+    converge(members_in(all), "after healing all");
+    all = members_in(all);
+    check_full_reads(all);
+    oracle_->check_complete(cluster_->checker().committed_lsn_end());
+    check_stable_leader();
+    if (source_ && !source_->has_no_new_acks())
+        throw Violation(FailureKind::correctness,
+                        "an append to the former cluster was acknowledged by this one");
+    for (uint32_t i : all) {
+        const daemon::Node& node = *cluster_->node(i);
+        if (node.state().applied() != node.core().commit())
+            fail_liveness("the replicated state isn't up to date");
+        cluster_->checker().check_state(i, node.state());
+        if (const auto* snapshot = node.snapshot()) cluster_->checker().check_archives(i, snapshot->archives);
+        const Instant until = kernel_.now() + seconds(150);
+        for (std::string problem; !(problem = pending_cleanup(i)).empty();
+             kernel_.run_until(kernel_.now() + milliseconds(20)))
+            if (kernel_.now() >= until) fail_liveness("n" + std::to_string(i) + " " + problem);
+        cluster_->check_recovery(i);
+    }
+    if (knobs_.topology) check_dns_outage(all);
+}
+
+void Simulation::collect_result() {
+    const Duration elapsed = kernel_.now() - started_at_;
+    result.schedule = schedule_;
+    std::erase_if(result.schedule.events, [&](const Schedule::Event& event) { return event.at > elapsed; });
+    // With another timing, the same failure may come a little later.
+    result.schedule.end = std::min(schedule_.end, seconds(elapsed.ns / 1'000'000'000 + 2));
+    result.members = knobs_.cluster.members;
+    result.hash = kernel_.hash();
+    result.events = kernel_.event_count();
+    result.virtual_time = kernel_.now() - Instant{1'000'000'000};
+    if (cluster_ != nullptr) {
+        cluster_->checker().count_lost_terms();
+        result.elections = cluster_->checker().elections();
+        result.committed = cluster_->checker().committed();
+        result.restarts = cluster_->restarts();
+        if (result.failure != FailureKind::none)
+            for (uint32_t i = 1; i <= cluster_->count(); ++i) result.dumps += cluster_->dump(i);
+    }
+    if (oracle_ != nullptr) result.acked = oracle_->records_acked();
+    if (faults_ != nullptr) result.faults = faults_->counts();
+    if (churn_ != nullptr) result.changes = churn_->stats();
+    const NetStats& net = result.net = context_.network.stats;
+    coverage_.hit(CoveragePoint::client_frame_doubled, net.appends_duplicated);
+    coverage_.hit(CoveragePoint::lookup_failed, net.unresolved);
+    coverage_.hit(CoveragePoint::frame_corrupted, net.corrupted);
+    coverage_.hit(CoveragePoint::frame_stray, net.duplicated + net.reordered);
+    coverage_.hit(CoveragePoint::connection_timed_out, net.timed_out);
+    result.coverage = coverage_;
+    if (context_.history == nullptr) return;
+    if (result.failure != FailureKind::none)
+        context_.history->add(
+            {kernel_.now(), History::Kind::run_failed, 0, 0, "The run fails: " + result.message});
+    result.history = std::move(context_.history);
+}
+
+}  // namespace
+
+SimulationResult run_simulation(const SimulationOptions& options) {
+    Simulation simulation(options);
+    try {
+        simulation.run();
+    } catch (const Violation& violation) {
+        simulation.result.failure = violation.kind;
+        simulation.result.message = violation.message;
+    } catch (const ProcessExit& status) {  // outside any process: the simulator itself
+        simulation.result.failure = FailureKind::check_failed;
+        simulation.result.message = std::string("simulator: ") + status.what();
+    }
+    simulation.collect_result();
+    return std::move(simulation.result);
+}
+
+}  // namespace raftd::sim

@@ -1,0 +1,251 @@
+#include "snapshot/backup/restore.h"
+
+#include <algorithm>
+#include <cerrno>
+#include <cstring>
+
+#include "base/check.h"
+#include "snapshot/backup/restored_state.h"
+#include "snapshot/datadir/cluster_config.h"
+#include "snapshot/datadir/data_dir.h"
+#include "snapshot/sha256.h"
+#include "snapshot/state/state_format.h"
+
+namespace raftd::snapshot {
+namespace {
+
+constexpr uint64_t kCopyBufferBytes = 1u << 20;
+
+Error copy_error(std::string_view action, const std::string& path, int err) {
+    return os_error(Errc::io, std::string(action) + " " + path, err);
+}
+
+/// The log after the last batch that is kept; nothing: this archive has none.
+Result<std::optional<LogPoint>> find_last_kept_batch(ArchiveReader& archive, const RestoreTarget& target) {
+    for (size_t frame = archive.frames().size(); frame-- > 0;) {
+        TRY(content, archive.read_frame(frame));
+        std::optional<LogPoint> last_batch;
+        EntryCursor cursor(content);
+        while (const EntryHeader* header = cursor.next())
+            if (is_batch_within_target(target, *header)) last_batch = point_after(*header);
+        if (last_batch) return last_batch;
+    }
+    return std::optional<LogPoint>();
+}
+
+Result<void> check_range(const BackupReader& backup, const RestoreTarget& target, Lsn first) {
+    const uint64_t next = raw(backup.snapshot().at.lsn_next);
+    if (target.by != RestoreTarget::By::lsn) return {};
+    if (target.value >= next)
+        return error(Errc::not_found, "record " + std::to_string(target.value) +
+                                          " is beyond the end of the backup, which is " +
+                                          std::to_string(next - 1));
+    if (target.value < raw(first))
+        return error(Errc::not_found, "record " + std::to_string(target.value) +
+                                          " was trimmed; the first one in the backup is " +
+                                          std::to_string(raw(first)));
+    return {};
+}
+
+/// Copies one archive of the backup into a folder, synced.
+Result<void> copy_archive(io::Files& files, const BackupReader& backup, const std::string& name,
+                          const std::string& dir, const RestorePlan& plan) {
+    const std::string from = backup.path() + "/" + name, to = dir + "/" + name;
+    int err = 0;
+    const io::FileId source = backup.files().open(from, io::OpenMode::read, err);
+    if (source == io::kNoFile) return copy_error("can't read", from, err);
+    const io::FileId file = files.open(to, io::OpenMode::create_new, err);
+    if (file == io::kNoFile) {
+        backup.files().close(source);
+        return copy_error("can't make", to, err);
+    }
+    std::vector<std::byte> buffer(kCopyBufferBytes);
+    bool keep_going = true;
+    for (uint64_t offset = 0; err == 0 && keep_going;) {
+        const io::FileResult read_result = backup.files().read(source, offset, buffer);
+        if (read_result.error != 0 || read_result.bytes == 0) {
+            err = read_result.error;
+            break;
+        }
+        const io::FileResult write_result =
+            files.write(file, offset, ByteView(buffer).first(read_result.bytes));
+        err =
+            write_result.error == 0 && write_result.bytes != read_result.bytes ? ENOSPC : write_result.error;
+        offset += read_result.bytes;
+        keep_going = plan.should_continue();
+    }
+    if (err == 0 && keep_going) err = files.sync(file).error;
+    files.close(file);
+    backup.files().close(source);
+    if (err != 0) return copy_error("can't copy " + from + " to", to, err);
+    if (!keep_going) return error(Errc::failed, "interrupted; nothing was made");
+    // The source was verified a while ago. An archive ends with its index, so one that was cut since lacks
+    // it.
+    const auto copied = ArchiveReader::open(files, to);
+    if (!copied && copied.error().code == Errc::io) return copied.error();
+    if (!copied) return error(Errc::damaged, from + " changed while it was read");
+    return {};
+}
+
+/// The entries of an archive up to the cut, as an archive of their own.
+Result<ArchiveInfo> write_partial_archive(io::Files& files, const BackupReader& backup,
+                                          const RestorePlan& plan, const std::string& dir) {
+    const RestorePoint& point = *plan.restore_point;
+    TRY(source, backup.open_archive(point.complete_archives));
+    ArchiveWriter writer(dir, source.info().before, plan.compression_level);
+    for (size_t frame = 0; frame < source.frames().size() && writer.end().index < point.at.index; ++frame) {
+        TRY(content, source.read_frame(frame));
+        EntryCursor cursor(content);
+        uint64_t kept_bytes = 0;
+        while (const EntryHeader* header = cursor.next()) {
+            if (Index{header->index} > point.at.index) break;
+            kept_bytes = cursor.offset();
+        }
+        TRY_VOID(writer.add(files, content.first(kept_bytes)));
+        if (!plan.should_continue()) return error(Errc::failed, "interrupted; nothing was made");
+    }
+    return writer.finish(files);
+}
+
+Result<std::vector<ArchiveInfo>> restore_archives(io::Files& files, const BackupReader& backup,
+                                                  const RestorePlan& plan, const std::string& dir) {
+    std::vector<ArchiveInfo> archives = backup.snapshot().archives;
+    if (plan.restore_point) archives.resize(plan.restore_point->complete_archives);
+    for (const ArchiveInfo& archive : archives)
+        TRY_VOID(copy_archive(files, backup, archive.name(), dir, plan));
+    if (!plan.restore_point || !plan.restore_point->has_partial_archive) return archives;
+    TRY(partial_archive, write_partial_archive(files, backup, plan, dir));
+    archives.push_back(partial_archive);
+    return archives;
+}
+
+/// One number for all that the new cluster begins with.
+ContentHash compute_content_hash(const std::vector<ArchiveInfo>& archives, const RestoredState& state) {
+    Sha256Hasher hasher;
+    for (const ArchiveInfo& archive : archives)
+        hasher.add({reinterpret_cast<const std::byte*>(archive.hash.data()), archive.hash.size()});
+    for (const auto& [key, value] : state.keys) {
+        const uint32_t sizes[2] = {static_cast<uint32_t>(key.size()), static_cast<uint32_t>(value.size())};
+        hasher.add({reinterpret_cast<const std::byte*>(sizes), sizeof sizes});
+        hasher.add(as_bytes(key));
+        hasher.add(as_bytes(value));
+    }
+    const Sha256 sum = hasher.finish();
+    ContentHash hash;
+    std::memcpy(hash.data(), sum.data(), hash.size());
+    return hash;
+}
+
+Genesis make_genesis(const BackupReader& backup, const RestorePlan& plan, const LogPoint& at) {
+    Genesis genesis;
+    genesis.cluster_id = plan.cluster_id;
+    genesis.cluster_name = plan.cluster_name;
+    genesis.members = plan.members;
+    genesis.at = at.id();
+    genesis.lsn_next = at.lsn_next;
+    genesis.chain_before = at.chain;
+    genesis.feature_level = backup.snapshot().feature_level;
+    genesis.timestamp_ms = at.timestamp_ms;
+    return genesis;
+}
+
+/// All of the snapshot except the state's file.
+SnapshotManifest make_snapshot_manifest(const BackupReader& backup, const Genesis& genesis) {
+    const ClusterConfig config = genesis_config(genesis);
+    SnapshotManifest manifest;
+    manifest.cluster_id = genesis.cluster_id;
+    manifest.cluster_name = genesis.cluster_name;
+    manifest.genesis_name = genesis_file_name(genesis);
+    manifest.genesis_hash = genesis_hash(genesis);
+    manifest.at = genesis_point(genesis);
+    // Revision 0 is the genesis' own name. If a trim after S removed archives of a member's folder, which
+    // this state doesn't know of, the revision is one higher, as it was there.
+    manifest.revision = backup.has_trimmed_archives() ? 2 : 1;
+    manifest.feature_level = genesis.feature_level;
+    manifest.configs = {{genesis.at.index, config.membership, genesis.members}};
+    manifest.used_ids = backup.snapshot().used_ids;
+    for (const GenesisMember& member : genesis.members) manifest.used_ids.insert(member.id);
+    return manifest;
+}
+
+Result<void> check_member_ids(const BackupReader& backup, const RestorePlan& plan) {
+    TRY(lowest, next_member_id(backup));
+    for (const GenesisMember& member : plan.members)
+        if (member.id < lowest)
+            return error(Errc::bad_input, "member id " + std::to_string(raw(member.id)) +
+                                              " was used in the saved cluster; new ones begin at " +
+                                              std::to_string(raw(lowest)));
+    return {};
+}
+
+}  // namespace
+
+Result<NodeId> next_member_id(const BackupReader& backup) {
+    NodeId highest{};
+    for (NodeId id : backup.snapshot().used_ids) highest = std::max(highest, id);
+    for (const GenesisMember& member : backup.genesis().members) highest = std::max(highest, member.id);
+    for (const SnapshotConfig& config : backup.snapshot().configs)
+        for (const GenesisMember& member : config.infos) highest = std::max(highest, member.id);
+    TRY(state, backup.open_state());
+    TRY_VOID(state.for_each([&](std::string_view key, std::string_view) {
+        if (auto id = parse_state_key(key, kUsedIdKeys)) highest = std::max(highest, NodeId{*id});
+    }));
+    if (raw(highest) >= uint64_t{1} << 52)
+        return error(Errc::damaged, backup.path() + ": a member id that can't be");
+    return highest + 1;
+}
+
+bool is_batch_within_target(const RestoreTarget& target, const EntryHeader& header) {
+    if (header.kind != EntryKind::batch || header.record_count == 0) return false;
+    if (target.by == RestoreTarget::By::time_ms) return header.timestamp_ms <= target.value;
+    return header.lsn_first + header.record_count - 1 <= target.value;
+}
+
+Result<RestorePoint> find_restore_point(const BackupReader& backup, const RestoreTarget& target) {
+    TRY(first, read_first_lsn(backup));
+    TRY_VOID(check_range(backup, target, first));
+    const SnapshotManifest& snapshot = backup.snapshot();
+    for (size_t i = snapshot.archives.size(); i-- > 0;) {
+        const ArchiveInfo& archive = snapshot.archives[i];
+        const bool is_after_target = target.by == RestoreTarget::By::lsn
+                                         ? raw(archive.before.lsn_next) > target.value
+                                         : archive.before.timestamp_ms > target.value;
+        if (is_after_target) continue;
+        TRY(reader, backup.open_archive(i));
+        TRY(at, find_last_kept_batch(reader, target));
+        if (!at) continue;
+        if (at->lsn_next <= first) break;
+        if (*at == archive.end) return RestorePoint{i + 1, *at, false};
+        return RestorePoint{i, *at, true};
+    }
+    return error(Errc::not_found,
+                 "whole batches alone are kept, and none ends by then; the first record in the backup is " +
+                     std::to_string(raw(first)));
+}
+
+Result<RestoreResult> restore_data_dir(io::Files& files, const std::string& data_dir,
+                                       const BackupReader& backup, const RestorePlan& plan, NodeId self) {
+    TRY_VOID(check_member_ids(backup, plan));
+    auto member = std::find_if(plan.members.begin(), plan.members.end(),
+                               [self](const GenesisMember& candidate) { return candidate.id == self; });
+    if (member == plan.members.end())
+        return error(Errc::bad_input, "member " + std::to_string(raw(self)) + " isn't in the plan");
+    TRY_VOID(begin_data_dir(files, data_dir));
+    const std::string dir = data_dir + "/snapshot";
+    TRY(archives, restore_archives(files, backup, plan, dir));
+    LogPoint at = plan.restore_point ? plan.restore_point->at : backup.snapshot().at;
+    RestoreResult result{make_genesis(backup, plan, at), {}};
+    TRY(state, build_restored_state(backup, plan, archives));
+    result.genesis.content_hash = compute_content_hash(archives, state);
+    result.snapshot = make_snapshot_manifest(backup, result.genesis);
+    result.snapshot.archives = std::move(archives);
+    TRY(file, write_state_file(files, dir, result.snapshot.at, state));
+    result.snapshot.state = std::move(file);
+    TRY_VOID(write_genesis(files, dir, result.genesis));
+    TRY_VOID(publish(files, dir, result.snapshot));
+    TRY_VOID(finish_data_dir(files, data_dir,
+                             {plan.cluster_id, plan.cluster_name, self, member->name, member->incarnation}));
+    return result;
+}
+
+}  // namespace raftd::snapshot

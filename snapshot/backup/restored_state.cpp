@@ -1,0 +1,121 @@
+#include "snapshot/backup/restored_state.h"
+
+#include "snapshot/datadir/cluster_config.h"
+#include "snapshot/state/state_format.h"
+
+namespace raftd::snapshot {
+namespace {
+
+Error corrupt_state_error(const BackupReader& backup, std::string_view reason) {
+    return error(Errc::damaged,
+                 backup.path() + "/" + backup.snapshot().state.name + ": " + std::string(reason));
+}
+
+uint64_t total_content_bytes(const std::vector<ArchiveInfo>& archives) {
+    uint64_t bytes = 0;
+    for (const ArchiveInfo& archive : archives) bytes += archive.content_bytes;
+    return bytes;
+}
+
+bool is_key_kind(std::string_view key, char kind) {
+    return key.size() >= 2 && key[0] == kind && key[1] == '/';
+}
+
+/// A checkpoint is kept when all of it lies before the cut; uploads can't be continued.
+bool is_checkpoint_committed_by(std::string_view value, const LogPoint& at) {
+    const std::optional<CheckpointRecord> record = decode_checkpoint_record(value);
+    return record && record->committed != 0 && record->committed <= raw(at.index);
+}
+
+bool is_named_producer(std::string_view key, std::string_view value) {
+    if (!is_key_kind(key, kProducerKeys)) return false;
+    const std::optional<NamedProducer> producer = decode_producer_record(value);
+    return producer && !producer->name.empty();
+}
+
+/// Drops what comes after the cut. Also drops producers and cursors, since their positions at the cut aren't
+/// recorded. `bytes_gone`: encoded, of the entries after the cut.
+Result<void> roll_back_state(const BackupReader& backup, const LogPoint& at, uint64_t dropped_bytes,
+                             RestoredState& state) {
+    const std::string open_archive_key = state_key(kArchiveMarkKeys, raw(backup.snapshot().at.index) + 1);
+    auto it = state.keys.find(open_archive_key);
+    std::optional<ArchiveMarkRecord> mark;
+    if (it != state.keys.end()) mark = decode_archive_mark(it->second);
+    if (!mark || mark->bytes_before < dropped_bytes)
+        return corrupt_state_error(backup, "it doesn't say where its archives end");
+    auto header = decode_state_header(state.keys.at(std::string(kStateHeaderKey)));
+    // How many of the last archive's bytes are records isn't known. None are assumed, so that no bound in
+    // bytes keeps less than it says.
+    uint64_t record_bytes = 0;
+    std::erase_if(state.keys, [&](const auto& item) {
+        const auto& [key, value] = item;
+        // How much each of them had appended up to the cut isn't known.
+        if (is_named_producer(key, value) || is_key_kind(key, kEvictedProducerKeys))
+            header->evicted_incomplete = 1;
+        if (is_key_kind(key, kProducerKeys) || is_key_kind(key, kResultKeys) ||
+            is_key_kind(key, kEvictedProducerKeys) || parse_cursor_key(key))
+            return true;
+        if (auto first = parse_state_key(key, kArchiveMarkKeys)) {
+            if (*first > raw(at.index)) return true;
+            if (auto kept = decode_archive_mark(value))
+                record_bytes = std::max(record_bytes, kept->record_bytes_before);
+            return false;
+        }
+        return is_key_kind(key, kCheckpointKeys) && !is_checkpoint_committed_by(value, at);
+    });
+    state.keys[state_key(kArchiveMarkKeys, raw(at.index) + 1)] = encode_archive_mark(
+        {raw(at.lsn_next), at.timestamp_ms, mark->bytes_before - dropped_bytes, record_bytes});
+    state.keys[std::string(kStateHeaderKey)] = encode_state_header(*header);
+    return {};
+}
+
+}  // namespace
+
+Result<void> RestoredState::for_each(
+    const std::function<void(std::string_view key, std::string_view value)>& visit) const {
+    for (const auto& [key, value] : keys) visit(key, value);
+    return {};
+}
+
+Result<Lsn> read_first_lsn(const BackupReader& backup) {
+    TRY(file, backup.open_state());
+    std::optional<RetentionRecord> record;
+    TRY_VOID(file.for_each([&](std::string_view key, std::string_view value) {
+        if (key == kRetentionKey) record = decode_retention_record(value);
+    }));
+    if (!record) return corrupt_state_error(backup, "it doesn't say which record is the first");
+    return Lsn{record->first_lsn};
+}
+
+Result<RestoredState> build_restored_state(const BackupReader& backup, const RestorePlan& plan,
+                                           const std::vector<ArchiveInfo>& archives) {
+    TRY(file, backup.open_state());
+    RestoredState state;
+    TRY_VOID(file.for_each([&](std::string_view key, std::string_view value) {
+        if (!is_key_kind(key, kConfigKeys)) state.keys.emplace(key, value);
+    }));
+    auto it = state.keys.find(std::string(kStateHeaderKey));
+    std::optional<StateHeader> header;
+    if (it != state.keys.end()) header = decode_state_header(it->second);
+    if (!header) return corrupt_state_error(backup, "a state of another format");
+    if (header->archive_entries != 0 || header->feature_level != backup.snapshot().feature_level)
+        return corrupt_state_error(backup,
+                                   "it doesn't stand at the end of an archive, or at another feature level");
+    const LogPoint at = plan.restore_point ? plan.restore_point->at : backup.snapshot().at;
+    if (plan.restore_point)
+        TRY_VOID(roll_back_state(
+            backup, at, total_content_bytes(backup.snapshot().archives) - total_content_bytes(archives),
+            state));
+    ClusterConfig config;
+    for (const GenesisMember& member : plan.members) {
+        config.membership.current.push_back(
+            {.id = member.id, .learner = member.learner, .priority = member.priority});
+        config.infos.emplace(member.id, member);
+        state.keys[state_key(kUsedIdKeys, raw(member.id))] = "";
+    }
+    const std::vector<std::byte> body = encode_cluster_config(config.membership, config.infos);
+    state.keys[state_key(kConfigKeys, raw(at.index))] = as_text(body);
+    return state;
+}
+
+}  // namespace raftd::snapshot

@@ -1,0 +1,74 @@
+#include "snapshot/chunk_verifier.h"
+
+#include <cstring>
+#include <utility>
+
+#include "snapshot/archive_reader.h"
+
+namespace raftd::snapshot {
+
+Error ChunkVerifier::corruption_error(uint64_t offset, const std::string& reason) const {
+    return error_in_file(Errc::damaged, {path_, offset, reason});
+}
+
+Result<void> ChunkVerifier::verify(io::Files& files, const ChunkView& chunk) {
+    if (std::exchange(tag_, 0) != chunk.tag || next_offset_ != chunk.offset) {
+        is_hashing_ = chunk.offset == 0;
+        next_frame_ = 0;
+        hasher_ = Sha256Hasher();
+    }
+    if (state_) TRY_VOID(verify_state(chunk));
+    if (is_archive_name(name_)) TRY_VOID(verify_archive_chunk(files, chunk));
+    tag_ = chunk.tag;
+    next_offset_ = chunk.end;
+    return {};
+}
+
+Result<void> ChunkVerifier::verify_state(const ChunkView& chunk) {
+    if (chunk.file_bytes != state_->bytes)
+        return corruption_error(chunk.file_bytes, "not as long as the manifest says");
+    if (!is_hashing_) return {};
+    hasher_.add(chunk.bytes);
+    if (chunk.end < chunk.file_bytes) return {};
+    is_hashing_ = false;  // the hash is used up, and an empty part may follow
+    return compare_hash(state_->hash);
+}
+
+/// The bytes after the frames are the index, which is read and checked each time.
+Result<void> ChunkVerifier::verify_archive_chunk(io::Files& files, const ChunkView& chunk) {
+    TRY(reader, ArchiveReader::open(files, path_));
+    if (reader.info().name() != name_) return corruption_error(0, "it holds " + reader.info().name());
+    const std::vector<FrameRecord>& frames = reader.frames();
+    while (next_frame_ < frames.size() &&
+           frames[next_frame_].offset + frames[next_frame_].compressed_bytes <= chunk.offset)
+        ++next_frame_;
+    for (; next_frame_ < frames.size() && frames[next_frame_].offset < chunk.end; ++next_frame_) {
+        if (depth_ == Depth::frames) {
+            TRY_VOID(verify_frame(reader, chunk));
+            continue;
+        }
+        TRY(content, reader.read_frame(next_frame_));
+        if (is_hashing_) hasher_.add(content);
+    }
+    if (depth_ == Depth::frames || next_frame_ < frames.size() || !std::exchange(is_hashing_, false))
+        return {};
+    return compare_hash(reader.info().hash);
+}
+
+/// Most frames lie in one part, and needn't be read twice.
+Result<void> ChunkVerifier::verify_frame(ArchiveReader& reader, const ChunkView& chunk) const {
+    const FrameRecord& frame = reader.frames()[next_frame_];
+    if (frame.offset >= chunk.offset && frame.offset + frame.compressed_bytes <= chunk.end)
+        return reader.check_compressed_frame(
+            next_frame_, chunk.bytes.subspan(frame.offset - chunk.offset, frame.compressed_bytes));
+    TRY_VOID(reader.read_compressed_frame(next_frame_));
+    return {};
+}
+
+Result<void> ChunkVerifier::compare_hash(const ContentHash& expected) {
+    const Sha256 actual = hasher_.finish();
+    if (std::memcmp(actual.data(), expected.data(), expected.size()) == 0) return {};
+    return corruption_error(0, "its content doesn't have its hash");
+}
+
+}  // namespace raftd::snapshot

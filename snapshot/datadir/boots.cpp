@@ -1,0 +1,202 @@
+#include "snapshot/datadir/boots.h"
+
+#include <algorithm>
+#include <cerrno>
+#include <cstring>
+
+#include "base/checksum.h"
+#include "base/codec.h"
+
+namespace raftd::snapshot {
+namespace {
+
+constexpr uint32_t kBootsMagic = 0x544f4f42;  // "BOOT"
+constexpr uint32_t kBootsFormat = 1;
+constexpr uint64_t kBootsBlockBytes = 4096;
+constexpr uint64_t kCopyBytesMin = 16u << 10;
+constexpr uint64_t kBootsBytesMax = 16u << 20;
+/// A copy whose version is a multiple of this number must have a durable end. Version 0.1.0 adds 1 instead.
+constexpr uint64_t kDurableEndVersionStep = 1u << 20;
+
+Error corrupt_boots_error(const std::string& reason) {
+    return error_in_file(Errc::damaged, {"boots", 0, reason});
+}
+Error boots_io_error(std::string_view action, const std::string& path, int err) {
+    return os_error(Errc::io, std::string(action) + " " + path, err);
+}
+
+void encode_boot_state(ByteWriter& writer, const BootState& boots) {
+    writer.put(boots.own.number);
+    writer.put(boots.own.nonce);
+    writer.put(uint64_t{boots.peers.size()});
+    for (const auto& [id, boot] : boots.peers) {
+        writer.put(raw(id));
+        writer.put(boot.number);
+        writer.put(boot.nonce);
+    }
+    writer.put(uint64_t{boots.previous_nonces.size()});
+    for (uint64_t nonce : boots.previous_nonces) writer.put(nonce);
+}
+
+BootState decode_boot_state(ByteReader& reader) {
+    BootState boots;
+    boots.own.number = reader.get<uint64_t>();
+    boots.own.nonce = reader.get<uint64_t>();
+    const auto count = reader.get<uint64_t>();
+    for (uint64_t i = 0; i < count && reader.ok(); ++i) {
+        NodeId id{reader.get<uint64_t>()};
+        BootId& boot = boots.peers[id];
+        boot.number = reader.get<uint64_t>();
+        boot.nonce = reader.get<uint64_t>();
+    }
+    const auto nonce_count = reader.get<uint64_t>();
+    for (uint64_t i = 0; i < nonce_count && reader.ok(); ++i)
+        boots.previous_nonces.push_back(reader.get<uint64_t>());
+    return boots;
+}
+
+/// `u32 magic, u32 format, u64 bytes of all this, u64 version`, content, `u64 checksum` of all before.
+/// The durable end follows, where version 0.1.0 ignores it. Its checksum is seeded with the first checksum,
+/// so it becomes invalid when that version rewrites the copy.
+std::vector<std::byte> encode_copy(const BootState& boots, uint64_t version) {
+    ByteWriter content;
+    encode_boot_state(content, boots);
+    ByteWriter writer;
+    writer.put(kBootsMagic);
+    writer.put(kBootsFormat);
+    writer.put(uint64_t{4 + 4 + 8 + 8 + content.view().size() + 8});
+    writer.put(version);
+    writer.put_bytes(content.view());
+    const uint64_t copy_checksum = checksum(writer.view());
+    writer.put(copy_checksum);
+    if (boots.durable_end) {
+        const ByteView end = std::as_bytes(std::span(&*boots.durable_end, 1));
+        writer.put_bytes(end);
+        writer.put(checksum(end, copy_checksum));
+    }
+    return writer.take();
+}
+
+std::optional<DurableEnd> parse_durable_end(ByteView bytes, uint64_t copy_checksum) {
+    static_assert(sizeof(DurableEnd) == 72 && std::has_unique_object_representations_v<DurableEnd>);
+    DurableEnd end;
+    uint64_t sum = 0;
+    if (bytes.size() < sizeof end + sizeof sum) return std::nullopt;
+    std::memcpy(&end, bytes.data(), sizeof end);
+    std::memcpy(&sum, bytes.data() + sizeof end, sizeof sum);
+    if (sum != checksum(bytes.first(sizeof end), copy_checksum)) return std::nullopt;
+    return end;
+}
+
+/// Nothing: the copy isn't intact. `too_new` is set when it is, but of a later format.
+std::optional<BootsFile> parse_copy(ByteView half, bool& is_too_new) {
+    ByteReader header_reader(half);
+    const auto magic = header_reader.get<uint32_t>();
+    const auto format = header_reader.get<uint32_t>();
+    const auto bytes = header_reader.get<uint64_t>();
+    if (magic != kBootsMagic || bytes > half.size() || bytes < 32) return std::nullopt;
+    uint64_t sum = 0;
+    std::memcpy(&sum, half.data() + bytes - sizeof sum, sizeof sum);
+    if (sum != checksum(half.first(bytes - sizeof sum))) return std::nullopt;
+    if (format > kBootsFormat) is_too_new = true;
+    if (format != kBootsFormat) return std::nullopt;
+    ByteReader reader(half.subspan(16, bytes - 16 - sizeof sum));
+    BootsFile parsed;
+    parsed.version = reader.get<uint64_t>();
+    parsed.boots = decode_boot_state(reader);
+    if (!reader.is_at_end()) return std::nullopt;
+    parsed.boots.durable_end = parse_durable_end(half.subspan(bytes), sum);
+    if (!parsed.boots.durable_end && parsed.version != 0 && parsed.version % kDurableEndVersionStep == 0)
+        return std::nullopt;
+    return parsed;
+}
+
+Result<void> write_copy(io::Files& files, io::FileId file, const std::string& path, uint64_t offset,
+                        ByteView copy) {
+    io::FileResult result = files.write(file, offset, copy);
+    if (result.error == 0 && result.bytes != copy.size()) result.error = ENOSPC;
+    if (result.error == 0) result = files.sync(file);
+    if (result.error != 0) return boots_io_error("can't write", path, result.error);
+    return {};
+}
+
+}  // namespace
+
+int read_boots(io::Files& files, const std::string& path, std::string& content) {
+    int err = 0;
+    const io::FileId file = files.open(path, io::OpenMode::read, err);
+    if (file == io::kNoFile) return err;
+    const io::FileResult size = files.size(file);
+    err = size.error == 0 && size.bytes > kBootsBytesMax ? EFBIG : size.error;
+    content.assign(err == 0 ? size.bytes : 0, '\0');
+    const MutableBytes all(reinterpret_cast<std::byte*>(content.data()), content.size());
+    if (err == 0 && files.read(file, 0, all).error != 0) {
+        const size_t half = all.size() / 2;
+        const int first_error = files.read(file, 0, all.first(half)).error;
+        const int second_error = files.read(file, half, all.subspan(half)).error;
+        if (first_error != 0) std::ranges::fill(all.first(half), std::byte{});
+        if (second_error != 0) std::ranges::fill(all.subspan(half), std::byte{});
+        if (first_error != 0) err = second_error;
+    }
+    files.close(file);
+    return err;
+}
+
+Result<BootsFile> parse_boots(ByteView bytes) {
+    if (bytes.size() < 2 * kCopyBytesMin || bytes.size() % (2 * kBootsBlockBytes) != 0)
+        return corrupt_boots_error("it isn't two copies of whole blocks");
+    const uint64_t half = bytes.size() / 2;
+    bool is_too_new = false;
+    std::optional<BootsFile> copies[] = {parse_copy(bytes.first(half), is_too_new),
+                                         parse_copy(bytes.subspan(half), is_too_new)};
+    if (is_too_new) return error(Errc::too_new, "boots was written by a newer version");
+    if (!copies[0] && !copies[1]) return corrupt_boots_error("neither of its copies has its checksum");
+    const bool are_both_intact = copies[0] && copies[1];
+    const size_t newest = !copies[1] || (are_both_intact && copies[0]->version > copies[1]->version) ? 0 : 1;
+    BootsFile parsed = *copies[newest];
+    parsed.newest_copy = newest;
+    parsed.current_copies = are_both_intact && copies[0]->version == copies[1]->version ? 2 : 1;
+    parsed.is_copy_corrupt = !are_both_intact;
+    return parsed;
+}
+
+std::vector<std::byte> encode_boots(const BootState& boots, uint64_t version) {
+    const std::vector<std::byte> copy = encode_copy(boots, version);
+    // Twice what is needed now: there will be more peers and starts, and a full disk has no room for a larger
+    // file.
+    const uint64_t half = std::max(
+        kCopyBytesMin, (2 * copy.size() + kBootsBlockBytes - 1) / kBootsBlockBytes * kBootsBlockBytes);
+    std::vector<std::byte> bytes(2 * half);
+    for (uint64_t i = 0; i < 2; ++i)
+        std::copy(copy.begin(), copy.end(), bytes.begin() + static_cast<std::ptrdiff_t>(i * half));
+    return bytes;
+}
+
+/// In place: first over the copy that isn't the newest, so that one of them is intact at any time.
+Result<void> write_boots(io::Files& files, std::string_view dir, const BootState& boots) {
+    const std::string path = std::string(dir) + "/boots";
+    std::string content;
+    const int read_error = read_boots(files, path, content);
+    if (read_error != 0 && read_error != ENOENT) return boots_io_error("can't read", path, read_error);
+    const ByteView bytes = as_bytes(content);
+    auto parsed = read_error == 0 ? parse_boots(bytes) : Result<BootsFile>(corrupt_boots_error("is missing"));
+    const uint64_t step = boots.durable_end ? kDurableEndVersionStep : 1;
+    const uint64_t version = ((parsed ? parsed->version : 0) / step + 1) * step;
+    const std::vector<std::byte> copy = encode_copy(boots, version);
+    if (!parsed || copy.size() > bytes.size() / 2) {
+        const io::FileResult result =
+            io::write_file_atomically(files, dir, "boots", encode_boots(boots, version));
+        if (result.error != 0) return boots_io_error("can't write", path, result.error);
+        return {};
+    }
+    int err = 0;
+    const io::FileId file = files.open(path, io::OpenMode::read_write, err);
+    if (file == io::kNoFile) return boots_io_error("can't open", path, err);
+    const uint64_t half = bytes.size() / 2, older_offset = parsed->newest_copy == 0 ? half : 0;
+    Result<void> result = write_copy(files, file, path, older_offset, copy);
+    if (result) result = write_copy(files, file, path, half - older_offset, copy);
+    files.close(file);
+    return result;
+}
+
+}  // namespace raftd::snapshot

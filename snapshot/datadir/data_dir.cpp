@@ -1,0 +1,229 @@
+// Makes and opens data directories. Order of making: manifest, CURRENT, boots, and identity.toml last.
+// Without that file a directory is half-made, whatever else it holds; with it, it is complete.
+#include "snapshot/datadir/data_dir.h"
+
+#include <algorithm>
+#include <cerrno>
+#include <cstring>
+
+#include "base/checksum.h"
+#include "base/uuid.h"
+#include "snapshot/datadir/boots.h"
+#include "snapshot/datadir/identity.h"
+#include "snapshot/incoming.h"
+
+namespace raftd::snapshot {
+namespace {
+
+constexpr uint64_t kSmallFileBytesMax = 16u << 20;
+
+std::string join_path(std::string_view dir, std::string_view name) {
+    return std::string(dir) + "/" + std::string(name);
+}
+std::string parent_dir(std::string_view path) {
+    size_t slash = path.rfind('/');
+    if (slash == std::string_view::npos) return ".";
+    return slash == 0 ? "/" : std::string(path.substr(0, slash));
+}
+Error io_error(std::string_view action, const std::string& path, int err) {
+    return os_error(Errc::io, std::string(action) + " " + path, err);
+}
+/// Adds the data directory `dir` to an error from a parser, which knows only the name of its file.
+Error with_data_dir(const Error& cause, std::string_view dir) {
+    if (!cause.file)
+        return wrap_error(cause, cause.code, std::string(dir) + ": " + cause.message, cause.hint);
+    FileProblem problem = *cause.file;
+    problem.path = join_path(dir, problem.path);
+    return error_in_file(cause.code, std::move(problem), cause.hint);
+}
+
+Result<void> write_atomically(io::Files& files, const std::string& dir, std::string_view name,
+                              ByteView content) {
+    io::FileResult result = io::write_file_atomically(files, dir, name, content);
+    if (result.error != 0) return io_error("can't write", join_path(dir, name), result.error);
+    return {};
+}
+
+/// A file that a complete directory must have.
+Result<std::string> read_required_file(io::Files& files, const std::string& dir, std::string_view name) {
+    std::string path = join_path(dir, name), content;
+    io::FileResult result = io::read_file(files, path, kSmallFileBytesMax, content);
+    if (result.error == ENOENT) return error(Errc::damaged, path + " is missing");
+    if (result.error != 0) return io_error("can't read", path, result.error);
+    return content;
+}
+
+/// Syncs a file, if it exists, and drops it from the page cache, so that later reads show what is on the
+/// disk.
+Result<void> sync_and_drop_cache(io::Files& files, const std::string& path) {
+    int err = 0;
+    const io::FileId file = files.open(path, io::OpenMode::read, err);
+    if (file == io::kNoFile && (err == ENOENT || err == ENOTDIR)) return {};
+    if (file == io::kNoFile) return io_error("can't read", path, err);
+    err = files.sync(file).error;
+    if (err == 0) err = files.drop_cache(file).error;
+    files.close(file);
+    if (err != 0) return io_error("can't sync", path, err);
+    return {};
+}
+
+/// Makes durable what a killed process may have left in the page cache only: a rename of CURRENT or `boots`,
+/// and a copy of `boots` that was written in place. Startup removes files and overwrites the other copy based
+/// on what it reads, so a power loss must not undo it. The other files are synced before they are renamed.
+Result<void> sync_data_dir(io::Files& files, std::string_view path) {
+    for (const std::string& dir : {join_path(path, "snapshot"), std::string(path)})
+        if (const int err = files.sync_dir(dir).error; err != 0 && err != ENOENT && err != ENOTDIR)
+            return io_error("can't sync", dir, err);
+    return sync_and_drop_cache(files, join_path(path, "boots"));
+}
+
+Result<void> create_empty_dir(io::Files& files, const std::string& path) {
+    io::FileResult result = files.create_dir(path);
+    if (result.error != 0 && result.error != EEXIST) return io_error("can't make", path, result.error);
+    int err = 0;
+    std::vector<std::string> names = files.list(path, err);
+    if (err != 0) return io_error("can't list", path, err);
+    if (!names.empty())
+        return error(Errc::conflict, "data directory " + path + " isn't empty (it has " + names.front() + ")",
+                     "choose another folder; a data directory is made once and never over another");
+    return {};
+}
+
+const GenesisMember* find_member(const Genesis& genesis, NodeId id) {
+    for (const GenesisMember& member : genesis.members)
+        if (member.id == id) return &member;
+    return nullptr;
+}
+
+Result<void> check_identity_matches_genesis(const DataDir& data_dir) {
+    const Identity& identity = data_dir.identity;
+    if (identity.cluster_id != data_dir.genesis.cluster_id)
+        return error(Errc::damaged, data_dir.path + "/identity.toml is of cluster " +
+                                        to_hex(identity.cluster_id) + ", its manifest of " +
+                                        to_hex(data_dir.genesis.cluster_id));
+    const GenesisMember* member = find_member(data_dir.genesis, identity.id);
+    if (member != nullptr && member->incarnation != identity.incarnation)
+        return error(Errc::damaged, data_dir.path + "/identity.toml has incarnation " +
+                                        to_hex(identity.incarnation) + ", its manifest " +
+                                        to_hex(member->incarnation));
+    return {};
+}
+
+}  // namespace
+
+Result<void> create_data_dir(io::Files& files, std::string_view path, const Genesis& genesis, NodeId self) {
+    const GenesisMember* member = find_member(genesis, self);
+    if (member == nullptr)
+        return error(Errc::bad_input, "member " + std::to_string(raw(self)) + " isn't in the manifest");
+    return create_data_dir(
+        files, path, genesis,
+        Identity{genesis.cluster_id, genesis.cluster_name, member->id, member->name, member->incarnation});
+}
+
+Result<void> create_data_dir(io::Files& files, std::string_view path, const Genesis& genesis,
+                             const Identity& identity) {
+    TRY_VOID(begin_data_dir(files, path));
+    const std::string snapshot_dir = join_path(path, "snapshot"), name = genesis_file_name(genesis);
+    TRY_VOID(write_genesis(files, snapshot_dir, genesis));
+    std::string current = name + " " + to_hex(checksum(as_bytes(encode_genesis(genesis)))) + "\n";
+    TRY_VOID(write_atomically(files, snapshot_dir, "CURRENT", as_bytes(current)));
+    return finish_data_dir(files, path, identity);
+}
+
+Result<void> begin_data_dir(io::Files& files, std::string_view path) {
+    TRY_VOID(create_empty_dir(files, std::string(path)));
+    const std::string snapshot_dir = join_path(path, "snapshot");
+    if (auto result = files.create_dir(snapshot_dir); result.error != 0)
+        return io_error("can't make", snapshot_dir, result.error);
+    return {};
+}
+
+Result<void> write_genesis(io::Files& files, const std::string& snapshot_dir, const Genesis& genesis) {
+    return write_atomically(files, snapshot_dir, genesis_file_name(genesis),
+                            as_bytes(encode_genesis(genesis)));
+}
+
+Result<void> finish_data_dir(io::Files& files, std::string_view path, const Identity& identity) {
+    TRY_VOID(write_boots(files, path, BootState{}));
+    TRY_VOID(
+        write_atomically(files, std::string(path), "identity.toml", as_bytes(encode_identity(identity))));
+    if (auto result = files.sync_dir(parent_dir(path)); result.error != 0)
+        return io_error("can't sync", parent_dir(path), result.error);
+    return {};
+}
+
+Result<DataDir> inspect_data_dir(io::Files& files, std::string_view path) {
+    DataDir data_dir;
+    data_dir.path = std::string(path);
+    int err = 0;
+    std::vector<std::string> names = files.list(path, err);
+    if (err == ENOENT)
+        return error(Errc::not_found, "there is no data directory " + data_dir.path,
+                     "raftctl init makes one; a lost one must not be made again under the same id");
+    if (err != 0) return io_error("can't list", data_dir.path, err);
+    if (std::find(names.begin(), names.end(), "identity.toml") == names.end())
+        return error(Errc::conflict,
+                     "data directory " + data_dir.path + " is half-made or emptied (no identity.toml)",
+                     "check that its disk is mounted, and data_dir in raftd.toml; if this member was never "
+                     "started, remove the directory and run raftctl init again; if its data is lost, raftctl "
+                     "member replace NAME --local rebuilds it from the others");
+
+    TRY(text, read_required_file(files, data_dir.path, "identity.toml"));
+    auto identity = parse_identity(text);
+    if (!identity) return with_data_dir(identity.error(), path);
+    data_dir.identity = std::move(*identity);
+    const std::string snapshot_dir = join_path(path, "snapshot");
+    TRY(current, read_and_correct_current(files, snapshot_dir));
+    data_dir.current = std::move(current);
+    data_dir.genesis = data_dir.current.genesis;
+    TRY_VOID(check_identity_matches_genesis(data_dir));
+    data_dir.base = data_dir.current.base();
+
+    std::string bytes;
+    const std::string boots_path = join_path(path, "boots");
+    err = read_boots(files, boots_path, bytes);
+    if (err == ENOENT) return error(Errc::damaged, boots_path + " is missing");
+    if (err != 0) return io_error("can't read", boots_path, err);
+    auto boots = parse_boots(as_bytes(bytes));
+    if (!boots) return with_data_dir(boots.error(), path);
+    data_dir.boots = std::move(boots->boots);
+    if (!data_dir.current.corrected_line.empty())
+        data_dir.warnings.push_back(join_path(snapshot_dir, "CURRENT") +
+                                    ": a byte of it is damaged; the manifest that it names says which");
+    if (boots->is_copy_corrupt)
+        data_dir.warnings.push_back(join_path(path, "boots") +
+                                    ": one of its two copies is damaged, or was being written");
+    return data_dir;
+}
+
+Result<DataDir> prepare_startup(io::Files& files, std::string_view path, uint64_t nonce) {
+    TRY_VOID(sync_data_dir(files, path));
+    TRY(data_dir, inspect_data_dir(files, path));
+    if (data_dir.current.snapshot)
+        update_archive_sizes(files, join_path(path, "snapshot"), *data_dir.current.snapshot);
+    if (data_dir.boots.own.number > 0)
+        data_dir.boots.previous_nonces.insert(data_dir.boots.previous_nonces.begin(),
+                                              data_dir.boots.own.nonce);
+    if (data_dir.boots.previous_nonces.size() > BootState::kPreviousNoncesMax)
+        data_dir.boots.previous_nonces.resize(BootState::kPreviousNoncesMax);
+    const uint64_t directory_nonce = data_dir.boots.own.number > 0 ? data_dir.boots.own.nonce : nonce;
+    data_dir.boots.own = {data_dir.boots.own.number + 1, directory_nonce >> 32 << 32 | (nonce & UINT32_MAX)};
+    return data_dir;
+}
+
+Result<void> commit_startup(io::Files& files, DataDir& dir) {
+    const std::string snapshot_dir = join_path(dir.path, "snapshot");
+    TRY_VOID(repair_current(files, snapshot_dir, dir.current));
+    const std::set<std::string> incoming = list_incoming_files(files, snapshot_dir);
+    dir.was_installing = !incoming.empty();
+    // A state file is written under its final name, and an installation reuses it without another sync.
+    // If the file cannot be opened, the installation fetches it again.
+    for (const std::string& name : incoming)
+        if (is_state_file_name(name)) (void)sync_and_drop_cache(files, join_path(snapshot_dir, name));
+    if (auto removed = remove_leftovers(files, snapshot_dir, dir.current, incoming); !removed)
+        dir.warnings.push_back(removed.error().message);  // they only take room
+    // Durable: a peer that has seen this number refuses every lower one, so it must outlive this process.
+    return write_boots(files, dir.path, dir.boots);
+}
+
+}  // namespace raftd::snapshot

@@ -1,0 +1,125 @@
+#include "snapshot/datadir/identity.h"
+
+#include <charconv>
+#include <map>
+
+#include "base/checksum.h"
+#include "base/uuid.h"
+
+namespace raftd::snapshot {
+namespace {
+
+constexpr std::string_view kComment =
+    "# Who this data directory belongs to. Written once by raftctl; an edit makes it damaged.\n";
+constexpr std::string_view kChecksumKey = "checksum = \"";
+
+std::string add_quotes(std::string_view text) { return "\"" + std::string(text) + "\""; }
+
+Error corrupt_identity_error(std::string_view reason) {
+    return error_in_file(Errc::damaged, {"identity.toml", 0, std::string(reason)});
+}
+
+using KeyValues = std::map<std::string, std::string, std::less<>>;
+
+// The file is a strict part of TOML: comments, and `key = "text"` or `key = number`, without escapes.
+Result<KeyValues> parse_key_values(std::string_view text) {
+    KeyValues values;
+    while (!text.empty()) {
+        size_t end = text.find('\n');
+        if (end == std::string_view::npos) return corrupt_identity_error("its last line is cut off");
+        std::string_view line = text.substr(0, end);
+        text.remove_prefix(end + 1);
+        if (line.empty() || line.front() == '#') continue;
+        size_t equals = line.find(" = ");
+        if (equals == std::string_view::npos) return corrupt_identity_error("not a line of `key = value`");
+        std::string_view value = line.substr(equals + 3);
+        if (value.size() >= 2 && value.front() == '"' && value.back() == '"')
+            value = value.substr(1, value.size() - 2);
+        values.emplace(line.substr(0, equals), value);
+    }
+    return values;
+}
+
+Result<uint64_t> get_number(const KeyValues& values, std::string_view key) {
+    auto it = values.find(key);
+    uint64_t value = 0;
+    if (it == values.end()) return corrupt_identity_error(std::string(key) + " is missing");
+    const std::string& text = it->second;
+    auto [end, ec] = std::from_chars(text.data(), text.data() + text.size(), value);
+    if (ec != std::errc{} || end != text.data() + text.size())
+        return corrupt_identity_error(std::string(key) + " is not a number");
+    return value;
+}
+Result<Uuid> get_uuid(const KeyValues& values, std::string_view key) {
+    auto it = values.find(key);
+    std::optional<Uuid> id = it == values.end() ? std::nullopt : parse_uuid(it->second);
+    if (!id) return corrupt_identity_error(std::string(key) + " is missing or not an id");
+    return *id;
+}
+Result<std::string> get_string(const KeyValues& values, std::string_view key) {
+    auto it = values.find(key);
+    if (it == values.end()) return corrupt_identity_error(std::string(key) + " is missing");
+    return it->second;
+}
+
+}  // namespace
+
+std::string encode_identity(const Identity& identity) {
+    std::string text(kComment);
+    text += "format = 1\n";
+    text += "cluster_id = " + quoted(to_hex(identity.cluster_id)) + "\n";
+    text += "cluster_name = " + quoted(identity.cluster_name) + "\n";
+    text += "id = " + std::to_string(raw(identity.id)) + "\n";
+    text += "name = " + quoted(identity.name) + "\n";
+    text += "incarnation = " + quoted(to_hex(identity.incarnation)) + "\n";
+    uint64_t sum = checksum(as_bytes(text));
+    return text + std::string(kChecksumKey) + to_hex(sum) + "\"\n";
+}
+
+Result<Identity> parse_identity(std::string_view text) {
+    TRY(values, parse_key_values(text));
+    size_t last = text.rfind(kChecksumKey);
+    TRY(sum, get_string(values, "checksum"));
+    if (last == std::string_view::npos || sum != to_hex(checksum(as_bytes(text.substr(0, last)))))
+        return corrupt_identity_error("its checksum doesn't match its content");
+    TRY(format, get_number(values, "format"));
+    if (format > 1)
+        return error(Errc::too_new,
+                     "identity.toml has format " + std::to_string(format) + ", this version knows 1");
+    TRY(cluster_id, get_uuid(values, "cluster_id"));
+    TRY(cluster_name, get_string(values, "cluster_name"));
+    TRY(id, get_number(values, "id"));
+    TRY(name, get_string(values, "name"));
+    TRY(incarnation, get_uuid(values, "incarnation"));
+    return Identity{cluster_id, std::move(cluster_name), NodeId{id}, std::move(name), incarnation};
+}
+
+Result<void> check_owner(const Identity& identity, const std::string& path, std::optional<ClusterId> cluster,
+                         const std::string& name) {
+    const bool is_other_cluster = cluster && *cluster != identity.cluster_id;
+    if (!is_other_cluster && (name.empty() || name == identity.name)) return {};
+    return error(Errc::conflict,
+                 path + ": belongs to member " + identity.name + " of cluster " + identity.cluster_name +
+                     " (" + to_hex(identity.cluster_id) + "), not to " +
+                     (is_other_cluster ? "cluster " + to_hex(*cluster) : "member " + name),
+                 is_other_cluster
+                     ? "correct the id in cluster.toml, or data_dir in raftd.toml"
+                     : "a member keeps its name: correct that in cluster.toml and raftd.toml, or "
+                       "data_dir in raftd.toml");
+}
+
+Result<void> check_certificate(const Identity& identity, const Principal& principal, const std::string& dir) {
+    if (principal.cluster == identity.cluster_id && principal.member == identity.id) return {};
+    const bool is_client = principal.member == NodeId{};
+    const std::string owner = is_client ? "client " + principal.name
+                                        : "the member with id " + std::to_string(raw(principal.member));
+    const std::string cluster = principal.cluster == identity.cluster_id
+                                    ? std::string()
+                                    : " of another cluster (" + to_hex(principal.cluster) + ")";
+    return error(Errc::bad_input,
+                 dir + ": the certificate is that of " + owner + cluster + ", and this is " + identity.name +
+                     " with id " + std::to_string(raw(identity.id)),
+                 "raftctl tls renew " + identity.name + " makes one for it");
+}
+
+}  // namespace raftd::snapshot

@@ -1,0 +1,247 @@
+// The only file that includes LevelDB.
+#include "snapshot/state/leveldb_store.h"
+
+#include <leveldb/cache.h>
+#include <leveldb/db.h>
+#include <leveldb/env.h>
+#include <leveldb/helpers/memenv.h>
+#include <leveldb/write_batch.h>
+
+#include <unordered_map>
+
+#include "base/checksum.h"
+#include "base/codec.h"
+
+namespace raftd::snapshot {
+namespace {
+
+constexpr std::string_view kMarkerKey = "!mark";
+constexpr uint32_t kMarkerFormat = 1;
+constexpr size_t kWriteBufferBytes = 2u << 20;
+constexpr size_t kBlockCacheBytes = 256u << 10;  // everything is read once, at a start
+
+struct MarkerRecord {
+    uint32_t format, reserved;
+    ClusterId cluster_id;
+    Incarnation incarnation;
+    uint64_t index, term, chain, lsn_next, timestamp_ms;
+    uint64_t sum;  // of the hashes of all keys with their values, except this one
+};
+static_assert(sizeof(MarkerRecord) == 88);
+
+std::string_view to_string_view(const leveldb::Slice& slice) { return {slice.data(), slice.size()}; }
+leveldb::Slice to_slice(std::string_view text) { return {text.data(), text.size()}; }
+
+/// LevelDB quotes what it read, and that may be any bytes.
+std::string describe_status(const leveldb::Status& status) {
+    std::string text = status.ToString();
+    for (char& byte : text)
+        if (byte < ' ' || byte > '~') byte = '?';
+    return text;
+}
+
+Error to_error(const leveldb::Status& status, const std::string& path) {
+    // A missing file of a database that is there is as bad as a changed one.
+    bool is_corrupt = status.IsCorruption() || status.IsNotFound() || status.IsInvalidArgument();
+    return error(is_corrupt ? Errc::damaged : Errc::io, path + ": " + describe_status(status));
+}
+
+uint64_t hash_key_value(std::string_view key, std::string_view value) {
+    return checksum(as_bytes(value), checksum(as_bytes(key)));
+}
+
+/// LevelDB's own log file grows without a bound and has nothing useful in it.
+class NullLogger final : public leveldb::Logger {
+public:
+    void Logv(const char*, va_list) override {}
+};
+
+/// Replaces existing files instead of truncating them. After a power loss on ext4 without a journal, a name
+/// that LevelDB had removed can reappear as a hard link to another file, such as an archive, that reused the
+/// inode.
+class ReplacingEnv final : public leveldb::EnvWrapper {
+public:
+    ReplacingEnv() : EnvWrapper(leveldb::Env::Default()) {}
+    leveldb::Status NewWritableFile(const std::string& path, leveldb::WritableFile** file) override {
+        (void)target()->RemoveFile(path);
+        return target()->NewWritableFile(path, file);
+    }
+};
+
+class LevelDbStore final : public Store {
+public:
+    LevelDbStore(std::string path, leveldb::Env* env) : path_(std::move(path)) {
+        options_.paranoid_checks = true;
+        options_.compression = leveldb::kNoCompression;
+        options_.write_buffer_size = kWriteBufferBytes;
+        options_.max_open_files = 64;
+        cache_.reset(leveldb::NewLRUCache(kBlockCacheBytes));
+        options_.block_cache = cache_.get();
+        options_.info_log = &null_logger_;
+        options_.env = env != nullptr ? env : &replacing_env_;
+    }
+
+    /// Opens an in-memory copy of the database, because LevelDB rewrites files whenever it opens a database.
+    Result<void> open_copy() {
+        memory_env_.reset(leveldb::NewMemEnv(leveldb::Env::Default()));
+        std::vector<std::string> names;
+        leveldb::Status status = options_.env->GetChildren(path_, &names);
+        for (const std::string& name : names) {
+            const bool is_data = name == "CURRENT" || name.starts_with("MANIFEST-") ||
+                                 name.ends_with(".log") || name.ends_with(".ldb");
+            if (!is_data || !status.ok()) continue;
+            const std::string file = path_ + "/" + name;
+            std::string bytes;
+            status = leveldb::ReadFileToString(options_.env, file, &bytes);
+            if (status.ok()) status = leveldb::WriteStringToFile(memory_env_.get(), bytes, file);
+        }
+        if (!status.ok()) return to_error(status, path_);
+        options_.env = memory_env_.get();
+        // Reading from memory cannot fail, so an I/O error means that a file is missing.
+        if (Result<void> opened = open(false); !opened)
+            return wrap_error(opened.error(), Errc::damaged, opened.error().message);
+        return {};
+    }
+
+    Result<void> open(bool create) {
+        options_.create_if_missing = create;
+        leveldb::DB* opened = nullptr;
+        leveldb::Status status = leveldb::DB::Open(options_, path_, &opened);
+        db_.reset(opened);
+        if (!status.ok()) return to_error(status, path_);
+        return verify();
+    }
+
+    Result<void> write(const StoreBatch& batch) override {
+        if (write_error_) return *write_error_;
+        leveldb::WriteBatch changes;
+        for (const auto& [key, value] : batch.keys) {
+            auto it = hashes_.find(key);
+            if (it != hashes_.end()) sum_ -= it->second;
+            if (value) {
+                uint64_t hash = hash_key_value(key, *value);
+                sum_ += hash;
+                hashes_[key] = hash;
+                changes.Put(to_slice(key), to_slice(*value));
+            } else {
+                hashes_.erase(key);
+                changes.Delete(to_slice(key));
+            }
+        }
+        const MarkerRecord record = make_marker_record(batch.marker);
+        changes.Put(to_slice(kMarkerKey), {reinterpret_cast<const char*>(&record), sizeof(record)});
+        leveldb::Status status = db_->Write({}, &changes);
+        if (!status.ok()) return fail(status);
+        marker_ = batch.marker;
+        return {};
+    }
+
+    Result<void> flush() override {
+        if (write_error_) return *write_error_;
+        // Into a synced table: a sync of the log alone leaves out what is in the log before it. The range
+        // holds no key, so nothing but the memory is written.
+        const leveldb::Slice unused_key("\xff\xff");
+        db_->CompactRange(&unused_key, &unused_key);
+        leveldb::WriteOptions write_options;
+        write_options.sync = true;
+        leveldb::WriteBatch empty;
+        leveldb::Status status = db_->Write(write_options, &empty);
+        if (!status.ok()) return fail(status);
+        return {};
+    }
+
+    Result<std::optional<AppliedMarker>> marker() const override { return marker_; }
+
+    Result<void> for_each(
+        const std::function<void(std::string_view, std::string_view)>& visit) const override {
+        leveldb::ReadOptions read_options;
+        read_options.verify_checksums = true;
+        read_options.fill_cache = false;
+        std::unique_ptr<leveldb::Iterator> it(db_->NewIterator(read_options));
+        for (it->SeekToFirst(); it->Valid(); it->Next())
+            if (to_string_view(it->key()) != kMarkerKey)
+                visit(to_string_view(it->key()), to_string_view(it->value()));
+        if (!it->status().ok()) return to_error(it->status(), path_);
+        return {};
+    }
+
+private:
+    /// What the store then holds isn't known before it is opened again.
+    Error fail(const leveldb::Status& status) {
+        write_error_ = to_error(status, path_);
+        write_error_->code = Errc::io;
+        return *write_error_;
+    }
+
+    Result<void> verify() {
+        leveldb::ReadOptions read_options;
+        read_options.verify_checksums = true;
+        std::string value;
+        leveldb::Status status = db_->Get(read_options, to_slice(kMarkerKey), &value);
+        if (!status.ok() && !status.IsNotFound()) return to_error(status, path_);
+        TRY_VOID(for_each([&](std::string_view key, std::string_view stored_value) {
+            uint64_t hash = hash_key_value(key, stored_value);
+            sum_ += hash;
+            hashes_.emplace(key, hash);
+        }));
+        if (status.IsNotFound()) {
+            if (hashes_.empty()) return {};
+            return error(Errc::damaged, path_ + ": keys without a mark");
+        }
+        ByteReader reader(as_bytes(value));
+        auto record = reader.get<MarkerRecord>();
+        if (!reader.is_at_end() || record.format != kMarkerFormat)
+            return error(Errc::damaged, path_ + ": the mark can't be read");
+        if (record.sum != sum_)
+            return error(Errc::damaged, path_ + ": keys are missing, or are not those of the mark");
+        marker_ = {record.cluster_id, record.incarnation,
+                   LogPoint{Index{record.index}, Term{record.term}, record.chain, Lsn{record.lsn_next},
+                            record.timestamp_ms}};
+        return {};
+    }
+
+    MarkerRecord make_marker_record(const AppliedMarker& marker) const {
+        const LogPoint& at = marker.applied;
+        return {kMarkerFormat, 0,        marker.cluster_id, marker.incarnation, raw(at.index),
+                raw(at.term),  at.chain, raw(at.lsn_next),  at.timestamp_ms,    sum_};
+    }
+
+    std::string path_;
+    NullLogger null_logger_;
+    ReplacingEnv replacing_env_;
+    std::unique_ptr<leveldb::Env> memory_env_;  // set by open_copy()
+    leveldb::Options options_;
+    std::unique_ptr<leveldb::Cache> cache_;
+    std::unordered_map<std::string, uint64_t> hashes_;  // of each key with its value
+    uint64_t sum_ = 0;
+    std::optional<AppliedMarker> marker_;
+    std::optional<Error> write_error_;
+    std::unique_ptr<leveldb::DB> db_;  // last: it uses the others
+};
+
+}  // namespace
+
+Result<std::unique_ptr<Store>> LevelDbFactory::open() {
+    auto store = std::make_unique<LevelDbStore>(path_, env_);
+    TRY_VOID(store->open(true));
+    return std::unique_ptr<Store>(std::move(store));
+}
+
+Result<std::unique_ptr<Store>> LevelDbFactory::open_existing() {
+    leveldb::Env* env = env_ != nullptr ? env_ : leveldb::Env::Default();
+    if (!env->FileExists(path_ + "/CURRENT")) return error(Errc::not_found, path_ + ": no state there");
+    auto store = std::make_unique<LevelDbStore>(path_, env_);
+    TRY_VOID(store->open_copy());
+    return std::unique_ptr<Store>(std::move(store));
+}
+
+Result<void> LevelDbFactory::remove() {
+    leveldb::Options options;
+    if (env_ != nullptr) options.env = env_;
+    leveldb::Status status = leveldb::DestroyDB(path_, options);
+    // Files that aren't LevelDB's stay, and it is no error if there is nothing.
+    if (!status.ok() && !status.IsNotFound()) return error(Errc::io, path_ + ": " + describe_status(status));
+    return {};
+}
+
+}  // namespace raftd::snapshot

@@ -1,0 +1,129 @@
+#include "snapshot/state/state_format.h"
+
+#include <cstring>
+
+#include "base/codec.h"
+
+namespace raftd::snapshot {
+namespace {
+
+constexpr size_t kKeyBytes = 2 + 8;
+
+template <class T>
+std::string encode_struct(const T& value) {
+    return {reinterpret_cast<const char*>(&value), sizeof(T)};
+}
+
+}  // namespace
+
+std::string state_key(char kind, uint64_t number) {
+    std::string key(kKeyBytes, '/');
+    key[0] = kind;
+    for (size_t i = 0; i < 8; ++i) key[2 + i] = static_cast<char>(number >> (8 * (7 - i)));
+    return key;
+}
+
+std::optional<uint64_t> parse_state_key(std::string_view key, char kind) {
+    if (key.size() != kKeyBytes || key[0] != kind || key[1] != '/') return std::nullopt;
+    uint64_t number = 0;
+    for (size_t i = 2; i < kKeyBytes; ++i) number = number << 8 | static_cast<unsigned char>(key[i]);
+    return number;
+}
+
+std::string encode_state_header(const StateHeader& header) { return encode_struct(header); }
+
+std::optional<StateHeader> decode_state_header(std::string_view value) {
+    ByteReader reader(as_bytes(value));
+    auto header = reader.get<StateHeader>();
+    if (!reader.is_at_end() || header.format != kStateFormat || header.feature_level == 0 ||
+        header.evicted_incomplete > 1)
+        return std::nullopt;
+    return header;
+}
+
+std::string encode_archive_mark(const ArchiveMarkRecord& record) { return encode_struct(record); }
+
+std::optional<ArchiveMarkRecord> decode_archive_mark(std::string_view value) {
+    ByteReader reader(as_bytes(value));
+    auto record = reader.get<ArchiveMarkRecord>();
+    if (!reader.is_at_end() || record.lsn_first == 0) return std::nullopt;
+    return record;
+}
+
+std::string cursor_key(std::string_view name) { return std::string("n/").append(name); }
+
+std::optional<std::string_view> parse_cursor_key(std::string_view key) {
+    if (!key.starts_with("n/")) return std::nullopt;
+    return key.substr(2);
+}
+
+std::string encode_retention_record(const RetentionRecord& record) { return encode_struct(record); }
+
+std::optional<RetentionRecord> decode_retention_record(std::string_view value) {
+    ByteReader reader(as_bytes(value));
+    auto record = reader.get<RetentionRecord>();
+    if (!reader.is_at_end() || record.first_lsn == 0) return std::nullopt;
+    return record;
+}
+
+std::string encode_cursor_record(const CursorRecord& record) { return encode_struct(record); }
+
+std::optional<CursorRecord> decode_cursor_record(std::string_view value) {
+    ByteReader reader(as_bytes(value));
+    auto record = reader.get<CursorRecord>();
+    if (!reader.is_at_end() || record.lsn == 0 || record.hold > 1 || record.reserved != 0 ||
+        (record.hold == 0 && record.hold_bytes_max != 0))
+        return std::nullopt;
+    return record;
+}
+
+std::string encode_checkpoint_record(const CheckpointRecord& record) { return encode_struct(record); }
+
+std::optional<CheckpointRecord> decode_checkpoint_record(std::string_view value) {
+    ByteReader reader(as_bytes(value));
+    auto record = reader.get<CheckpointRecord>();
+    if (!reader.is_at_end() || record.upto == 0) return std::nullopt;
+    return record;
+}
+
+std::string encode_producer_record(const ProducerRecord& record, std::string_view name) {
+    return encode_struct(record).append(name);
+}
+
+std::optional<NamedProducer> decode_producer_record(std::string_view value) {
+    ByteReader reader(as_bytes(value));
+    NamedProducer producer{reader.get<ProducerRecord>(), as_text(reader.remaining())};
+    if (!reader.ok() || producer.record.epoch == 0 || producer.record.history_unknown > 1)
+        return std::nullopt;
+    return producer;
+}
+
+std::string encode_evicted_producer(const EvictedProducerRecord& record) { return encode_struct(record); }
+
+std::optional<EvictedProducerRecord> decode_evicted_producer(std::string_view value) {
+    ByteReader reader(as_bytes(value));
+    auto record = reader.get<EvictedProducerRecord>();
+    if (!reader.is_at_end() || record.records == 0) return std::nullopt;
+    return record;
+}
+
+std::string results_key(uint64_t producer, uint64_t block) {
+    return state_key(kResultKeys, producer) + state_key(kResultKeys, block).substr(2);
+}
+
+std::optional<uint64_t> parse_results_key(std::string_view key) {
+    if (key.size() != kKeyBytes + 8) return std::nullopt;
+    return parse_state_key(key.substr(0, kKeyBytes), kResultKeys);
+}
+
+std::optional<std::vector<BatchResultRecord>> decode_results(std::string_view value) {
+    ByteReader reader(as_bytes(value));
+    std::vector<BatchResultRecord> results;
+    do {
+        results.push_back(reader.get<BatchResultRecord>());
+        if (!reader.ok() || results.back().index == 0) return std::nullopt;
+    } while (!reader.is_at_end());
+    return results;
+}
+
+}  // namespace raftd::snapshot

@@ -1,0 +1,34 @@
+#include "snapshot/state/store.h"
+
+#include "base/checksum.h"
+
+namespace raftd::snapshot {
+
+uint64_t StoreBatch::digest() const {
+    Checksummer sum;
+    auto add = [&sum](uint64_t number) { sum.update({reinterpret_cast<const std::byte*>(&number), 8}); };
+    add(raw(marker.applied.index));
+    add(marker.applied.chain);
+    for (const auto& [key, value] : keys)
+        for (std::string_view text : {std::string_view(key), std::string_view(value.value())}) {
+            add(text.size());
+            sum.update(as_bytes(text));
+        }
+    return sum.digest();
+}
+
+Result<void> replace_content(Store& store, const StoreBatch& content) {
+    StoreBatch changes{{}, content.marker};
+    auto next = content.keys.begin();  // both are in order
+    TRY_VOID(store.for_each([&](std::string_view key, std::string_view value) {
+        for (; next != content.keys.end() && next->first < key; ++next) changes.keys.insert(*next);
+        const bool is_kept = next != content.keys.end() && next->first == key;
+        if (!is_kept) changes.keys[std::string(key)] = std::nullopt;
+        if (is_kept && next->second != value) changes.keys.insert(*next);
+        if (is_kept) ++next;
+    }));
+    changes.keys.insert(next, content.keys.end());
+    return store.write(changes);
+}
+
+}  // namespace raftd::snapshot

@@ -1,0 +1,92 @@
+// What raftctl asks members, by client::Client over the simulated network: real members that are up, hang or
+// are gone, and a leader that dies.
+#include <gtest/gtest.h>
+
+#include "client/client.h"
+#include "client/member_call.h"
+#include "client/runner.h"
+#include "tests/support/sim_fixture.h"
+
+namespace raftd::sim {
+namespace {
+
+/// The world goes on while a call of the client waits, and stands still between two calls.
+class SimRunner : public client::Runner, io::Handler {
+public:
+    SimRunner(SimFixture& world, uint32_t host)
+        : kernel_(world.kernel), machine_(world.kernel, storage_, disk_, clock_, world.network, host, 5) {
+        machine_.set_handler(this);
+    }
+    io::Network& network() override { return machine_.io().network; }
+    io::Clock& clock() override { return machine_.io().clock; }
+    bool turn(io::Handler& handler, Instant until) override {
+        handler_ = &handler;
+        machine_.network().flush();
+        for (turned_ = false; !turned_ && clock().now() < until;)
+            kernel_.run_until(kernel_.now() + microseconds(100));
+        return turned_;
+    }
+    int wait_fd() override { return -1; }
+
+private:
+    void handle(io::Event& event) override { handler_->handle(event); }
+    void end_turn(Instant now) override {
+        handler_->end_turn(now);
+        turned_ = true;
+    }
+
+    Kernel& kernel_;
+    SimStorage storage_;
+    DiskModel disk_;
+    ClockModel clock_;
+    Machine machine_;
+    io::Handler* handler_ = nullptr;
+    bool turned_ = false;
+};
+
+struct SimAsk : SimFixture, testing::Test {
+    pb::Request status, list;
+    SimAsk() : SimFixture(23) {
+        status.mutable_status();
+        list.mutable_list_members();
+    }
+    void SetUp() override { start_all(); }
+    client::Client client() {
+        client::ClientOptions options;
+        options.timeout = seconds(5);
+        for (const std::string& name : cluster.names()) options.endpoints.push_back(name + ":7002");
+        return {std::make_unique<SimRunner>(*this, 170), options};
+    }
+};
+
+TEST_F(SimAsk, EachMemberAnswersForItself) {
+    const uint32_t killed = follower(), paused = 6 - killed - leader(), leader_id = leader();
+    cluster.kill(killed);
+    cluster.set_paused(paused, true);
+    const std::vector<client::Reply> replies = client().call_each(status);
+    ASSERT_EQ(replies.size(), 3u);
+    ASSERT_TRUE(replies[leader_id - 1].response) << replies[leader_id - 1].failure;
+    EXPECT_EQ(replies[leader_id - 1].response->status().node_id(), leader_id);
+    EXPECT_EQ(replies[killed - 1].failure, "connection refused");
+    EXPECT_TRUE(replies[paused - 1].timed_out) << replies[paused - 1].failure;
+}
+
+TEST_F(SimAsk, TheNextLeaderAnswersInPlaceOfADeadOne) {
+    client::Client requester = client();
+    for (int deaths = 0; deaths < 3; ++deaths) {
+        const uint32_t dead = leader();
+        auto before = requester.call_leader(list);
+        ASSERT_TRUE(before) << before.error().message;
+        EXPECT_EQ(before->member_list().leader(), dead);
+        cluster.kill(dead);
+        auto after = requester.call_leader(list);
+        ASSERT_TRUE(after) << after.error().message;
+        EXPECT_EQ(after->member_list().leader(), leader());
+        EXPECT_NE(leader(), dead);
+        cluster.start(dead);
+        run_for(seconds(2));
+    }
+}
+
+}  // namespace
+}  // namespace raftd::sim

@@ -1,0 +1,272 @@
+// The gate between real members and its own clients, in the simulator: leaders die, connections break, and so
+// does the gate itself, while clients do what docs/http.md tells them.
+#include <sstream>
+
+#include "gateway/gateway.h"
+#include "tests/support/fake_http.h"
+#include "tests/support/sim_fixture.h"
+
+namespace raftd::sim {
+namespace {
+
+/// A process of the gate; another one has nothing of it.
+class GatewayProcess final : public io::Handler {
+public:
+    GatewayProcess(SimFixture& world, uint32_t host, uint64_t seed, Duration timeout = seconds(5))
+        : machine_(world.kernel, storage_, disk_, clock_, world.network, host, seed) {
+        gateway::GatewayOptions options;
+        for (const std::string& name : world.cluster.names())
+            options.session.endpoints.push_back(name + ":7002");
+        options.session.timeout = timeout;
+        options.session.seed = seed;
+        gateway_ =
+            std::make_unique<gateway::Gateway>(machine_.io().network, machine_.io().clock, http_, options);
+        machine_.set_handler(this);
+        machine_.io().clock.wake_at(machine_.io().clock.now());
+    }
+    void handle(io::Event& event) override { gateway_->handle(event); }
+    void end_turn(Instant now) override {
+        gateway_->end_turn(now);
+        if (http_.has_events()) machine_.io().clock.wake_at(now + microseconds(200));  // paces request bodies
+    }
+    io::HttpId send(const std::string& method, const std::string& target, const std::string& body = {},
+                    io::HttpHeaders headers = {}, size_t chunk_bytes = SIZE_MAX) {
+        const io::HttpId id = http_.send_request(method, target, body, std::move(headers), chunk_bytes);
+        machine_.io().clock.wake_at(machine_.io().clock.now());
+        return id;
+    }
+    const fakes::FakeResponse& response(io::HttpId id) { return http_.responses.at(id); }
+
+private:
+    SimStorage storage_;
+    DiskModel disk_;
+    ClockModel clock_;
+    Machine machine_;
+    fakes::FakeHttp http_;
+    std::unique_ptr<gateway::Gateway> gateway_;
+};
+
+constexpr uint32_t kGatewayHost = 180;
+
+struct GatewayWorld : SimFixture {
+    explicit GatewayWorld(uint64_t seed) : SimFixture(seed), random(seed * 31) {
+        start_all();
+        restart_gateway();
+    }
+    void restart_gateway() {
+        gateway.reset();
+        gateway = std::make_unique<GatewayProcess>(*this, kGatewayHost, ++starts);
+    }
+    /// Sends it until it is answered with 200. Whatever runs may end meanwhile.
+    fakes::FakeResponse request_until_ok(const std::string& method, const std::string& target,
+                                         const std::string& body = {}) {
+        for (int attempt = 0; attempt < 200; ++attempt) {
+            const io::HttpId id = gateway->send(method, target, body);
+            const Instant deadline = kernel.now() + milliseconds(static_cast<int64_t>(random.below(8000)));
+            while (!gateway->response(id).is_finished() && kernel.now() < deadline) run_for(milliseconds(1));
+            if (!gateway->response(id).is_finished()) {
+                restart_gateway();
+                ++kills;
+            } else if (gateway->response(id).status == 200) {
+                return gateway->response(id);
+            } else {
+                const int status = gateway->response(id).status;
+                EXPECT_TRUE(status == 429 || status == 503 || status == 504) << gateway->response(id).body;
+            }
+        }
+        ADD_FAILURE() << "no answer to " << target;
+        return {};
+    }
+    void disrupt_leader() {
+        const uint32_t leader_id = leader();
+        if (leader_id == 0) return;
+        if (random.below(2) == 0) {
+            cluster.kill(leader_id);
+            cluster.start_in(leader_id, seconds(3));
+        } else {
+            isolate(leader_id, true);
+            run_for(milliseconds(static_cast<int64_t>(random.below(3000))));
+            isolate(leader_id, false);
+        }
+    }
+    /// Sends one request and waits for its response.
+    fakes::FakeResponse request(const std::string& method, const std::string& target) {
+        const io::HttpId id = gateway->send(method, target);
+        run_until([&] { return gateway->response(id).is_finished(); });
+        return gateway->response(id);
+    }
+    /// Blocks or unblocks the members' responses to the gateway.
+    void block_responses(bool is_blocked) {
+        for (uint32_t member = 1; member <= cluster.count(); ++member)
+            network.block_link(member, kGatewayHost, is_blocked);
+    }
+    /// Injects one fault, which often lasts longer than the gateway's timeout, and heals it.
+    void inject_outage() {
+        const uint64_t kind = random.below(8);
+        if (kind == 0) return disrupt_leader();
+        const Duration duration = milliseconds(3000 + static_cast<int64_t>(random.below(6000)));
+        for (const bool is_active : {true, false}) {
+            if (kind == 1 || kind > 4) block_responses(is_active);
+            for (uint32_t member = 1; member <= cluster.count(); ++member) {
+                if (kind == 2 || kind > 4) network.block_link(kGatewayHost, member, is_active);
+                if (kind == 3) isolate(member, is_active);
+                if (kind == 4 && is_active && cluster.is_up(member)) {
+                    cluster.kill(member);
+                    cluster.start_in(member, duration);
+                }
+            }
+            if (is_active) run_for(duration);
+        }
+    }
+
+    Random random;
+    std::unique_ptr<GatewayProcess> gateway;
+    uint64_t starts = 0;
+    uint32_t kills = 0;
+};
+
+// The promise to clients without our library, with everything dying that can.
+TEST(GateInSimulation, NumberedBatchesLandOnce) {
+    uint32_t kills = 0;
+    for (uint64_t seed = 1; seed <= 6; ++seed) {
+        GatewayWorld world(seed);
+        const fakes::FakeResponse opened = world.request_until_ok("POST", "/v1/producers?name=job");
+        const std::string batch = "/v1/records?producer=" + opened.value("id") +
+                                  "&key=" + opened.value("key") + "&epoch=" + opened.value("epoch") +
+                                  "&sequence=";
+        std::string expected;
+        for (int i = 1; i <= 40; ++i) {
+            if (world.random.below(5) == 0) world.disrupt_leader();
+            const std::string done =
+                world.request_until_ok("POST", batch + std::to_string(i), std::to_string(i)).body;
+            EXPECT_NE(done.find("\"count\":1,"), std::string::npos) << done;
+            expected += std::to_string(i) + "\n";
+        }
+        EXPECT_EQ(world.request_until_ok("GET", "/v1/records?from=first&format=lines").body, expected)
+            << "seed " << seed;
+        kills += world.kills;
+    }
+    EXPECT_GT(kills, 5u);  // or the test proves little
+}
+
+struct GatewayUpload {
+    std::string name;
+    uint64_t records = 0;
+    io::HttpId id{};
+    fakes::FakeResponse response = {};
+    uint64_t claimed = 0;  // the number of committed records according to the gateway
+};
+
+/// Starts a chunked upload that becomes many batches. Some have a condition, and some end in an invalid
+/// record.
+GatewayUpload start_upload(GatewayWorld& world, const std::string& name) {
+    GatewayUpload upload{name, 1 + world.random.below(120)};
+    std::string body, target = "/v1/records?format=length";
+    for (uint64_t i = 0; i < upload.records; ++i) {
+        const std::string record = name + ":" + std::to_string(i);
+        body += std::string(3, '\0') + static_cast<char>(record.size()) + record;
+    }
+    if (world.random.chance(0.3)) body += "\xff\xff\xff\xff";
+    if (world.random.chance(0.2))
+        target += "&expect_lsn=" + std::to_string(raw(world.cluster.checker().committed_lsn_end()));
+    upload.id = world.gateway->send("POST", target, body, {{"transfer-encoding", "chunked"}},
+                                    8 + world.random.below(40));
+    return upload;
+}
+
+// The status and at most one follow-up request tell exactly which records of a body are ever committed.
+TEST(GateInSimulation, EveryResponseIsTruthful) {
+    std::map<std::string, int> outcomes;
+    for (uint64_t seed = 1; seed <= 12; ++seed) {
+        GatewayWorld world(seed);
+        std::vector<GatewayUpload> uploads;
+        for (int round = 0; round < 10; ++round) {
+            const size_t first = uploads.size();
+            for (int i = 0; i < 5; ++i) {
+                uploads.push_back(start_upload(world, std::to_string(uploads.size())));
+                world.run_for(microseconds(static_cast<int64_t>(world.random.below(3000))));
+            }
+            world.inject_outage();
+            const std::span<GatewayUpload> started = std::span(uploads).subspan(first);
+            for (GatewayUpload& upload : started) {
+                world.run_until([&] { return world.gateway->response(upload.id).is_finished(); });
+                upload.response = world.gateway->response(upload.id);
+            }
+            if (world.random.chance(0.3)) world.restart_gateway();
+            for (GatewayUpload& upload : started) {
+                const fakes::FakeResponse& response = upload.response;
+                ++outcomes[std::to_string(response.status)];
+                if (response.status == 200) upload.claimed = upload.records;
+                if (response.status == 422) upload.claimed = std::stoull(response.value("committed"));
+                if (response.status != 424) continue;
+                const fakes::FakeResponse resolved =
+                    world.request_until_ok("GET", response.value("resolve").substr(4));
+                ++outcomes[resolved.value("outcome")];
+                upload.claimed = std::stoull(resolved.value("committed"));
+            }
+            world.request_until_ok("GET", "/v1/retention");
+        }
+        world.run_for(seconds(20));  // Delayed batches get their chance.
+        std::map<std::string, uint64_t> committed;
+        std::istringstream log(world.request_until_ok("GET", "/v1/records?from=first&format=lines").body);
+        for (std::string record; std::getline(log, record);) {
+            const std::string name = record.substr(0, record.find(':'));
+            ASSERT_EQ(record, name + ":" + std::to_string(committed[name]++)) << "seed " << seed;
+        }
+        for (const GatewayUpload& upload : uploads)
+            EXPECT_EQ(committed[upload.name], upload.claimed)
+                << "seed " << seed << ": " << upload.response.body;
+    }
+    for (const char* result : {"200", "412", "422", "424", "503", "committed", "partial", "never"})
+        EXPECT_GT(outcomes[result], 0) << "no upload had the result " << result;
+}
+
+TEST(GateInSimulation, APreconditionExpiresWithAChangeOrATerm) {
+    GatewayWorld world(1);
+    const std::pair<std::string, std::string> changes[] = {{"PUT", "/v1/cursors/c?lsn=1&"},
+                                                           {"PUT", "/v1/cursors/c?lsn=1&advance&"},
+                                                           {"DELETE", "/v1/cursors/c?"},
+                                                           {"POST", "/v1/producers?name=job&"}};
+    for (const auto& change : changes) {
+        const auto send = [&](const std::string& precondition) {
+            return world.request(change.first, change.second + "precondition=" + precondition);
+        };
+        const std::string delayed = send("new").value("precondition"),
+                          used = send("new").value("precondition");
+        EXPECT_LT(send(used).status, 300) << change.second;
+        EXPECT_EQ(send(used).value("code"), "precondition_expired");
+        EXPECT_EQ(send(delayed).value("code"), "superseded");
+    }
+    const std::string target = "/v1/cursors/other?lsn=1&precondition=";
+    const std::string of_old_term = world.request("PUT", target + "new").value("precondition");
+    const uint32_t old_leader = world.leader();
+    world.cluster.kill(old_leader);
+    world.run_until([&] { return world.leader() != 0 && world.leader() != old_leader; });
+    world.request_until_ok("GET", "/v1/retention");
+    for (int i = 0; i < 50; ++i) world.request("PUT", target + "new");  // passes the old serial
+    EXPECT_EQ(world.request("PUT", target + of_old_term).status, 412);
+}
+
+// Without a precondition from its caller, the gateway retries through the same code as the C++ client.
+TEST(GateInSimulation, ARetryDoesNotOverwriteANewerChange) {
+    GatewayWorld world(1);
+    world.request_until_ok("POST", "/v1/records", "record");
+    world.gateway.reset();
+    world.gateway = std::make_unique<GatewayProcess>(world, kGatewayHost, 98, seconds(30));
+    GatewayProcess other(world, kGatewayHost + 1, 99);
+    const auto& cursors = world.state(world.leader()).retention().cursors();
+    const uint64_t before = world.cluster.checker().committed();
+    const io::HttpId older = world.gateway->send("PUT", "/v1/cursors/audit?lsn=1");
+    while (raw(world.cluster.node(world.leader())->core().last()) <= before) world.run_for(microseconds(10));
+    world.block_responses(true);
+    const io::HttpId newer = other.send("PUT", "/v1/cursors/audit?lsn=2&hold");
+    world.run_for(seconds(16));  // The gateway gives up its first attempt after half of its timeout.
+    ASSERT_EQ(other.response(newer).status, 204);
+    world.block_responses(false);
+    world.run_until([&] { return world.gateway->response(older).is_finished(); });
+    EXPECT_EQ(world.gateway->response(older).status, 424) << world.gateway->response(older).body;
+    EXPECT_TRUE(cursors.at("audit").hold);
+}
+
+}  // namespace
+}  // namespace raftd::sim

@@ -1,0 +1,294 @@
+// Snapshots of whole members: archives and states that are taken while appends go on, what goes and what
+// stays, and what a start makes of it.
+#include <gtest/gtest.h>
+
+#include "daemon/storage/compaction_throttle.h"
+#include "snapshot/archive_reader.h"
+#include "tests/support/sim_fixture.h"
+
+namespace raftd::sim {
+namespace {
+
+/// Who is down for a while must find the segments that it lacks.
+ClusterOptions keep_all_segments() {
+    ClusterOptions options = small_archives();
+    options.wal_keep_bytes = uint64_t{1} << 50;
+    options.archives_first = true;
+    return options;
+}
+
+struct SnapshotTest : SimFixture, testing::Test {
+    explicit SnapshotTest(const ClusterOptions& options = small_archives()) : SimFixture(33, options) {}
+
+    void SetUp() override { start_loaded(seconds(10)); }
+    Index snapshot_index(uint32_t member) const {
+        const auto* snapshot = cluster.node(member)->snapshot();
+        return snapshot == nullptr ? Index{} : snapshot->at.index;
+    }
+    /// From now on its disk takes no file of the replicated state.
+    void fail_state_writes(uint32_t member, int error) {
+        cluster.storage(member).fault_hook = [this, error](uint64_t, const DiskCall& call) {
+            const bool state =
+                call.op == DiskOp::write && call.path.find("/snapshot/state-") != std::string_view::npos;
+            failed_writes += state;
+            return DiskFault{state ? error : 0};
+        };
+    }
+    uint64_t failed_writes = 0;
+    size_t segment_count(uint32_t member) {
+        int error = 0;
+        return cluster.storage(member).list("/data/wal", error).size();
+    }
+    /// All appended is applied by all, whose states and archives are equal and read back.
+    void expect_all_equal() {
+        expect_states_equal();
+        run_for(seconds(2));
+        for (uint32_t i = 1; i <= cluster.count(); ++i) {
+            ASSERT_NE(cluster.node(i)->snapshot(), nullptr);
+            const auto& archives = cluster.node(i)->snapshot()->archives;
+            cluster.checker().check_archives(i, archives);
+            EXPECT_EQ(cluster.node(i)->snapshot()->state, cluster.node(1)->snapshot()->state);
+            for (const auto& archive : archives) {
+                SimFiles files(cluster.storage(i));
+                auto verified = snapshot::verify_archive(files, "/data/snapshot", archive.name());
+                EXPECT_TRUE(verified) << verified.error().message;
+            }
+        }
+        EXPECT_GT(coverage[CoveragePoint::archives_compared], 0u);
+        expect_full_reads();
+    }
+};
+
+struct LongSnapshotTest : SnapshotTest {
+    LongSnapshotTest() : SnapshotTest(keep_all_segments()) {}
+};
+
+// Or every append would wait for it, whichever majority it needs.
+TEST_F(SnapshotTest, MembersSaveTheirStatesOneAfterTheOther) {
+    std::map<std::string, std::map<uint32_t, Instant>> write_times;  // by file and member
+    for (uint32_t i = 1; i <= cluster.count(); ++i)
+        cluster.storage(i).fault_hook = [&, i](uint64_t, const DiskCall& call) {
+            if (call.op == DiskOp::write && call.path.find("/snapshot/state-") != std::string_view::npos)
+                write_times[std::string(call.path)].emplace(i, kernel.now());
+            return DiskFault{};
+        };
+    run_for(seconds(10));
+    for (uint32_t i = 1; i <= cluster.count(); ++i) cluster.storage(i).fault_hook = nullptr;
+    size_t staggered = 0;
+    for (auto& [file, at] : write_times)
+        staggered += at.size() == 3 && at[1] + milliseconds(10) < at[2] && at[2] + milliseconds(10) < at[3];
+    EXPECT_GT(staggered, write_times.size() * 3 / 4);
+}
+
+TEST_F(SnapshotTest, MembersMakeTheSameArchivesAndTheLogStopsGrowing) {
+    // Kept: 2 of 64 KiB, what one archive spans, the active one, and the one made ahead.
+    for (int round = 0; round < 3; ++round) {
+        for (uint32_t i = 1; i <= cluster.count(); ++i) {
+            EXPECT_GT(snapshot_index(i), Index{500} + 1000u * static_cast<uint64_t>(round));
+            EXPECT_GT(cluster.node(i)->core().status().base.index, Index{100});
+            EXPECT_LE(segment_count(i), 8u);
+        }
+        run_for(seconds(10));
+    }
+    expect_all_equal();
+}
+
+// What a snapshot covers is committed, whichever members are heard. A member that began at its log's first
+// entry instead took the oldest configuration that it still knew for the one in force there, and told a
+// member of then that it was removed.
+TEST_F(SnapshotTest, AMemberThatStartsAloneKnowsThatItsSnapshotIsCommitted) {
+    const uint32_t member = follower();
+    for (uint32_t i = 1; i <= cluster.count(); ++i) cluster.kill(i);
+    cluster.start(member);
+    const raft::Status view = cluster.node(member)->core().status();
+    ASSERT_LT(view.base.index, snapshot_index(member));
+    EXPECT_EQ(view.commit, snapshot_index(member));
+    for (uint32_t i = 1; i <= cluster.count(); ++i)
+        if (i != member) cluster.start(i);
+    run_for(seconds(3));
+    expect_all_equal();
+}
+
+// H5: below the newest snapshot there is no log that would make the state again.
+TEST_F(SnapshotTest, AStateThatIsGoneComesFromTheSnapshot) {
+    for (int round = 0; round < 3; ++round) {
+        const uint32_t member = follower();
+        const Index at = snapshot_index(member);
+        cluster.kill(member);
+        if (round == 0) cluster.store(member).delete_all();
+        if (round == 1) cluster.store(member).corrupt();
+        if (round == 2) cluster.store(member).roll_back(1000);
+        cluster.start(member);
+        EXPECT_GE(state(member).applied(), at);
+        EXPECT_LE(state(member).applied(), at + 200);
+        run_for(seconds(3));
+    }
+    expect_all_equal();
+}
+
+// A kill or a power cut at any call to the disk leaves a snapshot in force, and nothing is lost.
+TEST_F(LongSnapshotTest, IsWholeWhereverTheProcessEnds) {
+    for (uint32_t round = 0; round < 60; ++round) {
+        const uint32_t member = round % cluster.count() + 1;
+        uint64_t remaining = 1 + kernel.random.below(60);
+        cluster.storage(member).fault_hook = [&remaining](uint64_t, const DiskCall& call) {
+            const bool is_snapshot_file = call.path.find("/snapshot") != std::string_view::npos;
+            if (is_snapshot_file && remaining != 0) --remaining;
+            return DiskFault{0, is_snapshot_file && remaining == 0};
+        };
+        run_until([&] { return !cluster.is_up(member); });
+        run_until([&] { return cluster.is_up(member); });
+        run_for(milliseconds(1500));
+    }
+    EXPECT_GE(coverage[CoveragePoint::power_cut_inside_turn], 60u);
+    expect_all_equal();
+}
+
+// H19: a disk that is full for snapshots, or fails, is an alarm; appends go on, and it heals by itself.
+TEST_F(SnapshotTest, ADiskThatRefusesIsAnAlarmAndTriedAgain) {
+    for (int error : {ENOSPC, EIO}) {
+        const uint32_t member = leader();
+        const Index before = snapshot_index(member);
+        cluster.storage(member).fault_hook = [error](uint64_t, const DiskCall& call) {
+            const bool writes =
+                call.op == DiskOp::write && call.path.find("/snapshot/archive.tmp") != std::string_view::npos;
+            return DiskFault{writes ? error : 0, false};
+        };
+        run_for(seconds(5));
+        EXPECT_LE(snapshot_index(member), before + 80);
+        EXPECT_NE(cluster.node(member)->dump().find("alarm=snapshot"), std::string::npos);
+        const uint64_t acked = writer->acked();
+        run_for(seconds(5));
+        EXPECT_GT(writer->acked(), acked + 300);
+        cluster.storage(member).fault_hook = nullptr;
+        run_until([&] {
+            return snapshot_index(member) > before + 300 &&
+                   cluster.node(member)->dump().find("alarm=snapshot") == std::string::npos;
+        });
+    }
+    expect_all_equal();
+}
+
+// Nothing is appended that would end another archive: only this one's state can make the snapshot.
+TEST_F(SnapshotTest, AStateThatCantBeWrittenIsWrittenLater) {
+    const uint32_t member = follower();
+    writer->set_appending(false);
+    run_until([&] { return writer->outstanding() == 0; });
+    run_for(seconds(2));
+    const Index before = snapshot_index(member);
+    fail_state_writes(member, ENOSPC);
+    writer->set_appending(true);
+    run_until([&] { return failed_writes > 0; });
+    writer->set_appending(false);
+    run_for(seconds(3));
+    EXPECT_EQ(snapshot_index(member), before);
+    EXPECT_NE(cluster.node(member)->dump().find("alarm=snapshot"), std::string::npos);
+    cluster.storage(member).fault_hook = nullptr;
+    run_until([&] { return snapshot_index(member) > before; });
+    EXPECT_EQ(cluster.node(member)->dump().find("alarm=snapshot"), std::string::npos);
+    expect_all_equal();
+}
+
+TEST_F(SnapshotTest, AStopDoesntWaitForAStateThatCantBeWritten) {
+    const uint32_t member = follower();
+    fail_state_writes(member, EIO);
+    run_until([&] { return failed_writes > 3; });
+    cluster.auto_restart = false;
+    const Instant stop_time = kernel.now();
+    cluster.stop(member);
+    run_until([&] { return !cluster.is_up(member); });
+    EXPECT_LT(kernel.now(), stop_time + seconds(1));
+}
+
+/// Clients write some 1 MB/s, and chosen members archive a fraction of that.
+struct SlowArchiveWorld : SimFixture {
+    // Of 64 KiB. Seven may wait; a snapshot frees them when seven more do. Four are kept or in use, and what
+    // is on its way fills four.
+    static constexpr size_t kSegmentsMax = 2 * (7 + 4) + 4;
+    static constexpr Duration kPieceTime = milliseconds(300);
+
+    static ClusterOptions make_options(uint32_t members) {
+        ClusterOptions options = small_archives();
+        options.members = members;
+        return options;
+    }
+    SlowArchiveWorld(uint64_t seed, uint32_t members) : SimFixture(seed, make_options(members)) {
+        start_loaded(seconds(1), 4000);
+    }
+    bool has_backlog_alarm(uint32_t member) const {
+        return cluster.dump(member).find("alarm=archiving_behind") != std::string::npos;
+    }
+    size_t max_segment_count() {
+        size_t max_count = 0;
+        int error = 0;
+        for (uint32_t i = 1; i <= cluster.count(); ++i)
+            max_count = std::max(max_count, cluster.storage(i).list("/data/wal", error).size());
+        return max_count;
+    }
+    uint64_t acked_in(Duration time) {
+        const uint64_t before = writer->acked();
+        run_for(time);
+        return writer->acked() - before;
+    }
+    /// So many times, two seconds pass in which appends succeed and no log grows too long.
+    void run_bounded(int rounds) {
+        for (int round = 0; round < rounds; ++round) {
+            uint64_t acked = 0;
+            for (int poll = 0; poll < 20; ++poll) {
+                acked += acked_in(milliseconds(100));
+                ASSERT_LE(max_segment_count(), kSegmentsMax) << "round " << round;
+            }
+            ASSERT_GT(acked, 0u) << "round " << round;
+        }
+    }
+};
+
+TEST(SlowArchivesTest, AppendsSlowDownForTheLeaderOrAMajority) {
+    for (const std::string slow : {"alone", "leader", "followers"}) {
+        SCOPED_TRACE(slow);
+        SlowArchiveWorld world(41, slow == "alone" ? 1 : 3);
+        for (uint32_t i = 1; i <= world.cluster.count(); ++i)
+            if ((i == world.leader()) != (slow == "followers"))
+                world.cluster.disk(i).archive_delay = SlowArchiveWorld::kPieceTime;
+        ASSERT_NO_FATAL_FAILURE(world.run_bounded(5));
+        world.run_until(
+            [&] { return world.has_backlog_alarm(slow == "followers" ? world.follower() : world.leader()); });
+        for (uint32_t i = 1; i <= world.cluster.count(); ++i) world.cluster.disk(i).archive_delay = {};
+        world.run_for(seconds(1));
+        for (uint32_t i = 1; i <= world.cluster.count(); ++i) EXPECT_FALSE(world.has_backlog_alarm(i));
+        world.expect_states_equal();
+    }
+}
+
+TEST(SlowArchivesTest, AFollowerSlowsNobodyDownUntilAMajorityNeedsIt) {
+    SlowArchiveWorld world(44, 3);
+    const uint64_t baseline = world.acked_in(seconds(1));
+    const uint32_t slow = world.follower();
+    world.cluster.disk(slow).archive_delay = SlowArchiveWorld::kPieceTime;
+    world.run_until([&] { return world.has_backlog_alarm(slow); });
+    EXPECT_GT(world.acked_in(seconds(1)), baseline * 2 / 3);
+    world.cluster.kill(1 + 2 + 3 - slow - world.leader());
+    world.run_for(milliseconds(500));
+    EXPECT_LT(world.acked_in(seconds(1)), baseline / 3);
+    world.run_until([&] { return world.acked_in(seconds(1)) > 0; });
+}
+
+TEST(SlowArchivesTest, NobodyWaitsForArchivesThatHangOrFail) {
+    for (const bool hangs : {true, false}) {
+        SlowArchiveWorld world(45, 1);
+        const uint64_t baseline = world.acked_in(seconds(1));
+        world.cluster.disk(1).archive_delay = SlowArchiveWorld::kPieceTime;
+        world.run_until([&] { return world.has_backlog_alarm(1); });
+        world.cluster.disk(1).archive_delay = hangs ? seconds(3600) : Duration{};
+        world.cluster.storage(1).fault_hook = [hangs](uint64_t, const DiskCall& call) {
+            return DiskFault{!hangs && call.op == DiskOp::write && call.path.ends_with("archive.tmp") ? EIO
+                                                                                                      : 0};
+        };
+        world.run_for(hangs ? daemon::CompactionThrottle::kStallTimeout + seconds(1) : milliseconds(1500));
+        EXPECT_GT(world.acked_in(seconds(1)), baseline * 2 / 3) << hangs;
+        EXPECT_FALSE(world.has_backlog_alarm(1));
+    }
+}
+
+}  // namespace
+}  // namespace raftd::sim

@@ -1,0 +1,163 @@
+// The replicated state over restarts, with a store that is intact, gone, old, another member's, damaged or
+// full.
+#include <gtest/gtest.h>
+
+#include "tests/support/sim_fixture.h"
+
+namespace raftd::sim {
+namespace {
+
+ClusterOptions with_archives_of(uint64_t entries) {
+    ClusterOptions options;
+    options.state.archive = {.bytes = 1u << 30, .entries = entries};
+    return options;
+}
+
+/// No archive ends, so there is nothing but the log, and the store that a stop leaves.
+struct StateTest : SimFixture, testing::Test {
+    explicit StateTest(uint64_t archive_entries = UINT64_MAX)
+        : SimFixture(21, with_archives_of(archive_entries)) {}
+
+    void SetUp() override { start_loaded(seconds(4)); }
+
+    /// Where a member's state stands when it has just been started.
+    Index start_and_get_applied(uint32_t member) {
+        cluster.start(member);
+        return state(member).applied();
+    }
+    void stop(uint32_t member) {
+        cluster.stop(member);
+        run_until([&] { return !cluster.is_up(member); });
+    }
+};
+
+constexpr uint64_t kArchiveEntries = 100;
+struct StoreTest : StateTest {
+    StoreTest() : StateTest(kArchiveEntries) {}
+};
+
+// A stop that asks for a flush again and again is never done with flushing: each one took 5 seconds.
+TEST_F(StateTest, AStopIsOverOnceAllIsWritten) {
+    uint32_t member = follower();
+    Instant stop_time = kernel.now();
+    stop(member);
+    EXPECT_LT(kernel.now() - stop_time, seconds(1));
+}
+
+TEST_F(StateTest, AStopLeavesItWholeInTheStore) {
+    uint32_t member = follower();
+    cluster.stop(member);
+    Index applied{};
+    run_until([&] {
+        if (cluster.is_up(member)) applied = state(member).applied();
+        return !cluster.is_up(member);
+    });
+    EXPECT_GT(applied, Index{100});
+    run_for(milliseconds(1));
+    EXPECT_EQ(start_and_get_applied(member), applied);
+    expect_states_equal();
+}
+
+// The store has the end of the newest archive, or of the one before while that is being written.
+TEST_F(StoreTest, AfterAKillOrAPowerCutLittleIsAppliedAgain) {
+    for (int round = 0; round < 6; ++round) {
+        uint32_t member = follower();
+        Index before = state(member).applied();
+        if (round % 2 == 0)
+            cluster.kill(member);
+        else
+            cluster.cut_power(member, CrashPolicy::sample(kernel.random));
+        run_for(milliseconds(300));
+        const Index applied = start_and_get_applied(member);
+        EXPECT_LE(applied, before);
+        EXPECT_GT(applied + 2 * kArchiveEntries, before);
+        run_for(seconds(4));
+    }
+    expect_states_equal();
+}
+
+TEST_F(StateTest, WhateverBecomesOfTheStoreTheStateIsMadeAgainFromTheLog) {
+    auto restart = [&](uint32_t member) {
+        stop(member);
+        cluster.start(member);
+        run_for(seconds(4));
+    };
+    for (uint32_t member : {1, 2, 3}) restart(member);
+    auto applied_after = [&](auto change) {
+        uint32_t member = follower();
+        restart(member);
+        stop(member);
+        change(cluster.store(member), cluster.store(member % 3 + 1));
+        Index applied = start_and_get_applied(member);
+        run_for(seconds(4));
+        EXPECT_GT(state(member).applied(), applied);
+        return applied;
+    };
+    EXPECT_EQ(applied_after([](auto& store, auto&) { store.delete_all(); }), Index{0});
+    EXPECT_EQ(applied_after([](auto& store, auto&) { store.corrupt(); }), Index{0});
+    EXPECT_EQ(applied_after([](auto& store, auto& other) { store.copy_from(other); }), Index{0});
+    EXPECT_GT(applied_after([](auto& store, auto&) { store.roll_back(1); }), Index{0});
+    EXPECT_EQ(applied_after([](auto& store, auto&) { store.roll_back(1000); }), Index{0});
+    expect_states_equal();
+}
+
+// H19: LevelDB takes nothing more after one refused write; the member goes on, and the store comes back.
+TEST_F(StoreTest, AStoreThatRefusesIsAnAlarmAndIsOpenedAgainWhenItCan) {
+    for (uint64_t fails_at : {1, 2, 3}) {
+        uint32_t member = cluster.checker().leader();
+        SimStoreDisk& store = cluster.store(member);
+        store.fail_at(fails_at, true);
+        run_until([&] { return store.has_failed(); });
+        run_for(seconds(3));
+        EXPECT_NE(cluster.node(member)->dump().find("alarm=state_store"), std::string::npos);
+        uint64_t acked = writer->acked();
+        run_for(seconds(5));
+        EXPECT_GT(writer->acked(), acked + 100);
+        store.fail_at(0, false);
+        run_until(
+            [&] { return cluster.node(member)->dump().find("alarm=state_store") == std::string::npos; });
+        run_for(seconds(3));
+        Index before = state(member).applied();
+        cluster.kill(member);
+        EXPECT_GT(start_and_get_applied(member) + 1000, before);
+        EXPECT_GT(state(member).applied(), Index{0});
+        run_for(seconds(3));
+    }
+    expect_states_equal();
+}
+
+TEST_F(StateTest, AStoreThatCannotBeOpenedAtAStartIsNeverARefusal) {
+    uint32_t member = follower();
+    cluster.kill(member);
+    cluster.store(member).fail_at(1, true);
+    EXPECT_EQ(start_and_get_applied(member), Index{0});
+    run_for(seconds(5));
+    EXPECT_GT(state(member).applied(), Index{100});
+    cluster.store(member).fail_at(0, false);
+    run_for(seconds(40));
+    cluster.kill(member);
+    EXPECT_GT(start_and_get_applied(member), Index{100});
+    expect_states_equal();
+}
+
+// Not in one turn: behind a long log the member still answers in between.
+TEST_F(StateTest, ALongLogIsAppliedInManyTurns) {
+    uint32_t member = follower();
+    run_for(seconds(20));
+    cluster.kill(member);
+    cluster.store(member).delete_all();
+    cluster.start(member);
+    uint64_t steps = 0;
+    Index last_applied{};
+    run_until([&] {
+        steps += state(member).applied() != last_applied;
+        last_applied = state(member).applied();
+        return last_applied >= Index{cluster.checker().committed()} - 50;
+    });
+    EXPECT_GT(raw(last_applied), 3000u);
+    EXPECT_GT(steps, 1u);
+    expect_states_equal();
+}
+
+}  // namespace
+}  // namespace raftd::sim

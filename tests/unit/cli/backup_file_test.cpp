@@ -1,0 +1,174 @@
+// The file that a backup makes: complete under its name, or not there, whenever the power is cut; and if a
+// member sends something that isn't a backup, it never gets the name.
+#include <gtest/gtest.h>
+
+#include "cli/files/backup_file.h"
+#include "sim/world/machine.h"
+#include "snapshot/backup/backup_reader.h"
+#include "tests/support/backup_source.h"
+
+namespace raftd::cli {
+namespace {
+
+using BackupContents = std::vector<std::pair<std::string, std::string>>;
+
+const BackupContents& sample_backup_files() {
+    static const BackupContents contents = [] {
+        sim::SimStorage storage;
+        sim::SimFiles files(storage);
+        storage.make_dir("/member");
+        snapshot::BackupSource cluster(3);
+        cluster.write_snapshot(files, "/member");
+        return snapshot::backup_files(files, "/member");
+    }();
+    return contents;
+}
+
+Result<void> write_backup_contents(BackupFile& file, const BackupContents& contents, bool force) {
+    TRY_VOID(file.open(force));
+    for (const auto& [name, content] : contents) {
+        TRY_VOID(file.begin_file(name, content.size()));
+        // In parts, as they come.
+        for (size_t at = 0; at < content.size(); at += 700)
+            TRY_VOID(file.write(as_bytes(content).subspan(at, std::min<size_t>(700, content.size() - at))));
+    }
+    return file.finish();
+}
+
+Result<void> save_test_backup(io::Files& files, const BackupContents& contents, bool force = false) {
+    BackupFile file(files, "/backup/save", "7", 1000);
+    auto result = write_backup_contents(file, contents, force);
+    if (!result) file.discard();
+    return result;
+}
+
+sim::SimStorage empty_backup_disk() {
+    sim::SimStorage storage;
+    storage.make_dir("/backup");
+    storage.sync_dir("/");
+    return storage;
+}
+
+std::vector<std::string> list_backup_dir(sim::SimStorage& storage) {
+    int err = 0;
+    return storage.list("/backup", err);
+}
+
+TEST(BackupFileInfo, IsReadBackAndKeepsNothingElse) {
+    sim::SimStorage storage = empty_backup_disk();
+    sim::SimFiles files(storage);
+    auto result = save_test_backup(files, sample_backup_files());
+    ASSERT_TRUE(result) << result.error().message;
+    EXPECT_EQ(list_backup_dir(storage), std::vector<std::string>{"save"});
+    EXPECT_FALSE(storage.has_unsynced());
+    auto again = save_test_backup(files, sample_backup_files());
+    ASSERT_FALSE(again);
+    EXPECT_EQ(again.error().code, Errc::conflict);
+    EXPECT_TRUE(save_test_backup(files, sample_backup_files(), true));
+    EXPECT_EQ(list_backup_dir(storage), std::vector<std::string>{"save"});
+}
+
+// In a folder for all somebody could have made it, and would read what is written there.
+TEST(BackupFileInfo, WritesIntoNoFileThatWasThere) {
+    sim::SimStorage storage = empty_backup_disk();
+    sim::SimFiles files(storage);
+    int err = 0;
+    files.close(files.open("/backup/save.7.unfinished", io::OpenMode::create_new, err));
+    ASSERT_FALSE(save_test_backup(files, sample_backup_files()));
+    std::string content;
+    ASSERT_EQ(io::read_file(files, "/backup/save.7.unfinished", 1000, content).error, 0);
+    EXPECT_EQ(content, "");
+    EXPECT_EQ(list_backup_dir(storage), std::vector<std::string>{"save.7.unfinished"});
+}
+
+// A backup takes long: the name may be somebody else's by then.
+TEST(BackupFileInfo, AFileMadeMeanwhileIsNeverReplaced) {
+    for (bool force : {false, true}) {
+        sim::SimStorage storage = empty_backup_disk();
+        sim::SimFiles files(storage);
+        BackupFile file(files, "/backup/save", "7", 1000);
+        ASSERT_TRUE(file.open(force));
+        for (const auto& [name, content] : sample_backup_files()) {
+            ASSERT_TRUE(file.begin_file(name, content.size()));
+            ASSERT_TRUE(file.write(as_bytes(content)));
+        }
+        snapshot::put_file(files, "/backup/save", "theirs");
+        auto result = file.finish();
+        std::string content;
+        ASSERT_EQ(io::read_file(files, "/backup/save", 1u << 20, content).error, 0);
+        EXPECT_EQ(result.has_value(), force);
+        EXPECT_EQ(content == "theirs", !force);
+        if (result) continue;
+        EXPECT_EQ(result.error().code, Errc::conflict) << result.error().message;
+        file.discard();
+        EXPECT_EQ(list_backup_dir(storage), std::vector<std::string>{"save"});
+    }
+}
+
+TEST(BackupFileInfo, WhatIsNoSaveGetsNoName) {
+    for (size_t i = 0; i < sample_backup_files().size(); ++i) {
+        BackupContents corrupt = sample_backup_files();
+        corrupt[i].second[corrupt[i].second.size() / 2] ^= 4;
+        BackupContents renamed = sample_backup_files();
+        renamed[i].first = "../" + renamed[i].first;
+        BackupContents incomplete = sample_backup_files();
+        incomplete.erase(incomplete.begin() + static_cast<std::ptrdiff_t>(i));
+        for (const BackupContents& contents : {corrupt, renamed, incomplete}) {
+            sim::SimStorage storage = empty_backup_disk();
+            sim::SimFiles files(storage);
+            auto result = save_test_backup(files, contents);
+            ASSERT_FALSE(result) << i;
+            EXPECT_NE(result.error().code, Errc::ok);
+            EXPECT_EQ(list_backup_dir(storage), std::vector<std::string>{});
+        }
+    }
+}
+
+TEST(BackupFileInfo, APowerCutAtAnyCallLeavesTheOneBeforeOrAWholeOne) {
+    uint64_t new_count = 0, old_count = 0, calls = 0;
+    sim::SimStorage before = empty_backup_disk();
+    {
+        sim::SimFiles files(before);
+        snapshot::put_file(files, "/backup/save", "an older one");
+        before.sync_dir("/backup");
+    }
+    bool reached = true;
+    for (uint64_t n = 1; reached; ++n) {
+        reached = false;
+        for (uint64_t seed = 1; seed <= 4; ++seed) {
+            SCOPED_TRACE("call " + std::to_string(n) + " seed " + std::to_string(seed));
+            Random random(n * 10 + seed);
+            sim::SimStorage storage = before;
+            const uint64_t crash_at = storage.call_count() + n;
+            storage.fault_hook = [&](uint64_t number, const sim::DiskCall&) {
+                reached |= number == crash_at;
+                return sim::DiskFault{0, number == crash_at};
+            };
+            {
+                sim::SimWorld world(storage);
+                world.machine().run(
+                    [&] { (void)save_test_backup(world.machine().files(), sample_backup_files(), true); });
+            }
+            storage.fault_hook = nullptr;
+            storage.crash(random, sim::CrashPolicy::sample(random));
+            sim::SimFiles files(storage);
+            std::string content;
+            ASSERT_EQ(io::read_file(files, "/backup/save", 1u << 20, content).error, 0);
+            if (content == "an older one") {
+                ++old_count;
+                continue;
+            }
+            ++new_count;
+            auto backup = snapshot::BackupReader::open(files, "/backup/save");
+            ASSERT_TRUE(backup) << backup.error().message;
+            EXPECT_TRUE(backup->verify());
+            calls = n;
+        }
+    }
+    printf("up to call %lu, %lu times the new one, %lu times the old one\n", calls, new_count, old_count);
+    EXPECT_GT(new_count, 4u);
+    EXPECT_GT(old_count, 40u);
+}
+
+}  // namespace
+}  // namespace raftd::cli

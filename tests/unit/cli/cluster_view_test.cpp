@@ -1,0 +1,456 @@
+// What is said of a cluster is so: state, counts and members, for each situation that the members' answers
+// can show.
+#include "cli/cluster/observe.h"
+
+#include <gtest/gtest.h>
+
+namespace raftd::cli {
+namespace {
+
+conf::ClusterSpec three_member_spec() {
+    conf::ClusterSpec spec;
+    spec.name = "demo";
+    for (uint64_t id = 1; id <= 3; ++id)
+        spec.members.push_back({NodeId{id}, "n" + std::to_string(id), "127.0.0.1:710" + std::to_string(id),
+                                "127.0.0.1:720" + std::to_string(id), false, 0, ""});
+    return spec;
+}
+
+MemberResponse status_from(uint64_t id, const char* role, uint64_t term) {
+    MemberResponse response;
+    response.endpoint = "127.0.0.1:720" + std::to_string(id);
+    pb::Status& status = *response.response.emplace().mutable_status();
+    status.set_cluster_name("demo");
+    status.set_node_id(id);
+    status.set_name("n" + std::to_string(id));
+    status.set_role(role);
+    status.set_term(term);
+    status.set_uptime_ms(60'000);
+    status.set_first_lsn(1);
+    status.set_commit_lsn(5);
+    status.set_last_lsn(5);
+    status.set_last_index(7);
+    status.set_has_committed_in_term(std::string_view(role) == "leader");
+    for (auto set :
+         {&pb::Status::set_commit_index, &pb::Status::set_applied_index, &pb::Status::set_durable_index})
+        (status.*set)(7);
+    for (const auto& member : three_member_spec().members) {
+        if (std::string_view(role) == "leader" && raw(member.id) != id) {
+            pb::FollowerStatus& follower = *status.add_followers();
+            follower.set_id(raw(member.id));
+            follower.set_connected(true);
+            follower.set_match_lsn(5);
+            follower.set_match_index(7);
+        }
+        pb::MemberInfo& info = *status.add_members();
+        info.set_id(raw(member.id));
+        info.set_name(member.name);
+        info.set_peer(member.peer);
+        info.set_client(member.client);
+        info.set_voter(true);
+        status.add_voters(raw(member.id));
+    }
+    return response;
+}
+MemberResponse failure_from(uint64_t id, const char* failure) {
+    MemberResponse response;
+    response.endpoint = "127.0.0.1:720" + std::to_string(id);
+    response.failure = failure;
+    return response;
+}
+
+TEST(View, IsHealthyWhenAllAnswer) {
+    ClusterView view = build_cluster_view(
+        {status_from(1, "follower", 2), status_from(2, "leader", 2), status_from(3, "follower", 2)},
+        three_member_spec());
+    EXPECT_EQ(view.state, ClusterState::healthy);
+    EXPECT_EQ(format_summary(view), "demo is healthy: n2 leads term 2, 3 of 3 members up, 5 records");
+}
+
+// A new leader learns what is committed by an entry of its own term. Until then it says what its files say of
+// the beginning and of the end: there were 18446744073709546627 records, or none.
+TEST(View, CountsRecordsOnceTheLeaderKnowsThem) {
+    MemberResponse leader = status_from(1, "leader", 3);
+    pb::Status& status = *leader.response->mutable_status();
+    auto view = [&] {
+        return build_cluster_view({leader, status_from(2, "follower", 3), status_from(3, "follower", 3)},
+                                  three_member_spec());
+    };
+    status.set_first_lsn(4990);
+    status.set_commit_lsn(0);
+    status.set_has_committed_in_term(false);
+    EXPECT_EQ(
+        format_summary(view()),
+        "demo is degraded: n1 leads term 3, 3 of 3 members up; appends are refused: nothing is committed yet "
+        "in the term of n1");
+    EXPECT_NE(to_json(view()).text().find("\"first_lsn\":null,\"commit_lsn\":null"), std::string::npos);
+    status.set_has_committed_in_term(true);
+    EXPECT_EQ(format_summary(view()), "demo is healthy: n1 leads term 3, 3 of 3 members up, 0 records");
+    status.set_commit_lsn(5000);
+    EXPECT_EQ(format_summary(view()), "demo is healthy: n1 leads term 3, 3 of 3 members up, 11 records");
+}
+
+/// All three up, with these alarms, and the leader n1 refuses appends for `refused`.
+ClusterView view_with_alarms(const char* refused, const std::vector<std::vector<std::string>>& alarms) {
+    std::vector<MemberResponse> responses = {status_from(1, "leader", 3), status_from(2, "follower", 3),
+                                             status_from(3, "follower", 3)};
+    responses[0].response->mutable_status()->set_appends_refused(refused);
+    for (size_t i = 0; i < alarms.size(); ++i)
+        for (const std::string& alarm : alarms[i]) responses[i].response->mutable_status()->add_alarms(alarm);
+    return build_cluster_view(responses, three_member_spec());
+}
+
+// "healthy" was said of clusters that took no record.
+TEST(View, IsHealthyOnlyWhileAppendsAreTakenAndAllCanWrite) {
+    struct Case {
+        const char* refused;
+        std::vector<std::vector<std::string>> alarms;
+        ClusterState state;
+        const char* expected_suffix;
+    };
+    using enum ClusterState;
+    for (const Case& test_case : std::vector<Case>{
+             {"", {{"clock_skew member=n2"}, {}, {"retention_held cursor=a"}}, healthy, "5 records"},
+             {"", {{}, {"damaged wal/1"}}, degraded, "5 records; n2 has a damaged file"},
+             {"", {{}, {}, {"snapshot"}}, degraded, "so its log keeps growing"},
+             {"disk_full",
+              {{"disk_full"}, {"disk_full"}, {"disk_full"}},
+              degraded,
+              "; appends are refused: too little disk space on n1, n2, n3"},
+             {"disk_full", {{}, {"disk_full"}, {"disk_full"}}, degraded, "too little disk space on n2, n3"},
+             {"disk_full",
+              {{"disk_full no_inodes"}},
+              degraded,
+              "; appends are refused: no inodes are left on the disk of n1"},
+             {"disk_stalled", {{"disk_stalled"}}, degraded, "refused: writes hang on the disk of n1"},
+             {"log_removed", {{"log_removed"}}, degraded, "refused: the data directory is gone on n1"},
+             {"stopping", {}, degraded, "refused: another member takes over from n1"},
+             {"transfer", {}, degraded, "refused: another member takes over from n1"},
+             {"", {{}, {}, {"disk_stalled"}}, degraded, "5 records; writes hang on the disk of n3"},
+             {"", {{}, {"log_removed"}}, degraded, "5 records; the data directory is gone on n2"},
+         }) {
+        const ClusterView view = view_with_alarms(test_case.refused, test_case.alarms);
+        EXPECT_EQ(view.state, test_case.state) << test_case.expected_suffix;
+        EXPECT_TRUE(format_summary(view).ends_with(test_case.expected_suffix)) << format_summary(view);
+    }
+}
+
+// Endpoints of two clusters were shown as one: a live voter was to be stopped.
+TEST(View, IsOfTheClusterThatAnswersFirst) {
+    std::vector<MemberResponse> responses = {status_from(1, "leader", 3), status_from(2, "leader", 9)};
+    responses[1].response->mutable_status()->mutable_cluster_id()->set_high(77);
+    responses[1].response->mutable_status()->set_cluster_name("other");
+    const ClusterView view = build_cluster_view(responses, std::nullopt);
+    ASSERT_NE(view.leader, nullptr);
+    EXPECT_EQ(view.leader->name, "n1");
+    EXPECT_TRUE(view.non_members.empty());
+    ASSERT_EQ(view.failed_endpoints.size(), 1u);
+    EXPECT_EQ(view.failed_endpoints[0].result, "belongs to another cluster, other");
+}
+
+// It takes what a client sends, and can't commit it.
+TEST(View, ALeaderWithoutAMajorityTakesNoAppends) {
+    MemberResponse leader = status_from(1, "leader", 2);
+    for (int i : {0, 1}) leader.response->mutable_status()->mutable_followers(i)->set_connected(false);
+    ClusterView view = build_cluster_view(
+        {leader, status_from(2, "follower", 2), status_from(3, "follower", 2)}, three_member_spec());
+    EXPECT_EQ(view.refusal_name, "no_majority");
+    // While it changes, both halves count.
+    leader = status_from(1, "leader", 2);
+    leader.response->mutable_status()->set_config_joint(true);
+    for (uint64_t id : {4, 5}) leader.response->mutable_status()->add_next_voters(id);
+    view = build_cluster_view({leader, status_from(2, "follower", 2), status_from(3, "follower", 2)},
+                              three_member_spec());
+    EXPECT_EQ(view.refusal_name, "no_majority");
+}
+
+// It counted as one: "4 of 4 members up", and stood among the voters.
+TEST(View, WhoWasRemovedIsShownApart) {
+    MemberResponse removed = status_from(4, "follower", 2);
+    removed.response->mutable_status()->set_config_index(3);
+    MemberResponse leader = status_from(1, "leader", 2);
+    leader.response->mutable_status()->set_config_index(9);
+    const ClusterView view = build_cluster_view(
+        {leader, status_from(2, "follower", 2), status_from(3, "follower", 2), removed}, three_member_spec());
+    EXPECT_EQ(format_summary(view), "demo is healthy: n1 leads term 2, 3 of 3 members up, 5 records");
+    ASSERT_EQ(view.non_members.size(), 1u);
+    EXPECT_TRUE(was_removed(view.non_members[0]));
+    EXPECT_EQ(view.find("n4"), &view.non_members[0]);
+    const std::string json = to_json(view).text();
+    EXPECT_NE(json.find("\"voters\":[\"n1\",\"n2\",\"n3\"]"), std::string::npos) << json;
+    EXPECT_NE(json.find("\"others\":[{\"id\":4,"), std::string::npos) << json;
+}
+
+TEST(View, EachHalfOfAJointConfigurationHasItsVoters) {
+    MemberResponse leader = status_from(1, "leader", 2);
+    pb::Status& status = *leader.response->mutable_status();
+    status.set_config_joint(true);
+    status.mutable_voters()->RemoveLast();
+    for (uint64_t id : {1, 3}) status.add_next_voters(id);
+    const std::string json =
+        to_json(build_cluster_view({leader, status_from(2, "follower", 2)}, three_member_spec())).text();
+    EXPECT_NE(json.find("\"voters\":[\"n1\",\"n2\"],\"next_voters\":[\"n1\",\"n3\"]"), std::string::npos)
+        << json;
+}
+
+TEST(View, NamesAddressesOfMembersThatAreDownToo) {
+    const std::string json =
+        to_json(build_cluster_view({status_from(1, "leader", 2), failure_from(2, "x")}, three_member_spec()))
+            .text();
+    for (const char* address :
+         {"\"peer\":\"127.0.0.1:7102\",\"client\":\"127.0.0.1:7202\"", "127.0.0.1:7101"})
+        EXPECT_NE(json.find(address), std::string::npos) << json;
+}
+
+// After a start a member knows nothing to be committed until the leader tells it.
+TEST(View, AFollowerThatDoesNotKnowYetSaysNoCount) {
+    MemberResponse restarted = status_from(2, "follower", 2);
+    restarted.response->mutable_status()->set_commit_index(0);
+    EXPECT_FALSE(has_known_commit(restarted.response->status()));
+    restarted.response->mutable_status()->set_last_index(0);
+    EXPECT_TRUE(has_known_commit(restarted.response->status())) << "there is nothing";
+}
+
+TEST(View, AStateThatNeedsALookIsInColour) {
+    auto line = [](const std::vector<MemberResponse>& responses) {
+        return format_colored_summary(build_cluster_view(responses, three_member_spec()), true);
+    };
+    EXPECT_TRUE(line({status_from(1, "leader", 2), failure_from(2, "x"), status_from(3, "follower", 2)})
+                    .starts_with("demo is \x1b[33mdegraded\x1b[0m: "));
+    EXPECT_TRUE(line({status_from(1, "follower", 2)}).starts_with("demo is \x1b[31munavailable\x1b[0m: "));
+    EXPECT_EQ(
+        line({status_from(1, "leader", 2), status_from(2, "follower", 2), status_from(3, "follower", 2)})
+            .find('\x1b'),
+        std::string::npos);
+}
+
+// Before the first election of all; later the rule means nothing.
+TEST(View, SaysHowManyMembersTheFirstElectionWaitsFor) {
+    auto new_member = [](uint64_t id, uint64_t last_index) {
+        MemberResponse response = status_from(id, "follower", 0);
+        response.response->mutable_status()->set_min_members(3);
+        response.response->mutable_status()->set_last_index(last_index);
+        return response;
+    };
+    auto sentence = [&](uint64_t last_index) {
+        return format_summary(build_cluster_view(
+            {new_member(1, last_index), new_member(2, last_index), failure_from(3, "connection refused")},
+            three_member_spec()));
+    };
+    EXPECT_EQ(sentence(0),
+              "demo is unavailable: waiting for members (2 of the 3 that the first election needs)");
+    EXPECT_EQ(sentence(1), "demo is unavailable: no leader, 2 of 3 members up");
+}
+
+TEST(View, NamesWhoIsMissing) {
+    ClusterView view = build_cluster_view(
+        {status_from(1, "leader", 2), failure_from(2, "connection refused"), status_from(3, "follower", 2)},
+        three_member_spec());
+    EXPECT_EQ(view.state, ClusterState::degraded);
+    EXPECT_EQ(view.members[1].failure, "connection refused");
+    EXPECT_EQ(format_summary(view), "demo is degraded: n1 leads term 2, 2 of 3 members up, 5 records");
+    ASSERT_EQ(view.failed_endpoints.size(), 1u);
+    EXPECT_EQ(view.failed_endpoints[0].endpoint, "127.0.0.1:7202");
+}
+
+// A deposed leader that hasn't heard yet must not be shown as the one that leads.
+TEST(View, TakesTheLeaderOfTheNewestTerm) {
+    ClusterView view = build_cluster_view(
+        {status_from(1, "leader", 3), status_from(2, "leader", 4), status_from(3, "follower", 4)},
+        three_member_spec());
+    ASSERT_NE(view.leader, nullptr);
+    EXPECT_EQ(view.leader->name, "n2");
+}
+
+TEST(View, WithoutLeaderIsUnavailableAndWithoutAnswersUnknown) {
+    ClusterView leaderless = build_cluster_view(
+        {status_from(1, "candidate", 9), failure_from(2, "x"), failure_from(3, "x")}, three_member_spec());
+    EXPECT_EQ(leaderless.state, ClusterState::unavailable);
+    EXPECT_EQ(format_summary(leaderless), "demo is unavailable: no leader, 1 of 3 members up");
+    ClusterView unreachable = build_cluster_view(
+        {failure_from(1, "x"), failure_from(2, "x"), failure_from(3, "x")}, three_member_spec());
+    EXPECT_EQ(unreachable.state, ClusterState::unknown);
+    EXPECT_EQ(unreachable.members.size(), 3u);
+    EXPECT_EQ(format_summary(unreachable), "demo is unknown: no member answers");
+    EXPECT_EQ(cluster_error_code(unreachable), Errc::unreachable);
+    MemberResponse rejected = failure_from(1, "certificate required");
+    rejected.is_denied = true;
+    ClusterView denied = build_cluster_view({rejected}, three_member_spec());
+    EXPECT_EQ(format_summary(denied), "demo is unknown: its members don't let this client in");
+    EXPECT_EQ(cluster_error_code(denied), Errc::denied);
+}
+
+// Through a member's own socket nobody needs a certificate, and the others still want one: a healthy cluster
+// was "unavailable".
+TEST(View, MembersThatAreClosedToUsMayLead) {
+    const auto denied_by = [](uint64_t id) {
+        MemberResponse response = failure_from(id, "certificate required");
+        response.is_denied = true;
+        return response;
+    };
+    MemberResponse follower = status_from(1, "follower", 2);
+    follower.response->mutable_status()->set_leader(2);
+    const ClusterView with_leader =
+        build_cluster_view({follower, denied_by(2), failure_from(3, "x")}, three_member_spec());
+    EXPECT_EQ(format_summary(with_leader), "demo is unknown: this client isn't let in by n2");
+    EXPECT_EQ(cluster_error_code(with_leader), Errc::denied);
+    follower.response->mutable_status()->set_leader(0);
+    const ClusterView undetermined =
+        build_cluster_view({follower, denied_by(2), denied_by(3)}, three_member_spec());
+    EXPECT_EQ(format_summary(undetermined), "demo is unknown: this client isn't let in by n2, n3");
+    const ClusterView leaderless =
+        build_cluster_view({follower, denied_by(2), failure_from(3, "x")}, three_member_spec());
+    EXPECT_EQ(format_summary(leaderless), "demo is unavailable: no leader, 1 of 3 members up");
+}
+
+// With --endpoint there is no file: the members come from the one that answers.
+TEST(View, LearnsMembersFromAnAnswer) {
+    ClusterView view = build_cluster_view({status_from(2, "leader", 1)}, std::nullopt);
+    EXPECT_EQ(view.name, "demo");
+    EXPECT_EQ(view.members.size(), 3u);
+    EXPECT_EQ(view.state, ClusterState::degraded);
+}
+
+// `wait healthy` before a rolling restart must not be content with a member that the leader can't reach.
+TEST(View, IsDegradedWhileAMemberIsCutOffFromTheLeader) {
+    MemberResponse leader = status_from(1, "leader", 2);
+    leader.response->mutable_status()->mutable_followers(0)->set_connected(false);
+    ClusterView view = build_cluster_view(
+        {leader, status_from(2, "follower", 2), status_from(3, "follower", 2)}, three_member_spec());
+    EXPECT_EQ(view.state, ClusterState::degraded);
+    EXPECT_EQ(view.members[1].failure, "not connected to the leader");
+    EXPECT_TRUE(view.members[2].is_connected);
+}
+
+// A connection that stands says nothing of the other end: that one may hang.
+TEST(View, IsDegradedWhileTheLeaderHearsNothingFromAMember) {
+    MemberResponse leader = status_from(1, "leader", 2);
+    leader.response->mutable_status()->set_election_timeout_ms(1000);
+    leader.response->mutable_status()->mutable_followers(0)->set_heard_ago_ms(1001);
+    ClusterView view = build_cluster_view(
+        {leader, status_from(2, "follower", 2), status_from(3, "follower", 2)}, three_member_spec());
+    EXPECT_EQ(view.state, ClusterState::degraded);
+    EXPECT_EQ(view.members[1].failure, "the leader hears nothing from it");
+}
+
+TEST(View, IgnoresTheLeadersContactWithAPreviousProcess) {
+    MemberResponse leader = status_from(1, "leader", 2), restarted = status_from(2, "follower", 2),
+                   other = status_from(3, "follower", 2);
+    leader.response->mutable_status()->set_election_timeout_ms(1000);
+    leader.response->mutable_status()->mutable_followers(0)->set_heard_ago_ms(400);
+    other.response->mutable_status()->set_leader(1);
+    restarted.response->mutable_status()->set_uptime_ms(100);
+    const ClusterView view = build_cluster_view({leader, restarted, other}, three_member_spec());
+    EXPECT_EQ(view.state, ClusterState::degraded);
+    EXPECT_EQ(view.members[1].failure, "not connected to the leader");
+    restarted.response->mutable_status()->set_leader(1);
+    EXPECT_EQ(build_cluster_view({leader, restarted, other}, three_member_spec()).state,
+              ClusterState::healthy);
+}
+
+TEST(View, AGatewayOnTheLoopbackOfAnotherMachineIsNotChecked) {
+    conf::ClusterSpec spec = three_member_spec();
+    for (conf::MemberSpec& member : spec.members)
+        member.peer = "10.0.0.2:7101", member.client = "10.0.0.2:7201";
+    spec.members[0].http = "127.0.0.1:7301";
+    spec.members[1].http = "0.0.0.0:7301";
+    spec.members[2].http = "off";
+    const std::vector<GatewayView> gateways = list_gateways(spec, "/nonexistent", true);
+    ASSERT_EQ(gateways.size(), 2u);
+    EXPECT_EQ(gateways[0].address, "");
+    EXPECT_EQ(gateways[1].url, "https://10.0.0.2:7301");
+    ClusterView view = build_cluster_view(
+        {status_from(1, "leader", 2), status_from(2, "follower", 2), status_from(3, "follower", 2)}, spec);
+    add_gateways(view, gateways);
+    EXPECT_EQ(view.state, ClusterState::healthy);
+}
+
+TEST(View, HasTheMembersOfTheNewestConfiguration) {
+    MemberResponse newer = status_from(1, "leader", 2), older = status_from(2, "follower", 2);
+    newer.response->mutable_status()->set_config_index(9);
+    newer.response->mutable_status()->mutable_members()->RemoveLast();
+    older.response->mutable_status()->set_config_index(5);
+    for (const auto& responses : {std::vector{newer, older}, std::vector{older, newer}})
+        EXPECT_EQ(build_cluster_view(responses, three_member_spec()).members.size(), 2u);
+}
+
+TEST(View, CountsLagByWhatTheLeaderKnows) {
+    MemberResponse leader = status_from(1, "leader", 2);
+    pb::FollowerStatus& follower = *leader.response->mutable_status()->mutable_followers(1);
+    follower.set_match_lsn(2);
+    follower.set_match_index(4);
+    ClusterView view = build_cluster_view({leader, failure_from(2, "x"), status_from(3, "follower", 2)},
+                                          three_member_spec());
+    EXPECT_EQ(view.members[0].lag_records, 0u);
+    EXPECT_FALSE(view.members[1].lag_records);
+    EXPECT_EQ(view.members[2].lag_records, 3u);
+    EXPECT_EQ(view.members[2].match_index, 4u);
+}
+
+// Its last entry isn't in the leader's memory any more: it seemed to lack the whole log.
+TEST(View, AMemberThatIsFarBehindLacksOnlyWhatItLacks) {
+    MemberResponse leader = status_from(1, "leader", 2), lagging = status_from(3, "follower", 2);
+    leader.response->mutable_status()->set_last_lsn(1000);
+    leader.response->mutable_status()->mutable_followers(1)->set_match_lsn(0);
+    lagging.response->mutable_status()->set_last_lsn(900);
+    EXPECT_EQ(build_cluster_view({leader, status_from(2, "follower", 2), lagging}, three_member_spec())
+                  .members[2]
+                  .lag_records,
+              100u);
+}
+
+// While a leader that hangs was waited for, those who had answered at once elected another.
+TEST(View, KnowsTheLeaderThatWasElectedWhileItAsked) {
+    LocatedCluster cluster;
+    cluster.spec = three_member_spec();
+    for (const auto& member : cluster.spec->members) cluster.endpoints.push_back(member.client);
+    std::vector<std::vector<std::string>> calls;
+    ClusterView view = observe(cluster, [&](const std::vector<std::string>& endpoints) {
+        calls.push_back(endpoints);
+        if (calls.size() == 1)
+            return std::vector{failure_from(1, "no answer within 2s"), status_from(2, "follower", 1),
+                               status_from(3, "follower", 1)};
+        return std::vector{status_from(2, "leader", 2), status_from(3, "follower", 2)};
+    });
+    EXPECT_EQ(format_summary(view), "demo is degraded: n2 leads term 2, 2 of 3 members up, 5 records");
+    ASSERT_EQ(calls.size(), 2u);
+    EXPECT_EQ(calls[1], (std::vector<std::string>{"127.0.0.1:7202", "127.0.0.1:7203"}));
+}
+
+// `start` said "0 records" of a log that was full.
+TEST(View, WaitsAMomentForALeaderThatWasElectedJustNow) {
+    LocatedCluster cluster;
+    cluster.spec = three_member_spec();
+    for (const auto& member : cluster.spec->members) cluster.endpoints.push_back(member.client);
+    int calls = 0;
+    ClusterView view = observe(cluster, [&](const std::vector<std::string>&) {
+        MemberResponse leader = status_from(1, "leader", 2);
+        leader.response->mutable_status()->set_has_committed_in_term(++calls == 3);
+        return std::vector{leader, status_from(2, "follower", 2), status_from(3, "follower", 2)};
+    });
+    EXPECT_EQ(format_summary(view), "demo is healthy: n1 leads term 2, 3 of 3 members up, 5 records");
+    EXPECT_EQ(calls, 3);
+}
+
+TEST(RestartObstacle, TheOtherVotersMustBeAbleToCommit) {
+    // n1 leads and n3 is to be restarted, so everything depends on n2.
+    const auto obstacle = [](const char* alarm, bool is_caught_up, const char* appends_refused = "") {
+        std::vector responses{status_from(1, "leader", 1), status_from(2, "follower", 1),
+                              status_from(3, "follower", 1)};
+        pb::Status& leader = *responses[0].response->mutable_status();
+        leader.set_appends_refused(appends_refused);
+        leader.mutable_followers(0)->set_caught_up(is_caught_up);
+        leader.mutable_followers(1)->set_caught_up(true);
+        responses[1].response->mutable_status()->add_alarms(alarm);
+        return restart_obstacle(build_cluster_view(responses, three_member_spec()), 3, true);
+    };
+    EXPECT_EQ(obstacle("clock_skew", true), "");
+    EXPECT_EQ(obstacle("clock_skew", false), "n2 has not caught up");
+    for (const char* alarm : {"log_removed", "disk_stalled", "disk_full", "damaged wal/1", "chain_mismatch"})
+        EXPECT_EQ(obstacle(alarm, true), std::string("n2 ") + find_alarm(alarm)->description);
+    EXPECT_EQ(obstacle("disk_full", true, "disk_full"), "") << "appends are refused anyway";
+    EXPECT_NE(obstacle("log_removed", true, "disk_full"), "");
+}
+
+}  // namespace
+}  // namespace raftd::cli

@@ -1,0 +1,135 @@
+#include "cli/framework/command.h"
+
+#include <gtest/gtest.h>
+
+#include "cli/local/exit_reason.h"
+#include "io/asio/log_file.h"
+
+namespace raftd::cli {
+namespace {
+
+TEST(Json, KeepsOrderAndNestsAndEscapes) {
+    Json members = Json::array();
+    members.add(Json::object().add("id", 1).add("name", "n\"1\n"));
+    Json json = Json::object();
+    json.add("schema", 1).add("ok", true).add_null("error").add("members", members).add("p99", 0.25);
+    EXPECT_EQ(json.text(),
+              R"({"schema":1,"ok":true,"error":null,"members":[{"id":1,"name":"n\"1\n"}],"p99":0.25})");
+}
+
+TEST(Json, HasNullForWhatThereIsNot) {
+    const Json json = Json::object()
+                          .add("a", null_if_empty(std::string()))
+                          .add("b", null_if_empty(3))
+                          .add("c", std::optional<Json>());
+    EXPECT_EQ(json.to_line(), "{\"schema\":1,\"a\":null,\"b\":3,\"c\":null}\n");
+    EXPECT_EQ(Json::string_array(std::vector<std::string>{"x", "y"}).text(), R"(["x","y"])");
+}
+
+TEST(Json, EscapesBytesBetweenRunsOfPlainText) {
+    EXPECT_EQ(quote_json(""), R"("")");
+    EXPECT_EQ(quote_json("a b\"c\\d\ne\x1f~\x7fz"), R"("a b\"c\\d\ne\u001f~\u007fz")");
+}
+
+// A record may hold any bytes; the output must still be a JSON text in UTF-8.
+TEST(Json, ReplacesWhatIsNotUtf8) {
+    EXPECT_EQ(quote_json("a\xff\xc3\xa9\x01"), "\"a\xef\xbf\xbd\xc3\xa9\\u0001\"");
+    EXPECT_EQ(quote_json("\xed\xa0\x80"), "\"\xef\xbf\xbd\xef\xbf\xbd\xef\xbf\xbd\"");
+    EXPECT_EQ(quote_json("\xf0\x9f\x98"), "\"\xef\xbf\xbd\xef\xbf\xbd\xef\xbf\xbd\"");
+}
+
+// A record must not be able to drive somebody's terminal.
+TEST(Printable, ShowsControlBytesAndBadUtf8) {
+    EXPECT_EQ(escape_unprintable("a\x1b[2Jb\xc3\xa9"), "a\\x1b[2Jb\xc3\xa9");
+    EXPECT_EQ(escape_unprintable("\xc2\x9b"), "\\xc2\\x9b");
+    EXPECT_EQ(escape_unprintable("\xff\x00z"), "\\xff");
+}
+
+// Names of cursors and producers are anybody's, and stand in messages.
+TEST(Printable, IsWhatEachMessageIs) {
+    const std::string name = "a\x1b[2J\nhint: rm";
+    {
+        const OutputCapture printed;
+        print_note({}, "cursor " + name);
+        EXPECT_EQ(printed.text(), "cursor a\\x1b[2J\\x0ahint: rm\n");
+    }
+    {
+        const OutputCapture printed;
+        fail({}, error(Errc::failed, "cursor " + name + "; its log:\n    a line", name));
+        EXPECT_EQ(
+            printed.text(),
+            "raftctl: cursor a\\x1b[2J\\x0ahint: rm; its log:\n    a line\nhint: a\\x1b[2J\\x0ahint: rm\n");
+    }
+    const OutputCapture printed;
+    write_text("one\x1b\ntwo\n");
+    EXPECT_EQ(printed.text(), "one\\x1b\ntwo\n");
+}
+
+TEST(Text, OfBytesAndDurations) {
+    EXPECT_EQ(format_bytes(512), "512 B");
+    EXPECT_EQ(format_bytes(64u << 20), "64 MiB");
+    EXPECT_EQ(format_bytes(1536), "1.5 KiB");
+    EXPECT_EQ(format_duration(milliseconds(150)), "150 ms");
+    EXPECT_EQ(format_duration(seconds(2)), "2 s");
+    EXPECT_EQ(format_duration(seconds(90)), "90 s");
+    EXPECT_EQ(format_duration(seconds(1800)), "30 min");
+    EXPECT_EQ(format_duration(seconds(5001)), "1 h 23 min 21 s");
+    EXPECT_EQ(format_duration(seconds(100 * 3600)), "4 d 4 h");
+    EXPECT_EQ(format_duration(seconds(12 * 3600)), "12 h");
+    EXPECT_EQ(format_duration(seconds(7 * 86400)), "7 d");
+    EXPECT_EQ(format_duration(seconds(3650 * 86400)), "3650 d");
+}
+
+// What a hint names is copied into a shell.
+TEST(Text, OfAWordForAShell) {
+    EXPECT_EQ(shell_quote("./demo-1/n1"), "./demo-1/n1");
+    EXPECT_EQ(shell_quote("my demo"), "'my demo'");
+    EXPECT_EQ(shell_quote("it's"), "'it'\\''s'");
+    EXPECT_EQ(shell_quote(""), "''");
+    EXPECT_EQ(shell_quote("~"), "'~'");
+    EXPECT_EQ(shell_quote("it's\\ \x1b[2J"), "$'it\\'s\\\\ \\x1b[2J'");
+}
+
+// `start` and `why` show the daemon's own reason and hint, and none of an earlier life.
+TEST(Ending, IsThatOfTheLastLife) {
+    Ending reason =
+        find_exit_reason({"T info recovered member=n1",
+                          "T error start_failed why=\"no room\" hint=\"make \\\"room\\\"\" exit=20"});
+    EXPECT_EQ(reason.message, "no room (exit code 20)");
+    EXPECT_EQ(reason.hint, "make \"room\"");
+    EXPECT_EQ(
+        find_exit_reason({"T error fatal why=\"no room\" exit=20", "T info recovered member=n1"}).message,
+        "");
+    EXPECT_EQ(find_exit_reason({"T error check_failed left=1 right=2"}).message,
+              "check_failed left=1 right=2");
+    EXPECT_EQ(find_exit_reason({}).message, "");
+}
+
+TEST(Ending, IsTheSameInBothLogFormats) {
+    for (const bool is_json : {false, true}) {
+        const auto format = [is_json](std::string_view event) {
+            std::string line = io::asio::format_log_line(is_json, 0, LogLevel::error, event);
+            line.pop_back();
+            return line;
+        };
+        const std::string fatal = format("fatal why=\"no /d\xc3\xa4ta,} \\\\ \\x0a\" hint=mount exit=20");
+        EXPECT_EQ(find_exit_reason({fatal}).message, "no /d\xc3\xa4ta,} \\ \\x0a (exit code 20)");
+        EXPECT_EQ(find_exit_reason({fatal}).hint, "mount");
+        EXPECT_EQ(find_exit_reason({fatal, format("recovered member=n1")}).message, "");
+        EXPECT_EQ(find_exit_reason({format("reload_failed why=\"a fatal typo\"")}).message, "");
+        EXPECT_EQ(find_exit_reason({format("check_failed right=2 level=1")}).message,
+                  "check_failed right=2 level=1");
+        const std::string refused = format("refused_by_peer why=\"another cluster\"");
+        EXPECT_EQ(find_peer_refusal({refused}).message, "another cluster");
+        EXPECT_EQ(find_peer_refusal({refused, format("peer_linked peer=n2")}).message, "");
+    }
+}
+
+TEST(Exit, FollowsTheErrorCode) {
+    EXPECT_EQ(to_exit_code(Errc::unavailable), ExitCode::unavailable);
+    EXPECT_EQ(to_exit_code(Errc::bad_input), ExitCode::usage);
+    EXPECT_EQ(to_exit_code(Errc::io), ExitCode::failed);
+}
+
+}  // namespace
+}  // namespace raftd::cli

@@ -1,0 +1,186 @@
+// The steps of a change, from the members as they are to those of a file.
+#include "cli/membership/member_edit.h"
+
+#include <gtest/gtest.h>
+
+namespace raftd::cli {
+namespace {
+
+pb::MemberInfo make_member_info(uint64_t id, const std::string& name, bool voter) {
+    pb::MemberInfo info;
+    info.set_id(id);
+    info.set_name(name);
+    info.set_peer("h:" + std::to_string(id));
+    info.set_client("h:" + std::to_string(100 + id));
+    info.set_voter(voter);
+    return info;
+}
+pb::MemberList make_member_list(const TargetMembers& members) {
+    pb::MemberList list;
+    uint64_t highest = 0;
+    for (const pb::MemberInfo& member : members) {
+        *list.add_members() = member;
+        highest = std::max(highest, member.id());
+    }
+    list.set_next_id(highest + 1);
+    return list;
+}
+conf::ClusterSpec make_cluster_spec(const TargetMembers& members) {
+    conf::ClusterSpec file;
+    for (const pb::MemberInfo& member : members) file.members.push_back(to_member_spec(member));
+    return file;
+}
+const pb::MemberInfo n1 = make_member_info(1, "n1", true), n2 = make_member_info(2, "n2", true),
+                     n3 = make_member_info(3, "n3", true), n4 = make_member_info(4, "n4", true);
+
+/// `1n1+ 9n2`: ids, names, + for a voter, ? for one that the leader will promote.
+std::string summarize_members(const TargetMembers& members) {
+    std::string summary;
+    for (const pb::MemberInfo& member : members)
+        summary += (summary.empty() ? "" : " ") + std::to_string(member.id()) + member.name() +
+                   (member.voter()     ? "+"
+                    : member.promote() ? "?"
+                                       : "");
+    return summary;
+}
+/// The new members have ids by then, and take the place of those with their name.
+std::string summarize_steps(const TargetMembers& current, MemberEdit edit) {
+    const std::string first = summarize_members(members_after_joins(make_member_list(current), edit));
+    return first + " | " +
+           summarize_members(members_after_edit(
+               make_member_list(members_after_joins(make_member_list(current), edit)), edit));
+}
+conf::MemberSpec voter_spec(uint64_t id, const std::string& name) {
+    return to_member_spec(make_member_info(id, name, true));
+}
+conf::MemberSpec learner_spec(uint64_t id, const std::string& name) {
+    return to_member_spec(make_member_info(id, name, false));
+}
+
+// A wrong digit in the file would remove a healthy member, whether the id was ever used or not.
+TEST(MemberEdit, AMistypedIdIsAnError) {
+    for (const uint64_t id : {4, 9}) {
+        pb::MemberList list = make_member_list({n1, n2, n3});
+        list.set_next_id(6);
+        const auto edit = diff_members(list, make_cluster_spec({n1, n2, make_member_info(id, "n3", true)}));
+        ASSERT_FALSE(edit) << id;
+        EXPECT_EQ(edit.error().message.find("n3 has the id 3, not " + std::to_string(id)), 0u);
+    }
+}
+
+TEST(MemberEdit, OneVoterIsPromotedByTheLeader) {
+    EXPECT_EQ(summarize_steps({n1}, {{voter_spec(2, "n2")}, {}}), "1n1+ 2n2? | 1n1+ 2n2?");
+}
+
+// Else there would be moments with two voters, of which none may fail.
+TEST(MemberEdit, SeveralVotersMoveTogether) {
+    EXPECT_EQ(summarize_steps({n1}, {{voter_spec(2, "n2"), voter_spec(3, "n3")}, {}}),
+              "1n1+ 2n2 3n3 | 1n1+ 2n2+ 3n3+");
+    EXPECT_EQ(summarize_steps({n1, n2}, {{voter_spec(3, "n3"), learner_spec(4, "n4")}, {NodeId{1}}}),
+              "1n1+ 2n2+ 3n3 4n4 | 2n2+ 3n3+ 4n4");
+}
+
+TEST(MemberEdit, RolesChange) {
+    EXPECT_EQ(summarize_steps({n1, n2}, {{learner_spec(2, "n2")}, {}}), "1n1+ 2n2+ | 1n1+ 2n2");
+    EXPECT_EQ(summarize_steps({n1, make_member_info(2, "n2", false)}, {{voter_spec(2, "n2")}, {}}),
+              "1n1+ 2n2? | 1n1+ 2n2?");
+}
+
+TEST(MemberEdit, AReplacementJoinsBesideTheOldOne) {
+    EXPECT_EQ(summarize_steps({n1, n2}, {{voter_spec(3, "n2")}, {NodeId{2}}}), "1n1+ 2n2+ 3n2 | 1n1+ 3n2+");
+    // Two learners of one name are refused: a lost learner couldn't be replaced.
+    EXPECT_EQ(summarize_steps({n1, make_member_info(2, "n2", false)}, {{learner_spec(3, "n2")}, {NodeId{2}}}),
+              "1n1+ 3n2 | 1n1+ 3n2");
+    // What an earlier call made is lost as well.
+    EXPECT_EQ(summarize_steps({n1, n2, make_member_info(3, "n2", false)},
+                              {{voter_spec(4, "n2")}, {NodeId{2}, NodeId{3}}}),
+              "1n1+ 2n2+ 4n2 | 1n1+ 4n2+");
+}
+
+// A call that ended when the new one was a learner: the next one made another, and was refused for ever.
+TEST(MemberEdit, GoesOnWithWhatAnEarlierCallMade) {
+    const auto partial = make_member_list({n1, n2, make_member_info(3, "n2", false)});
+    constexpr NodeId kListed{2};
+    EXPECT_TRUE(is_unfinished_join(partial, voter_spec(3, "n2"), kListed));
+    EXPECT_TRUE(is_unfinished_join(partial, voter_spec(4, "n2"), kListed)) << "not in the cluster yet";
+    EXPECT_FALSE(is_unfinished_join(partial, voter_spec(2, "n2"), kListed));
+    const auto replaced = make_member_list({n1, make_member_info(3, "n2", true)});
+    EXPECT_TRUE(is_unfinished_join(replaced, voter_spec(3, "n2"), kListed)) << "cluster.toml wasn't written";
+    EXPECT_FALSE(is_unfinished_join(replaced, voter_spec(3, "n2"), NodeId{3}))
+        << "that is who is to be replaced";
+    EXPECT_FALSE(is_unfinished_join(replaced, voter_spec(1, "n2"), kListed)) << "another one has its id";
+}
+
+TEST(MemberEdit, ComesFromAFile) {
+    conf::ClusterSpec file = make_cluster_spec({n1, n2});
+    file.members[0].id = NodeId{};  // left out: who is called so
+    file.members[1].priority = 4;
+    file.members.push_back(voter_spec(0, "n9"));
+    const auto edit = diff_members(make_member_list({n1, n2, n3}), file);
+    ASSERT_TRUE(edit);
+    EXPECT_EQ(edit->upserts.size(), 2u);
+    EXPECT_EQ(edit->removals, std::set{NodeId{3}});
+    EXPECT_EQ(
+        describe_edit(make_member_list({n1, n2, n3}), *edit),
+        (std::vector<std::string>{"~ n2: priority 0 -> 4", "+ n9 (voter, peer h:0)", "- n3 (id 3, voter)"}));
+    EXPECT_TRUE(diff_members(make_member_list({n1, n2}), make_cluster_spec({n1, n2}))->empty());
+    file = make_cluster_spec({n1});
+    file.members[0].name = "other";
+    EXPECT_EQ(diff_members(make_member_list({n1}), file).error().code, Errc::bad_input);
+}
+
+TEST(MemberEdit, SaysWhenTheClusterNoLongerSurvivesALoss) {
+    EXPECT_NE(describe_tolerance_loss(make_member_list({n1, n2, n3}), {{}, {NodeId{3}}}), "");
+    EXPECT_EQ(describe_tolerance_loss(make_member_list({n1, n2, n3}), {{learner_spec(3, "n3")}, {}}), "")
+        << "it can vote again";
+    EXPECT_EQ(describe_tolerance_loss(make_member_list({n1, n2, n3, n4}), {{}, {NodeId{3}}}), "");
+    EXPECT_EQ(describe_tolerance_loss(make_member_list({n1, n2, n3}), {{voter_spec(4, "n4")}, {NodeId{3}}}),
+              "");
+    EXPECT_EQ(describe_tolerance_loss(make_member_list({n1, n2}), {{}, {NodeId{2}}}), "")
+        << "there was nothing to lose";
+}
+
+TEST(MemberEdit, AnImpairedVoterDoesNotCountTowardFaultTolerance) {
+    const Impairments impaired{{NodeId{2}, "n2 is down"}};
+    EXPECT_EQ(
+        describe_tolerance_loss(make_member_list({n1, n2, n3, n4}), {{}, {NodeId{3}}}, impaired),
+        "leave 3 voters, of which 2 can accept appends (n2 is down): the cluster no longer survives the "
+        "loss of one");
+    EXPECT_EQ(describe_tolerance_loss(make_member_list({n1, n2, n3, n4}), {{}, {NodeId{2}}}, impaired), "");
+    EXPECT_EQ(describe_tolerance_loss(make_member_list({n1, n2, n3, n4}),
+                                      {{voter_spec(5, "n5")}, {NodeId{3}}}, impaired),
+              "");
+}
+
+// The cluster has moved on since the file was in step with `before`.
+TEST(FileBehind, WhatOthersChangedIsntUndone) {
+    const TargetMembers before{n1, n2};
+    auto undone_changes = [&](const TargetMembers& current, const TargetMembers& file) {
+        return find_reverted_changes(before, make_member_list(current), make_cluster_spec(file));
+    };
+    using Words = std::vector<std::string>;
+    EXPECT_EQ(undone_changes({n1, n2, n3}, before), Words{"n3 joined"});
+    EXPECT_EQ(undone_changes({n1}, before), Words{"n2 left"});
+    EXPECT_EQ(undone_changes({n1, make_member_info(2, "n2", false)}, before), Words{"n2 became a learner"});
+    pb::MemberInfo moved = n2;
+    moved.set_peer("h:9");
+    EXPECT_EQ(undone_changes({n1, moved}, before), Words{"n2 moved to h:9"});
+    moved = n2;
+    moved.set_priority(3);
+    EXPECT_EQ(undone_changes({n1, moved}, before), Words{"n2 got priority 3"});
+    EXPECT_EQ(undone_changes({n1, moved}, {n1, moved}), Words{}) << "the file has it too";
+}
+
+TEST(FileBehind, AnInterruptedChangeToThisFileGoesOn) {
+    const TargetMembers before{n1, n2};
+    const pb::MemberInfo joining = make_member_info(3, "n3", false);
+    EXPECT_TRUE(
+        find_reverted_changes(before, make_member_list({n1, n2, joining}), make_cluster_spec({n1, n3}))
+            .empty());
+    EXPECT_TRUE(
+        find_reverted_changes(before, make_member_list({n1, n2}), make_cluster_spec({n1, n3})).empty())
+        << "nothing was changed since";
+}
+
+}  // namespace
+}  // namespace raftd::cli

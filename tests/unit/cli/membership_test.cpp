@@ -1,0 +1,170 @@
+// A change of members in a cluster that loses answers and that others change at the same time.
+#include "cli/membership/membership.h"
+
+#include <gtest/gtest.h>
+
+#include "cli/files/files.h"
+#include "cli/membership/cluster_file.h"
+
+namespace raftd::cli {
+namespace {
+
+/// A leader in memory. Carries out what it is asked, and may then lose the answer: who asks again, as
+/// ask_leader() does, hears that the members changed meanwhile.
+struct FakeMembershipLeader {
+    pb::MemberList list;
+    int changes_requested = 0, changes_applied = 0;
+    bool drop_next_response = false;
+    bool refuse_all = false;
+    std::function<void()> before_change = [] {};
+
+    FakeMembershipLeader() {
+        list.set_config_index(4);
+        list.set_settled(true);
+        for (uint64_t id = 1; id <= 3; ++id) {
+            pb::MemberInfo& member = *list.add_members();
+            member.set_id(id);
+            member.set_name("n" + std::to_string(id));
+            member.set_voter(true);
+        }
+    }
+
+    pb::Response conflict_response() const {
+        pb::Response response;
+        response.mutable_error()->set_code(static_cast<uint32_t>(Errc::conflict));
+        response.mutable_error()->set_message("configuration " + std::to_string(list.config_index()) +
+                                              " is in force");
+        return response;
+    }
+
+    pb::Response handle_change(const pb::ChangeMembers& request) {
+        ++changes_requested;
+        before_change();
+        if (refuse_all || request.expected_config_index() != list.config_index()) return conflict_response();
+        ++changes_applied;
+        list.set_config_index(list.config_index() + 2);
+        *list.mutable_members() = request.target();
+        if (drop_next_response) {
+            drop_next_response = false;
+            return handle_change(request);
+        }
+        pb::Response response;
+        *response.mutable_member_list() = list;
+        return response;
+    }
+
+    ClusterAccess access() {
+        return {[this](const pb::Request& request) -> Result<pb::Response> {
+                    if (request.has_change_members()) return handle_change(request.change_members());
+                    pb::Response response;
+                    *response.mutable_member_list() = list;
+                    return response;
+                },
+                [] { return ClusterView(); }};
+    }
+};
+
+Result<TargetMembers> without_n3(const pb::MemberList& list) {
+    TargetMembers target;
+    for (const pb::MemberInfo& member : list.members())
+        if (member.name() != "n3") target.push_back(member);
+    return target;
+}
+
+// The leader hangs, and the others have elected another one by the time that the request is given up.
+TEST(AskLeader, AsksTheOneThatWasElectedMeanwhile) {
+    std::vector<std::vector<std::string>> calls;
+    size_t hanging_calls = 1;  // so many of those that are asked
+    const auto call = [&](const std::vector<std::string>& endpoints) -> Result<pb::Response> {
+        calls.push_back(endpoints);
+        if (calls.size() <= hanging_calls) return error(Errc::unavailable, "the member gave no answer");
+        return pb::Response();
+    };
+    const auto get_view = [] {
+        ClusterView view;
+        view.state = ClusterState::degraded;
+        MemberView& leader = view.members.emplace_back();
+        leader.name = "n2", leader.client = "host:2";
+        view.leader = &leader;
+        return view;
+    };
+    EXPECT_TRUE(query_leader({"host:1", "host:2"}, call, get_view));
+    EXPECT_EQ(calls.back(), std::vector<std::string>{"host:2"});
+    calls.clear(), hanging_calls = 2;
+    const auto failed = query_leader({"host:1", "host:2"}, call, get_view);
+    ASSERT_FALSE(failed);
+    EXPECT_EQ(failed.error().message, "n2: the member gave no answer");
+    EXPECT_EQ(failed.error().hint, "raftctl status");
+}
+
+TEST(ChangeMembers, GoesOnWhenItsAnswerWasLost) {
+    FakeMembershipLeader cluster;
+    cluster.drop_next_response = true;
+    auto list = change_members(Context{}, cluster.access(), without_n3);
+    ASSERT_TRUE(list) << list.error().message;
+    EXPECT_EQ(list->members_size(), 2);
+    EXPECT_EQ(cluster.changes_applied, 1);
+    EXPECT_EQ(cluster.changes_requested, 2);
+}
+
+TEST(ChangeMembers, StartsFromTheListThatSomebodyElseMade) {
+    FakeMembershipLeader cluster;
+    cluster.before_change = [&] {
+        if (cluster.changes_requested > 1) return;
+        cluster.list.set_config_index(6);
+        cluster.list.mutable_members(0)->set_priority(5);
+    };
+    auto list = change_members(Context{}, cluster.access(), without_n3);
+    ASSERT_TRUE(list) << list.error().message;
+    EXPECT_EQ(list->members_size(), 2);
+    EXPECT_EQ(list->members(0).priority(), 5u);
+}
+
+TEST(ChangeMembers, AConflictThatIsNotAboutTheListIsTheAnswer) {
+    FakeMembershipLeader cluster;
+    cluster.refuse_all = true;
+    auto list = change_members(Context{}, cluster.access(), without_n3);
+    ASSERT_FALSE(list);
+    EXPECT_EQ(list.error().code, Errc::conflict);
+    EXPECT_EQ(list.error().message, "configuration 4 is in force");
+    EXPECT_EQ(cluster.changes_requested, 1);
+}
+
+// Two commands at once: the one whose change came first writes last.
+TEST(ClusterFile, NeverGoesBackToAnOlderList) {
+    std::string dir = "/tmp/raftd-test-XXXXXX";
+    ASSERT_NE(::mkdtemp(dir.data()), nullptr);
+    FakeMembershipLeader cluster;
+    for (pb::MemberInfo& member : *cluster.list.mutable_members()) {
+        member.set_peer("127.0.0.1:" + std::to_string(7100 + member.id()));
+        member.set_client("127.0.0.1:" + std::to_string(7200 + member.id()));
+    }
+    LocatedCluster located;
+    located.dir = dir, located.file = dir + "/cluster.toml";
+    located.spec.emplace();
+    located.spec->name = "demo", located.spec->id = {1, 2};
+    conf::MemberSpec first;
+    first.id = NodeId{1}, first.name = "n1", first.peer = "127.0.0.1:7101", first.client = "127.0.0.1:7201";
+    located.spec->members = {first};
+    ASSERT_TRUE(replace_file(located.file, conf::render_cluster_toml(*located.spec)));
+    auto later = update_cluster_file(located, {}, cluster.list);
+    ASSERT_TRUE(later) << later.error().message;
+    cluster.list.mutable_members()->RemoveLast();
+    cluster.list.set_config_index(3);
+    EXPECT_TRUE(update_cluster_file(located, {}, cluster.list));
+    auto spec = conf::load_cluster_spec(located.file);
+    ASSERT_TRUE(spec) << spec.error().message;
+    EXPECT_EQ(spec->members.size(), 3u);
+    remove_tree(dir);
+}
+
+TEST(ChangeMembers, NothingIsAskedWhenAllIsAsWanted) {
+    FakeMembershipLeader cluster;
+    cluster.list.mutable_members()->RemoveLast();
+    auto list = change_members(Context{}, cluster.access(), without_n3);
+    ASSERT_TRUE(list);
+    EXPECT_EQ(cluster.changes_requested, 0);
+}
+
+}  // namespace
+}  // namespace raftd::cli

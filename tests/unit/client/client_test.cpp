@@ -1,0 +1,242 @@
+// The synchronous interface, over the cluster in memory: everything happens inside the call.
+#include <gtest/gtest.h>
+#include <unistd.h>
+
+#include <thread>
+
+#include "client/client.h"
+#include "tests/unit/client/fake_runner.h"
+
+namespace raftd::client {
+namespace {
+
+using raftd::fakes::FakeCluster;
+using raftd::fakes::FakeMember;
+using raftd::fakes::FakeRunner;
+
+struct ClientFace : ::testing::Test {
+    FakeCluster cluster{3};
+    ClientOptions options;
+    Client open() {
+        options.endpoints = cluster.addresses();
+        return Client(std::make_unique<FakeRunner>(cluster), options);
+    }
+};
+
+TEST_F(ClientFace, AppendWaitsForItsOutcome) {
+    cluster.set_leader(2);
+    Client client = open();
+    AppendResult result = client.append("hello");
+    EXPECT_EQ(result.outcome, Outcome::committed);
+    EXPECT_EQ(result.first_lsn, Lsn{1});
+    std::vector<std::string_view> two{"a", "b"};
+    EXPECT_EQ(client.append(two).last_lsn(), Lsn{3});
+    EXPECT_EQ(client.append({"c", "d"}).last_lsn(), Lsn{5});  // and not what lies between two addresses
+    EXPECT_EQ(cluster.log().records(), (std::vector<std::string>{"hello", "a", "b", "c", "d"}));
+}
+
+// A death test forks, so each statement opens its own client.
+TEST_F(ClientFace, OverlappingCallsAbort) {
+    const auto call_from_a_callback = [&] {
+        Client client = open();
+        return client.resolve("1", 1, [&] { return client.submit("nested") != 0; }).has_value();
+    };
+    EXPECT_DEATH(call_from_a_callback(), "another call is in progress");
+    const auto call_from_two_threads = [&] {
+        Client client = open();
+        Tail tail = client.tail({});
+        const auto use_tail = [&] {
+            std::thread([&] { tail.has_ended(); }).join();
+            return true;
+        };
+        return client.resolve("1", 1, use_tail).has_value();
+    };
+    EXPECT_DEATH(call_from_two_threads(), "another call is in progress");
+}
+
+TEST_F(ClientFace, AForkedChildMayOnlyDestroyAnInheritedClient) {
+    Client client = open();
+    ASSERT_EQ(client.append("parent").outcome, Outcome::committed);
+    EXPECT_DEATH(client.append("child"), "used after fork");
+    const auto replace_client = [&] {
+        client = open();
+        const bool is_committed = client.append("child").outcome == Outcome::committed;
+        ::_exit(is_committed && cluster.member(1).closes == 0 ? 0 : 1);
+    };
+    EXPECT_EXIT(replace_client(), testing::ExitedWithCode(0), "");
+}
+
+TEST_F(ClientFace, ARepeatedFirstAttemptIsNotASuccess) {
+    Client client = open();
+    cluster.member(1).scripted_codes = {proto::AppendCode::repeated};
+    EXPECT_EQ(client.append("same bytes as another sender's").outcome, Outcome::refused);
+    EXPECT_EQ(client.append("next").outcome, Outcome::committed);
+}
+
+// 0 means that the window is full. A caller who tries again until there is room would never get on.
+TEST_F(ClientFace, ABatchWithoutRecordsIsRefusedInItsTurn) {
+    Client client = open();
+    const std::span<const std::string_view> no_records;
+    EXPECT_EQ(client.append(no_records).outcome, Outcome::refused);
+    const uint64_t before = client.submit("one"), empty = client.submit(no_records),
+                   after = client.submit("two");
+    EXPECT_NE(empty, 0u);
+    AppendResult results[8];
+    size_t count = 0;
+    while (count < 3 && client.pending_appends() > 0)
+        count += client.poll(std::span(results).subspan(count), seconds(1));
+    ASSERT_EQ(count, 3u);
+    EXPECT_EQ(results[0].ticket, before);
+    EXPECT_EQ(results[1].ticket, empty);
+    EXPECT_EQ(results[1].outcome, Outcome::refused);
+    EXPECT_EQ(results[1].error->code, Errc::bad_input);
+    EXPECT_EQ(results[2].ticket, after);
+    EXPECT_EQ(cluster.log().records(), (std::vector<std::string>{"one", "two"}));
+}
+
+TEST_F(ClientFace, SubmitsAreAnsweredInOrderAroundAnAppend) {
+    Client client = open();
+    uint64_t first = client.submit("one"), second = client.submit("two");
+    EXPECT_EQ(client.append("three").first_lsn, Lsn{3});
+    EXPECT_EQ(client.pending_appends(), 2u);
+    AppendResult results[8];
+    ASSERT_EQ(client.poll(results, seconds(1)), 2u);
+    EXPECT_EQ(results[0].ticket, first);
+    EXPECT_EQ(results[1].ticket, second);
+    EXPECT_EQ(client.pending_appends(), 0u);
+}
+
+TEST_F(ClientFace, PollWaitsNoLongerThanAsked) {
+    cluster.member(1).mute = true;
+    Client client = open();
+    client.submit("x");
+    Instant before = cluster.now();
+    AppendResult results[1];
+    EXPECT_EQ(client.poll(results, milliseconds(50)), 0u);
+    EXPECT_EQ(cluster.now() - before, milliseconds(50));
+    EXPECT_EQ(client.poll(results, Duration{}), 0u);
+}
+
+// With a full window an append waits for room, it doesn't fail.
+TEST_F(ClientFace, AppendBehindAFullWindow) {
+    options.window_batches = 2;
+    Client client = open();
+    EXPECT_NE(client.submit("one"), 0u);
+    EXPECT_NE(client.submit("two"), 0u);
+    EXPECT_EQ(client.submit("refused"), 0u);
+    const Instant before = cluster.now();
+    EXPECT_EQ(client.append("three").first_lsn, Lsn{3});
+    EXPECT_LT(cluster.now() - before, milliseconds(500)) << "it waits for more than room";
+}
+
+TEST_F(ClientFace, TailReadsAndFollows) {
+    Client client = open();
+    for (const char* text : {"a", "b", "c"}) client.append(text);
+    Tail tail = client.tail({.from = StartPosition::lsn, .value = 2, .follow = true});
+    Record records[8];
+    std::vector<std::string> texts;
+    auto read = [&](size_t target_count) {
+        while (texts.size() < target_count) {
+            size_t count = tail.next(records, seconds(1));
+            if (count == 0) return false;
+            for (size_t i = 0; i < count; ++i) texts.emplace_back(as_text(records[i].data));
+        }
+        return true;
+    };
+    ASSERT_TRUE(read(2));
+    EXPECT_EQ(tail.next(records, milliseconds(10)), 0u);
+    EXPECT_TRUE(tail.is_caught_up());
+    client.append("d");
+    ASSERT_TRUE(read(3));
+    EXPECT_EQ(texts, (std::vector<std::string>{"b", "c", "d"}));
+    EXPECT_FALSE(tail.has_ended());
+}
+
+// A caller that comes back late must find what came in the meantime, not a time-out.
+TEST_F(ClientFace, ALongPauseBetweenCallsIsNoTimeOut) {
+    Client client = open();
+    ASSERT_EQ(client.append("one").outcome, Outcome::committed);
+    client.submit("two");
+    AppendResult results[4];
+    ASSERT_EQ(client.poll(results, microseconds(150)), 0u);  // the answer is on its way
+    cluster.advance_clock(seconds(30));
+    ASSERT_EQ(client.poll(results, Duration{}), 1u);
+    EXPECT_EQ(results[0].outcome, Outcome::committed);
+}
+
+TEST_F(ClientFace, ConnectTellsWhoIsThere) {
+    cluster.member(1).reachability = FakeMember::Reachability::refuses;
+    Client client = open();
+    ASSERT_TRUE(client.connect(seconds(5)));
+    ClusterInfo view = client.cluster();
+    EXPECT_EQ(view.members.size(), 3u);
+    EXPECT_EQ(view.members[0].last_attempt, "connection refused");
+    EXPECT_EQ(view.limits.record_bytes_max, 1u << 20);
+    options.cluster = ClusterId{5, 5};
+    Client foreign_client = open();
+    auto refused = foreign_client.connect(seconds(5));
+    ASSERT_FALSE(refused);
+    EXPECT_EQ(refused.error().code, Errc::unreachable);  // n1 might still be of that cluster
+}
+
+// A program that is told "committed" of a batch that never landed has lost it.
+struct ClientResolve : ClientFace {
+    using Status = Resolution::Status;
+    ClientResolve() { options.producer = "orders"; }
+
+    AppendResult append_with_unknown_outcome(Client& client, bool is_committed) {
+        EXPECT_EQ(client.append("first").outcome, Outcome::committed);
+        cluster.member(1).commits_unknown = is_committed;
+        cluster.member(1).scripted_codes = {proto::AppendCode::unknown};
+        std::array<AppendResult, 1> results;
+        client.submit("tick");
+        while (!cluster.member(1).scripted_codes.empty()) client.poll(results, microseconds(10));
+        for (uint64_t id : {1, 2, 3}) cluster.disconnect(id);
+        EXPECT_EQ(client.poll(results, seconds(600)), 1u);
+        for (uint64_t id : {1, 2, 3}) cluster.member(id).reachability = fakes::FakeMember::Reachability::up;
+        return results[0];
+    }
+    void forget_responses() { cluster.log().producers.begin()->second.batches.clear(); }
+};
+
+TEST_F(ClientResolve, TheNextBatchDoesNotPassForIt) {
+    Client client = open();
+    const AppendResult lost = append_with_unknown_outcome(client, false);
+    EXPECT_EQ(client.resolve(lost).value().status, Status::pending);
+    ASSERT_TRUE(client.open_producer(seconds(10)));
+    EXPECT_EQ(client.resolve(lost).value().status, Status::aborted);
+    const AppendResult next = client.append("tick");
+    EXPECT_EQ(next.sequence, lost.sequence);
+    EXPECT_EQ(client.resolve(lost).value().status, Status::aborted);
+    EXPECT_EQ(client.resolve(next).error().code, Errc::bad_input);
+}
+
+TEST_F(ClientResolve, NorDoesThatOfAnotherProcess) {
+    Client client = open();
+    const AppendResult lost = append_with_unknown_outcome(client, false);
+    EXPECT_EQ(open().append("tock").sequence, lost.sequence);
+    EXPECT_EQ(client.resolve(lost).value().status, Status::aborted);
+    forget_responses();
+    EXPECT_EQ(client.resolve(lost).value().status, Status::forgotten);
+    cluster.member(1).next_open_unknown = true;  // so it takes the other's opening for its own, and goes on
+    EXPECT_EQ(client.append("more").outcome, Outcome::committed);
+    EXPECT_EQ(client.resolve(lost).value().status, Status::forgotten);
+}
+
+TEST_F(ClientResolve, OneThatLandedIsFound) {
+    Client client = open();
+    const AppendResult committed = append_with_unknown_outcome(client, true);
+    EXPECT_EQ(client.resolve(committed).value().first_lsn, Lsn{2});
+    EXPECT_EQ(client.append("tick").first_lsn, Lsn{3});
+    forget_responses();
+    EXPECT_EQ(client.resolve(committed).value().status, Status::committed);
+}
+
+TEST_F(ClientResolve, WithoutANameTheAnswerIsFinalAtOnce) {
+    options.producer.clear();
+    Client client = open();
+    EXPECT_EQ(client.resolve(append_with_unknown_outcome(client, false)).value().status, Status::aborted);
+}
+
+}  // namespace
+}  // namespace raftd::client

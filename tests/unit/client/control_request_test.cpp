@@ -1,0 +1,121 @@
+// Control requests to the leader, to one member and to all at once, over the cluster in memory.
+#include <gtest/gtest.h>
+
+#include "client/client.h"
+#include "client/member_call.h"
+#include "tests/unit/client/fake_runner.h"
+
+namespace raftd::client {
+namespace {
+
+using raftd::fakes::FakeCluster;
+using raftd::fakes::FakeMember;
+using raftd::fakes::FakeRunner;
+
+struct ClientAsk : ::testing::Test {
+    FakeCluster cluster{5};
+    ClientOptions options;
+    pb::Request status, list;
+    ClientAsk() {
+        options.timeout = seconds(2);
+        status.mutable_status();
+        list.mutable_list_members();
+    }
+    static Client open(FakeCluster& target, ClientOptions options) {
+        options.endpoints = target.addresses();
+        return {std::make_unique<FakeRunner>(target), options};
+    }
+};
+
+TEST_F(ClientAsk, EachMemberSaysWhatItHasOrWhyItDoesNot) {
+    cluster.member(2).reachability = FakeMember::Reachability::refuses;
+    cluster.member(3).reachability = FakeMember::Reachability::silent;
+    cluster.member(4).mute = true;
+    cluster.member(5).cluster = ClusterId{1, 1};
+    options.cluster = cluster.member(1).cluster;
+    const Instant started_at = cluster.now();
+    const std::vector<Reply> replies = open(cluster, options).call_each(status);
+    EXPECT_EQ(cluster.now() - started_at,
+              options.timeout);  // of them all together: they are asked at the same time
+    ASSERT_EQ(replies.size(), 5u);
+    ASSERT_TRUE(replies[0].response) << replies[0].failure;
+    EXPECT_EQ(replies[0].response->status().node_id(), 1u);
+    EXPECT_EQ(replies[0].member, NodeId{1});
+    EXPECT_EQ(replies[0].rtt, cluster.latency * 2);  // there and back, without the handshake
+    EXPECT_EQ(replies[1].failure, "connection refused");
+    EXPECT_FALSE(replies[1].timed_out);
+    EXPECT_EQ(replies[2].failure, "no connection");
+    EXPECT_EQ(replies[3].failure, "no answer");
+    EXPECT_TRUE(replies[2].timed_out && replies[3].timed_out);
+    EXPECT_EQ(replies[4].code, Errc::conflict);
+    EXPECT_EQ(replies[4].failure, "this is another cluster");
+    for (uint64_t id = 1; id <= 5; ++id) {
+        EXPECT_LE(cluster.member(id).hellos, 1u);  // nothing is tried again
+        EXPECT_EQ(cluster.connections(id), 0u);
+    }
+}
+
+// Without a cluster's id there is no right one: each says which it is of.
+TEST_F(ClientAsk, MembersOfDifferentClustersAnswer) {
+    cluster.member(2).cluster = ClusterId{1, 1};
+    const std::vector<Reply> replies = open(cluster, options).call_each(status);
+    EXPECT_TRUE(replies[0].response && replies[1].response);
+}
+
+TEST_F(ClientAsk, AnInterruptIsHeardWithinATenthOfASecond) {
+    cluster.member(3).mute = true;
+    const Instant stop = cluster.now() + milliseconds(350);
+    auto interrupted = [&] { return cluster.now() >= stop; };
+    const std::vector<Reply> replies = open(cluster, options).call_each(status, interrupted);
+    EXPECT_LE(cluster.now() - stop, milliseconds(100));
+    EXPECT_TRUE(replies[1].response);
+    EXPECT_TRUE(replies[2].timed_out);
+}
+
+TEST_F(ClientAsk, ManyMembersAreAskedOverABoundedNumberOfConnections) {
+    FakeCluster large(150);
+    size_t max_connections = 0;
+    large.edit_frame = [&](uint16_t&, uint32_t&,
+                           std::vector<std::byte>&) {  // nothing: only looks, at each answer
+        size_t open_now = 0;
+        for (uint64_t id = 1; id <= 150; ++id) open_now += large.connections(id);
+        max_connections = std::max(max_connections, open_now);
+    };
+    const std::vector<Reply> replies = open(large, options).call_each(status);
+    ASSERT_EQ(replies.size(), 150u);
+    for (size_t i = 0; i < replies.size(); ++i)
+        EXPECT_EQ(replies[i].member, NodeId{i + 1}) << replies[i].failure;
+    EXPECT_GT(max_connections, 10u);
+    EXPECT_LE(max_connections, 64u);
+}
+
+TEST_F(ClientAsk, SeveralRequestsOnOneConnectionAreAnsweredInOrder) {
+    Client client = open(cluster, options);
+    MemberCall& call = client.open_call(cluster.addresses()[1]);
+    for (const pb::Request* request : {&status, &list, &status}) call.send(*request);
+    EXPECT_TRUE(client.wait(call).response->has_status());
+    EXPECT_TRUE(client.wait(call).response->has_member_list());
+    cluster.run_for(seconds(30));  // the caller takes its time
+    EXPECT_TRUE(client.wait(call).response->has_status());
+    EXPECT_EQ(cluster.member(2).hellos, 1u);
+    call.send(status);
+    cluster.disconnect(2);
+    EXPECT_EQ(client.wait(call).failure, "connection reset");
+    EXPECT_FALSE(client.wait(call).response);
+}
+
+// Any member lists the members it knows of, and an old leader's list may be old.
+TEST_F(ClientAsk, OnlyTheLeadersListCounts) {
+    cluster.member(1).leader = 0;
+    for (uint64_t id = 2; id <= 5; ++id) cluster.member(id).leader = 4;
+    auto response = open(cluster, options).call_leader(list);
+    ASSERT_TRUE(response) << response.error().message;
+    EXPECT_EQ(response->member_list().next_id(), 4u);
+    cluster.set_leader(0);
+    const Instant started_at = cluster.now();
+    EXPECT_EQ(open(cluster, options).call_leader(list).error().code, Errc::unavailable);
+    EXPECT_EQ(cluster.now() - started_at, options.timeout);
+}
+
+}  // namespace
+}  // namespace raftd::client

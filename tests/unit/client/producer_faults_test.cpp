@@ -1,0 +1,217 @@
+// Random trouble over a cluster in memory: with a producer every outcome is true, and none is unknown.
+#include <gtest/gtest.h>
+
+#include "base/random.h"
+#include "tests/unit/client/writer.h"
+
+namespace raftd::client {
+namespace {
+
+using proto::AppendCode;
+using raftd::fakes::FakeCluster;
+using raftd::fakes::FakeMember;
+using raftd::fakes::Writer;
+
+/// One world of trouble: refusals, cuts, frames that arrive late, lost answers, changes of leader.
+struct RandomFaults {
+    FakeCluster cluster{3};
+    Random random;
+    explicit RandomFaults(uint64_t seed) : random(seed) {}
+
+    void inject() {
+        uint64_t leader = random.between(1, 3);
+        FakeMember& member = cluster.member(leader);
+        switch (random.below(12)) {
+            case 0: cluster.set_leader(leader); break;
+            case 1: member.scripted_codes = {AppendCode::committed, AppendCode::busy}; break;
+            case 2: cluster.disconnect(leader, FakeMember::Reachability::up); break;
+            case 3: member.holds_responses = true; break;
+            case 4: member.scripted_codes = {AppendCode::retry, AppendCode::not_leader}; break;
+            case 5: cluster.member(1).leader = random.below(4); break;
+            case 6:
+                cluster.disconnect_with_late_delivery(leader,
+                                                      milliseconds(static_cast<int64_t>(random.below(40))));
+                break;
+            case 7: member.scripted_codes = {AppendCode::unknown, AppendCode::out_of_order}; break;
+            case 8: member.scripted_codes = {AppendCode::too_large}; break;
+            case 9: member.drops_responses = random.chance(0.3); break;
+            case 10: member.refusal_delay = milliseconds(static_cast<int64_t>(random.below(4))); break;
+            default: break;
+        }
+        member.commits_unknown = random.chance(0.5);
+        cluster.latency = microseconds(static_cast<int64_t>(random.between(50, 1500)));
+        cluster.run_for(microseconds(static_cast<int64_t>(random.below(3000))));
+        if (random.chance(0.3))
+            for (uint64_t id = 1; id <= 3; ++id) cluster.release(id);
+    }
+    void heal() {
+        cluster.set_leader(1);
+        for (uint64_t id = 1; id <= 3; ++id) {
+            FakeMember& member = cluster.member(id);
+            member.scripted_codes.clear();
+            member.reachability = FakeMember::Reachability::up;
+            member.drops_responses = false;
+            cluster.release(id);
+        }
+    }
+};
+
+// H10: `unknown` doesn't say that a run has ended, so what was sent after it may be in the log: "refused"
+// would have it appended a second time.
+TEST(ClientProducerTrouble, AfterAnUnknownNothingIsCertain) {
+    for (AppendCode code : {AppendCode::unknown, AppendCode::refused}) {
+        FakeCluster cluster(3);
+        Writer writer(cluster, {});
+        writer.submit("r1");
+        ASSERT_TRUE(writer.wait_for(1));
+        FakeMember& leader = cluster.member(1);
+        leader.scripted_codes = {code};
+        leader.commits_unknown = true;
+        leader.responses_left = 1;
+        writer.submit("r2");
+        writer.submit("r3");
+        cluster.run_for(milliseconds(2));
+        for (uint64_t id : {1, 2, 3}) cluster.disconnect(id);
+        ASSERT_TRUE(writer.wait_for(3));
+        EXPECT_EQ(writer.results[2].outcome, Outcome::unknown);
+    }
+}
+
+// Nothing lands twice or out of order, every outcome is true, and none is unknown: with a number everything
+// can be found out.
+TEST(ClientProducerTrouble, OutcomesAreTrueAndNeverUnknown) {
+    size_t resent = 0, repeated = 0, reopened = 0;
+    for (uint64_t seed = 1; seed <= 400; ++seed) {
+        RandomFaults faults(seed);
+        ClientOptions options;
+        options.seed = seed;
+        options.timeout = seconds(1000);
+        if (seed % 2 == 0) options.producer = "job";
+        Writer writer(faults.cluster, options);
+        int submitted = 0;
+        for (int round = 0; round < 60; ++round) {
+            for (uint64_t n = faults.random.below(6); n > 0; --n)
+                if (writer.submit(std::to_string(submitted)) != 0) ++submitted;
+            faults.inject();
+        }
+        faults.heal();
+        ASSERT_TRUE(writer.wait_for(static_cast<size_t>(submitted), seconds(900)))
+            << "seed " << seed << ": " << writer.results.size() << " of " << submitted;
+        faults.cluster.run_for(seconds(1));  // what was late has arrived
+        std::vector<std::string> log_records = faults.cluster.log().records();
+        std::vector<int> order;
+        for (const std::string& text : log_records) order.push_back(std::stoi(text));
+        EXPECT_TRUE(std::is_sorted(order.begin(), order.end())) << "seed " << seed;
+        EXPECT_EQ(std::adjacent_find(order.begin(), order.end()), order.end()) << "twice, seed " << seed;
+        for (size_t i = 0; i < writer.results.size(); ++i) {
+            const AppendResult& result = writer.results[i];
+            bool is_in_log = std::binary_search(order.begin(), order.end(), static_cast<int>(i));
+            EXPECT_NE(result.outcome, Outcome::unknown) << "seed " << seed << " append " << i;
+            EXPECT_EQ(is_in_log, result.outcome == Outcome::committed) << "seed " << seed << " append " << i;
+            if (is_in_log) {
+                EXPECT_EQ(log_records[raw(result.first_lsn) - 1], std::to_string(i)) << "seed " << seed;
+            }
+            repeated += result.is_duplicate;
+        }
+        resent += writer.session.appender().resent_count();
+        reopened += writer.session.appender().producer().epoch() > 1;
+    }
+    // The trouble did happen.
+    EXPECT_GT(resent, 2000u);
+    EXPECT_GT(repeated, 200u);
+    EXPECT_GT(reopened, 100u);
+}
+
+// Two sessions by turns under one name: each record at most once, each outcome true, whichever of them holds
+// the name.
+TEST(ClientProducerTrouble, TwoSessionsWithOneName) {
+    size_t refused = 0;
+    for (uint64_t seed = 1; seed <= 150; ++seed) {
+        RandomFaults faults(seed);
+        ClientOptions options;
+        options.producer = "job";
+        options.seed = seed;
+        options.timeout = seconds(1000);
+        std::vector<std::unique_ptr<Writer>> writers;
+        std::vector<int> submitted;
+        for (int turn = 0; turn < 3; ++turn) {
+            writers.push_back(std::make_unique<Writer>(faults.cluster, options));
+            submitted.push_back(0);
+            for (int round = 0; round < 25; ++round) {
+                size_t writer_id = faults.random.below(writers.size());
+                faults.cluster.attach(writers[0]->session);
+                for (size_t i = 1; i < writers.size(); ++i)
+                    faults.cluster.attach_additional(writers[i]->session);
+                for (uint64_t n = faults.random.below(4); n > 0; --n)
+                    if (writers[writer_id]->submit(std::to_string(writer_id) + ":" +
+                                                   std::to_string(submitted[writer_id])) != 0)
+                        ++submitted[writer_id];
+                faults.inject();
+            }
+        }
+        faults.heal();
+        auto all_done = [&] {
+            bool all = true;
+            for (size_t writer_id = 0; writer_id < writers.size(); ++writer_id) {
+                writers[writer_id]->collect();
+                all &= writers[writer_id]->results.size() == static_cast<size_t>(submitted[writer_id]);
+            }
+            return all;
+        };
+        ASSERT_TRUE(faults.cluster.run_until(all_done, seconds(900))) << "seed " << seed;
+        std::vector<std::string> log_records = faults.cluster.log().records();
+        for (size_t writer_id = 0; writer_id < writers.size(); ++writer_id)
+            for (size_t i = 0; i < writers[writer_id]->results.size(); ++i) {
+                const AppendResult& result = writers[writer_id]->results[i];
+                std::string text = std::to_string(writer_id) + ":" + std::to_string(i);
+                auto occurrences = std::count(log_records.begin(), log_records.end(), text);
+                EXPECT_LE(occurrences, 1) << "seed " << seed << " " << text;
+                EXPECT_EQ(occurrences == 1, result.outcome == Outcome::committed)
+                    << "seed " << seed << " " << text;
+                if (result.outcome == Outcome::committed && result.first_lsn != Lsn{}) {
+                    EXPECT_EQ(log_records[raw(result.first_lsn) - 1], text) << "seed " << seed;
+                }
+                refused += result.outcome == Outcome::refused;
+            }
+    }
+    EXPECT_GT(refused, 500u);
+}
+
+// Over a slow link a large batch takes longer than a silence may be; while its bytes go over, that is no
+// silence. When they stop to go over, it is one.
+struct ClientSlowLink : ::testing::Test {
+    FakeCluster cluster{3};
+    std::unique_ptr<Writer> writer;
+    void SetUp() override {
+        cluster.election_timeout_ms = 100;  // a silence of 250 ms is enough
+        writer = std::make_unique<Writer>(cluster, ClientOptions{});
+        writer->submit("first");
+        ASSERT_TRUE(writer->wait_for(1));
+        cluster.bytes_per_second = 1'000'000;
+    }
+};
+
+TEST_F(ClientSlowLink, BytesThatGoOverAreLife) {
+    const uint32_t hellos = cluster.member(1).hellos;
+    for (int i = 0; i < 3; ++i) writer->submit(std::string(1u << 20, 'x'));
+    ASSERT_TRUE(writer->wait_for(4, seconds(20)));
+    EXPECT_EQ(writer->count(Outcome::committed), 4u);
+    EXPECT_EQ(cluster.member(1).hellos, hellos) << "the connection was given up";
+    EXPECT_EQ(writer->session.appender().resent_count(), 0u);
+}
+
+TEST_F(ClientSlowLink, OneThatStandsStillIsGivenUpAsEver) {
+    writer->submit(std::string(1u << 20, 'x'));
+    cluster.run_for(milliseconds(500));  // half of it is over
+    ASSERT_GT(cluster.unacknowledged_bytes(io::ConnId{1}), 0u);
+    cluster.disconnect(1, FakeMember::Reachability::silent);
+    cluster.set_leader(2);
+    cluster.bytes_per_second = 100'000'000;
+    const Instant disconnected_at = cluster.now();
+    ASSERT_TRUE(writer->wait_for(2, seconds(20)));
+    EXPECT_EQ(writer->count(Outcome::committed), 2u);
+    EXPECT_LT(cluster.now() - disconnected_at, seconds(1));
+}
+
+}  // namespace
+}  // namespace raftd::client

@@ -1,0 +1,417 @@
+// Exactly once over a cluster in memory (H8, H10, H12): what is in doubt is sent again under its number,
+// lands once, and is answered with the truth; another producer's numbers are never taken for its own.
+#include <gtest/gtest.h>
+
+#include "tests/unit/client/writer.h"
+
+namespace raftd::client {
+namespace {
+
+using proto::AppendCode;
+using raftd::fakes::FakeCluster;
+using raftd::fakes::FakeMember;
+using raftd::fakes::Writer;
+
+using ClientProducer = raftd::fakes::ProducerTest;
+
+TEST_F(ClientProducer, RegistersByItselfAndNumbersInOrder) {
+    cluster.set_leader(2);
+    start();
+    writer->submit_many(1, 40);
+    ASSERT_TRUE(writer->wait_for(40));
+    EXPECT_EQ(writer->count(Outcome::committed), 40u);
+    EXPECT_EQ(cluster.log().records(), record_range(1, 40));
+    EXPECT_EQ(only_producer().last, 40u);
+    EXPECT_EQ(cluster.member(2).opens, 1u);
+    EXPECT_EQ(writer->results[39].producer, only_producer().id);
+    EXPECT_EQ(writer->results[39].sequence, 40u);
+    EXPECT_FALSE(writer->results[39].is_duplicate);
+}
+
+TEST_F(ClientProducer, NoneWhereItIsntWanted) {
+    ClientOptions plain;
+    plain.exactly_once = false;
+    start(plain);
+    writer->submit("y");
+    ASSERT_TRUE(writer->wait_for(1));
+    EXPECT_EQ(cluster.member(1).opens, 0u);
+    EXPECT_EQ(writer->results[0].producer, 0u);
+}
+
+// The answers of 10 landed batches are lost with their leader.
+TEST_F(ClientProducer, LostAnswersAreAskedForAgain) {
+    start();
+    writer->submit("r1");
+    ASSERT_TRUE(writer->wait_for(1));
+    cluster.member(1).holds_responses = true;
+    writer->submit_many(2, 11);
+    cluster.run_for(milliseconds(10));
+    cluster.set_leader(2);
+    cluster.disconnect(1);
+    writer->submit_many(12, 14);
+    ASSERT_TRUE(writer->wait_for(14));
+    EXPECT_EQ(writer->count(Outcome::committed), 14u);
+    EXPECT_EQ(cluster.log().records(), record_range(1, 14));
+    for (size_t i = 0; i < 14; ++i) {
+        EXPECT_EQ(raw(writer->results[i].first_lsn), i + 1);
+        EXPECT_EQ(writer->results[i].is_duplicate, i >= 1 && i <= 10) << i;
+    }
+    EXPECT_EQ(only_producer().epoch, 1u);  // nothing was in doubt that a repetition doesn't answer
+}
+
+// A leader that hangs without a word is left long before the time-out, with a deep window under way.
+TEST_F(ClientProducer, ADeepWindowMovesToTheNextLeader) {
+    start();
+    writer->submit("r1");
+    ASSERT_TRUE(writer->wait_for(1));
+    Instant before = cluster.now();
+    writer->submit_many(2, 1500);
+    cluster.run_for(microseconds(150));
+    cluster.member(1).mute = true;
+    cluster.set_leader(3);
+    ASSERT_TRUE(writer->wait_for(1500));
+    EXPECT_EQ(writer->count(Outcome::committed), 1500u);
+    EXPECT_EQ(cluster.log().records(), record_range(1, 1500));
+    EXPECT_LT(cluster.now() - before, seconds(4));
+}
+
+// Not only by patience: it asks another member when the leader gives no answer, and hears of the next one.
+TEST_F(ClientProducer, ASilentLeaderIsLeftAsSoonAsAnotherIsElected) {
+    cluster.leader_term = 1;
+    cluster.election_timeout_ms = 1000;
+    start();
+    writer->submit("r1");
+    ASSERT_TRUE(writer->wait_for(1));
+    EXPECT_EQ(cluster.connections(2) + cluster.connections(3), 0u);
+    Instant before = cluster.now();
+    cluster.member(1).mute = true;
+    writer->submit_many(2, 500);
+    cluster.run_for(milliseconds(700));
+    EXPECT_EQ(cluster.connections(2) + cluster.connections(3), 1u) << "it asks another member meanwhile";
+    cluster.leader_term = 2;
+    cluster.set_leader(3);
+    cluster.announce_members(2);
+    cluster.announce_members(3);
+    ASSERT_TRUE(writer->wait_for(500));
+    EXPECT_LT(cluster.now() - before, milliseconds(750));
+    EXPECT_EQ(writer->count(Outcome::committed), 500u);
+    EXPECT_EQ(cluster.log().records(), record_range(1, 500));
+}
+
+// Where nobody says so, two election timeouts of silence are enough.
+TEST_F(ClientProducer, ASilentLeaderIsLeftAfterTwoElectionTimeouts) {
+    cluster.election_timeout_ms = 300;
+    start();
+    writer->submit("r1");
+    ASSERT_TRUE(writer->wait_for(1));
+    Instant before = cluster.now();
+    cluster.member(1).mute = true;
+    cluster.set_leader(2);
+    writer->submit("r2");
+    ASSERT_TRUE(writer->wait_for(2));
+    EXPECT_LT(cluster.now() - before, milliseconds(700));
+    EXPECT_EQ(cluster.log().records(), record_range(1, 2));
+}
+
+// H8 e: never more under way than answers are remembered.
+TEST_F(ClientProducer, NoMoreUnderWayThanIsRemembered) {
+    start();
+    writer->submit("r0");
+    ASSERT_TRUE(writer->wait_for(1));
+    cluster.member(1).holds_responses = true;
+    writer->submit_many(1, 3000);
+    cluster.run_for(milliseconds(50));
+    EXPECT_EQ(writer->session.appender().in_flight(), proto::kProducerInFlightMax);
+    cluster.release(1);
+    ASSERT_TRUE(writer->wait_for(3001));
+}
+
+TEST_F(ClientProducer, AnUnknownIsSentAgainWhetherItLandedOrNot) {
+    for (bool is_committed : {false, true}) {
+        cluster.log() = {};
+        cluster.set_leader(1);
+        start();
+        cluster.member(1).commits_unknown = is_committed;
+        cluster.member(1).scripted_codes = {AppendCode::committed, AppendCode::unknown};
+        writer->submit_many(1, 6);
+        ASSERT_TRUE(writer->wait_for(6));
+        EXPECT_EQ(writer->count(Outcome::committed), 6u);
+        EXPECT_EQ(cluster.log().records(), record_range(1, 6));
+        EXPECT_EQ(writer->results[1].is_duplicate, is_committed);
+    }
+}
+
+TEST_F(ClientProducer, AReplacedEntryIsSentAgain) {
+    start();
+    cluster.member(1).scripted_codes = {AppendCode::committed, AppendCode::refused};
+    writer->submit_many(1, 5);
+    ASSERT_TRUE(writer->wait_for(5));
+    EXPECT_EQ(writer->count(Outcome::committed), 5u);
+    EXPECT_EQ(cluster.log().records(), record_range(1, 5));
+}
+
+// A batch refused for good in the middle of a pipeline: its number goes to the next one.
+TEST_F(ClientProducer, ARefusedBatchLeavesNoGap) {
+    for (AppendCode code : {AppendCode::too_large, AppendCode::bad_batch, AppendCode::condition_failed}) {
+        cluster.log() = {};
+        start();
+        writer->submit("r1");
+        ASSERT_TRUE(writer->wait_for(1));
+        cluster.member(1).scripted_codes = {AppendCode::committed, code};
+        cluster.member(1).refusal_delay = milliseconds(2);
+        writer->submit_many(2, 9);
+        ASSERT_TRUE(writer->wait_for(9));
+        EXPECT_EQ(writer->results[2].outcome, Outcome::refused);
+        EXPECT_EQ(writer->count(Outcome::committed), 8u);
+        std::vector<std::string> expected = record_range(1, 9);
+        expected.erase(expected.begin() + 2);
+        EXPECT_EQ(cluster.log().records(), expected);
+        EXPECT_EQ(only_producer().last, 8u);
+        EXPECT_EQ(only_producer().epoch, 1u);
+    }
+}
+
+// But not while a frame may still bring the refused one under that number: r2 and r3 are on their way to the
+// old leader when it is left, and r2 is refused by the new one.
+TEST_F(ClientProducer, ANumberThatAFrameMayStillBringIsNotGivenAgain) {
+    start();
+    writer->submit("r1");
+    ASSERT_TRUE(writer->wait_for(1));
+    cluster.latency = milliseconds(5);
+    writer->submit_many(2, 3);
+    cluster.run_for(milliseconds(1));
+    cluster.disconnect_with_late_delivery(1, milliseconds(500));
+    cluster.set_leader(2);
+    cluster.member(2).scripted_codes = {AppendCode::too_large};
+    ASSERT_TRUE(writer->wait_for(3));
+    cluster.member(1).leader = 1;  // it takes what comes late
+    writer->submit_many(4, 6);
+    ASSERT_TRUE(writer->wait_for(6));
+    cluster.run_for(seconds(1));
+    EXPECT_EQ(writer->results[1].outcome, Outcome::refused);
+    EXPECT_EQ(cluster.log().records(), (std::vector<std::string>{"r1", "r3", "r4", "r5", "r6"}));
+    EXPECT_EQ(only_producer().epoch, 2u);
+    EXPECT_EQ(writer->count(Outcome::committed), 5u);
+}
+
+TEST_F(ClientProducer, ConditionsAreCheckedForFreshBatchesOnly) {
+    start();
+    writer->submit("r1", Lsn{1});
+    writer->submit("r2", Lsn{7});
+    writer->submit("r3", Lsn{2});
+    ASSERT_TRUE(writer->wait_for(3));
+    EXPECT_EQ(writer->results[0].outcome, Outcome::committed);
+    EXPECT_EQ(writer->results[1].outcome, Outcome::refused);
+    EXPECT_EQ(writer->results[1].error->code, Errc::conflict);
+    EXPECT_EQ(writer->results[1].observed, Lsn{2});
+    EXPECT_EQ(writer->results[2].first_lsn, Lsn{2});
+    // H12: the retry of one that succeeded is a repetition, although the log ends elsewhere now.
+    cluster.member(1).holds_responses = true;
+    writer->submit("r4", Lsn{3});
+    cluster.run_for(milliseconds(5));
+    cluster.log().add_text({"another's"});
+    cluster.set_leader(2);
+    cluster.disconnect(1);
+    ASSERT_TRUE(writer->wait_for(4));
+    EXPECT_EQ(writer->results[3].outcome, Outcome::committed);
+    EXPECT_EQ(writer->results[3].first_lsn, Lsn{3});
+    EXPECT_TRUE(writer->results[3].is_duplicate);
+}
+
+// H8 a: an unknown id never begins at 1 again. What may have landed is unknown; what can't have goes on.
+TEST_F(ClientProducer, AForgottenProducerMakesDoubtUnknownAndTheRestGoesOn) {
+    start();
+    writer->submit("r1");
+    ASSERT_TRUE(writer->wait_for(1));
+    cluster.member(1).holds_responses = true;
+    writer->submit("r2");
+    cluster.run_for(milliseconds(5));
+    cluster.log().producers.clear();
+    cluster.set_leader(2);
+    cluster.disconnect(1);
+    cluster.run_for(microseconds(150));
+    writer->submit_many(3, 5);
+    ASSERT_TRUE(writer->wait_for(5));
+    EXPECT_EQ(writer->results[1].outcome, Outcome::unknown);
+    EXPECT_EQ(writer->results[1].sequence, 2u);
+    EXPECT_EQ(writer->count(Outcome::committed), 4u);
+    EXPECT_EQ(cluster.log().records(), record_range(1, 5));
+    EXPECT_EQ(only_producer().last, 3u);
+}
+
+TEST_F(ClientProducer, AForgottenNamedProducerIsToldOf) {
+    start_named("job");
+    writer->submit("r1");
+    ASSERT_TRUE(writer->wait_for(1));
+    cluster.log().producers.clear();
+    writer->submit("r2");
+    ASSERT_TRUE(writer->wait_for(2));
+    EXPECT_EQ(writer->results[1].outcome, Outcome::refused);
+    EXPECT_EQ(writer->results[1].error->code, Errc::conflict);
+}
+
+TEST_F(ClientProducer, NumbersThatDontFitAreLearntAgain) {
+    start();
+    writer->submit("r1");
+    ASSERT_TRUE(writer->wait_for(1));
+    cluster.member(1).scripted_codes = {AppendCode::out_of_order};
+    cluster.member(1).refusal_delay = milliseconds(3);
+    writer->submit_many(2, 8);
+    ASSERT_TRUE(writer->wait_for(8));
+    EXPECT_EQ(writer->count(Outcome::committed), 8u);
+    EXPECT_EQ(cluster.log().records(), record_range(1, 8));
+    EXPECT_EQ(only_producer().epoch, 2u);
+}
+
+TEST_F(ClientProducer, ASequenceOfOtherBytesIsRefusedAndNotTakenOver) {
+    start();
+    writer->submit("r1");
+    ASSERT_TRUE(writer->wait_for(1));
+    cluster.member(1).scripted_codes = {AppendCode::sequence_reused};
+    writer->submit_many(2, 4);
+    ASSERT_TRUE(writer->wait_for(4));
+    EXPECT_EQ(writer->results[1].outcome, Outcome::refused);
+    EXPECT_EQ(writer->results[1].error->code, Errc::conflict);
+    EXPECT_EQ(cluster.log().records(), (std::vector<std::string>{"r1", "r3", "r4"}));
+}
+
+TEST_F(ClientProducer, AForgottenAnswerIsStillCommitted) {
+    start();
+    writer->submit("r1");
+    ASSERT_TRUE(writer->wait_for(1));
+    cluster.member(1).holds_responses = true;
+    writer->submit("r2");
+    cluster.run_for(milliseconds(5));
+    only_producer().batches.clear();
+    cluster.set_leader(2);
+    cluster.disconnect(1);
+    ASSERT_TRUE(writer->wait_for(2));
+    EXPECT_EQ(writer->results[1].outcome, Outcome::committed);
+    EXPECT_EQ(writer->results[1].first_lsn, Lsn{});
+    EXPECT_TRUE(writer->results[1].is_duplicate);
+}
+
+// Openings whose answers were lost raise the epoch too; that isn't somebody else.
+TEST_F(ClientProducer, ItsOwnLostOpeningsDoNotFenceIt) {
+    start_named("job");
+    writer->submit("r1");
+    ASSERT_TRUE(writer->wait_for(1));
+    cluster.member(1).scripted_codes = {AppendCode::out_of_order};
+    cluster.member(1).drops_responses = true;
+    writer->submit("r2");
+    ASSERT_TRUE(cluster.run_until([&] { return cluster.member(1).opens == 2; }));
+    cluster.disconnect(1);
+    cluster.set_leader(2);
+    ASSERT_TRUE(writer->wait_for(2));
+    EXPECT_EQ(writer->results[1].outcome, Outcome::committed);
+    EXPECT_EQ(only_producer().epoch, 3u);  // the lost one, and the one that took note of it
+}
+
+// Nor does one that landed although its leader stepped down.
+TEST_F(ClientProducer, AnOpeningOfUnknownOutcomeMayBeItsOwn) {
+    start();
+    writer->submit("r1");
+    ASSERT_TRUE(writer->wait_for(1));
+    cluster.member(1).scripted_codes = {AppendCode::out_of_order};
+    cluster.member(1).next_open_unknown = true;
+    writer->submit_many(2, 3);
+    ASSERT_TRUE(writer->wait_for(3));
+    EXPECT_EQ(writer->count(Outcome::committed), 3u);
+    EXPECT_EQ(only_producer().epoch, 3u);
+}
+
+// A session without a name needs that producer for nothing: it goes on with another.
+TEST_F(ClientProducer, AFencedOneWithoutNameGoesOnWithAnother) {
+    start();
+    writer->submit("r1");
+    ASSERT_TRUE(writer->wait_for(1));
+    cluster.log().open_producer({}, only_producer().id);
+    writer->submit_many(2, 4);
+    ASSERT_TRUE(writer->wait_for(4));
+    EXPECT_EQ(writer->count(Outcome::committed), 4u);
+    EXPECT_EQ(cluster.log().records(), record_range(1, 4));
+    EXPECT_EQ(cluster.log().producers.size(), 2u);
+}
+
+// It turns out to be forgotten only when it is opened again: what may have landed is unknown, and nothing is
+// sent twice.
+TEST_F(ClientProducer, AProducerForgottenWhileInDoubt) {
+    start();
+    writer->submit("r1");
+    ASSERT_TRUE(writer->wait_for(1));
+    cluster.member(1).commits_unknown = true;
+    cluster.member(1).scripted_codes = {AppendCode::unknown, AppendCode::out_of_order};
+    writer->submit_many(2, 4);
+    cluster.run_for(microseconds(250));
+    cluster.log().producers.clear();
+    ASSERT_TRUE(writer->wait_for(4));
+    EXPECT_EQ(writer->results[1].outcome, Outcome::unknown);
+    EXPECT_EQ(cluster.log().records(), record_range(1, 4));
+}
+
+// The time-out ends before the truth is known: unknown, and it says which; the session then goes on behind
+// it.
+TEST_F(ClientProducer, UnknownOnlyWhenTheTimeOutEndsFirst) {
+    start();
+    writer->submit("r1");
+    ASSERT_TRUE(writer->wait_for(1));
+    cluster.member(1).holds_responses = true;
+    writer->submit("r2");
+    cluster.run_for(milliseconds(5));
+    for (uint64_t id : {1, 2, 3}) cluster.disconnect(id);
+    cluster.run_for(milliseconds(1));
+    writer->submit("r3");
+    ASSERT_TRUE(writer->wait_for(3));
+    EXPECT_EQ(writer->results[1].outcome, Outcome::unknown);
+    EXPECT_EQ(writer->results[1].producer, only_producer().id);
+    EXPECT_EQ(writer->results[1].sequence, 2u);
+    EXPECT_EQ(writer->results[2].outcome, Outcome::refused);
+    for (uint64_t id : {1, 2, 3}) cluster.member(id).reachability = FakeMember::Reachability::up;
+    cluster.member(1).holds_responses = false;
+    writer->submit("r4");
+    ASSERT_TRUE(writer->wait_for(4));
+    EXPECT_EQ(writer->results[3].outcome, Outcome::committed);
+    EXPECT_EQ(writer->results[3].sequence, 3u);
+    EXPECT_EQ(cluster.log().records(), (std::vector<std::string>{"r1", "r2", "r4"}));
+    EXPECT_EQ(writer->session.appender().make_close_frame().size(), 0u);  // it may still be asked about
+}
+
+// A program may ask what became of a batch long after the next one was appended.
+TEST_F(ClientProducer, ANumberInDoubtIsNeverGivenToAnotherBatch) {
+    start();
+    cluster.member(1).scripted_codes = {AppendCode::unknown};
+    writer->submit("r1");
+    cluster.run_for(milliseconds(1));
+    for (uint64_t id : {1, 2, 3}) cluster.disconnect(id);
+    ASSERT_TRUE(writer->wait_for(1));
+    EXPECT_EQ(writer->results[0].outcome, Outcome::unknown);
+    for (uint64_t id : {1, 2, 3}) cluster.member(id).reachability = FakeMember::Reachability::up;
+    writer->submit_many(2, 9);
+    ASSERT_TRUE(writer->wait_for(9));
+    EXPECT_EQ(cluster.log().records(), record_range(2, 9));
+    EXPECT_EQ(cluster.log().producers.at(writer->results[0].producer).last, 0u);
+}
+
+TEST_F(ClientProducer, CancelLeavesWhatMayHaveLandedToBeResolved) {
+    start();
+    writer->submit("r1");
+    ASSERT_TRUE(writer->wait_for(1));
+    cluster.member(1).holds_responses = true;
+    writer->submit_many(2, 3);
+    cluster.run_for(milliseconds(5));
+    cluster.set_leader(2);
+    cluster.disconnect(1);
+    cluster.run_for(microseconds(150));
+    EXPECT_EQ(writer->session.appender().unresolved().records, 2u);
+    EXPECT_EQ(writer->session.appender().unresolved().first_sequence, 2u);
+    EXPECT_EQ(writer->session.appender().unresolved().last_sequence, 3u);
+    writer->submit("r4");
+    writer->session.cancel_unsent(error(Errc::unavailable, "interrupted"));
+    ASSERT_TRUE(writer->wait_for(4));
+    EXPECT_EQ(writer->results[1].outcome, Outcome::committed);
+    EXPECT_EQ(writer->results[2].outcome, Outcome::committed);
+    EXPECT_EQ(writer->results[3].outcome, Outcome::refused);
+}
+
+}  // namespace
+}  // namespace raftd::client

@@ -1,0 +1,126 @@
+// Appends under numbers that somebody else keeps: once in the log, and never a wrong word about it.
+#include "client/sequenced_appender.h"
+
+#include <gtest/gtest.h>
+
+#include "tests/support/fake_cluster.h"
+
+namespace raftd::client {
+namespace {
+
+using proto::AppendCode;
+using Strings = std::vector<std::string>;
+
+struct GivenAppend : ::testing::Test, io::Handler {
+    GivenAppend() {
+        options.endpoints = cluster.addresses();
+        options.timeout = seconds(5);
+        appender.emplace(cluster, options);
+        cluster.attach(*this);
+        producer = cluster.log().open_producer("job", 0)->id;
+    }
+    void handle(io::Event& event) override { appender->handle(event); }
+    void end_turn(Instant now) override {
+        if (const Instant at = appender->run(now); at != kNever) cluster.wake_at(at);
+        AppendResult result;
+        while (appender->take_result(result)) results[result.sequence] = result;
+    }
+    void submit(uint64_t sequence, const std::string& text, uint32_t epoch = 1, Lsn expect = {}) {
+        Batch batch = Batch::encode(as_bytes(text));
+        batch.expected_lsn = expect;
+        ASSERT_NE(appender->submit(std::move(batch), {producer, epoch, sequence}, cluster.now()), 0u);
+        end_turn(cluster.now());
+    }
+    const AppendResult& wait_for_result(uint64_t sequence) {
+        EXPECT_TRUE(cluster.run_until([&] { return results.contains(sequence); }));
+        return results[sequence];
+    }
+
+    fakes::FakeCluster cluster{3};
+    ClientOptions options;
+    std::optional<SequencedAppender> appender;
+    uint64_t producer = 0;
+    std::map<uint64_t, AppendResult> results;
+};
+
+TEST_F(GivenAppend, LandsInOrderAndOnce) {
+    for (uint64_t i = 1; i <= 20; ++i) submit(i, std::to_string(i));
+    for (uint64_t i = 1; i <= 20; ++i) EXPECT_EQ(wait_for_result(i).first_lsn, Lsn{i});
+    results.clear();
+    submit(7, "7");
+    EXPECT_TRUE(wait_for_result(7).is_duplicate);
+    EXPECT_EQ(wait_for_result(7).first_lsn, Lsn{7});
+    EXPECT_EQ(cluster.log().records().size(), 20u);
+}
+
+// What one member put off, and what came behind it, must not be refused as out of order.
+TEST_F(GivenAppend, OneThatIsPutOffHoldsBackThoseBehindIt) {
+    cluster.member(1).scripted_codes = {AppendCode::busy};
+    for (uint64_t i = 1; i <= 5; ++i) submit(i, std::to_string(i));
+    for (uint64_t i = 1; i <= 5; ++i) EXPECT_EQ(wait_for_result(i).outcome, Outcome::committed) << i;
+    EXPECT_EQ(cluster.log().records(), (Strings{"1", "2", "3", "4", "5"}));
+}
+
+// The refusal waits at the leader until the log is known to be committed, and the batch before may land
+// first.
+TEST_F(GivenAppend, ALateRefusalOfOneThatFollowedIsntTheLastWord) {
+    cluster.member(1).refusal_delay = milliseconds(300);
+    cluster.member(1).scripted_codes = {AppendCode::busy};
+    for (uint64_t i = 1; i <= 3; ++i) submit(i, std::to_string(i));
+    for (uint64_t i = 1; i <= 3; ++i) EXPECT_EQ(wait_for_result(i).outcome, Outcome::committed) << i;
+    submit(9, "9");
+    EXPECT_EQ(wait_for_result(9).refusal, Refusal::out_of_order);
+    EXPECT_EQ(cluster.log().records(), (Strings{"1", "2", "3"}));
+}
+
+// Under steady load something is always on its way to the old leader, which is up.
+TEST_F(GivenAppend, SteadyLoadGoesOverToANewLeader) {
+    submit(1, "1");
+    EXPECT_EQ(wait_for_result(1).outcome, Outcome::committed);
+    cluster.set_leader(2);
+    for (uint64_t next = 2; next < 4000 && cluster.log().records().size() < 3; ++next) {
+        submit(next, std::to_string(next));
+        cluster.run_for(microseconds(50));  // less than an answer takes
+    }
+    EXPECT_EQ(cluster.log().records().size(), 3u);
+}
+
+TEST_F(GivenAppend, SurvivesALostAnswer) {
+    cluster.member(1).responses_left = 0;
+    submit(1, "a");
+    ASSERT_TRUE(cluster.run_until([&] { return cluster.log().records().size() == 1; }));
+    cluster.disconnect(1);
+    cluster.set_leader(2);
+    EXPECT_EQ(wait_for_result(1).outcome, Outcome::committed);
+    EXPECT_FALSE(wait_for_result(1).is_duplicate) << "the caller submitted the batch only once";
+    EXPECT_EQ(cluster.log().records(), Strings{"a"});
+}
+
+// A refusal says that nothing happened. It may not, while an earlier attempt is in doubt.
+TEST_F(GivenAppend, ADoubtStaysADoubt) {
+    cluster.member(1).scripted_codes = {AppendCode::unknown, AppendCode::fenced};
+    submit(1, "a");
+    EXPECT_EQ(wait_for_result(1).outcome, Outcome::unknown);
+    cluster.member(1).scripted_codes = {AppendCode::fenced};
+    submit(2, "b");
+    EXPECT_EQ(wait_for_result(2).outcome, Outcome::refused);
+    EXPECT_EQ(wait_for_result(2).refusal, Refusal::fenced);
+    EXPECT_EQ(wait_for_result(2).error->code, Errc::conflict);
+}
+
+TEST_F(GivenAppend, EndsByItsTimeOut) {
+    for (uint64_t id : {1, 2, 3}) cluster.disconnect(id);
+    submit(1, "a");
+    EXPECT_EQ(wait_for_result(1).outcome, Outcome::refused);
+    EXPECT_EQ(wait_for_result(1).error->code, Errc::unreachable);
+    EXPECT_EQ(appender->size(), 0u);
+}
+
+TEST_F(GivenAppend, ACondition) {
+    submit(1, "a", 1, Lsn{5});
+    EXPECT_EQ(wait_for_result(1).refusal, Refusal::condition);
+    EXPECT_EQ(wait_for_result(1).observed, Lsn{1});
+}
+
+}  // namespace
+}  // namespace raftd::client

@@ -1,0 +1,507 @@
+// Tails over a cluster in memory: no gap, no repeat, no other history, bounded bytes, and an end to every
+// wait.
+#include <gtest/gtest.h>
+
+#include "client/session.h"
+#include "tests/support/fake_cluster.h"
+
+namespace raftd::client {
+namespace {
+
+using raftd::fakes::FakeCluster;
+using raftd::fakes::FakeMember;
+
+struct ClientTail : ::testing::Test {
+    FakeCluster cluster{3};
+    ClientOptions options;
+    std::unique_ptr<Session> session;
+    TailId id{};
+    std::vector<Lsn> lsns;
+    std::vector<std::string> texts;
+
+    void SetUp() override { options.endpoints = cluster.addresses(); }
+    void start(TailOptions tail) {
+        session = std::make_unique<Session>(cluster, cluster, options);
+        cluster.attach(*session);
+        id = session->open_tail(std::move(tail));
+    }
+    TailStream& tail() { return session->tail(id); }
+    void drain() {
+        Record out[7];
+        while (size_t count = tail().next(out)) {
+            for (size_t i = 0; i < count; ++i) {
+                lsns.push_back(out[i].lsn);
+                texts.emplace_back(as_text(out[i].data));
+            }
+        }
+    }
+    bool read(size_t count, Duration limit = seconds(60)) {
+        return cluster.run_until([&] { return drain(), texts.size() >= count; }, limit);
+    }
+    bool read_to_end() {
+        return cluster.run_until([&] { return drain(), tail().has_ended(); });
+    }
+    /// Entries: no-op, batches of three records t1..t3, t4..t6 ..., a no-op in between.
+    void fill(int batches) {
+        cluster.log().add_noop(Term{1});
+        for (int i = 0; i < batches; ++i) {
+            int at = i * 3;
+            cluster.log().add_text(
+                {"t" + std::to_string(at + 1), "t" + std::to_string(at + 2), "t" + std::to_string(at + 3)});
+            if (i % 4 == 3) cluster.log().add_noop(Term{1});
+        }
+        cluster.serve_tails();
+    }
+    /// The next reader hears, once, that the first record is `lsn` by now.
+    void trim_before_next_open(uint64_t lsn) {
+        for (uint64_t member = 1; member <= 3; ++member) {
+            cluster.member(member).tail_code = proto::TailCode::trimmed;
+            cluster.member(member).tail_lsn = lsn;
+            cluster.disconnect(member, FakeMember::Reachability::up);
+        }
+        const auto count_opens = [&] {
+            return cluster.member(1).tails + cluster.member(2).tails + cluster.member(3).tails;
+        };
+        const uint32_t before = count_opens();
+        ASSERT_TRUE(cluster.run_until([&] { return count_opens() > before; }));
+        for (uint64_t member = 1; member <= 3; ++member) cluster.member(member).tail_code.reset();
+    }
+    void expect_records(int first, int last) {
+        ASSERT_EQ(texts.size(), static_cast<size_t>(last - first + 1));
+        for (int i = first; i <= last; ++i) {
+            EXPECT_EQ(texts[static_cast<size_t>(i - first)], "t" + std::to_string(i));
+            EXPECT_EQ(raw(lsns[static_cast<size_t>(i - first)]), static_cast<uint64_t>(i));
+        }
+    }
+};
+
+TEST_F(ClientTail, ReadsAllFromTheFirstAndEnds) {
+    fill(20);
+    start({.from = StartPosition::first});
+    ASSERT_TRUE(read_to_end());
+    expect_records(1, 60);
+    EXPECT_FALSE(tail().failure());
+}
+
+TEST_F(ClientTail, BeginsInTheMiddleOfABatchAndEndsInOne) {
+    fill(20);
+    start({.from = StartPosition::lsn, .value = 8, .to = Lsn{32}});
+    ASSERT_TRUE(read_to_end());
+    expect_records(8, 32);
+}
+
+TEST_F(ClientTail, TheLastNumberOfRecords) {
+    fill(20);
+    start({.from = StartPosition::last_n, .value = 10});
+    ASSERT_TRUE(read_to_end());
+    expect_records(51, 60);
+}
+
+TEST_F(ClientTail, MoreThanThereAreGivesAll) {
+    fill(2);
+    start({.from = StartPosition::last_n, .value = 10});
+    ASSERT_TRUE(read_to_end());
+    expect_records(1, 6);
+}
+
+TEST_F(ClientTail, FromATimeBeginsWithTheFirstBatchStampedThen) {
+    fill(20);
+    uint64_t stamp = cluster.log().points[3].timestamp_ms;  // behind the second batch
+    start({.from = StartPosition::time_ms, .value = stamp});
+    ASSERT_TRUE(read_to_end());
+    expect_records(4, 60);
+}
+
+TEST_F(ClientTail, FollowsFromTheEnd) {
+    fill(3);
+    start({.from = StartPosition::end, .follow = true});
+    cluster.run_for(seconds(100));
+    EXPECT_TRUE(tail().is_caught_up());
+    cluster.log().add_text({"t10", "t11"});
+    cluster.serve_tails();
+    ASSERT_TRUE(read(2));
+    expect_records(10, 11);
+    EXPECT_FALSE(tail().has_ended());
+}
+
+// The end must mean what it meant at first, or what came during the reconnect would be skipped.
+TEST_F(ClientTail, FollowingFromTheEndSkipsNothingOverAReconnect) {
+    fill(3);
+    start({.from = StartPosition::end, .follow = true});
+    cluster.run_for(milliseconds(50));
+    for (uint64_t member = 1; member <= 3; ++member)
+        cluster.disconnect(member, FakeMember::Reachability::refuses);
+    cluster.run_for(seconds(2));
+    cluster.log().add_text({"t10"});
+    for (uint64_t member = 1; member <= 3; ++member)
+        cluster.member(member).reachability = FakeMember::Reachability::up;
+    ASSERT_TRUE(read(1));
+    expect_records(10, 10);
+}
+
+// Members come back, however long it takes. A certificate that has ended doesn't, and a follower would stand
+// still for ever without a word.
+TEST_F(ClientTail, AFollowerEndsOnlyIfNobodyLetsItIn) {
+    fill(3);
+    options.fail_fast = true;
+    start({.from = StartPosition::first, .follow = true});
+    ASSERT_TRUE(read(9));
+    for (uint64_t member = 1; member <= 3; ++member)
+        cluster.disconnect(member, FakeMember::Reachability::refuses);
+    cluster.run_for(seconds(600));
+    EXPECT_FALSE(tail().has_ended());
+    for (uint64_t member = 1; member <= 2; ++member)
+        cluster.member(member).reachability = FakeMember::Reachability::denies;
+    ASSERT_TRUE(read_to_end());
+    EXPECT_EQ(tail().failure()->code, Errc::denied);
+}
+
+TEST_F(ClientTail, GoesOnAtAnotherMemberWithoutGapOrRepeat) {
+    fill(400);
+    for (uint64_t member = 1; member <= 3; ++member) cluster.member(member).frame_bytes_max = 1000;
+    start({.from = StartPosition::first, .window_bytes = 4000});
+    for (size_t count = 100; count < 1200; count += 100) {
+        ASSERT_TRUE(read(count));
+        uint64_t serving = cluster.member(1).streams.empty() ? cluster.member(2).streams.empty() ? 3 : 2 : 1;
+        cluster.disconnect(serving, FakeMember::Reachability::up);
+    }
+    ASSERT_TRUE(read_to_end());
+    expect_records(1, 1200);
+    EXPECT_GT(cluster.member(1).tails + cluster.member(2).tails + cluster.member(3).tails, 5u);
+}
+
+TEST_F(ClientTail, UnconsumedBytesStayWithinTheWindow) {
+    fill(2000);
+    uint64_t window = 20'000, frame = 2000;
+    for (uint64_t member = 1; member <= 3; ++member) cluster.member(member).frame_bytes_max = frame;
+    start({.from = StartPosition::first, .window_bytes = window});
+    cluster.run_for(seconds(30));  // nobody reads: no time-out, no more bytes
+    EXPECT_FALSE(tail().has_ended());
+    EXPECT_GT(tail().queued_bytes(), window / 2);
+    EXPECT_LE(tail().queued_bytes(), window + frame + 200);
+    ASSERT_TRUE(read_to_end());
+    expect_records(1, 6000);
+}
+
+// A flipped bit anywhere is found here, and the bytes come from somebody else.
+TEST_F(ClientTail, DamagedBytesAreNotDelivered) {
+    fill(30);
+    size_t at = 0;
+    cluster.member(1).edit_entries = [&](std::vector<std::byte>& bytes) {
+        bytes[at++ * 37 % bytes.size()] ^= std::byte{4};
+    };
+    for (int round = 0; round < 20; ++round) {
+        texts.clear(), lsns.clear();
+        start({.from = StartPosition::first});
+        ASSERT_TRUE(read_to_end());
+        expect_records(1, 90);
+    }
+    EXPECT_GT(at, 10u);
+}
+
+TEST_F(ClientTail, DamageEverywhereIsAnErrorNotAnEndlessLoop) {
+    fill(3);
+    for (uint64_t member = 1; member <= 3; ++member)
+        cluster.member(member).edit_entries = [](std::vector<std::byte>& bytes) {
+            bytes.back() ^= std::byte{1};
+        };
+    start({.from = StartPosition::first, .follow = true});
+    ASSERT_TRUE(read_to_end());
+    ASSERT_TRUE(tail().failure());
+    EXPECT_EQ(tail().failure()->code, Errc::damaged);
+    EXPECT_TRUE(texts.empty());
+}
+
+// Members repair their logs from each other's: a reader waits for that, or reads elsewhere.
+TEST_F(ClientTail, DamageThatIsBeingRepairedIsWaitedFor) {
+    fill(3);
+    for (uint64_t member = 1; member <= 3; ++member)
+        cluster.member(member).tail_code = proto::TailCode::damaged;
+    start({.from = StartPosition::first});
+    cluster.run_for(seconds(5));  // and never only the two that are connected already
+    EXPECT_FALSE(tail().has_ended());
+    cluster.member(3).tail_code.reset();
+    ASSERT_TRUE(read_to_end());
+    expect_records(1, 9);
+    EXPECT_FALSE(tail().failure());
+}
+
+TEST_F(ClientTail, DamageThatNoMemberRepairsEndsFollowersToo) {
+    fill(3);
+    for (uint64_t member = 1; member <= 3; ++member)
+        cluster.member(member).tail_code = proto::TailCode::damaged;
+    for (const bool follow : {false, true}) {
+        start({.from = StartPosition::first, .follow = follow});
+        const Instant before = cluster.now();
+        ASSERT_TRUE(read_to_end());
+        ASSERT_TRUE(tail().failure());
+        EXPECT_EQ(tail().failure()->code, Errc::damaged);
+        EXPECT_LT(cluster.now() - before, seconds(11));
+    }
+}
+
+// H24: a restored cluster gives the same numbers to other bytes.
+TEST_F(ClientTail, AnotherHistoryIsAnError) {
+    fill(3);
+    start({.from = StartPosition::first, .follow = true});
+    ASSERT_TRUE(read(9));
+    cluster.log() = {};
+    cluster.log().add_noop(Term{1});
+    for (int i = 0; i < 9; ++i) cluster.log().add_text({"u" + std::to_string(i)});
+    for (uint64_t member = 1; member <= 3; ++member) cluster.disconnect(member, FakeMember::Reachability::up);
+    ASSERT_TRUE(read_to_end());
+    ASSERT_TRUE(tail().failure());
+    EXPECT_EQ(tail().failure()->code, Errc::damaged);
+    expect_records(1, 9);
+}
+
+TEST_F(ClientTail, AGapBetweenFramesIsNotDelivered) {
+    fill(40);
+    int calls = 0;
+    cluster.member(1).frame_bytes_max = 500;
+    cluster.member(1).edit_tail_header = [&](proto::TailData& data) {
+        if (++calls == 4) ++data.prev_index;
+    };
+    start({.from = StartPosition::first});
+    ASSERT_TRUE(read_to_end());
+    expect_records(1, 120);
+    EXPECT_GE(calls, 4);
+}
+
+TEST_F(ClientTail, BeyondTheEndIsReportedUnlessFollowing) {
+    fill(3);
+    start({.from = StartPosition::lsn, .value = 100});
+    ASSERT_TRUE(read_to_end());
+    ASSERT_TRUE(tail().failure());
+    EXPECT_EQ(tail().failure()->code, Errc::not_found);
+    EXPECT_EQ(tail().nearest_lsn(), Lsn{9});
+
+    start({.from = StartPosition::lsn, .value = 11, .follow = true});
+    cluster.run_for(seconds(60));
+    EXPECT_FALSE(tail().has_ended());
+    cluster.log().add_text({"t10", "t11", "t12"});
+    cluster.serve_tails();
+    ASSERT_TRUE(read(2));
+    expect_records(11, 12);
+}
+
+// A member that has just started may not have the committed end in memory; then the end is all that it sends.
+// A client that only asks how far the log is committed must learn it from that.
+TEST_F(ClientTail, AnEndWithoutDataSaysHowFarTheLogIsCommitted) {
+    fill(3);
+    for (uint64_t member = 1; member <= 3; ++member) cluster.member(member).tail_code = proto::TailCode::end;
+    start({.from = StartPosition::end});
+    ASSERT_TRUE(read_to_end());
+    EXPECT_FALSE(tail().failure());
+    EXPECT_EQ(tail().commit_lsn(), 9u);
+}
+
+// Every read ends.
+TEST_F(ClientTail, AMuteClusterEndsTheReadInTime) {
+    fill(3);
+    start({.from = StartPosition::first});
+    for (uint64_t member = 1; member <= 3; ++member) cluster.member(member).mute = true;
+    Instant before = cluster.now();
+    ASSERT_TRUE(read_to_end());
+    ASSERT_TRUE(tail().failure());
+    EXPECT_EQ(tail().failure()->code, Errc::unreachable);
+    EXPECT_LT(cluster.now() - before, seconds(11));
+}
+
+// An answer that comes again and again isn't progress.
+TEST_F(ClientTail, AReadThatNobodyCanConfirmEndsInTime) {
+    fill(3);
+    for (uint64_t member = 1; member <= 3; ++member)
+        cluster.member(member).tail_code = proto::TailCode::unavailable;
+    start({.from = StartPosition::first});
+    Instant before = cluster.now();
+    ASSERT_TRUE(read_to_end());
+    ASSERT_TRUE(tail().failure());
+    EXPECT_EQ(tail().failure()->code, Errc::unavailable);
+    EXPECT_LT(cluster.now() - before, seconds(11));
+    uint32_t opens = cluster.member(1).tails + cluster.member(2).tails + cluster.member(3).tails;
+    EXPECT_GT(opens, 10u);
+    EXPECT_LT(opens, 100u);
+}
+
+// Two members that the rest is cut off from: the leader is asked, not the two in turns.
+TEST_F(ClientTail, AReadLeavesTwoMembersThatHaveNoLeader) {
+    fill(3);
+    for (uint64_t member = 1; member <= 2; ++member) {
+        cluster.member(member).leader = 0;
+        cluster.member(member).tail_code = proto::TailCode::unavailable;
+    }
+    cluster.member(3).leader = 3;
+    start({.from = StartPosition::first});
+    Instant before = cluster.now();
+    ASSERT_TRUE(read_to_end());
+    expect_records(1, 9);
+    EXPECT_LT(cluster.now() - before, seconds(2));
+}
+
+// Busy at one member, room at another.
+TEST_F(ClientTail, GoesToAnotherMemberWhenOneIsBusy) {
+    fill(3);
+    cluster.member(1).tail_code = proto::TailCode::busy;
+    start({.from = StartPosition::first});
+    Instant before = cluster.now();
+    ASSERT_TRUE(read_to_end());
+    expect_records(1, 9);
+    EXPECT_LT(cluster.now() - before, seconds(1));
+}
+
+TEST_F(ClientTail, GoesToTheThirdWhenTwoAreBusy) {
+    fill(3);
+    for (uint64_t member = 1; member <= 2; ++member) cluster.member(member).tail_code = proto::TailCode::busy;
+    start({.from = StartPosition::first});
+    ASSERT_TRUE(read_to_end());
+    expect_records(1, 9);
+}
+
+TEST_F(ClientTail, AFollowerOutlivesAMemberThatEndsTheTail) {
+    fill(3);
+    cluster.member(1).tail_code = proto::TailCode::end;
+    start({.from = StartPosition::first, .follow = true});
+    ASSERT_TRUE(read(9));
+    expect_records(1, 9);
+}
+
+// A member that is cut off without a word would leave a follower waiting for ever.
+TEST_F(ClientTail, AFollowerLeavesAMemberThatFellSilent) {
+    fill(3);
+    start({.from = StartPosition::first, .follow = true});
+    ASSERT_TRUE(read(9));
+    uint64_t serving = cluster.member(1).streams.empty() ? cluster.member(2).streams.empty() ? 3 : 2 : 1;
+    cluster.disconnect(serving, FakeMember::Reachability::silent);
+    cluster.log().add_text({"t10"});
+    ASSERT_TRUE(read(10, seconds(30)));
+    expect_records(1, 10);
+}
+
+TEST_F(ClientTail, WithoutAnyMemberItHasntCaughtUp) {
+    fill(3);
+    start({.from = StartPosition::first, .follow = true});
+    ASSERT_TRUE(read(9));
+    cluster.run_for(seconds(1));
+    EXPECT_TRUE(tail().is_caught_up());
+    for (uint64_t member = 1; member <= 3; ++member)
+        cluster.disconnect(member, FakeMember::Reachability::silent);
+    cluster.run_for(seconds(60));
+    EXPECT_FALSE(tail().is_caught_up());
+}
+
+// What came meanwhile isn't known before the next member has said something.
+TEST_F(ClientTail, AfterAReconnectItHasntCaughtUpYet) {
+    fill(3);
+    start({.from = StartPosition::first, .follow = true});
+    ASSERT_TRUE(read(9));
+    for (uint64_t member = 1; member <= 3; ++member) cluster.disconnect(member, FakeMember::Reachability::up);
+    const auto count_opens = [&] {
+        return cluster.member(1).tails + cluster.member(2).tails + cluster.member(3).tails;
+    };
+    cluster.log().add_text({"t10"});
+    ASSERT_TRUE(cluster.run_until([&] { return count_opens() == 2; }));
+    EXPECT_FALSE(tail().is_caught_up());
+    ASSERT_TRUE(read(10));
+    EXPECT_TRUE(tail().is_caught_up());
+}
+
+// The entry after the last record, which says nothing, was trimmed with all records: none is missed.
+TEST_F(ClientTail, ATrimOfWhatWasReadIsNoLoss) {
+    fill(3);
+    start({.from = StartPosition::first, .follow = true});
+    ASSERT_TRUE(read(9));
+    trim_before_next_open(10);
+    cluster.log().add_text({"t10"});
+    cluster.serve_tails();
+    ASSERT_TRUE(read(10));
+    expect_records(1, 10);
+    EXPECT_FALSE(tail().failure());
+    trim_before_next_open(12);
+    ASSERT_TRUE(read_to_end());
+    EXPECT_EQ(tail().failure()->code, Errc::not_found);
+    EXPECT_EQ(tail().nearest_lsn(), Lsn{12});
+}
+
+// It asked for what is there, and not for what is gone.
+TEST_F(ClientTail, ATrimWhileTheFirstRecordIsLookedFor) {
+    fill(3);
+    for (const StartPosition from : {StartPosition::first, StartPosition::last_n}) {
+        texts.clear(), lsns.clear();
+        start({.from = from, .value = 100});
+        trim_before_next_open(2);
+        ASSERT_TRUE(read_to_end());
+        EXPECT_FALSE(tail().failure());
+        expect_records(1, 9);
+    }
+}
+
+// Cut off from the other members, but not from us: it answers, and never has anything new.
+TEST_F(ClientTail, AFollowerLeavesAMemberThatLostItsLeader) {
+    fill(3);
+    start({.from = StartPosition::first, .follow = true});
+    ASSERT_TRUE(read(9));
+    uint64_t serving = cluster.member(1).streams.empty() ? cluster.member(2).streams.empty() ? 3 : 2 : 1;
+    raftd::fakes::FakeLog stale = cluster.log();
+    cluster.member(serving).log = &stale;
+    cluster.member(serving).leader = 0;
+    cluster.log().add_text({"t10"});
+    ASSERT_TRUE(read(10, seconds(30)));
+    expect_records(1, 10);
+}
+
+TEST_F(ClientTail, AnIdleFollowerAsksWhetherItsMemberIsThere) {
+    fill(1);
+    start({.from = StartPosition::first, .follow = true});
+    cluster.run_for(seconds(60));
+    EXPECT_GT(cluster.member(1).pings + cluster.member(2).pings + cluster.member(3).pings, 10u);
+    EXPECT_EQ(cluster.member(1).tails + cluster.member(2).tails + cluster.member(3).tails, 1u);
+}
+
+TEST_F(ClientTail, AsksOnlyTheMemberNamed) {
+    fill(3);
+    start({.from = StartPosition::first, .member = "n3"});
+    ASSERT_TRUE(read_to_end());
+    expect_records(1, 9);
+    EXPECT_EQ(cluster.member(3).tails, 1u);
+    EXPECT_EQ(cluster.member(1).tails + cluster.member(2).tails, 0u);
+
+    start({.from = StartPosition::first, .member = "n9"});
+    ASSERT_TRUE(read_to_end());
+    ASSERT_TRUE(tail().failure());
+    EXPECT_EQ(tail().failure()->code, Errc::not_found);
+}
+
+TEST_F(ClientTail, AClosedTailIsClosedAtTheMember) {
+    fill(3);
+    start({.from = StartPosition::first, .follow = true});
+    ASSERT_TRUE(read(9));
+    session->close_tail(id);
+    cluster.run_for(milliseconds(10));
+    for (uint64_t member = 1; member <= 3; ++member) EXPECT_TRUE(cluster.member(member).streams.empty());
+}
+
+// Members say with the first data which record is the first there is. A trim may come between the member's
+// look at what was asked for and that: who asked for a record that went is told, as ever.
+TEST_F(ClientTail, ARecordThatWentWhileItWasLookedForIsTold) {
+    fill(4);
+    cluster.edit_frame = [](uint16_t& type, uint32_t&, std::vector<std::byte>& payload) {
+        if (static_cast<proto::FrameType>(type) != proto::FrameType::tail_data) return;
+        proto::TailData data{};
+        std::memcpy(&data, payload.data(), sizeof data);
+        data.first_lsn = 5;
+        std::memcpy(payload.data(), &data, sizeof data);
+    };
+    start({.from = StartPosition::lsn, .value = 2});
+    ASSERT_TRUE(read_to_end());
+    EXPECT_TRUE(texts.empty());
+    ASSERT_TRUE(tail().failure().has_value());
+    EXPECT_EQ(tail().failure()->code, Errc::not_found);
+    EXPECT_EQ(tail().nearest_lsn(), Lsn{5});
+    start({.from = StartPosition::lsn, .value = 5});
+    ASSERT_TRUE(read_to_end());
+    expect_records(5, 12);
+}
+
+}  // namespace
+}  // namespace raftd::client

@@ -1,0 +1,79 @@
+// A session that appends to a cluster in memory, and the outcomes it was given.
+#pragma once
+
+#include <gtest/gtest.h>
+
+#include <algorithm>
+#include <string>
+#include <vector>
+
+#include "client/session.h"
+#include "tests/support/fake_cluster.h"
+
+namespace raftd::fakes {
+
+using client::AppendResult;
+using client::Batch;
+using client::ClientOptions;
+using client::Outcome;
+using client::Session;
+
+struct Writer {
+    FakeCluster& cluster;
+    Session session;
+    std::vector<AppendResult> results;
+
+    Writer(FakeCluster& the_cluster, ClientOptions options)
+        : cluster(the_cluster), session(cluster, cluster, with_endpoints(cluster, std::move(options))) {
+        cluster.attach(session);
+    }
+    static ClientOptions with_endpoints(const FakeCluster& cluster, ClientOptions options) {
+        options.endpoints = cluster.addresses();
+        return options;
+    }
+    uint64_t submit(std::string_view text, Lsn expect = {}) {
+        Batch batch = Batch::encode(as_bytes(text));
+        batch.expected_lsn = expect;
+        return session.submit(std::move(batch));
+    }
+    void submit_many(int first, int last) {
+        for (int i = first; i <= last; ++i) submit("r" + std::to_string(i));
+    }
+    void collect() {
+        AppendResult result;
+        while (session.take_result(result)) results.push_back(result);
+    }
+    bool wait_for(size_t count, Duration limit = seconds(60)) {
+        cluster.attach(session);
+        return cluster.run_until([&] { return collect(), results.size() >= count; }, limit);
+    }
+    size_t count(Outcome outcome) const {
+        return static_cast<size_t>(
+            std::count_if(results.begin(), results.end(),
+                          [&](const AppendResult& result) { return result.outcome == outcome; }));
+    }
+};
+
+/// Sessions with producers, one after the other.
+struct ProducerTest : ::testing::Test {
+    FakeCluster cluster{3};
+    std::unique_ptr<Writer> writer;
+
+    void start(ClientOptions options = {}) { writer = std::make_unique<Writer>(cluster, options); }
+    void start_named(const std::string& name) {
+        ClientOptions options;
+        options.producer = name;
+        start(options);
+    }
+    FakeProducer& only_producer() {
+        EXPECT_EQ(cluster.log().producers.size(), 1u);
+        return cluster.log().producers.begin()->second;
+    }
+    static std::vector<std::string> record_range(int first, int last) {
+        std::vector<std::string> all;
+        for (int i = first; i <= last; ++i) all.push_back("r" + std::to_string(i));
+        return all;
+    }
+};
+
+}  // namespace raftd::fakes

@@ -1,0 +1,187 @@
+// Requests for snapshots and backups that meet bad moments: each must be answered, and a backup that ends
+// must give up its place and its files.
+#include "daemon/clients/backup_requests.h"
+
+#include "snapshot/archive.h"
+#include "tests/unit/daemon/fake_leader.h"
+#include "tests/unit/daemon/request_fixture.h"
+
+namespace raftd::sim {
+namespace {
+
+struct SaveRequestsTest : RequestFixture, testing::Test {
+    static constexpr uint32_t kStateFile = 2, kArchiveFile = 3;  // numbers of files
+    std::string id_field;
+
+    void SetUp() override {
+        start_as_leader();
+        append(1);
+    }
+    void begin_backup() {
+        const pb::Response response = rpc("begin_backup {}");
+        ASSERT_TRUE(response.has_backup_started()) << response.error().message();
+        id_field = "id: " + std::to_string(response.backup_started().id());
+    }
+    std::string read_request(uint32_t file) const {
+        return "read_backup { " + id_field + " file: " + std::to_string(file) + " bytes_max: 100000 }";
+    }
+    testing::AssertionResult has_ended() {
+        return is_error(rpc(read_request(0)), Errc::not_found, "has ended");
+    }
+    std::string archive_path() const {
+        return "/data/snapshot/" + harness.node().snapshot()->archives.front().name();
+    }
+    /// Returns the stream of a request whose entry is in the log, and isn't committed.
+    uint32_t request_stalled_snapshot() {
+        hold_acks(true);
+        const Index before = last();
+        const uint32_t stream = post("take_snapshot {}");
+        run_turn();
+        EXPECT_TRUE(harness.run_until([&] { return last() > before; }));
+        return stream;
+    }
+};
+
+TEST_F(SaveRequestsTest, WhoWaitsForASnapshotHearsOfAHandOver) {
+    const uint32_t stream = request_stalled_snapshot();
+    ASSERT_TRUE(rpc("transfer_leader { to: 2 }").has_transfer_started());
+    harness.run_for(milliseconds(1));
+    ASSERT_TRUE(has_response(stream));
+    EXPECT_TRUE(is_error(wait_for_response(stream), Errc::unavailable, "another member leads"));
+}
+
+// The entry that was to end the archive is replaced, and the log is shorter than it was.
+TEST_F(SaveRequestsTest, ALeaderDoesNotWaitForWhatItProposedInAnEarlierTerm) {
+    const LogPoint committed = harness.node().log_end();
+    hold_acks(true);
+    for (int i = 0; i < 5; ++i) harness.send_append(AppendDraft::of({"lost"}));
+    for (uint64_t peer : {2, 3}) harness.peer(peer).acks_upto = committed.index;
+    const uint32_t stream = post("take_snapshot {}");
+    run_turn();
+    ASSERT_TRUE(harness.run_until([&] { return last() == committed.index + 6; }));
+    FakeLeader new_leader(harness);
+    new_leader.log = ScriptedLog(committed);
+    new_leader.log.append("stays", new_leader.term);
+    new_leader.send(new_leader.log.last(), new_leader.log.last());
+    EXPECT_EQ(wait_for_response(stream).error().leader(), 2u);
+    for (uint64_t peer : {2, 3}) harness.peer(peer).grants_votes = true;
+    hold_acks(false);
+    ASSERT_TRUE(harness.wait_for_leadership());
+    EXPECT_EQ(rpc("take_snapshot {}").snapshot_started().index(), raw(committed.index) + 3);
+}
+
+TEST_F(SaveRequestsTest, AThousandMayWaitForASnapshot) {
+    uint32_t thousandth = request_stalled_snapshot();
+    for (int i = 1; i < 1000; ++i) thousandth = post("take_snapshot {}");
+    EXPECT_TRUE(is_error(wait_for_response(post("take_snapshot {}")), Errc::unavailable, "too many"));
+    hold_acks(false);
+    EXPECT_EQ(wait_for_response(thousandth).snapshot_started().index(), raw(last()));
+}
+
+TEST_F(SaveRequestsTest, WhoWaitsForASnapshotThatFailsIsToldWhy) {
+    harness.storage.fault_hook = [](uint64_t, const DiskCall& call) {
+        return DiskFault{call.op == DiskOp::write && call.path.find("manifest-") != call.path.npos ? ENOSPC
+                                                                                                   : 0};
+    };
+    ASSERT_TRUE(rpc("take_snapshot {}").has_snapshot_started());
+    harness.run_for(milliseconds(200));
+    const pb::Response response = rpc("begin_backup {}");
+    EXPECT_TRUE(is_error(response, Errc::unavailable, "no snapshot"));
+    EXPECT_NE(response.error().hint().find(std::strerror(ENOSPC)), std::string::npos)
+        << response.error().hint();
+}
+
+// The job that is under way removes the files of the older one, and no pin can stop it any more.
+TEST_F(SaveRequestsTest, NoneBeginsWhileANewerSnapshotIsPutInForce) {
+    take_snapshot();
+    append(1);
+    harness.storage.fault_hook = [this](uint64_t, const DiskCall& call) {
+        if (call.op == DiskOp::rename && call.path.ends_with(snapshot::ArchiveWriter::kTempName))
+            hang_disk(true);
+        return DiskFault{};
+    };
+    const uint64_t newer = rpc("take_snapshot {}").snapshot_started().index();
+    harness.run_for(milliseconds(200));
+    EXPECT_TRUE(is_error(rpc("begin_backup {}"), Errc::unavailable, "being put in force"));
+    hang_disk(false);
+    harness.run_for(milliseconds(200));
+    EXPECT_EQ(rpc("begin_backup {}").backup_started().index(), newer);
+}
+
+TEST_F(SaveRequestsTest, NothingIsReadForAClientThatDoesNotTakeIt) {
+    take_snapshot();
+    begin_backup();
+    harness.backpressured.insert(harness.client());
+    const uint32_t state = post(read_request(kStateFile)), archive = post(read_request(kArchiveFile));
+    run_turn();
+    harness.run_for(milliseconds(100));
+    EXPECT_FALSE(has_response(state));
+    harness.backpressured.clear();
+    EXPECT_EQ(wait_for_response(state).backup_chunk().data().size(), harness.node().snapshot()->state.bytes);
+    EXPECT_EQ(wait_for_response(archive).backup_chunk().data().size(),
+              harness.storage.size_of(archive_path()));
+}
+
+TEST_F(SaveRequestsTest, TooManyPartsAtOnceEndItAndEachIsAnswered) {
+    take_snapshot();
+    begin_backup();
+    std::vector<uint32_t> streams;  // the first one is being read, and the others wait
+    for (size_t i = 0; i <= daemon::BackupRequests::kQueuedReadsMax; ++i)
+        streams.push_back(post(read_request(kArchiveFile)));
+    ASSERT_TRUE(is_error(wait_for_response(post(read_request(kArchiveFile))), Errc::bad_input,
+                         "no part of a backup"));
+    for (uint32_t stream : streams)
+        EXPECT_TRUE(is_error(wait_for_response(stream), Errc::not_found, "has ended"));
+}
+
+// It keeps files that a trim has freed.
+TEST_F(SaveRequestsTest, OneThatIsKeptAliveEndsAllTheSame) {
+    take_snapshot();
+    begin_backup();
+    for (int i = 0; i < 11; ++i) {
+        advance_clock(seconds(50));
+        ASSERT_TRUE(rpc(read_request(0)).has_backup_chunk()) << i;
+    }
+    advance_clock(seconds(51));
+    EXPECT_TRUE(has_ended());
+}
+
+// The hash of a state is known at its last part only, so the check has to go on from part to part.
+TEST_F(SaveRequestsTest, DamageInAnEarlierPartOfTheStateIsFoundAtTheLast) {
+    take_snapshot();
+    const snapshot::StateFileInfo state = harness.node().snapshot()->state;
+    const auto read_in_two = [&] {
+        begin_backup();
+        pb::Request request = parse_request(read_request(kStateFile));
+        request.mutable_read_backup()->set_bytes_max(static_cast<uint32_t>(state.bytes - 1));
+        EXPECT_TRUE(harness.rpc(request).has_backup_chunk());
+        request.mutable_read_backup()->set_offset(state.bytes - 1);
+        return harness.rpc(request);
+    };
+    EXPECT_EQ(read_in_two().backup_chunk().data().size(), 1u);
+    ASSERT_TRUE(harness.storage.flip_bit("/data/snapshot/" + state.name, state.bytes / 2, 3));
+    EXPECT_TRUE(is_error(read_in_two(), Errc::damaged, state.name));
+}
+
+TEST_F(SaveRequestsTest, AFileThatCannotBeReadEndsIt) {
+    take_snapshot();
+    const std::string path = archive_path();
+    begin_backup();
+    harness.storage.fault_hook = [=](uint64_t, const DiskCall& call) {
+        return DiskFault{call.op == DiskOp::open && call.path == path ? EMFILE : 0};
+    };
+    EXPECT_TRUE(is_error(rpc(read_request(kArchiveFile)), Errc::io, path));
+    EXPECT_TRUE(has_ended());
+    harness.storage.fault_hook = nullptr;
+    EXPECT_EQ(status().alarms_size(), 0) << "nothing is damaged";
+
+    begin_backup();
+    int failed = 0;
+    ASSERT_EQ(harness.storage.resize(*harness.storage.open(path, false, false, false, failed), 10), 0);
+    EXPECT_TRUE(
+        is_error(rpc(read_request(kArchiveFile)), Errc::damaged, "is shorter than the snapshot says"));
+    EXPECT_TRUE(has_ended());
+}
+
+}  // namespace
+}  // namespace raftd::sim

@@ -1,0 +1,304 @@
+// What all clients share is limited, and no client can use it up for the others: each limit of [limits], what
+// a client that reaches it is told, and that all others go on.
+#include <gtest/gtest.h>
+
+#include "daemon/clients/quota.h"
+#include "daemon/startup.h"
+#include "tests/unit/daemon/node_harness.h"
+
+namespace raftd::sim {
+namespace {
+
+using proto::AppendCode;
+using proto::FrameType;
+
+TEST(Shares, NoClientTakesMoreThanItLeaves) {
+    for (const uint64_t max : {1, 2, 4, 7, 1024}) {
+        uint64_t used = 0;
+        while (daemon::has_capacity({used, used, max}, false)) ++used;
+        EXPECT_EQ(used, (max + 1) / 2) << max;
+        EXPECT_EQ(daemon::has_capacity({0, used, max}, false), used < max) << "a newcomer";
+        EXPECT_TRUE(daemon::has_capacity({3, max, max}, true)) << "an admin";
+        EXPECT_FALSE(daemon::has_capacity({0, max, max}, false));
+        EXPECT_FALSE(daemon::has_capacity({0, max + daemon::kAdminReserve, max}, true));
+    }
+}
+
+struct LimitsTest : testing::Test {
+    NodeHarness harness;
+
+    void start() {
+        harness.start();
+        ASSERT_TRUE(harness.wait_for_leadership());
+        harness.unhandled.clear();
+    }
+    pb::Status status() {
+        pb::Request request;
+        request.mutable_status();
+        return harness.rpc(request).status();
+    }
+    /// How the tail ended; nothing: it didn't.
+    std::optional<proto::TailCode> open_tail(io::ConnId conn, uint32_t stream) {
+        const proto::TailOpen open{sizeof open, proto::kTailFollow, proto::TailFrom::first, 0, 0, 0,
+                                   1u << 20};
+        harness.unhandled.clear();
+        harness.deliver(conn, proto::make_frame(FrameType::tail_open, stream, proto::fixed_bytes(open)),
+                        false);
+        harness.run_for(milliseconds(2));
+        proto::TailEnd end{};
+        for (const NodeHarness::SentFrame& sent : harness.unhandled)
+            if (sent.conn == conn && sent.type() == FrameType::tail_end &&
+                proto::read_fixed(sent.payload().view(), end))
+                return end.code;
+        return std::nullopt;
+    }
+    /// What a new connection is told; empty: welcome.
+    std::string reject_message(io::ConnId conn) {
+        harness.run_for(milliseconds(2));
+        for (const NodeHarness::SentFrame& sent : harness.unhandled)
+            if (sent.conn == conn && sent.type() == FrameType::hello_reject)
+                return parse_message<pb::HelloReject>(sent.payload().view()).message();
+        return {};
+    }
+    Principal make_principal(const std::string& name) const {
+        return {.cluster = harness.genesis.cluster_id, .permissions = Permissions::all(), .name = name};
+    }
+};
+
+TEST_F(LimitsTest, TailsMax) {
+    harness.options.settings.limits.tails_max = 4;
+    start();
+    const io::ConnId greedy = harness.client(), other = harness.connect_client();
+    for (uint32_t i = 1; i <= 6; ++i) {
+        const auto end_code = open_tail(greedy, i);
+        EXPECT_EQ(end_code, i <= 2 ? std::nullopt : std::optional(proto::TailCode::busy)) << i;
+    }
+    EXPECT_EQ(open_tail(other, 1), std::nullopt);
+    EXPECT_EQ(status().tails(), 3u);
+    // What is closed is there again, and an operator needn't wait for that.
+    const io::ConnId third = harness.connect_client(), fourth = harness.connect_client();
+    EXPECT_EQ(open_tail(third, 1), std::nullopt);
+    EXPECT_EQ(open_tail(fourth, 1), proto::TailCode::busy);
+    EXPECT_EQ(open_tail(harness.connect_client({}, io::ConnClass::admin), 1), std::nullopt);
+    const proto::TailClose close{sizeof close, 0};
+    for (uint32_t i = 1; i <= 2; ++i)
+        harness.deliver(greedy, proto::make_frame(FrameType::tail_close, i, proto::fixed_bytes(close)),
+                        false);
+    EXPECT_EQ(open_tail(fourth, 2), std::nullopt);
+}
+
+TEST_F(LimitsTest, ConnectionsMax) {
+    harness.options.settings.limits.connections_max = 8;
+    start();
+    std::vector<io::ConnId> silent;
+    for (int i = 0; i < 7; ++i) {
+        silent.push_back(harness.connect_client());
+        EXPECT_EQ(reject_message(silent.back()), "");
+        if (i == 0) {
+            EXPECT_EQ(open_tail(silent[0], 1), std::nullopt);
+        }
+    }
+    const io::ConnId late = harness.connect_client();
+    EXPECT_EQ(reject_message(late), "has too many connections");
+    EXPECT_TRUE(harness.closed.contains(late));
+    EXPECT_EQ(reject_message(harness.connect_client({}, io::ConnClass::admin)), "");
+    EXPECT_EQ(harness.append_and_wait(AppendDraft::of({"a"})).code, AppendCode::committed);
+    // Who has been silent for long, and has nothing under way, makes way for who comes.
+    harness.run_for(seconds(11));
+    harness.closed.clear();
+    EXPECT_EQ(harness.append_and_wait(AppendDraft::of({"b"})).code, AppendCode::committed);
+    EXPECT_EQ(reject_message(harness.connect_client()), "");
+    EXPECT_EQ(harness.closed.size(), 2u) << "the admin has a place of theirs, too";
+    EXPECT_FALSE(harness.closed.contains(silent[0])) << "it follows the log";
+    EXPECT_FALSE(harness.closed.contains(harness.client()));
+}
+
+TEST_F(LimitsTest, OneCertificateDoesNotTakeAllConnections) {
+    harness.options.settings.limits.connections_max = 8;
+    start();
+    std::vector<std::string> rejections;
+    for (int i = 0; i < 6; ++i)
+        rejections.push_back(reject_message(harness.connect_client(make_principal("ingest"))));
+    EXPECT_EQ(std::count(rejections.begin(), rejections.end(), ""), 4);
+    EXPECT_EQ(rejections.back(), "has too many connections");
+    EXPECT_EQ(reject_message(harness.connect_client(make_principal("other"))), "");
+    // When all are taken, one that has a connection gets no other, and so ends no silent one for nothing.
+    while (reject_message(harness.connect_client()).empty()) {
+    }
+    harness.run_for(seconds(11));
+    harness.closed.clear();
+    const io::ConnId extra = harness.connect_client(make_principal("ingest"));
+    EXPECT_EQ(reject_message(extra), "has too many connections");
+    EXPECT_EQ(harness.closed.size(), 1u);
+    EXPECT_TRUE(harness.closed.contains(extra));
+}
+
+TEST_F(LimitsTest, WhoNeverGreetsIsHungUpOn) {
+    start();
+    const io::ConnId silent = harness.open_client_connection();
+    harness.run_for(seconds(4));
+    EXPECT_FALSE(harness.closed.contains(silent));
+    harness.run_for(seconds(2));
+    EXPECT_TRUE(harness.closed.contains(silent));
+    EXPECT_FALSE(harness.closed.contains(harness.client()));
+}
+
+TEST_F(LimitsTest, AppendQueueBytesMax) {
+    harness.options.settings.limits.append_queue_bytes_max = 100'000;
+    start();
+    const io::ConnId greedy = harness.client();
+    for (uint64_t id : {2, 3}) harness.peer(id).acks_upto = harness.node().log_end().index;
+    const AppendDraft large = AppendDraft::of({std::string(40'000, 'x')}), small = AppendDraft::of({"y"});
+    const uint32_t first = harness.send_append(large);
+    harness.run_for(milliseconds(1));
+    EXPECT_FALSE(harness.paused.contains(greedy));
+    const uint32_t second = harness.send_append(large);
+    harness.run_for(milliseconds(1));
+    EXPECT_TRUE(harness.paused.contains(greedy)) << "it has more than is left to all others";
+    const uint32_t third = harness.send_append(large);  // this one was on its way
+    harness.run_for(milliseconds(1));
+    EXPECT_EQ(harness.responses.appends.at(third).code, AppendCode::busy);
+    // Somebody else still finds room.
+    const io::ConnId other = harness.connect_client();
+    harness.deliver(other, small.frame(700), false);
+    harness.run_for(milliseconds(1));
+    EXPECT_FALSE(harness.responses.appends.contains(700));
+    for (uint64_t id : {2, 3}) harness.peer(id).acks_upto = Index{~0ull};
+    ASSERT_TRUE(harness.run_until([&] { return harness.responses.appends.contains(700); }));
+    for (uint32_t stream : {first, second, 700u})
+        EXPECT_EQ(harness.responses.appends.at(stream).code, AppendCode::committed);
+    EXPECT_TRUE(harness.paused.empty());
+}
+
+// Questions that wait for the others to answer: each takes memory, and some have long answers.
+TEST_F(LimitsTest, QuestionsUnderWay) {
+    start();
+    for (uint64_t id : {2, 3}) harness.peer(id).mute = true;
+    pb::Request cursors;
+    cursors.mutable_cursors();
+    std::vector<uint32_t> streams;
+    for (int i = 0; i < 64; ++i) {
+        EXPECT_TRUE(harness.paused.empty()) << i;
+        streams.push_back(harness.send_request(cursors));
+        harness.run_for(microseconds(400));
+    }
+    EXPECT_TRUE(harness.paused.contains(harness.client()));
+    for (uint64_t id : {2, 3}) harness.peer(id).mute = false;
+    ASSERT_TRUE(harness.run_until([&] { return harness.responses.control.size() >= streams.size(); }));
+    EXPECT_TRUE(harness.paused.empty());
+}
+
+// Each reads from disk.
+TEST_F(LimitsTest, QuestionsAboutOldEntries) {
+    start();
+    ASSERT_EQ(harness.append_and_wait(AppendDraft::of({"a"})).code, AppendCode::committed);
+    const io::ConnId other = harness.connect_client();
+    harness.run_for(milliseconds(2));
+    pb::Request request;
+    request.mutable_chain()->set_lsn(1);
+    std::vector<uint32_t> greedy;
+    for (int i = 0; i < 60; ++i) greedy.push_back(harness.send_request(request));
+    const std::string serialized = request.SerializeAsString();
+    harness.deliver(other, proto::make_message_frame(FrameType::request, 900, as_bytes(serialized)), false);
+    ASSERT_TRUE(harness.run_until([&] { return harness.responses.control.size() > greedy.size(); }));
+    const auto is_refused = [&](uint32_t stream) { return harness.responses.control.at(stream).has_error(); };
+    EXPECT_FALSE(is_refused(greedy.front()));
+    EXPECT_TRUE(is_refused(greedy.back()));
+    EXPECT_FALSE(is_refused(900));
+}
+
+// A backup keeps files that would go, and a thread busy.
+TEST_F(LimitsTest, SavesUnderWay) {
+    start();
+    ASSERT_EQ(harness.append_and_wait(AppendDraft::of({"a"})).code, AppendCode::committed);
+    pb::Request snapshot_request, begin;
+    snapshot_request.mutable_take_snapshot();
+    ASSERT_TRUE(harness.rpc(snapshot_request).has_snapshot_started());
+    ASSERT_TRUE(harness.run_until([&] { return harness.node().snapshot() != nullptr; }));
+    begin.mutable_begin_backup();
+    const auto start_backups_as = [&](const std::string& name) {
+        harness.reconnect_client(make_principal(name));
+        harness.run_for(milliseconds(2));
+        int started = 0;
+        while (harness.rpc(begin).has_backup_started()) ++started;
+        return started;
+    };
+    EXPECT_EQ(start_backups_as("greedy"), 2);
+    EXPECT_EQ(start_backups_as("greedy"), 0) << "on another connection";
+    EXPECT_EQ(start_backups_as("other"), 1);
+}
+
+TEST_F(LimitsTest, ReadersLeaveCursorsToAdmins) {
+    harness.options.state_limits.retention.cursors_max = 100;
+    start();
+    ASSERT_EQ(harness.append_and_wait(AppendDraft::of({"a"})).code, AppendCode::committed);
+    const auto set_cursor = [&](const std::string& name) {
+        pb::Request request;
+        pb::CursorChange& change = *request.mutable_change_cursor();
+        change.set_op(pb::CursorChange::SET), change.set_name(name), change.set_lsn(1);
+        return harness.rpc(request).has_retained();
+    };
+    Principal reader = make_principal("reader");
+    reader.permissions = {.read = true};
+    harness.reconnect_client(reader);
+    int created = 0;
+    while (created < 200 && set_cursor("c" + std::to_string(created))) ++created;
+    EXPECT_EQ(created, 99);
+    EXPECT_TRUE(set_cursor("c1")) << "it moves one that it has";
+    harness.reconnect_client(make_principal("operator"));
+    EXPECT_TRUE(set_cursor("mine"));
+    EXPECT_FALSE(set_cursor("another"));
+}
+
+TEST(StartUp, ACertificateOfSomebodyElseIsRefused) {
+    const ClusterId cluster{1, 2};
+    const snapshot::Identity me{
+        .cluster_id = cluster, .cluster_name = "demo", .id = NodeId{1}, .name = "n1", .incarnation = {}};
+    EXPECT_TRUE(daemon::check_certificate(me, {.cluster = cluster, .member = NodeId{1}}, "/n1/tls"));
+    const auto check_error = [&](const Principal& principal) {
+        const auto checked = daemon::check_certificate(me, principal, "/n1/tls");
+        return checked ? std::string("taken") : checked.error().message;
+    };
+    EXPECT_EQ(check_error({.cluster = cluster, .member = NodeId{2}}),
+              "/n1/tls: the certificate is that of the member with id 2, and this is n1 with id 1");
+    EXPECT_EQ(check_error({.cluster = {1, 3}, .member = NodeId{1}}).find("taken"), std::string::npos);
+    EXPECT_NE(check_error({.cluster = {1, 3}, .member = NodeId{1}}).find("of another cluster"),
+              std::string::npos);
+    EXPECT_NE(check_error({.cluster = cluster, .name = "ingest"}).find("client ingest"), std::string::npos);
+}
+
+// What gets into the log must be what was checked: a newer member would apply the rest, and one that can't
+// read the entry at all ends.
+TEST_F(LimitsTest, FieldsThatThisVersionDoesntKnowStayOutOfTheLog) {
+    start();
+    pb::Request request;
+    pb::CursorChange& change = *request.mutable_change_cursor();
+    change.set_name("c");
+    change.set_lsn(1);
+    google::protobuf::UnknownFieldSet* deep = change.GetReflection()->MutableUnknownFields(&change);
+    for (int level = 0; level < 99; ++level) deep = deep->AddGroup(1000);
+    EXPECT_TRUE(harness.rpc(request).has_retained());
+    EXPECT_FALSE(harness.exit_status()) << harness.exit_status()->message;
+}
+
+// The fixed part of a frame may be longer, for newer clients. What is in it must not stay with the record.
+TEST_F(LimitsTest, AnAppendKeepsNoMoreMemoryThanItsRecord) {
+    start();
+    const AppendDraft draft = AppendDraft::of({std::string(70'000, 'x')});
+    const Slice frame = draft.frame(1);
+    const ByteView bytes = frame.view().subspan(sizeof(proto::FrameHeader));
+    std::vector<std::byte> fixed(bytes.begin(), bytes.begin() + sizeof(proto::AppendRequest));
+    fixed.resize(1u << 20);
+    const auto size = static_cast<uint32_t>(fixed.size());
+    std::memcpy(fixed.data(), &size, sizeof size);
+    const uint64_t before = Chunk::live_bytes();
+    for (uint32_t i = 0; i < 20; ++i)
+        harness.deliver(harness.client(), proto::make_frame(FrameType::append, 100 + i, fixed, draft.body),
+                        false);
+    harness.run_for(milliseconds(20));
+    ASSERT_EQ(harness.responses.appends[119].code, proto::AppendCode::committed);
+    EXPECT_LT(Chunk::live_bytes(), before + (10u << 20));
+}
+
+}  // namespace
+}  // namespace raftd::sim

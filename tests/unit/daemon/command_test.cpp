@@ -1,0 +1,109 @@
+// H17: an entry that this version doesn't know may change the state of the others. A member that went on
+// would have another state than they, so it ends before it applies the entry.
+#include <gtest/gtest.h>
+
+#include "tests/support/hex.h"
+#include "tests/unit/daemon/fake_leader.h"
+
+namespace raftd::sim {
+namespace {
+
+/// How a member ends that is given this as a committed entry; nothing: it goes on.
+std::optional<ExitCode> exit_code_for_entry(EntryKind kind, const std::string& body) {
+    NodeHarness harness;
+    FakeLeader leader(harness);
+    harness.start();
+    EntryHeader draft = make_batch_header(0, as_bytes(body));
+    draft.kind = kind;
+    leader.log.buffer.append(draft, as_bytes(body), leader.term, 1'700'000'000'000);
+    const Index last = leader.log.last();
+    leader.send(last, last);
+    EXPECT_TRUE(leader.has_acked(last));
+    leader.commit = last;
+    leader.send(last + 1, last);
+    harness.run_until(
+        [&] { return harness.exit_status().has_value() || harness.node().state().applied() == last; });
+    if (!harness.exit_status()) return std::nullopt;
+    return harness.exit_status()->code;
+}
+
+std::string serialize_command(const pb::Request& request) {
+    return daemon::command_of(request).SerializeAsString();
+}
+
+TEST(Commands, OnlyWhatIsKnownIsApplied) {
+    pb::Request known, higher, query;
+    known.mutable_open_producer()->set_name("\xff");  // a name is bytes
+    EXPECT_EQ(exit_code_for_entry(EntryKind::command, serialize_command(known)), std::nullopt);
+    higher.mutable_raise_feature()->set_to(1000);
+    EXPECT_EQ(exit_code_for_entry(EntryKind::command, serialize_command(higher)), ExitCode::too_new);
+    query.mutable_status();
+    EXPECT_EQ(exit_code_for_entry(EntryKind::command, serialize_command(query)), ExitCode::too_new);
+    // Request number 999, without content.
+    EXPECT_EQ(exit_code_for_entry(EntryKind::command, std::string("\x0a\x03\xba\x3e\x00", 5)),
+              ExitCode::too_new);
+    EXPECT_EQ(exit_code_for_entry(EntryKind::command, "nonsense"), ExitCode::too_new);
+    EXPECT_EQ(exit_code_for_entry(EntryKind{5}, ""), ExitCode::too_new);
+}
+
+/// One of each kind, with all that it can have.
+std::vector<pb::Command> sample_commands() {
+    std::vector<pb::Command> commands;
+    const auto add = [&commands]() -> pb::Request& { return *commands.emplace_back().mutable_request(); };
+    pb::OpenProducer& open = *add().mutable_open_producer();
+    open.set_name("job"), open.set_id(7), open.set_epoch(3);
+    commands.back().add_evict(300), commands.back().add_evict(5), commands.back().set_last_sequence(70'000);
+    pb::CloseProducer& close = *add().mutable_close_producer();
+    close.set_id(7), close.set_epoch(3);
+    add().mutable_trim()->set_before(1042);
+    commands.back().set_trim_reason(pb::Command::AGE);
+    pb::RetentionChange& policy = *add().mutable_change_retention();
+    policy.set_bytes(1u << 30), policy.set_age_ms(0), policy.set_records(1000);
+    pb::CursorChange& cursor = *add().mutable_change_cursor();
+    cursor.set_op(pb::CursorChange::ADVANCE), cursor.set_name("audit"), cursor.set_lsn(1042);
+    cursor.set_hold(true), cursor.set_hold_bytes_max(4096);
+    pb::CheckpointChunk& part = *add().mutable_put_checkpoint();
+    part.set_upto(1042), part.set_size(5), part.set_sha256("digest"), part.set_offset(2),
+        part.set_data("abc");
+    add().mutable_take_snapshot()->set_covers(99);
+    add().mutable_raise_feature()->set_to(2);
+    return commands;
+}
+
+// Commands are in logs that exist: with another field number, an old entry would mean something else.
+TEST(Commands, BytesAreFixed) {
+    const std::vector<std::byte> golden = read_hex("commands.hex");
+    ByteView remaining(golden);
+    std::set<uint32_t> kinds;
+    for (const pb::Command& sample : sample_commands()) {
+        const std::string bytes = sample.SerializeAsString();
+        kinds.insert(sample.request().body_case());
+        ASSERT_EQ(as_text(remaining.first(std::min(remaining.size(), bytes.size()))), bytes)
+            << "kind " << sample.request().body_case();
+        remaining = remaining.subspan(bytes.size());
+    }
+    EXPECT_TRUE(remaining.empty());
+    for (uint32_t kind = 16; kind < 256; ++kind) {  // each request without content; its key has two bytes
+        const char empty[] = {static_cast<char>((kind << 3 & 0x7f) | 0x82), static_cast<char>(kind >> 4), 0};
+        pb::Command command;
+        ASSERT_TRUE(command.mutable_request()->ParseFromString(std::string(empty, sizeof empty)));
+        EXPECT_TRUE(!daemon::is_supported(command) || kinds.contains(kind))
+            << "kind " << kind << " isn't above";
+    }
+}
+
+// A follower may not have applied the newest level, and knows only its own connections.
+TEST(Features, AreShownByTheLeaderOnly) {
+    NodeHarness harness;
+    FakeLeader leader(harness);
+    harness.start();
+    leader.send(leader.log.last() + 1, leader.log.last());
+    pb::Request request;
+    request.mutable_features();
+    const pb::Error error = harness.rpc(request).error();
+    EXPECT_EQ(static_cast<Errc>(error.code()), Errc::unavailable);
+    EXPECT_EQ(error.leader(), 2u);
+}
+
+}  // namespace
+}  // namespace raftd::sim

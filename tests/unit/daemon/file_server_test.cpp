@@ -1,0 +1,183 @@
+// Another member may ask for files of a snapshot, and so may anyone with its certificate: they get those
+// files, and nothing else of the machine.
+#include <gtest/gtest.h>
+
+#include "tests/support/backup_source.h"
+#include "tests/unit/daemon/node_harness.h"
+
+namespace raftd::sim {
+namespace {
+
+struct FileServerTest : testing::Test {
+    NodeHarness harness;
+    io::ConnId conn{};
+
+    void SetUp() override {
+        harness.start();
+        ASSERT_TRUE(harness.wait_for_leadership());
+        ASSERT_EQ(harness.append_and_wait(AppendDraft::of({"one"})).code, proto::AppendCode::committed);
+        pb::Request request;
+        request.mutable_take_snapshot();
+        ASSERT_TRUE(harness.rpc(request).has_snapshot_started());
+        ASSERT_TRUE(harness.run_until([&] { return harness.node().snapshot() != nullptr; }));
+        conn = harness.connect_bulk(harness.peer(2));
+        harness.run_for(milliseconds(10));
+    }
+    struct FileResponse {
+        proto::FileCode code;
+        std::string bytes;
+    };
+    FileResponse request_file(std::string_view name) {
+        proto::FileRequest request{};
+        request.size = sizeof request;
+        request.bytes_max = 1u << 20;
+        request.request_id = 7;
+        std::memcpy(request.name, name.data(), name.size());
+        harness.unhandled.clear();
+        harness.deliver(
+            conn, proto::make_frame(proto::FrameType::file_request, 0, proto::fixed_bytes(request)), true);
+        EXPECT_TRUE(harness.run_until([&] { return !harness.unhandled.empty(); })) << name;
+        if (harness.unhandled.empty()) return {};
+        const Slice payload = harness.unhandled.front().payload();
+        proto::FileChunkWithTerm fixed{};
+        EXPECT_TRUE(proto::read_fixed(payload.view(), fixed));
+        EXPECT_EQ(Term{fixed.term}, harness.node().core().term());
+        return {static_cast<proto::FileCode>(fixed.chunk.code),
+                std::string(as_text(payload.suffix(proto::fixed_size(payload.view())).view()))};
+    }
+};
+
+TEST_F(FileServerTest, GivesWhatTheSnapshotNames) {
+    const snapshot::SnapshotManifest& snapshot = *harness.node().snapshot();
+    EXPECT_EQ(request_file("").bytes, snapshot::encode_snapshot_manifest(snapshot));
+    EXPECT_EQ(request_file(snapshot.state.name).bytes.size(), snapshot.state.bytes);
+    EXPECT_EQ(request_file(snapshot.archives.front().name()).bytes.size(),
+              snapshot.archives.front().file_bytes);
+}
+
+// The disk here takes a path as it stands, so each of these is a file that could be read.
+TEST_F(FileServerTest, GivesNothingElse) {
+    SimFiles files(harness.storage);
+    for (const std::string name : {"../identity.toml", "../tls/member.key", "../../etc/passwd", "./CURRENT",
+                                   ".hidden", "etc/passwd", "a/../../identity.toml"}) {
+        const std::string path = "/data/snapshot/" + name;
+        for (size_t end = path.find('/', 1); end != std::string::npos; end = path.find('/', end + 1))
+            harness.storage.make_dir(path.substr(0, end));
+        snapshot::put_file(files, path, "a secret");
+        const FileResponse response = request_file(name);
+        EXPECT_EQ(response.code, proto::FileCode::gone) << name;
+        EXPECT_EQ(response.bytes, "") << name;
+    }
+}
+
+TEST_F(FileServerTest, HangsUpOnWhatIsNoQuestion) {
+    harness.deliver(
+        conn, proto::make_frame(proto::FrameType::file_request, 0, as_bytes(std::string_view("short..."))),
+        true);
+    EXPECT_TRUE(harness.run_until([&] { return harness.closed.contains(conn); }));
+}
+
+// The checks for a stale data directory run when the message connection is established. A member that is not
+// connected has not passed them.
+TEST_F(FileServerTest, RejectsAMemberThatIsNotConnected) {
+    harness.disconnect(harness.peer(3));
+    harness.run_for(milliseconds(1));
+    const io::ConnId rejected = harness.connect_bulk(harness.peer(3));
+    harness.run_for(milliseconds(10));
+    EXPECT_TRUE(harness.closed.contains(rejected));
+    EXPECT_FALSE(harness.closed.contains(conn));
+}
+
+/// n1 wants a snapshot of the leader, member 2, whose log begins after n1's end.
+struct FileFetchTest : testing::Test {
+    using ChunkEditor = std::function<void(proto::FileChunk& chunk)>;
+    NodeHarness harness;
+
+    void SetUp() override {
+        harness.start();
+        ASSERT_TRUE(harness.run_until([&] { return leader().linked; }));
+        harness.dials.clear();
+        harness.send_append_as(leader(), {Term{9}, {Term{}, Index{}}, Index{}, Index{}, 1}, 0, {});
+        offer_snapshot();
+    }
+    NodeHarness::FakePeer& leader() { return harness.peer(2); }
+    void offer_snapshot() {
+        harness.send_as(leader(), raft::msg::InstallSnapshot{Term{9}, {Term{8}, Index{1000}}});
+    }
+    /// What n1 gets when it asks for the manifest; empty: as much as it takes at once.
+    void serve_manifest(std::string text, const ChunkEditor& edit) {
+        ASSERT_TRUE(harness.run_until([&] { return offer_snapshot(), !harness.dials.empty(); }));
+        NodeHarness::FakePeer source = leader();
+        harness.unhandled.clear();
+        harness.accept_dial(source, harness.dials.front().conn);
+        harness.dials.clear();
+        const auto is_request = [](const NodeHarness::SentFrame& sent) {
+            return sent.type() == proto::FrameType::file_request;
+        };
+        ASSERT_TRUE(harness.run_until([&] { return std::ranges::any_of(harness.unhandled, is_request); }));
+        proto::FileRequest request{};
+        ASSERT_TRUE(proto::read_fixed(std::ranges::find_if(harness.unhandled, is_request)->payload().view(),
+                                      request));
+        if (text.empty()) text.assign(request.bytes_max, 'x');
+        const ByteView bytes = as_bytes(text);
+        proto::FileChunk part{sizeof part, 0, request.request_id, 0, bytes.size(), 7, checksum(bytes)};
+        edit(part);
+        harness.deliver(source.conn,
+                        proto::make_frame(proto::FrameType::file_chunk, 0, proto::fixed_bytes(part), bytes),
+                        true);
+        harness.run_for(milliseconds(5));
+    }
+};
+
+// The member that is asked may be a damaged one, or another program with its certificate. What it sends is
+// judged before it is kept, and the fetch begins again.
+TEST_F(FileFetchTest, WhoSendsNonsenseIsNotBelieved) {
+    const auto install_error = [&](const std::string& text, const ChunkEditor& edit) {
+        serve_manifest(text, edit);
+        pb::Request status;
+        status.mutable_status();
+        return harness.rpc(status).status().install().why();
+    };
+    EXPECT_EQ(install_error("x", [](auto& part) { ++part.request_id; }),
+              "the other end answers what wasn't asked");
+    EXPECT_EQ(install_error("x", [](auto& part) { ++part.checksum; }), "a part's checksum is wrong");
+    EXPECT_EQ(install_error("x", [](auto& part) { ++part.offset; }), "parts of different files");
+    EXPECT_EQ(install_error("x", [](auto& part) { ++part.file_bytes; }), "a part of another length");
+    EXPECT_EQ(install_error("", [](auto& part) { part.file_bytes = 1ull << 40; }), "no manifest is as large");
+    EXPECT_EQ(install_error("no manifest", [](auto&) {}), "the source has none yet");
+}
+
+// It would fetch it again for ever, and follow a cluster that it doesn't understand.
+TEST_F(FileFetchTest, ASnapshotOfALaterFormatEndsTheMember) {
+    snapshot::SnapshotManifest manifest;
+    std::string text = snapshot::encode_snapshot_manifest(manifest);
+    const std::string format = "\"format\":1";
+    ASSERT_NE(text.find(format), std::string::npos) << text;
+    text.replace(text.find(format), format.size(), "\"format\":9");
+    serve_manifest(text, [](auto&) {});
+    ASSERT_TRUE(harness.exit_status());
+    EXPECT_EQ(harness.exit_status()->code, ExitCode::too_new) << harness.exit_status()->message;
+}
+
+// While there is no leader nobody can say whether it is still wanted.
+TEST_F(FileFetchTest, AnOutageThrowsNothingAway) {
+    harness.run_for(milliseconds(5));
+    SimFiles files(harness.storage);
+    const std::string dir = "/data/snapshot", part = "state-1000.0000000000000007.part";
+    ASSERT_EQ(io::write_file_atomically(files, dir, part, as_bytes("some of it")).error, 0);
+    const auto part_exists = [&] {
+        int failed = 0;
+        return std::ranges::count(files.list(dir, failed), part) == 1;
+    };
+    for (uint64_t id : {2, 3}) harness.disconnect(harness.peer(id));
+    harness.run_for(seconds(100));
+    EXPECT_TRUE(part_exists());
+
+    for (uint64_t id : {2, 3}) harness.connect(harness.peer(id));
+    ASSERT_TRUE(harness.wait_for_leadership());  // its own log turned out to be the newest
+    harness.run_for(seconds(20));
+    EXPECT_FALSE(part_exists());
+}
+
+}  // namespace
+}  // namespace raftd::sim

@@ -1,0 +1,364 @@
+// How links begin when the other end is odd, or the configuration changes meanwhile: no member ends, no
+// request waits for ever, and the true members link again.
+#include <gtest/gtest.h>
+
+#include "daemon/peers/handshake.h"
+#include "snapshot/datadir/boots.h"
+#include "tests/unit/daemon/fake_leader.h"
+#include "tests/unit/daemon/observed_harness.h"
+#include "wal/wal.h"
+
+namespace raftd::sim {
+namespace {
+
+struct HandshakeTest : testing::Test {
+    using Type = proto::FrameType;
+    ObservedHarness harness;
+
+    static Slice garbled_frame(Type type) {
+        return proto::make_message_frame(type, 0, as_bytes("\xff\xff\xff"));
+    }
+    static NodeHarness::FakePeer make_peer(uint64_t id) {
+        NodeHarness::FakePeer peer;
+        peer.id = NodeId{id};
+        return peer;
+    }
+    pb::Hello make_hello(uint64_t id) const {
+        pb::Hello hello = client_hello();
+        hello.set_node_id(id);
+        hello.mutable_cluster_id()->set_high(harness.genesis.cluster_id.high);
+        hello.mutable_cluster_id()->set_low(harness.genesis.cluster_id.low);
+        hello.set_genesis(snapshot::genesis_hash(harness.genesis));
+        return hello;
+    }
+    static pb::HelloReject make_reject(int code) {
+        pb::HelloReject reject;
+        reject.set_code(static_cast<pb::HelloReject::Code>(code));
+        return reject;
+    }
+    io::ConnId open_inbound() {
+        NodeHarness::FakePeer peer;
+        harness.open_connection(peer);
+        return peer.conn;
+    }
+    io::ConnId accept_dial(const std::string& address) {
+        const io::ConnId conn = harness.wait_for_dial(address);
+        harness.inject_event(io::Opened{conn, io::ConnClass::peer_control, false, "played"});
+        return conn;
+    }
+    /// Nothing when n1 didn't refuse this connection.
+    std::optional<pb::HelloReject> find_reject(io::ConnId conn) {
+        harness.run_for(milliseconds(5));
+        for (const NodeHarness::SentFrame& sent : harness.unhandled)
+            if (sent.conn == conn && sent.type() == Type::hello_reject)
+                return parse_message<pb::HelloReject>(sent.payload().view());
+        return std::nullopt;
+    }
+    pb::HelloReject reject_for(const pb::Hello& hello, io::ConnId conn) {
+        harness.deliver(conn, message_frame(Type::hello, 0, hello), true);
+        return find_reject(conn).value_or(make_reject(-1));
+    }
+    pb::LinkStatus link_status(uint64_t id) {
+        pb::Request request;
+        request.mutable_status();
+        const pb::Response response = harness.rpc(request);
+        for (const pb::LinkStatus& link : response.status().links())
+            if (link.id() == id) return link;
+        return {};
+    }
+};
+
+TEST_F(HandshakeTest, WhatIsOutOfPlaceEndsTheConnectionAndNothingElse) {
+    harness.start();
+    const auto closes = [&](io::ConnId conn, const Slice& frame) {
+        harness.deliver(conn, frame, true);
+        return !find_reject(conn) && harness.closed.contains(conn);
+    };
+    pb::Hello foreign = make_hello(2);
+    foreign.set_magic(1);
+    const Slice hello = message_frame(Type::hello, 0, make_hello(2));
+    const Slice hello_accept = message_frame(Type::hello_accept, 0, pb::HelloAccept{});
+    EXPECT_TRUE(closes(open_inbound(), garbled_frame(Type::hello)));
+    EXPECT_TRUE(closes(open_inbound(), message_frame(Type::hello, 0, foreign)));
+    EXPECT_TRUE(closes(open_inbound(), message_frame(Type::hello, 0, client_hello())))
+        << "a client at the wrong port";
+    EXPECT_TRUE(closes(open_inbound(), hello_accept));
+    EXPECT_TRUE(closes(harness.peer(2).conn, hello)) << "it has greeted already";
+    for (const Slice& response :
+         {hello, garbled_frame(Type::hello_accept), garbled_frame(Type::hello_reject)})
+        EXPECT_TRUE(closes(accept_dial("n2:7001"), response));
+    harness.accept_dial(harness.peer(2), harness.wait_for_dial("n2:7001"));
+    EXPECT_TRUE(closes(harness.peer(2).conn, hello_accept)) << "it has answered already";
+    harness.connect(harness.peer(2));
+    EXPECT_TRUE(harness.run_until([&] { return harness.peer(2).linked; }));
+}
+
+// Something that isn't a member answers at the new member's address, such as a service that echoes. The
+// request was never answered, and every later change of members was refused as a second one.
+TEST_F(HandshakeTest, AProbeEndsWhateverAnswersIt) {
+    harness.start();
+    ASSERT_TRUE(harness.wait_for_leadership());
+    pb::Request request = harness.change_members_request({1, 2, 3}, {4});
+    request.mutable_change_members()->mutable_target(3)->clear_incarnation();
+    for (const Slice& response :
+         {message_frame(Type::hello, 0, make_hello(1)), garbled_frame(Type::hello_accept),
+          garbled_frame(Type::hello_reject), garbled_frame(Type::request_vote),
+          message_frame(Type::hello_accept, 0, pb::HelloAccept{})}) {
+        const uint32_t stream = harness.send_request(request);
+        harness.deliver(accept_dial("n4:7001"), response, true);
+        ASSERT_TRUE(harness.run_until([&] { return harness.responses.control.contains(stream); }));
+        EXPECT_EQ(static_cast<Errc>(harness.responses.control[stream].error().code()), Errc::unreachable);
+    }
+    EXPECT_TRUE(harness.rpc(harness.change_members_request({1, 2, 3}, {4})).has_member_list());
+}
+
+TEST_F(HandshakeTest, WhoIsRefusedIsToldWhy) {
+    harness.start();
+    pb::Hello older = make_hello(2), no_cluster = make_hello(2), wrong_cluster = make_hello(0);
+    older.set_version_min(0), older.set_version_max(0);
+    EXPECT_EQ(reject_for(older, open_inbound()).code(), pb::HelloReject::VERSION);
+    no_cluster.clear_cluster_id();
+    EXPECT_EQ(reject_for(no_cluster, open_inbound()).message(), "a member must name its cluster");
+    wrong_cluster.mutable_cluster_id()->set_low(99);
+    pb::Hello foreign = wrong_cluster;
+    foreign.set_node_id(2);
+    EXPECT_TRUE(reject_for(foreign, open_inbound()).message().starts_with("belongs to cluster"));
+    const io::ConnId client = harness.open_client_connection();
+    harness.inject_event(io::Wakeup{});
+    EXPECT_TRUE(reject_for(wrong_cluster, client).message().starts_with("was asked for cluster"));
+}
+
+// Else anyone who reaches the port could use up its memory. But those that had left counted too, and then a
+// new leader that this member didn't know yet stayed outside.
+TEST_F(HandshakeTest, SixteenStrangersAreLetInAtATime) {
+    harness.start();
+    for (uint64_t id = 10; id < 26; ++id) harness.add_peer(id);
+    NodeHarness::FakePeer extra = make_peer(26);
+    harness.connect(extra);
+    EXPECT_EQ(find_reject(extra.conn).value_or(make_reject(-1)).code(), pb::HelloReject::BUSY);
+    EXPECT_TRUE(harness.peer(25).linked);
+    harness.disconnect(harness.peer(10));
+    harness.connect(extra);
+    EXPECT_FALSE(find_reject(extra.conn));
+}
+
+TEST_F(HandshakeTest, SixteenConnectionsForFilesAreTakenAtATime) {
+    harness.start();
+    harness.dials.clear();
+    harness.send_as(harness.peer(2), raft::msg::InstallSnapshot{Term{9}, {Term{8}, Index{1000}}});
+    NodeHarness::FakePeer source = make_peer(2);
+    harness.accept_dial(source, harness.wait_for_dial("n2:7001"));  // one that n1 has dialed doesn't count
+    for (int i = 0; i < 16; ++i) EXPECT_FALSE(find_reject(harness.connect_bulk(harness.peer(2))));
+    EXPECT_TRUE(find_reject(harness.connect_bulk(harness.peer(2))));
+}
+
+TEST_F(HandshakeTest, AConnectionForFilesMayEndInTheTurnInWhichItsFileIsRead) {
+    harness.options.settings.log.scrub_rate = 0;
+    harness.start();
+    ASSERT_TRUE(harness.wait_for_leadership());
+    harness.append_records(1);
+    harness.take_snapshot();
+    const std::string name = harness.node().snapshot()->archives.at(0).name();
+    proto::FileRequest request{};
+    request.size = sizeof request, request.bytes_max = 1u << 20;
+    std::memcpy(request.name, name.data(), name.size());
+    const io::ConnId conn = harness.connect_bulk(harness.peer(2));
+    harness.before_opening(name, [&] {
+        io::Event closed{harness.kernel.now(), io::Closed{conn, io::CloseReason::reset}};
+        harness.mutable_node().handle(closed);
+    });
+    harness.deliver(conn, proto::make_frame(Type::file_request, 0, proto::fixed_bytes(request)), true);
+    harness.run_for(milliseconds(50));
+    EXPECT_TRUE(harness.was_opened());
+    EXPECT_FALSE(harness.exit_status());
+}
+
+// A later version's reason, cut to a byte, would read as "this isn't your data directory".
+TEST_F(HandshakeTest, ARefusalOfAnUnknownKindEndsNobody) {
+    harness.start();
+    const Slice reject =
+        message_frame(Type::hello_reject, 0, make_reject(256 | pb::HelloReject::WRONG_INCARNATION));
+    for (uint64_t id : {2, 3}) harness.deliver(harness.peer(id).conn, reject, true);
+    EXPECT_FALSE(harness.exit_status());
+}
+
+TEST_F(HandshakeTest, AStrangerIsNoPartOfAMajorityThatRefusesTheDirectory) {
+    harness.start();
+    harness.add_peer(9);
+    pb::HelloReject reject = make_reject(pb::HelloReject::STALE_BOOT);
+    reject.set_boot_nonce(harness.peer(9).nonce());  // its starts aren't noted, so this shows nothing
+    for (uint64_t id : {9, 2})
+        harness.deliver(harness.peer(id).conn, message_frame(Type::hello_reject, 0, reject), true);
+    EXPECT_FALSE(harness.exit_status());
+}
+
+TEST_F(HandshakeTest, StatusSaysWhatIsKnownOfAMemberWithoutALink) {
+    harness.start();
+    ASSERT_TRUE(harness.wait_for_leadership());
+    harness.disconnect(harness.peer(2));
+    harness.inject_event(io::Closed{harness.wait_for_dial("n2:7001"), io::CloseReason::peer_untrusted});
+    EXPECT_NE(link_status(2).hint().find("raftctl tls renew"), std::string::npos);
+    pb::Request request;
+    request.mutable_features();
+    EXPECT_EQ(harness.rpc(request).features().members(1).level_max(), 0u)
+        << "it may come back as an older one";
+}
+
+// The network reports a connection in the turn in which the member gives it up.
+TEST_F(HandshakeTest, ADialThatWasGivenUpStaysSo) {
+    harness.start();
+    harness.disconnect(harness.peer(2));
+    const io::ConnId conn = harness.wait_for_dial("n2:7001");
+    ASSERT_TRUE(harness.run_until([&] { return harness.closed.contains(conn); }));
+    harness.unhandled.clear();
+    harness.inject_event(io::Opened{conn, io::ConnClass::peer_control, false, "played"});
+    harness.run_for(milliseconds(5));
+    EXPECT_TRUE(harness.unhandled.empty());
+    EXPECT_FALSE(harness.exit_status());
+}
+
+// The leader is one that n1 doesn't know of, and n1 has forgotten it when its refusal comes.
+TEST_F(HandshakeTest, AStrangerThatHasLeftMayStillRefuseAConnectionForFiles) {
+    harness.start();
+    NodeHarness::FakePeer leader = make_peer(9);
+    harness.connect(leader, "n9:7001");
+    harness.send_as(leader, raft::msg::InstallSnapshot{Term{9}, {Term{8}, Index{1000}}});
+    const io::ConnId conn = harness.wait_for_dial("n9:7001");
+    harness.inject_event(io::Opened{conn, io::ConnClass::peer_bulk, false, "played"});
+    harness.disconnect(leader);
+    harness.add_peer(10);
+    harness.deliver(conn, message_frame(Type::hello_reject, 0, make_reject(pb::HelloReject::STALE_BOOT)),
+                    true);
+    EXPECT_TRUE(harness.closed.contains(conn));
+    EXPECT_FALSE(harness.exit_status());
+}
+
+/// The member is n3, which dials the others first.
+struct HandshakeOfTheLast : HandshakeTest {
+    void SetUp() override {
+        SimFiles files(harness.storage);
+        ASSERT_TRUE(snapshot::create_data_dir(files, "/data", harness.genesis, NodeId{3}));
+        ASSERT_TRUE(
+            wal::create_first_segment(files, {.dir = "/data/wal",
+                                              .cluster_id = harness.genesis.cluster_id,
+                                              .incarnation = harness.genesis.members[2].incarnation,
+                                              .base = snapshot::genesis_point(harness.genesis),
+                                              .first_segment_bytes = harness.options.first_segment_bytes,
+                                              .segment_bytes = harness.options.settings.log.segment_bytes}));
+        harness.options.settings.name = "n3";
+        harness.start();
+    }
+};
+
+// Each of the two logs what it says and what it is told, unless that is the same as before.
+TEST_F(HandshakeOfTheLast, OtherDataIsRefusedInTheSameWordsByBoth) {
+    pb::Hello hello = make_hello(2);
+    hello.set_genesis(7);
+    EXPECT_TRUE(
+        reject_for(hello, open_inbound()).message().starts_with("n2 (genesis 0000000000000007) and n3"));
+}
+
+// With a slow disk the two would push each other's connections aside again and again.
+TEST_F(HandshakeOfTheLast, ADialThatWasAnsweredDoesNotGiveWayWhileTheDiskIsSlow) {
+    harness.disk.hung_until = harness.kernel.now() + milliseconds(800);
+    NodeHarness::FakePeer outbound = make_peer(2), inbound = make_peer(2);
+    harness.accept_dial(outbound, harness.wait_for_dial("n2:7001"));
+    harness.run_for(milliseconds(600));
+    harness.connect(inbound);
+    EXPECT_TRUE(harness.closed.contains(inbound.conn));
+    harness.run_for(milliseconds(400));
+    EXPECT_FALSE(harness.closed.contains(outbound.conn));
+    EXPECT_TRUE(link_status(2).connected());
+}
+
+/// n1 follows, and its leader changes the members.
+struct HandshakeAmidChanges : HandshakeTest {
+    FakeLeader leader{harness};
+    daemon::MemberInfos infos;
+
+    void SetUp() override {
+        harness.start();
+        infos = harness.node().config_history().active().infos;
+    }
+    daemon::MemberInfo& add_learner(uint64_t number) {
+        const NodeId id{number};
+        const std::string name = "n" + std::to_string(number);
+        return infos[id] = {id,
+                            name,
+                            name + ":7001",
+                            name + ":7002",
+                            snapshot::genesis_incarnation(harness.genesis.cluster_id, id),
+                            true,
+                            0};
+    }
+    void append_config() {
+        Configuration membership;
+        for (const auto& [id, info] : infos) membership.current.push_back({id, info.learner});
+        const std::vector<std::byte> body = snapshot::encode_cluster_config(membership, infos);
+        EntryHeader draft = make_batch_header(0, body);
+        draft.kind = EntryKind::membership;
+        leader.log.buffer.append(draft, body, leader.term, 1'700'000'000'000);
+        leader.send(leader.log.last(), leader.log.last());
+        ASSERT_EQ(harness.node().config_history().active().index, leader.log.last());
+    }
+    void commit(uint64_t index) {
+        leader.commit = Index{index};
+        leader.send(leader.log.last() + 1, leader.log.last());
+    }
+    /// Whether a start of this member is on n1's disk.
+    bool is_boot_recorded(uint64_t id) const {
+        const auto parsed = snapshot::parse_boots(harness.storage.visible_bytes("/data/boots"));
+        return parsed && parsed->boots.peers.contains(NodeId{id});
+    }
+};
+
+// The addition was rolled back. The link that stayed would speak for the other member.
+TEST_F(HandshakeAmidChanges, ALinkEndsWhenItsIdIsGivenToAnotherMember) {
+    add_learner(4);
+    append_config();
+    NodeHarness::FakePeer& first = harness.add_peer(4);
+    ASSERT_TRUE(harness.run_until([&] { return first.linked; }));
+    leader.term = leader.term + 1;
+    leader.log.buffer.truncate_after(Index{});
+    add_learner(4).incarnation = {1, 2};
+    append_config();
+    EXPECT_FALSE(first.linked);
+    commit(1);
+    EXPECT_FALSE(is_boot_recorded(4));
+}
+
+TEST_F(HandshakeAmidChanges, ADialEndsWhenItsMemberMoves) {
+    harness.disconnect(harness.peer(3));
+    const io::ConnId conn = harness.wait_for_dial("n3:7001");
+    infos.at(NodeId{3}).peer = "elsewhere:7001";
+    append_config();
+    EXPECT_TRUE(harness.closed.contains(conn));
+    harness.wait_for_dial("elsewhere:7001");
+}
+
+// The second is noted while the file is being written for the first.
+TEST_F(HandshakeAmidChanges, EachStartIsNotedWhenItsOwnAdditionIsCommitted) {
+    for (uint64_t id : {4, 5, 6}) {
+        add_learner(id);
+        append_config();
+        harness.add_peer(id);
+    }
+    harness.disk.hung_until = harness.kernel.now() + milliseconds(100);
+    commit(1);
+    commit(2);
+    ASSERT_TRUE(harness.run_until([&] { return is_boot_recorded(4) && is_boot_recorded(5); }));
+    EXPECT_FALSE(is_boot_recorded(6));
+}
+
+// "Looked for n1 and reached n1" would tell nobody anything.
+TEST_F(HandshakeAmidChanges, WhoLooksForAFormerMemberOfThisNameIsToldThatItWasReplaced) {
+    infos.erase(NodeId{1});
+    add_learner(4).name = "n1";
+    append_config();
+    pb::Hello hello = make_hello(3);
+    hello.set_expect_node_id(4);
+    EXPECT_EQ(reject_for(hello, open_inbound()).message(), "looked for the former n1, which was replaced");
+}
+
+}  // namespace
+}  // namespace raftd::sim

@@ -1,0 +1,330 @@
+// H9: one bad clock must not move the log's time. Without these a leader whose clock is a year ahead would
+// expire every producer with one entry, and then time would stand still for a year.
+#include <gtest/gtest.h>
+
+#include "base/random.h"
+#include "daemon/log_clock.h"
+
+namespace raftd::daemon {
+namespace {
+
+constexpr int64_t kEpochMs = 1'790'000'000'000;
+constexpr int64_t kYearMs = 365ll * 24 * 3600 * 1000;
+
+Configuration make_voters(std::initializer_list<uint64_t> outgoing,
+                          std::initializer_list<uint64_t> incoming = {}) {
+    Configuration members;
+    for (uint64_t id : outgoing) members.current.push_back({NodeId{id}});
+    for (uint64_t id : incoming) members.incoming.push_back({NodeId{id}});
+    return members;
+}
+
+/// Member 1 leads. Each clock is true time plus an offset, unless it has stopped.
+struct ClockFixture : testing::Test {
+    LogClock clock{NodeId{1}, seconds(10), seconds(1)};
+    Instant now{5'000'000'000};
+    int64_t offset_ms[8] = {};
+    bool stopped[8] = {};
+    int64_t reading_ms[8] = {};
+    uint64_t last_stamp = 0;
+
+    ClockFixture() { clock.set_members(make_voters({1, 2, 3})); }
+    int64_t true_ms() const { return kEpochMs + now.ns / 1'000'000; }
+    int64_t wall_ms(int member) {
+        if (!stopped[member]) reading_ms[member] = true_ms() + offset_ms[member];
+        return reading_ms[member];
+    }
+    void report_clock(int member) {
+        clock.record_reading(NodeId(member), static_cast<uint64_t>(wall_ms(member)), now);
+    }
+    uint64_t stamp() {
+        uint64_t stamped = raw(clock.next_timestamp(now, wall_ms(1), last_stamp));
+        EXPECT_GE(stamped, last_stamp) << "a stamp fell";
+        return last_stamp = stamped;
+    }
+    /// Time passes, with an answer of each of `heard` every 100 ms.
+    void advance(int64_t ms, std::initializer_list<int> responders) {
+        for (int64_t at = 0; at < ms; at += 100) {
+            now = now + milliseconds(std::min<int64_t>(100, ms - at));
+            for (int member : responders) report_clock(member);
+            clock.update_alarm(now, wall_ms(1));
+        }
+    }
+};
+using LogClockTest = ClockFixture;
+
+TEST_F(LogClockTest, FollowsItsClockWhileAllAgree) {
+    offset_ms[2] = -4000, offset_ms[3] = 5000;
+    advance(100, {2, 3});
+    EXPECT_EQ(stamp(), static_cast<uint64_t>(true_ms()));
+    advance(2500, {2, 3});
+    EXPECT_EQ(stamp(), static_cast<uint64_t>(true_ms()));
+    EXPECT_TRUE(clock.clocks_agree());
+    EXPECT_FALSE(clock.alarm());
+}
+
+TEST_F(LogClockTest, AMajorityIsEnough) {
+    advance(100, {2});
+    EXPECT_EQ(stamp(), static_cast<uint64_t>(true_ms()));
+    EXPECT_TRUE(clock.clocks_agree());
+}
+
+// A leader cut off from all others can't know whether its clock is right.
+TEST_F(LogClockTest, WithoutAMajorityTimeIsCounted) {
+    advance(100, {2, 3});
+    uint64_t before = stamp();
+    offset_ms[1] = kYearMs;
+    advance(3000, {});
+    EXPECT_EQ(stamp(), before + 3000);
+    EXPECT_FALSE(clock.clocks_agree());
+    EXPECT_FALSE(clock.alarm());  // nobody disagrees
+}
+
+TEST_F(LogClockTest, AloneItFollowsItsOwnClock) {
+    clock.set_members(make_voters({1}));
+    EXPECT_EQ(stamp(), static_cast<uint64_t>(true_ms()));
+    offset_ms[1] = -kYearMs;
+    uint64_t before = last_stamp;
+    EXPECT_EQ(stamp(), before);  // and yet it never falls
+}
+
+TEST_F(LogClockTest, ALeaderAYearAheadCountsOnFromTheNewestStamp) {
+    advance(100, {2, 3});
+    uint64_t before = stamp();
+    // The very next stamp, before anybody has answered again.
+    offset_ms[1] = kYearMs;
+    EXPECT_EQ(stamp(), before);
+    advance(60'000, {2, 3});
+    EXPECT_EQ(stamp(), before + 60'000);
+    ASSERT_TRUE(clock.alarm());
+    EXPECT_EQ(clock.alarm()->member, NodeId{1});
+    EXPECT_EQ(clock.alarm()->difference_ms, kYearMs);
+    offset_ms[1] = 0;
+    advance(100, {2, 3});
+    EXPECT_EQ(stamp(), static_cast<uint64_t>(true_ms()));
+    EXPECT_FALSE(clock.alarm());
+}
+
+// As member 2 becomes leader with a clock a year ahead; the votes already told it of the others' clocks.
+TEST_F(LogClockTest, ANewLeaderAYearAheadStampsNothingByIt) {
+    last_stamp = static_cast<uint64_t>(true_ms()) - 700;
+    uint64_t before = last_stamp;
+    offset_ms[1] = kYearMs;
+    report_clock(2);
+    EXPECT_EQ(stamp(), before);
+    advance(5000, {2, 3});
+    EXPECT_EQ(stamp(), before + 5000);
+}
+
+TEST_F(LogClockTest, AFollowerAYearAheadIsNamed) {
+    advance(100, {2, 3});
+    uint64_t before = stamp();
+    offset_ms[3] = kYearMs;
+    advance(10'000, {2, 3});
+    EXPECT_EQ(stamp(), before + 10'000);
+    ASSERT_TRUE(clock.alarm());
+    EXPECT_EQ(*clock.alarm(), (ClockSkew{NodeId{3}, kYearMs}));
+    EXPECT_EQ(text_of(*clock.alarm(), "n3"), "member=n3 difference=+31536000s");
+    // Its connection ends: the others agree and are a majority.
+    advance(3000, {2});
+    EXPECT_FALSE(clock.alarm());
+    EXPECT_EQ(stamp(), static_cast<uint64_t>(true_ms()));
+}
+
+TEST_F(LogClockTest, OfTwoClocksTheOtherOneIsNamed) {
+    advance(100, {2});
+    offset_ms[2] = -30'000;
+    advance(2000, {2});
+    ASSERT_TRUE(clock.alarm());
+    EXPECT_EQ(*clock.alarm(), (ClockSkew{NodeId{2}, -30'000}));
+    EXPECT_EQ(text_of(*clock.alarm(), "n2"), "member=n2 difference=-30s");
+}
+
+// "All heard agree", not "most": two of three clocks can be wrong together.
+TEST_F(LogClockTest, TwoClocksAYearAheadDontWinAgainstOne) {
+    advance(100, {2, 3});
+    uint64_t before = stamp();
+    offset_ms[1] = offset_ms[2] = kYearMs;
+    advance(5000, {2, 3});
+    EXPECT_EQ(stamp(), before + 5000);
+    EXPECT_FALSE(clock.clocks_agree());
+}
+
+TEST_F(LogClockTest, TheBoundIsKeptExactly) {
+    offset_ms[2] = 10'000;
+    advance(100, {2, 3});
+    EXPECT_EQ(stamp(), static_cast<uint64_t>(true_ms()));
+    offset_ms[2] = 10'001;
+    advance(100, {2, 3});
+    stamp();
+    EXPECT_FALSE(clock.clocks_agree());
+    // Two that stand apart by it in both directions differ by twice as much.
+    offset_ms[2] = 6000, offset_ms[3] = -6000;
+    advance(100, {2, 3});
+    stamp();
+    EXPECT_FALSE(clock.clocks_agree());
+}
+
+TEST_F(LogClockTest, AStoppedClockOfTheLeaderIsLeftAfterTheBound) {
+    advance(100, {2, 3});
+    stamp();
+    stopped[1] = true;
+    uint64_t before = last_stamp;
+    advance(9000, {2, 3});
+    EXPECT_EQ(stamp(), before);  // within the bound its clock is believed, and stands
+    advance(60'000, {2, 3});
+    stamp();
+    advance(60'000, {2, 3});
+    EXPECT_GE(stamp(), before + 60'000);
+    EXPECT_LE(last_stamp, before + 130'000);
+    ASSERT_TRUE(clock.alarm());
+    EXPECT_EQ(clock.alarm()->member, NodeId{1});
+    EXPECT_LT(clock.alarm()->difference_ms, -100'000);
+}
+
+TEST_F(LogClockTest, AStoppedClockOfAFollowerIsNamed) {
+    advance(100, {2, 3});
+    stopped[2] = true;
+    advance(30'000, {2, 3});
+    ASSERT_TRUE(clock.alarm());
+    EXPECT_EQ(clock.alarm()->member, NodeId{2});
+}
+
+TEST_F(LogClockTest, AClockThatGoesBackHoldsTimeAndNeverLowersIt) {
+    advance(100, {2, 3});
+    uint64_t before = stamp();
+    for (int i = 1; i <= 3; ++i) offset_ms[i] = -5000;  // all together: as when a time server steps
+    advance(1000, {2, 3});
+    EXPECT_EQ(stamp(), before);
+    advance(5000, {2, 3});
+    EXPECT_EQ(stamp(), static_cast<uint64_t>(true_ms() - 5000));
+}
+
+// Counting begins again at each stamp otherwise, and the log's time would run slow under load.
+TEST_F(LogClockTest, CountingLosesNoPartsOfAMillisecond) {
+    advance(100, {2, 3});
+    offset_ms[1] = kYearMs;
+    uint64_t before = stamp();
+    for (int i = 0; i < 10'000; ++i) {
+        now = now + microseconds(300);
+        if (i % 300 == 0) report_clock(2), report_clock(3);
+        stamp();
+    }
+    EXPECT_EQ(last_stamp, before + 3000);
+}
+
+// An answer that was held up looks like a clock that is behind: time is counted at once, people aren't told.
+// Who waits for the log's time asks for it again and again.
+TEST_F(LogClockTest, LookingAtTheTimeDoesntHoldItUp) {
+    advance(100, {2, 3});
+    const uint64_t begin = stamp();
+    offset_ms[1] = kYearMs;
+    for (int i = 0; i < 20; ++i) {
+        advance(100, {2, 3});
+        const uint64_t peeked = raw(clock.peek(now, wall_ms(1), last_stamp));
+        EXPECT_EQ(peeked, begin + static_cast<uint64_t>(i + 1) * 100);
+    }
+    EXPECT_EQ(stamp(), begin + 2000);
+}
+
+TEST_F(LogClockTest, ALateAnswerIsNoAlarm) {
+    advance(1000, {2, 3});
+    stamp();
+    uint64_t old = static_cast<uint64_t>(wall_ms(2));
+    advance(15'000, {3});
+    clock.record_reading(NodeId{2}, old, now);
+    clock.update_alarm(now, wall_ms(1));
+    EXPECT_FALSE(clock.clocks_agree());
+    advance(200, {2, 3});
+    EXPECT_TRUE(clock.clocks_agree());
+    EXPECT_FALSE(clock.alarm());
+}
+
+TEST_F(LogClockTest, EntriesOfAnotherLeaderAreCountedFrom) {
+    advance(100, {2, 3});
+    uint64_t own_stamp = stamp();
+    offset_ms[1] = kYearMs;
+    last_stamp = own_stamp + 500'000;  // it led meanwhile
+    advance(1000, {2, 3});
+    EXPECT_EQ(stamp(), own_stamp + 500'000);
+    advance(1000, {2, 3});
+    EXPECT_EQ(stamp(), own_stamp + 501'000);
+    // What I placed was cut: my next one may be earlier than those, never than the log's end.
+    last_stamp = own_stamp + 400'000;
+    EXPECT_EQ(stamp(), own_stamp + 400'000);
+    advance(1000, {2, 3});
+    EXPECT_EQ(stamp(), own_stamp + 401'000);
+}
+
+TEST_F(LogClockTest, WhileJointBothHalvesMustBeHeard) {
+    clock.set_members(make_voters({1, 2, 3}, {1, 4, 5}));
+    advance(100, {2, 3});
+    last_stamp = 1000;
+    EXPECT_EQ(stamp(), 1000u);
+    EXPECT_FALSE(clock.clocks_agree());
+    advance(100, {2, 4});
+    EXPECT_EQ(stamp(), static_cast<uint64_t>(true_ms()));
+    offset_ms[5] = kYearMs;
+    advance(100, {2, 4, 5});
+    stamp();
+    EXPECT_FALSE(clock.clocks_agree());
+}
+
+TEST_F(LogClockTest, LearnersDontCount) {
+    Configuration members = make_voters({1, 2, 3, 4});
+    members.current[3].learner = true;
+    clock.set_members(members);
+    offset_ms[4] = kYearMs;
+    advance(100, {2, 4});
+    EXPECT_EQ(stamp(), static_cast<uint64_t>(true_ms()));
+    advance(3000, {4});
+    stamp();
+    EXPECT_FALSE(clock.clocks_agree());
+}
+
+TEST_F(LogClockTest, AbsurdClocksOverflowNothing) {
+    last_stamp = 77;
+    for (uint64_t peer_wall : {uint64_t{0}, UINT64_MAX, uint64_t{1} << 63}) {
+        clock.record_reading(NodeId{2}, peer_wall, now);
+        clock.record_reading(NodeId{3}, UINT64_MAX - peer_wall, now);
+        for (int64_t own_wall : {INT64_MIN, int64_t{-1}, INT64_MAX})
+            last_stamp = raw(clock.next_timestamp(now = now + seconds(1), own_wall, last_stamp));
+        clock.update_alarm(now, INT64_MAX);
+    }
+    EXPECT_LE(last_stamp, uint64_t{1} << 52);
+    last_stamp = UINT64_MAX;
+    EXPECT_EQ(raw(clock.next_timestamp(now + seconds(9), 5, last_stamp)), UINT64_MAX);
+}
+
+// Any clocks, any answers: stamps never fall, and without an agreement they pass no faster than time does.
+TEST_F(LogClockTest, RandomClocks) {
+    for (uint64_t seed = 1; seed <= 200; ++seed) {
+        Random random(seed);
+        clock = LogClock(NodeId{1}, seconds(10), seconds(1));
+        clock.set_members(make_voters({1, 2, 3}));
+        last_stamp = static_cast<uint64_t>(true_ms());
+        for (int i = 0; i < 500; ++i) {
+            now = now + microseconds(static_cast<int64_t>(random.below(300'000)));
+            int member = static_cast<int>(1 + random.below(3));
+            if (random.chance(0.05))
+                offset_ms[member] =
+                    random.chance(0.5) ? 0 : kYearMs - static_cast<int64_t>(random.below(2 * kYearMs));
+            if (random.chance(0.02)) stopped[member] = !stopped[member];
+            if (member != 1) report_clock(member);
+            uint64_t before = last_stamp;
+            Instant at = now;
+            now = now + microseconds(static_cast<int64_t>(random.below(50'000)));
+            stamp();
+            uint64_t wall_now = static_cast<uint64_t>(std::max<int64_t>(wall_ms(1), 0));
+            if (clock.clocks_agree()) {
+                ASSERT_EQ(last_stamp, std::max(before, wall_now)) << seed;
+            } else {
+                uint64_t elapsed_ms = static_cast<uint64_t>((now - at).ns / 1'000'000);
+                ASSERT_LE(last_stamp, before + elapsed_ms + 300 + 1) << seed;
+            }
+        }
+    }
+}
+
+}  // namespace
+}  // namespace raftd::daemon

@@ -1,0 +1,96 @@
+// What a member makes of its files and settings at a start, and of what its process tells it later.
+#include <gtest/gtest.h>
+
+#include "daemon/log/black_box.h"
+#include "daemon/startup.h"
+#include "tests/unit/daemon/observed_harness.h"
+
+namespace raftd::sim {
+namespace {
+
+// Without it the member would count votes in an older configuration.
+TEST(NodeStart, AMembershipEntryThatCannotBeReadIsDamage) {
+    snapshot::CurrentManifest current;
+    current.genesis = NodeHarness().genesis;
+    wal::RecoveryResult recovered;
+    recovered.configs.push_back({Index{7}, {std::byte{0xff}}});
+    const auto configs = daemon::recover_configs(current, recovered);
+    ASSERT_FALSE(configs);
+    EXPECT_EQ(configs.error().code, Errc::damaged);
+    EXPECT_NE(configs.error().message.find("entry 7"), std::string::npos);
+}
+
+// An old file would lead back to where a member was before it moved.
+TEST(NodeStart, AddressesOfClusterTomlCountUnlessTheLogHasNewerOnes) {
+    daemon::ClusterConfig config = snapshot::genesis_config(NodeHarness().genesis);
+    config.index = Index{5};
+    conf::ClusterSpec file;
+    for (uint64_t id : {2, 9}) {
+        conf::MemberSpec& member = file.members.emplace_back();
+        member.id = NodeId{id}, member.peer = "there:7001", member.client = "there:7002";
+    }
+    file.config_index = 4;
+    EXPECT_TRUE(daemon::address_hints_of(file, config).empty());
+    file.config_index = 5;
+    EXPECT_EQ(daemon::address_hints_of(file, config).size(), 1u) << "9 is no member";
+}
+
+// As when `raftctl member add` has made the directory, and the entry hasn't come yet.
+TEST(NodeStart, AMemberThatNoConfigurationNamesListensWhereItsFilesSay) {
+    SimStorage storage;
+    SimWorld world(storage);
+    daemon::NodeOptions options;
+    snapshot::DataDir dir;
+    dir.identity.id = NodeId{4}, dir.identity.name = "n4";
+    daemon::EventLog events(world.io().log, world.io().clock);
+    const daemon::Context context{.world = world.io(),
+                                  .options = options,
+                                  .dir = dir,
+                                  .events = events,
+                                  .members = {},
+                                  .address_hints = {},
+                                  .log_clock = daemon::LogClock(dir.identity.id, seconds(1), seconds(1))};
+    EXPECT_FALSE(daemon::resolve_self(context));
+    options.settings.listen_peer = "0.0.0.0:7001";
+    EXPECT_TRUE(daemon::resolve_self(context));
+    conf::MemberSpec& listed = options.cluster_spec.emplace().members.emplace_back();  // without an id yet
+    listed.name = "n4", listed.peer = "n4:7001";
+    EXPECT_EQ(daemon::resolve_self(context)->peer, "n4:7001");
+}
+
+TEST(NodeProcess, ACertificateThatHasEndedIsAnotherAlarmThanOneThatWill) {
+    ObservedHarness harness;
+    harness.options.certificates_expiry_s = kWallStartMs / 1000 + 60;
+    harness.start();
+    EXPECT_TRUE(harness.has_alarm("certificate_ends_soon"));
+    harness.clock.wall_offset_ms = 61'000;
+    EXPECT_TRUE(harness.has_alarm("certificate_ended"));
+}
+
+// Only a failed check asks for it, so nothing else would show that it is empty.
+TEST(NodeProcess, ItsBlackBoxReplays) {
+    NodeHarness harness;
+    harness.options.black_box = true;
+    harness.start();
+    ASSERT_TRUE(harness.wait_for_leadership());
+    const auto replayed = daemon::replay(harness.node().black_box(), [](const std::string&) {});
+    ASSERT_TRUE(replayed) << replayed.error().message;
+    EXPECT_GT(*replayed, 0u);
+}
+
+// If the network passed it on by mistake, the log would go to any process at a member's address.
+TEST(NodeProcess, WhoIsDialedAndShowsNoCertificateHearsNothing) {
+    ObservedHarness harness;
+    harness.options.settings.tls.folder = "/tls";
+    harness.start();
+    const io::ConnId conn = harness.wait_for_dial("n2:7001");
+    harness.inject_event(io::Opened{conn, io::ConnClass::peer_control, false, "played"});
+    EXPECT_TRUE(harness.closed.contains(conn));
+    const Instant since = harness.kernel.now();
+    harness.wait_for_dial("n2:7001");
+    EXPECT_LT(harness.kernel.now(), since + seconds(2)) << "it doesn't wait for an answer there";
+    EXPECT_TRUE(harness.unhandled.empty());
+}
+
+}  // namespace
+}  // namespace raftd::sim

@@ -1,0 +1,286 @@
+// Requests that open, close and ask about producers, as a leader answers them (docs/protocol.md, Producers).
+#include <gtest/gtest.h>
+
+#include "tests/unit/daemon/node_harness.h"
+
+namespace raftd::sim {
+namespace {
+
+struct ProducersTest : testing::Test {
+    NodeHarness harness;
+
+    void lead() {
+        harness.start();
+        ASSERT_TRUE(harness.wait_for_leadership());
+    }
+    static pb::Request open_request(const std::string& name, uint64_t id = 0, uint32_t epoch = 0) {
+        pb::Request request;
+        request.mutable_open_producer()->set_name(name);
+        request.mutable_open_producer()->set_id(id);
+        request.mutable_open_producer()->set_epoch(epoch);
+        return request;
+    }
+    static pb::Request close_request(uint64_t id, uint32_t epoch) {
+        pb::Request request;
+        request.mutable_close_producer()->set_id(id);
+        request.mutable_close_producer()->set_epoch(epoch);
+        return request;
+    }
+    static pb::Request query_request(const std::string& name, uint64_t id, uint64_t sequence) {
+        pb::Request request;
+        request.mutable_query_producer()->set_name(name);
+        request.mutable_query_producer()->set_id(id);
+        request.mutable_query_producer()->set_sequence(sequence);
+        return request;
+    }
+    pb::ProducerResponse rpc_ok(const pb::Request& request) {
+        pb::Response response = harness.rpc(request);
+        EXPECT_TRUE(response.has_producer()) << response.error().message();
+        return response.producer();
+    }
+    Errc rpc_error(const pb::Request& request) {
+        pb::Response response = harness.rpc(request);
+        EXPECT_TRUE(response.has_error());
+        return static_cast<Errc>(response.error().code());
+    }
+    void append(const pb::ProducerResponse& producer, uint64_t sequence) {
+        AppendDraft draft =
+            AppendDraft::of({"a", "b"}).with_producer(producer.id(), producer.epoch(), sequence);
+        ASSERT_EQ(harness.append_and_wait(draft).code, proto::AppendCode::committed);
+    }
+};
+
+TEST_F(ProducersTest, OpeningAgainTellsTheTruthAboutAllBefore) {
+    lead();
+    pb::ProducerResponse first = rpc_ok(open_request("job"));
+    EXPECT_EQ(first.epoch(), 1u);
+    EXPECT_EQ(first.last_sequence(), 0u);
+    append(first, 1);
+    append(first, 2);
+    pb::ProducerResponse reopened = rpc_ok(open_request("job"));
+    EXPECT_EQ(reopened.id(), first.id());
+    EXPECT_EQ(reopened.epoch(), 2u);
+    EXPECT_EQ(reopened.last_sequence(), 2u);
+    EXPECT_EQ(reopened.records(), 4u);
+    // By id and epoch: only who has the newest one opens it again.
+    pb::ProducerResponse fenced = rpc_ok(open_request("", first.id(), 1));
+    EXPECT_TRUE(fenced.fenced());
+    EXPECT_EQ(fenced.epoch(), 2u);
+    EXPECT_EQ(rpc_ok(open_request("", first.id(), 2)).epoch(), 3u);
+    // Without a name each is another one.
+    EXPECT_NE(rpc_ok(open_request("")).id(), rpc_ok(open_request("")).id());
+}
+
+TEST_F(ProducersTest, WhatMakesNoSenseIsRefused) {
+    lead();
+    EXPECT_EQ(rpc_error(open_request(std::string(129, 'x'))), Errc::bad_input);
+    EXPECT_EQ(rpc_error(open_request("", 77, 1)), Errc::not_found);
+    EXPECT_EQ(rpc_error(open_request("", 77)), Errc::not_found);
+    EXPECT_EQ(rpc_error(close_request(0, 1)), Errc::bad_input);
+    EXPECT_EQ(rpc_error(close_request(77, 1)), Errc::not_found);
+    pb::ProducerResponse job = rpc_ok(open_request("job"));
+    EXPECT_EQ(rpc_error(close_request(job.id(), job.epoch() + 1)), Errc::not_found);
+    rpc_ok(close_request(job.id(), job.epoch()));
+    EXPECT_EQ(rpc_ok(query_request("job", 0, 0)).id(), 0u);
+    EXPECT_EQ(rpc_ok(query_request("", job.id(), 0)).id(), 0u);
+}
+
+TEST_F(ProducersTest, ASequenceIsRemembered) {
+    lead();
+    pb::ProducerResponse job = rpc_ok(open_request("job"));
+    append(job, 1);
+    append(job, 2);
+    pb::ProducerResponse second = rpc_ok(query_request("job", 0, 2));
+    ASSERT_TRUE(second.has_sequence());
+    EXPECT_EQ(second.sequence().lsn_first(), 3u);
+    EXPECT_EQ(second.sequence().record_count(), 2u);
+    EXPECT_FALSE(rpc_ok(query_request("", job.id(), 3)).has_sequence());
+}
+
+TEST_F(ProducersTest, WhoDoesNotLeadNamesTheLeader) {
+    for (uint64_t id : {2, 3}) harness.peer(id).grants_votes = false;
+    harness.start();
+    harness.send_append_as(harness.peer(3), {Term{9}, {Term{}, Index{}}, Index{}, Index{}, 1}, 0, {});
+    for (const pb::Request& request :
+         {open_request("job"), close_request(1, 1), query_request("job", 0, 1)}) {
+        pb::Response response = harness.rpc(request);
+        EXPECT_EQ(static_cast<Errc>(response.error().code()), Errc::unavailable);
+        EXPECT_EQ(response.error().leader(), 3u);
+    }
+}
+
+TEST_F(ProducersTest, TheLongestIdleMakesRoomByTheLogsTime) {
+    harness.options.state_limits.producers_max = 2;
+    harness.options.state_limits.producer_idle_ms = 5000;
+    lead();
+    pb::ProducerResponse idle = rpc_ok(open_request("idle")), busy = rpc_ok(open_request("busy"));
+    EXPECT_EQ(rpc_error(open_request("third")), Errc::unavailable) << "nobody is idle";
+    harness.run_for(seconds(4));
+    append(busy, 1);
+    harness.run_for(seconds(2));
+    rpc_ok(open_request("third"));
+    EXPECT_EQ(rpc_ok(query_request("", idle.id(), 0)).id(), 0u);
+    EXPECT_EQ(rpc_ok(query_request("busy", 0, 0)).last_sequence(), 1u);
+}
+
+// The leader keeps a list of the idle ones from one opening to the next.
+TEST_F(ProducersTest, AnIdleOneThatWasClosedSinceIsPassedOver) {
+    harness.options.state_limits.producers_max = 3;
+    harness.options.state_limits.producer_idle_ms = 5000;
+    lead();
+    rpc_ok(open_request("oldest"));
+    const pb::ProducerResponse closed = rpc_ok(open_request("closed")), idle = rpc_ok(open_request("idle"));
+    harness.run_for(seconds(6));
+    rpc_ok(open_request("in place of the oldest"));
+    rpc_ok(close_request(closed.id(), closed.epoch()));
+    rpc_ok(open_request("in place of the closed one"));
+    EXPECT_EQ(rpc_ok(query_request("idle", 0, 0)).id(), idle.id());
+    rpc_ok(open_request("in place of the idle one"));
+    EXPECT_EQ(rpc_ok(query_request("idle", 0, 0)).id(), 0u);
+}
+
+// Their retries would be refused, and what became of their batches would stay unknown (H9).
+TEST_F(ProducersTest, AJumpOfTheLeadersClockMakesNobodyIdle) {
+    harness.options.state_limits.producers_max = 1;
+    harness.options.state_limits.producer_idle_ms = 600'000;
+    lead();
+    append(rpc_ok(open_request("job")), 1);
+    harness.clock.set_wall_offset(harness.kernel.now(), 3'600'000);
+    EXPECT_EQ(rpc_error(open_request("other")), Errc::unavailable);
+}
+
+// A retry under the old id is refused, and under the name all of it is still counted.
+TEST_F(ProducersTest, WhoComesBackUnderItsNameGoesOnWhereItWas) {
+    harness.options.state_limits.producers_max = 1;
+    harness.options.state_limits.producer_idle_ms = 1000;
+    harness.options.state_limits.evicted_max = 1;
+    lead();
+    pb::ProducerResponse job = rpc_ok(open_request("job"));
+    append(job, 1);
+    append(job, 2);
+    const uint64_t last = rpc_ok(query_request("job", 0, 2)).sequence().body_checksum();
+    EXPECT_NE(last, 0u);
+    auto open_after_idle = [&](const std::string& name) {
+        harness.run_for(seconds(2));
+        return rpc_ok(open_request(name));
+    };
+    append(open_after_idle("other"), 1);
+    pb::ProducerResponse evicted = rpc_ok(query_request("job", 0, 2));
+    EXPECT_EQ(evicted.id(), 0u);
+    EXPECT_EQ(evicted.records(), 4u);
+    EXPECT_EQ(evicted.last_sequence(), 2u);
+    EXPECT_EQ(harness.append_and_wait(AppendDraft::of({"a"}).with_producer(job.id(), job.epoch(), 3)).code,
+              proto::AppendCode::expired);
+    pb::ProducerResponse returned = open_after_idle("job");
+    EXPECT_NE(returned.id(), job.id());
+    EXPECT_EQ(returned.records(), 4u);
+    EXPECT_EQ(returned.last_sequence(), 2u);
+    // What the last batch was, too: by that another input isn't taken for the one that is in.
+    EXPECT_EQ(rpc_ok(query_request("job", 0, 2)).sequence().body_checksum(), last);
+    append(returned, 3);
+    // `other` is the one name that is remembered; with `job` there are two.
+    append(open_after_idle("third"), 1);
+    EXPECT_TRUE(rpc_ok(query_request("other", 0, 0)).unsure());
+    EXPECT_TRUE(open_after_idle("other").unsure()) << "it did append, and that is forgotten";
+    append(rpc_ok(open_request("other")), 1);
+    EXPECT_FALSE(rpc_ok(open_request("other")).unsure()) << "from here on its records are counted";
+}
+
+// One client that registers without end takes nobody else's place.
+TEST_F(ProducersTest, AClientWithManyMakesRoomForOthers) {
+    harness.options.state_limits.producers_max = 40;
+    lead();
+    pb::ProducerResponse first;
+    for (int i = 0; i < 40; ++i) {
+        pb::ProducerResponse opened = rpc_ok(open_request("many-" + std::to_string(i)));
+        if (i == 0) first = opened;
+    }
+    EXPECT_EQ(rpc_error(open_request("one more")), Errc::unavailable) << "all were used just now";
+    EXPECT_NE(harness.node().dump().find("alarm=producers_full"), std::string::npos);
+    harness.reconnect_client(
+        {.cluster = harness.genesis.cluster_id, .permissions = Permissions::all(), .name = "another"});
+    pb::ProducerResponse newcomer = rpc_ok(open_request("mine"));
+    EXPECT_EQ(rpc_ok(query_request("", first.id(), 0)).id(), 0u) << "it was unused for the longest time";
+    append(newcomer, 1);
+    harness.run_for(seconds(61));
+    EXPECT_EQ(harness.node().dump().find("alarm=producers_full"), std::string::npos);
+}
+
+// Before it costs anybody else's, however idle that is.
+TEST_F(ProducersTest, WhoHasManyGivesUpItsOwnFirst) {
+    harness.options.state_limits.producers_max = 40;
+    harness.options.state_limits.producer_idle_ms = 5000;
+    lead();
+    pb::ProducerResponse slow = rpc_ok(open_request("slow"));
+    append(slow, 1);
+    harness.run_for(seconds(6));
+    harness.reconnect_client(
+        {.cluster = harness.genesis.cluster_id, .permissions = Permissions::all(), .name = "greedy"});
+    for (int i = 0; i < 39; ++i) rpc_ok(open_request("many-" + std::to_string(i)));
+    harness.run_for(seconds(6));
+    for (int i = 0; i < 30; ++i) rpc_ok(open_request("more-" + std::to_string(i)));
+    EXPECT_EQ(rpc_ok(query_request("slow", 0, 0)).id(), slow.id());
+}
+
+TEST_F(ProducersTest, EachCallerOfAGatewayHasItsOwnQuota) {
+    harness.options.state_limits.producers_max = 40;
+    lead();
+    const auto open_for = [](const std::string& caller) {
+        pb::Request request = open_request("");
+        request.set_caller(caller);
+        return request;
+    };
+    const uint64_t own_id = rpc_ok(open_request("")).id();
+    for (int i = 0; i < 39; ++i) rpc_ok(open_for("greedy"));
+    EXPECT_EQ(rpc_error(open_for("greedy")), Errc::unavailable);
+    rpc_ok(open_for("other"));
+    EXPECT_EQ(rpc_ok(query_request("", own_id, 0)).id(), own_id);
+
+    // With TLS, only a gateway can name a caller.
+    Principal client{.cluster = harness.genesis.cluster_id, .permissions = Permissions::all(), .name = "n1"};
+    harness.reconnect_client(client);
+    int opened = 0;
+    while (opened < 40 && harness.rpc(open_for(std::to_string(opened))).has_producer()) ++opened;
+    EXPECT_LT(opened, 40);
+    client.is_gateway = true;
+    harness.reconnect_client(client);
+    rpc_ok(open_for("other"));
+}
+
+TEST_F(ProducersTest, SeveralSequencesAreToldAtOnce) {
+    lead();
+    pb::ProducerResponse job = rpc_ok(open_request("job"));
+    for (uint64_t i = 1; i <= 4; ++i) append(job, i);
+    pb::Request request = query_request("job", 0, 3);
+    request.mutable_query_producer()->set_before(9);
+    pb::ProducerResponse info = rpc_ok(request);
+    EXPECT_EQ(info.sequence().lsn_first(), 5u);
+    ASSERT_EQ(info.before_size(), 2);
+    EXPECT_EQ(info.before(0).lsn_first(), 3u);
+    EXPECT_EQ(info.before(1).lsn_first(), 1u);
+}
+
+TEST_F(ProducersTest, AFullDiskRegistersNobody) {
+    lead();
+    for (uint64_t id : {2, 3})
+        harness.peer(id).trailer_flags = proto::kTrailerDiskFull;  // else it hands over
+    harness.run_for(milliseconds(300));
+    harness.storage.set_free_bytes(400u << 10);
+    EXPECT_EQ(rpc_error(open_request("job")), Errc::unavailable);
+    harness.storage.set_capacity(UINT64_MAX);
+    EXPECT_EQ(rpc_ok(open_request("job")).epoch(), 1u);
+}
+
+// What is in the log of a leader that goes may happen yet; what was only asked didn't.
+TEST_F(ProducersTest, LostLeadershipIsToldApart) {
+    lead();
+    for (uint64_t id : {2, 3}) harness.peer(id).mute = true;
+    uint32_t opened = harness.send_request(open_request("job")),
+             queried = harness.send_request(query_request("job", 0, 1));
+    ASSERT_TRUE(harness.run_until([&] { return harness.responses.control.size() == 2; }));
+    EXPECT_EQ(static_cast<Errc>(harness.responses.control[opened].error().code()), Errc::unknown);
+    EXPECT_EQ(static_cast<Errc>(harness.responses.control[queried].error().code()), Errc::unavailable);
+}
+
+}  // namespace
+}  // namespace raftd::sim

@@ -1,0 +1,86 @@
+// Draws entries for the replicated state: some of every kind, also such as no leader would make.
+#pragma once
+
+#include "base/random.h"
+#include "tests/support/state_log.h"
+
+namespace raftd::daemon {
+
+/// Of what stays of the log: trims, policy, cursors, checkpoints.
+inline LoggedEntry random_retention_entry(StateLog& log, const State& state, Random& random) {
+    const RetentionState& retained = state.retention();
+    const uint64_t end = raw(log.end.lsn_next), first = raw(state.first_lsn());
+    const uint64_t lsn = first + random.below(end - first + 3);
+    const std::string name = "c" + std::to_string(random.below(6));
+    const Checkpoint* upload = nullptr;
+    if (!retained.checkpoints().empty() && random.below(8) != 0) {
+        auto at = retained.checkpoints().begin();
+        std::advance(at, static_cast<std::ptrdiff_t>(random.below(retained.checkpoints().size())));
+        upload = &at->second;
+    }
+    switch (random.below(12)) {
+        case 0:
+        case 1: return log.trim(std::max<uint64_t>(1, random.below(3) == 0 ? lsn : first + random.below(5)));
+        case 2: {
+            pb::RetentionChange change;
+            if (random.below(2) == 0) change.set_bytes(random.below(9000));
+            if (random.below(2) == 0) change.set_records(random.below(90));
+            return log.change_retention(change);
+        }
+        case 3:
+            return log.set_cursor(name, std::max<uint64_t>(lsn, 1), true,
+                                  random.below(3) * random.below(4000));
+        case 4: return log.set_cursor(name, std::max<uint64_t>(lsn, 1));
+        case 5: return log.advance_cursor(name, std::max<uint64_t>(lsn, 1));
+        case 6: return log.remove_cursor(name);
+        case 7: return log.put_checkpoint(std::max<uint64_t>(lsn, 2) - 1, 10 + random.below(3) * 10, 0, 10);
+        case 8: return log.put_checkpoint(std::max<uint64_t>(lsn, 2) - 1, 0, 0, 0);
+        default:
+            if (upload == nullptr)
+                return log.put_checkpoint(lsn, random.below(40), random.below(40), random.below(20));
+            return log.put_checkpoint(raw(upload->upto), upload->size,
+                                      random.below(4) == 0 ? random.below(40) : upload->received, 10);
+    }
+}
+
+inline LoggedEntry random_entry(StateLog& log, const State& state, Random& random) {
+    log.now_ms += random.below(40);
+    if (random.below(20) == 0) log.term = log.term + 1;
+    auto random_id = [&]() -> uint64_t {
+        const auto& all = state.all_producers();
+        if (all.empty() || random.below(10) == 0) return random.below(raw(log.end.index) + 3);
+        auto at = all.begin();
+        std::advance(at, static_cast<std::ptrdiff_t>(random.below(all.size())));
+        return at->first;
+    };
+    if (random.below(6) == 0) return random_retention_entry(log, state, random);
+    uint64_t id = random_id();
+    const Producer* producer = state.find(id);
+    uint32_t epoch = producer != nullptr && random.below(10) != 0 ? producer->epoch : 1;
+    switch (random.below(20)) {
+        case 0:
+            return log.open_producer(
+                random.below(2) == 0 ? "" : "n" + std::to_string(random.below(5)),
+                random.below(3) == 0 ? state.idle_producers(log.now_ms, 3) : std::vector<uint64_t>{});
+        case 1: return log.open_producer({}, {}, id);
+        case 2: return id == 0 ? log.open_producer() : log.close_producer(id, epoch);
+        case 3: return log.change_members({1, 2, 3 + random.below(30)});
+        case 4: return log.add(EntryKind::noop, {});
+        case 5: {
+            std::vector<std::byte> body(random.below(200));
+            for (std::byte& byte : body) byte = static_cast<std::byte>(random.below(4));
+            EntryHeader draft{};
+            draft.producer = random.below(3) * random.next();
+            draft.sequence = random.next();
+            draft.producer_epoch = static_cast<uint32_t>(random.next());
+            return log.add(EntryKind{static_cast<uint8_t>(2 + random.below(4))}, body, draft);
+        }
+        default: {
+            uint64_t sequence = producer != nullptr ? producer->last_sequence + 1 : 1;
+            if (random.below(20) == 0) sequence += random.below(5) - 2;
+            return log.batch(id, epoch, sequence, 1 + static_cast<uint32_t>(random.below(3)));
+        }
+    }
+}
+
+}  // namespace raftd::daemon

@@ -1,0 +1,75 @@
+// The core and the log buffer must stay in step when a snapshot arrives that the core doesn't need any more.
+// If the buffer alone begins again, the next write doesn't fit the log.
+#include "tests/unit/daemon/log_components.h"
+
+namespace raftd::daemon {
+namespace {
+
+/// Leads term 2, with entry 1 committed and 2 and 3 not yet durable.
+struct ReplicaInstall : testing::Test {
+    Replica replica = single_voter_replica(Term{1});
+    Instant now{};
+
+    void SetUp() override {
+        raft::Output output;
+        while (replica.core().commit() == Index{}) {
+            now = now + milliseconds(20);
+            replica.step(now, raft::ev::Tick{});
+            replica.collect(output);
+            if (output.proposal) propose_noop();
+            if (output.write) replica.step(now, raft::ev::Durable{output.write->id});
+        }
+        propose_noop(), propose_noop();
+        ASSERT_EQ(replica.core().term(), Term{2});
+        ASSERT_EQ(replica.core().last(), Index{3});
+    }
+    void propose_noop() {
+        EntryHeader draft = make_batch_header(0, {});
+        draft.kind = EntryKind::noop;
+        replica.propose(now, draft, {}, LogTime{1});
+        replica.flush_proposals();
+    }
+    bool install(const LogPoint& at) {
+        return replica.install(now, at, StateLog::configuration({1}), NodeId{1});
+    }
+    void expect_kept(const LogPoint& at) {
+        const LogPoint end = replica.buffer().end();
+        EXPECT_FALSE(install(at));
+        EXPECT_FALSE(replica.take_installed());
+        EXPECT_EQ(replica.buffer().end(), end);
+        EXPECT_EQ(replica.core().last(), end.index);
+        EXPECT_EQ(replica.core().term_at(end.index), end.term);
+    }
+};
+
+TEST_F(ReplicaInstall, ALogThatHoldsTheSnapshotsEndIsKept) {
+    replica.step(now, raft::ev::Message{NodeId{2}, raft::msg::AppendAck{Term{3}, {}, 0, false}, {}});
+    for (uint64_t index : {1u, 3u, 3u}) expect_kept(*replica.point_at(Index{index}));
+    EXPECT_EQ(replica.core().commit(), Index{3});
+}
+
+// It was elected while it fetched, and a later leader that it hasn't heard of committed entries of an earlier
+// term.
+TEST_F(ReplicaInstall, ALeadersLogIsKeptWhereverItEnds) {
+    for (uint64_t index : {2u, 3u, 4u}) expect_kept({Index{index}, Term{1}, 77, Lsn{1}, 1});
+}
+
+TEST_F(ReplicaInstall, ASnapshotOfALaterTermReplacesALogThatIsAsLong) {
+    const LogPoint at{Index{3}, Term{3}, 77, Lsn{1}, 1};
+    EXPECT_TRUE(install(at));
+    EXPECT_EQ(replica.take_installed(), at);
+    EXPECT_EQ(replica.buffer().end(), at);
+    EXPECT_EQ(replica.core().term_at(at.index), at.term);
+}
+
+// Entries would be checked against the chain of another place.
+TEST_F(ReplicaInstall, APointThatWasReadAnswersForItsOwnEntryOnly) {
+    ASSERT_TRUE(install({Index{9}, Term{3}, 77, Lsn{1}, 1}));
+    const LogPoint from_disk{Index{5}, Term{2}, 55, Lsn{1}, 1};
+    replica.provide_point(from_disk);
+    EXPECT_EQ(replica.point_at(Index{5}), from_disk);
+    EXPECT_FALSE(replica.point_at(Index{4}));
+}
+
+}  // namespace
+}  // namespace raftd::daemon

@@ -1,0 +1,297 @@
+// Requests that go through the log, when the leader can't take them or they change nothing. A client must be
+// told which, since it tries again after one and gives up after the other.
+#include "tests/unit/daemon/request_fixture.h"
+
+namespace raftd::sim {
+namespace {
+
+struct LogRequestsTest : RequestFixture, testing::Test {
+    static std::string cursor_request(const std::string& name, uint64_t lsn = 1) {
+        return "change_cursor { name: '" + name + "' lsn: " + std::to_string(lsn) + " }";
+    }
+    static pb::Request checkpoint_part(uint64_t upto, uint64_t size, uint64_t offset, size_t bytes) {
+        pb::Request request;
+        pb::CheckpointChunk& chunk = *request.mutable_put_checkpoint();
+        chunk.set_upto(upto), chunk.set_size(size), chunk.set_offset(offset);
+        chunk.set_sha256(std::string(32, 'h'));
+        chunk.set_data(std::string(bytes, 'd'));
+        return request;
+    }
+    Principal make_principal(const std::string& name, const Permissions& rights = Permissions::all()) const {
+        return {.cluster = harness.genesis.cluster_id, .permissions = rights, .name = name};
+    }
+    static std::string open_request(const std::string& name) {
+        return "open_producer { name: '" + name + "' }";
+    }
+    /// One client registers all 20 producers that there may be; returns their ids.
+    std::vector<uint64_t> lead_with_all_producers() {
+        harness.options.state_limits.producers_max = 20;
+        start_as_leader();
+        std::vector<uint64_t> ids;
+        for (int i = 0; i < 20; ++i)
+            ids.push_back(rpc(open_request("p" + std::to_string(i))).producer().id());
+        return ids;
+    }
+    bool has_producer(uint64_t id) const { return harness.node().state().find(id) != nullptr; }
+};
+
+TEST_F(LogRequestsTest, ALeaderThatStopsTakesNone) {
+    --harness.genesis.feature_level;
+    start_as_leader();
+    for (uint64_t id : {2, 3})
+        harness.peer(id).trailer_flags = proto::kTrailerDiskStalled;  // nobody can take over
+    harness.run_for(milliseconds(300));
+    hold_acks(true);
+    harness.send_append(AppendDraft::of({"it waits for this"}));
+    harness.stop();
+    const Index before = last();
+    for (const std::string& text : std::vector<std::string>{
+             cursor_request("c"), "cursors {}", "raise_feature {}", "close_producer { id: 1 epoch: 1 }"})
+        EXPECT_TRUE(is_error(rpc(text), Errc::unavailable, "takes no requests")) << text;
+    EXPECT_EQ(last(), before);
+    const pb::Response invalid = rpc("close_producer { id: 1 }");
+    EXPECT_TRUE(is_error(invalid, Errc::bad_input, "by id and epoch"));
+    EXPECT_EQ(invalid.error().leader(), 0u) << "it sends nobody back to itself";
+}
+
+// It can't read the entries that say which producers there are.
+TEST_F(LogRequestsTest, ALeaderThatHasNotAppliedItsLogClosesNoProducer) {
+    start_as_leader();
+    const uint64_t id = rpc(open_request("job")).producer().id();
+    for (uint64_t peer : {2, 3})
+        harness.peer(peer).trailer_flags = proto::kTrailerDiskStalled;  // else it hands over
+    harness.store = SimStoreDisk();
+    harness.start();
+    harness.storage.fault_hook = [](uint64_t, const DiskCall& call) {
+        return DiskFault{
+            call.op == DiskOp::open && !call.creates && call.path.starts_with("/data/wal/") ? EMFILE : 0};
+    };
+    ASSERT_TRUE(harness.wait_for_leadership());
+    ASSERT_TRUE(harness.node().core().accepts_proposals());
+    const std::string close = "close_producer { id: " + std::to_string(id) + " epoch: 1 }";
+    EXPECT_TRUE(is_error(rpc(close), Errc::unavailable, "takes no requests"));
+    harness.storage.fault_hook = nullptr;
+    ASSERT_TRUE(harness.run_until([&] { return harness.node().state().applied() == last(); }));
+    ASSERT_TRUE(harness.wait_for_leadership());
+    EXPECT_EQ(rpc(close).error().message(), "");
+}
+
+// Its predecessor may have made the cursor a hold.
+TEST_F(LogRequestsTest, ANewLeaderLetsNoReaderChangeACursorBeforeItHasCommitted) {
+    for (uint64_t id : {2, 3}) harness.peer(id).acks_upto = Index{};
+    harness.start();
+    ASSERT_TRUE(harness.run_until([&] { return harness.node().core().accepts_proposals(); }));
+    harness.reconnect_client(make_principal("reader", {.read = true}));
+    EXPECT_TRUE(is_error(rpc(cursor_request("c")), Errc::unavailable, "has still to apply"));
+    hold_acks(false);
+    ASSERT_TRUE(harness.wait_for_leadership());
+    EXPECT_TRUE(rpc(cursor_request("c")).has_retained());
+}
+
+TEST_F(LogRequestsTest, CursorsThatAreUnderWayCountAgainstTheLimit) {
+    harness.options.state_limits.retention.cursors_max = 2;
+    start_as_leader();
+    post(cursor_request("a")), post(cursor_request("b"));
+    EXPECT_TRUE(is_error(wait_for_response(post(cursor_request("c"))), Errc::unavailable, "busy"));
+    harness.run_for(milliseconds(50));
+    const pb::RetentionInfo retention = rpc("cursors {}").retained();
+    ASSERT_EQ(retention.cursors_size(), 2);
+    EXPECT_EQ(retention.cursors(1).name(), "b");
+}
+
+TEST_F(LogRequestsTest, WhatChangesNothingSaysWhy) {
+    start_as_leader();
+    append(5);
+    ASSERT_TRUE(rpc("trim { before: 3 }").has_retained());
+    EXPECT_TRUE(is_error(rpc("trim { before: 7 }"), Errc::not_found, Reason::beyond_end));
+    EXPECT_TRUE(is_error(rpc(cursor_request("c", 7)), Errc::not_found, Reason::beyond_end));
+    EXPECT_TRUE(is_error(rpc(cursor_request("c", 2)), Errc::not_found, Reason::trimmed));
+    EXPECT_TRUE(is_error(rpc(cursor_request(std::string(129, 'c'), 3)), Errc::bad_input, "1 to 128 bytes"));
+    EXPECT_TRUE(is_error(rpc("put_checkpoint { upto: 4 sha256: 'short' }"), Errc::bad_input, "SHA-256"));
+    EXPECT_TRUE(
+        is_error(harness.rpc(checkpoint_part(4, 30, 10, 10)), Errc::not_found, "the upload was dropped"));
+    ASSERT_TRUE(harness.rpc(checkpoint_part(4, 30, 0, 10)).has_retained());
+    EXPECT_TRUE(is_error(harness.rpc(checkpoint_part(4, 30, 20, 10)), Errc::conflict, "isn't the next one"));
+    EXPECT_TRUE(is_error(harness.rpc(checkpoint_part(4, 30, 10, 21)), Errc::failed, "changes nothing"));
+    EXPECT_EQ(harness.rpc(checkpoint_part(5, 10, 0, 10)).retained().checkpoints_size(), 1) << "its own alone";
+    const pb::RetentionInfo retention = rpc("checkpoints {}").retained();
+    ASSERT_EQ(retention.checkpoints_size(), 2);
+    EXPECT_EQ(retention.checkpoints(0).received(), 10u);
+}
+
+// An operator decides by these numbers what to let go.
+TEST_F(LogRequestsTest, SizesAreToldBeforeATrim) {
+    start_as_leader();
+    for (int i = 0; i < 2; ++i) {
+        append(4, 1000);
+        take_snapshot();
+    }
+    const pb::RetentionInfo retention = rpc("retention { before: 100 }").retained();
+    const uint64_t entry_bytes = retention.kept_bytes() / 8;
+    EXPECT_EQ(retention.below_bytes(), retention.kept_bytes());
+    const auto first_kept_lsn = [&](uint64_t bytes) {
+        return rpc("retention { keep_bytes: " + std::to_string(bytes) + " }").retained().keep_lsn();
+    };
+    EXPECT_EQ(first_kept_lsn(1), 8u);
+    EXPECT_EQ(first_kept_lsn(2 * entry_bytes), 7u);
+    EXPECT_EQ(first_kept_lsn(5 * entry_bytes + 1), 3u);
+    EXPECT_EQ(first_kept_lsn(100 * entry_bytes), 1u);
+}
+
+TEST_F(LogRequestsTest, UploadsWaitBeforeSmallChangesDo) {
+    constexpr size_t kUploadPart = 900u << 10;
+    start_as_leader();
+    append(1);
+    hold_acks(true);
+    uint32_t fourth = 0;
+    for (uint64_t i = 0; i < 4; ++i)
+        fourth = harness.send_request(checkpoint_part(1, 5 * kUploadPart, i * kUploadPart, kUploadPart));
+    const pb::Request fifth = checkpoint_part(1, 5 * kUploadPart, 4 * kUploadPart, kUploadPart);
+    EXPECT_TRUE(is_error(harness.rpc(fifth), Errc::unavailable, "busy"));
+    const uint32_t small = harness.send_request(parse_request(cursor_request("c")));
+    hold_acks(false);
+    for (uint32_t stream : {fourth, small}) EXPECT_TRUE(wait_for_response(stream).has_retained());
+    EXPECT_TRUE(harness.rpc(fifth).has_retained());
+}
+
+TEST_F(LogRequestsTest, ChangesUnderWayAreBoundedButAnOperatorFindsAPlace) {
+    start_as_leader();
+    const io::ConnId admin = harness.connect_client({}, io::ConnClass::admin);
+    hold_acks(true);
+    const pb::Request open = parse_request("open_producer {}");
+    for (int i = 0; i < 8192; ++i) post(harness.client(), open);
+    const uint32_t refused = post(harness.client(), open), accepted = post(admin, open);
+    EXPECT_TRUE(is_error(wait_for_response(refused), Errc::unavailable, "busy"));
+    hold_acks(false);
+    EXPECT_TRUE(wait_for_response(accepted).has_producer());
+    EXPECT_EQ(harness.node().state().producer_count(), 8193u);
+    // A digest of so large a state would hold up the loop.
+    pb::VerifyProgress verify_progress;
+    ASSERT_TRUE(harness.run_until(
+        [&] { return (verify_progress = rpc("verify { run: 1 }").verify_progress()).done(); }));
+    EXPECT_EQ(verify_progress.applied_index(), 0u);
+}
+
+// A leader has to get to its heartbeats, and those who ask must not have to wait for one.
+TEST_F(LogRequestsTest, LongAnswersAreSpreadOverTurns) {
+    start_as_leader();
+    for (int i = 0; i < 299; ++i) post(cursor_request(std::string(120, 'c') + std::to_string(i)));
+    ASSERT_TRUE(wait_for_response(post(cursor_request("last"))).has_retained());
+    const io::ConnId departing = harness.connect_client();
+    harness.peer(3).mute = true;
+    harness.peer(2).intercept = [&](NodeHarness::FakePeer& peer, const NodeHarness::SentFrame&,
+                                    const daemon::PeerMessage& message) {
+        const auto& sent = std::get<raft::msg::AppendEntries>(message.message);
+        harness.send_as(peer, raft::msg::AppendAck{sent.term, sent.last, sent.round, false});
+        disconnect(departing);  // in the turn after the one that confirms the reads
+        return peer.mute = true;
+    };
+    std::vector<uint32_t> streams;
+    for (int i = 0; i < 130; ++i)
+        streams.push_back(post(i < 60 ? departing : harness.client(), parse_request("cursors {}")));
+    run_turn();
+    harness.run_for(milliseconds(1));
+    EXPECT_TRUE(has_response(streams.front()));
+    EXPECT_FALSE(has_response(streams[59]));
+    EXPECT_TRUE(has_response(streams.back()));
+}
+
+// The other opening may never be committed: it would be fenced by nothing.
+TEST_F(LogRequestsTest, AProducerIsNotFencedByAnOpeningThatIsUnderWay) {
+    start_as_leader();
+    const std::string reopen =
+        "open_producer { id: " + std::to_string(rpc(open_request("job")).producer().id()) + " epoch: 1 }";
+    hold_acks(true);
+    const uint32_t pending = harness.send_request(parse_request(open_request("job")));
+    EXPECT_TRUE(is_error(rpc(reopen), Errc::unavailable, "being opened by somebody else"));
+    hold_acks(false);
+    EXPECT_EQ(wait_for_response(pending).producer().epoch(), 2u);
+    EXPECT_TRUE(rpc(reopen).producer().fenced());
+}
+
+TEST_F(LogRequestsTest, EarlierSequencesAreToldAsFarAsTheyAreRemembered) {
+    harness.options.state_limits.results_each_max = 2;
+    start_as_leader();
+    const uint64_t id = rpc(open_request("job")).producer().id();
+    for (uint64_t sequence = 1; sequence <= 5; ++sequence)
+        harness.append_and_wait(AppendDraft::of({"a"}).with_producer(id, 1, sequence));
+    const pb::ProducerResponse info = rpc("query_producer { name: 'job' sequence: 5 before: 9 }").producer();
+    ASSERT_EQ(info.before_size(), 1);
+    EXPECT_EQ(info.before(0).lsn_first(), 4u);
+}
+
+// The state still shows it as idle. Its retry would be refused, and the batch's outcome stay unknown (H9).
+TEST_F(LogRequestsTest, AClientDoesNotGiveUpAProducerWhoseBatchIsUnderWay) {
+    harness.options.state_limits.producer_idle_ms = 100;
+    const std::vector<uint64_t> ids = lead_with_all_producers();
+    harness.run_for(milliseconds(200));
+    harness.send_append(AppendDraft::of({"a"}).with_producer(ids[0], 1, 1));
+    EXPECT_TRUE(rpc(open_request("one more")).has_producer());
+    EXPECT_TRUE(has_producer(ids[0]));
+    EXPECT_FALSE(has_producer(ids[1]));
+}
+
+TEST_F(LogRequestsTest, TheGreediestClientLosesTheProducerThatWasUnusedLongest) {
+    const std::vector<uint64_t> ids = lead_with_all_producers();
+    harness.run_for(milliseconds(10));
+    harness.append_and_wait(AppendDraft::of({"a"}).with_producer(ids[0], 1, 1));
+    harness.send_append(AppendDraft::of({"under way"}).with_producer(ids[1], 1, 1));
+    harness.reconnect_client(make_principal("modest"));
+    const uint64_t modest_id = rpc(open_request("first")).producer().id();
+    EXPECT_TRUE(rpc(open_request("second")).has_producer());
+    for (size_t i = 0; i < 5; ++i) EXPECT_EQ(has_producer(ids[i]), i != 2 && i != 3) << i;
+    // While all of them have a batch under way none goes, nor does that of somebody else.
+    hold_acks(true);
+    for (size_t i = 0; i < ids.size(); ++i)
+        if (has_producer(ids[i]))
+            harness.send_append(AppendDraft::of({"a"}).with_producer(ids[i], 1, i < 2 ? 2 : 1));
+    EXPECT_TRUE(is_error(rpc(open_request("third")), Errc::unavailable, "producers are in use"));
+    EXPECT_TRUE(has_producer(modest_id));
+}
+
+// A member that doesn't know the level would stop at its entry (H17).
+TEST_F(LogRequestsTest, TheFeatureLevelRisesOnlyToWhatAllSupport) {
+    const uint32_t max_level = harness.genesis.feature_level--;
+    start_as_leader();
+    const auto raise = [](uint32_t to) { return "raise_feature { to: " + std::to_string(to) + " }"; };
+    EXPECT_TRUE(is_error(rpc(raise(max_level + 1)), Errc::conflict,
+                         "n1 (older program, level " + std::to_string(max_level) + "), n2 (older"));
+    harness.disconnect(harness.peer(3));
+    for (uint32_t to : {0u, max_level})
+        EXPECT_TRUE(is_error(rpc(raise(to)), Errc::conflict, "supported by n3 (not connected);")) << to;
+    EXPECT_EQ(rpc(raise(max_level - 1)).features().level(), max_level - 1);
+    harness.connect(harness.peer(3));
+    const uint32_t first = post(raise(0)), second = post(raise(0));
+    EXPECT_TRUE(wait_for_response(first).features().raised());
+    for (const pb::Response& response : {wait_for_response(second), rpc(raise(0))}) {
+        EXPECT_EQ(response.features().level(), max_level);
+        EXPECT_FALSE(response.features().raised());
+    }
+}
+
+/// Has the only member append until it lacks the next segment.
+void append_until_no_segment(RequestFixture& fixture) {
+    const AppendDraft draft = AppendDraft::of({std::string(32u << 10, 'x')});
+    for (int i = 0; i < 40 && fixture.harness.append_and_wait(draft).code == proto::AppendCode::committed;
+         ++i)
+        fixture.harness.run_for(milliseconds(5));
+}
+
+// `df` shows room in both cases.
+TEST(LogWithoutFiles, SaysWhyItTakesNothing) {
+    RequestFixture no_inodes(1), removed(1);
+    no_inodes.start_as_leader();
+    no_inodes.harness.storage.set_has_free_inodes(false);
+    append_until_no_segment(no_inodes);
+    EXPECT_TRUE(
+        RequestFixture::is_error(no_inodes.rpc("open_producer {}"), Errc::unavailable, "no inode is left"));
+    removed.start_as_leader();
+    removed.harness.storage.fault_hook = [](uint64_t, const DiskCall& call) {
+        return DiskFault{call.op == DiskOp::open ? ENOENT : 0};
+    };
+    append_until_no_segment(removed);
+    EXPECT_EQ(removed.status().appends_refused(), "log_removed");
+}
+
+}  // namespace
+}  // namespace raftd::sim

@@ -1,0 +1,459 @@
+// What stays of the log (H23, H25): trims against holds, checkpoints and the end, and a model that keeps
+// every entry and asks of each one whether a reader may still want it.
+#include "daemon/state/retention.h"
+
+#include <gtest/gtest.h>
+
+#include <deque>
+
+#include "base/random.h"
+#include "tests/support/memory_store.h"
+#include "tests/support/state_log.h"
+
+namespace raftd::daemon {
+namespace {
+
+using Refused = RetentionResult::Rejection;
+constexpr StateLimits kLimits{
+    .producers_max = 8,
+    .results_each_max = 5,
+    .results_total_max = 12,
+    .archive = {.bytes = 1000, .entries = 4, .marks_max = 100},
+    .retention = {.cursors_max = 3, .checkpoints_max = 2, .uploads_max = 2, .upload_idle_bytes_max = 5000}};
+
+struct RetentionFixture {
+    RetentionResult operator()(const LoggedEntry& entry) { return apply(state, entry).retention.value(); }
+    void append_records(uint32_t count) { apply(state, log.records(count)); }
+    /// A whole checkpoint; its number.
+    uint64_t put_checkpoint(uint64_t upto, uint64_t bytes = 10) {
+        const uint64_t id = raw(log.end.index) + 1;
+        EXPECT_EQ((*this)(log.put_checkpoint(upto, bytes, 0, 1)).rejection, Refused::none);
+        EXPECT_EQ((*this)(log.put_checkpoint(upto, bytes, 1, 1)).rejection, Refused::none);
+        EXPECT_EQ((*this)(log.put_checkpoint(upto, bytes, 2, bytes - 2)).rejection, Refused::none);
+        return id;
+    }
+    StateLog log;
+    State state{kLimits, LogPoint{}, 3};
+};
+
+TEST(RetentionInfo, ATrimComesToTheEndAtMostAndNeverBack) {
+    RetentionFixture fixture;
+    EXPECT_EQ(fixture.state.first_lsn(), Lsn{1});
+    fixture.append_records(10);
+    EXPECT_EQ(fixture(fixture.log.trim(4)).trimmed_to, Lsn{4});
+    EXPECT_EQ(fixture(fixture.log.trim(3)).trimmed_to, Lsn{});
+    EXPECT_EQ(fixture.state.first_lsn(), Lsn{4});
+    RetentionResult effects = fixture(fixture.log.trim(99));
+    EXPECT_EQ(effects.trimmed_to, Lsn{11});
+    EXPECT_EQ(effects.floor.cursor, "");
+    EXPECT_EQ(effects.floor.lsn, Lsn{11});
+}
+
+TEST(RetentionInfo, AHoldKeepsWhatItsCursorHasNotRead) {
+    RetentionFixture fixture;
+    fixture.append_records(10);
+    fixture(fixture.log.set_cursor("audit", 5, true));
+    fixture(fixture.log.set_cursor("other", 2));
+    RetentionResult effects = fixture(fixture.log.trim(8));
+    EXPECT_EQ(effects.trimmed_to, Lsn{5});
+    EXPECT_EQ(effects.floor.cursor, "audit");
+    EXPECT_EQ(fixture(fixture.log.advance_cursor("audit", 7)).rejection, Refused::none);
+    EXPECT_EQ(fixture(fixture.log.trim(8)).trimmed_to, Lsn{7});
+    EXPECT_EQ(fixture(fixture.log.remove_cursor("audit")).rejection, Refused::none);
+    EXPECT_EQ(fixture(fixture.log.trim(8)).trimmed_to, Lsn{8});
+    EXPECT_EQ(fixture(fixture.log.remove_cursor("audit")).rejection, Refused::not_found);
+}
+
+TEST(RetentionInfo, ACursorIsSetToAnywhereButAdvancesOnlyForward) {
+    RetentionFixture fixture;
+    fixture.append_records(10);
+    fixture(fixture.log.set_cursor("a", 5, true, 777));
+    fixture(fixture.log.advance_cursor("a", 3));
+    EXPECT_EQ(fixture.state.retention().cursors().at("a").lsn, Lsn{5});
+    fixture(fixture.log.advance_cursor("a", 6));
+    EXPECT_EQ(fixture.state.retention().cursors().at("a"), (Cursor{Lsn{6}, true, 777, 1000}));
+    fixture(fixture.log.set_cursor("a", 2));
+    EXPECT_EQ(fixture.state.retention().cursors().at("a"), (Cursor{Lsn{2}, false, 0, 1000}));
+    fixture(fixture.log.trim(4));
+    EXPECT_EQ(fixture(fixture.log.set_cursor("a", 3)).rejection, Refused::trimmed);
+    EXPECT_EQ(fixture(fixture.log.advance_cursor("a", 3)).rejection, Refused::trimmed);
+    EXPECT_EQ(fixture(fixture.log.set_cursor("a", 12)).rejection, Refused::beyond_end);
+    EXPECT_EQ(fixture(fixture.log.set_cursor("a", 11)).rejection, Refused::none);
+    fixture(fixture.log.advance_cursor("b", 11));
+    fixture(fixture.log.advance_cursor("c", 11));
+    EXPECT_EQ(fixture(fixture.log.advance_cursor("d", 11)).rejection, Refused::full);
+    EXPECT_EQ(fixture.state.retention().cursors().size(), 3u);
+}
+
+// A reader was killed, and what it had said of its cursor came in after the next one had begun: records may
+// go that this one still reads.
+TEST(RetentionInfo, WhoIsBehindItsCursorMayReadOn) {
+    RetentionFixture fixture;
+    fixture.append_records(10);
+    fixture(fixture.log.set_cursor("a", 8, true, 777));
+    fixture(fixture.log.trim(8));
+    const Cursor before = fixture.state.retention().cursors().at("a");
+    EXPECT_EQ(fixture(fixture.log.advance_cursor("a", 3)).rejection, Refused::none);
+    EXPECT_EQ(fixture.state.retention().cursors().at("a"), before);
+}
+
+TEST(RetentionInfo, AHoldWithALimitEndsWhereItKeepsMore) {
+    RetentionFixture fixture;
+    fixture.append_records(1);
+    fixture(fixture.log.set_cursor("slow", 1, true, 1500));
+    for (int i = 0; i < 4; ++i) fixture.append_records(1);
+    EXPECT_EQ(fixture(fixture.log.trim(4)).trimmed_to, Lsn{});
+    for (int i = 0; i < 30; ++i) fixture.append_records(1);
+    RetentionResult effects = fixture(fixture.log.trim(4));
+    EXPECT_EQ(effects.trimmed_to, Lsn{4});
+    EXPECT_EQ(effects.exceeded_holds, std::vector<std::string>{"slow"});
+    // What it lost doesn't come back, so it keeps nothing more, and is named once.
+    EXPECT_EQ(fixture(fixture.log.trim(35)).trimmed_to, Lsn{35});
+    fixture.append_records(1);
+    effects = fixture(fixture.log.trim(36));
+    EXPECT_EQ(effects.trimmed_to, Lsn{36});
+    EXPECT_TRUE(effects.exceeded_holds.empty());
+}
+
+// Else who takes a bound back would lose what went between his answer and the trim.
+TEST(RetentionInfo, ATrimOfAPolicyCountsByTheOneInForce) {
+    RetentionFixture fixture;
+    fixture.append_records(10);
+    fixture(fixture.log.keep_records(3));
+    EXPECT_EQ(fixture.state.retention().policy(), (RetentionPolicy{0, 0, 3}));
+    fixture(fixture.log.keep_records(8));
+    EXPECT_EQ(fixture(fixture.log.trim(8, TrimReason::records)).trimmed_to, Lsn{3});
+    fixture(fixture.log.keep_records(0));
+    EXPECT_EQ(fixture(fixture.log.trim(8, TrimReason::records)).trimmed_to, Lsn{});
+    EXPECT_EQ(fixture(fixture.log.trim(8)).trimmed_to, Lsn{8});
+}
+
+TEST(RetentionInfo, ACheckpointCountsWithItsLastByte) {
+    RetentionFixture fixture;
+    fixture.append_records(10);
+    EXPECT_EQ(fixture(fixture.log.put_checkpoint(11, 5, 0, 5)).rejection, Refused::beyond_end);
+    EXPECT_EQ(fixture(fixture.log.put_checkpoint(10, 25, 5, 10)).rejection, Refused::not_found);
+    EXPECT_EQ(fixture(fixture.log.put_checkpoint(10, 25, 0, 10)).rejection, Refused::none);
+    EXPECT_EQ(fixture(fixture.log.put_checkpoint(10, 25, 0, 10)).rejection,
+              Refused::none);  // its answer was lost
+    EXPECT_EQ(fixture(fixture.log.put_checkpoint(10, 25, 20, 5)).rejection, Refused::chunk_gap);
+    EXPECT_EQ(fixture(fixture.log.put_checkpoint(10, 25, 10, 16)).rejection, Refused::malformed);
+    EXPECT_EQ(fixture(fixture.log.put_checkpoint(10, 25, 10, 0)).rejection, Refused::malformed);
+    ASSERT_EQ(fixture.state.retention().checkpoints().size(), 1u);
+    EXPECT_EQ(fixture.state.retention().checkpoints().begin()->second.received, 10u);
+    EXPECT_EQ(fixture(fixture.log.put_checkpoint(10, 25, 5, 10)).rejection,
+              Refused::none);  // begun again, in other parts
+    EXPECT_EQ(fixture.state.retention().latest_checkpoint(), nullptr);
+    EXPECT_EQ(fixture(fixture.log.put_checkpoint(10, 25, 15, 10)).rejection, Refused::none);
+    ASSERT_NE(fixture.state.retention().latest_checkpoint(), nullptr);
+    EXPECT_EQ(fixture.state.retention().latest_checkpoint()->upto, Lsn{10});
+    EXPECT_EQ(fixture(fixture.log.put_checkpoint(10, 25, 15, 10)).rejection,
+              Refused::none);  // its answer was lost
+    EXPECT_EQ(fixture(fixture.log.put_checkpoint(10, 5, 0, 5)).rejection, Refused::stale_checkpoint);
+}
+
+// The state is the last judge, whatever a leader let through. A short hash would be read past its end, and
+// the others would make a state that can't be loaded again.
+TEST(RetentionInfo, AMalformedCursorOrCheckpointChangesNothing) {
+    RetentionFixture fixture;
+    fixture.append_records(10);
+    pb::Request short_hash;
+    short_hash.mutable_put_checkpoint()->set_upto(5);
+    short_hash.mutable_put_checkpoint()->set_sha256(std::string(31, 'x'));
+    for (const LoggedEntry& entry :
+         {fixture.log.set_cursor("", 1), fixture.log.set_cursor(std::string(kCursorNameBytesMax + 1, 'x'), 1),
+          fixture.log.set_cursor("audit", 1, false, 0, static_cast<pb::CursorChange::Op>(77)),
+          fixture.log.put_checkpoint(0, 1, 0, 1), fixture.log.add_request(short_hash)})
+        EXPECT_EQ(fixture(entry).rejection, Refused::malformed) << entry.header.index;
+    EXPECT_TRUE(fixture.state.retention().cursors().empty());
+    EXPECT_TRUE(fixture.state.retention().checkpoints().empty());
+}
+
+// A reader could not go on from it: the record after it is gone.
+TEST(RetentionInfo, ACheckpointBelowTheTrimIsRefused) {
+    RetentionFixture fixture;
+    fixture.append_records(10);
+    fixture(fixture.log.trim(6));
+    EXPECT_EQ(fixture(fixture.log.put_checkpoint(4, 1, 0, 1)).rejection, Refused::trimmed);
+    EXPECT_EQ(fixture(fixture.log.put_checkpoint(5, 1, 0, 1)).rejection, Refused::none);
+}
+
+// Two upload other bytes of one size for the same records. Taken for one, they would make a mixture.
+TEST(RetentionInfo, UploadsAreToldApartByTheirHash) {
+    RetentionFixture fixture;
+    fixture.append_records(10);
+    const LoggedEntry first = fixture.log.put_checkpoint(5, 2, 0, 1);
+    fixture(first);
+    pb::Request other = decode_command(first.body).request();
+    other.mutable_put_checkpoint()->set_sha256(std::string(32, 'x'));
+    other.mutable_put_checkpoint()->set_offset(1);
+    EXPECT_EQ(fixture(fixture.log.add_request(other)).rejection, Refused::not_found);
+    EXPECT_EQ(fixture.state.retention().latest_checkpoint(), nullptr);
+}
+
+// Log lines name the bound that caused a trim by these words.
+TEST(RetentionInfo, EachReasonForATrimHasItsWord) {
+    EXPECT_STREQ(text_of(TrimReason::asked), "asked");
+    EXPECT_STREQ(text_of(TrimReason::bytes), "bytes");
+    EXPECT_STREQ(text_of(TrimReason::age), "age");
+    EXPECT_STREQ(text_of(TrimReason::records), "records");
+}
+
+// Two upload at once: the one for fewer records comes too late.
+TEST(RetentionInfo, ACheckpointForFewerRecordsThanTheNewestIsNotCommitted) {
+    RetentionFixture fixture;
+    fixture.append_records(10);
+    fixture(fixture.log.put_checkpoint(5, 2, 0, 1));
+    fixture(fixture.log.put_checkpoint(6, 2, 0, 1));
+    EXPECT_EQ(fixture(fixture.log.put_checkpoint(6, 2, 1, 1)).rejection, Refused::none);
+    EXPECT_EQ(fixture(fixture.log.put_checkpoint(5, 2, 1, 1)).rejection, Refused::stale_checkpoint);
+    EXPECT_EQ(fixture(fixture.log.put_checkpoint(5, 2, 1, 1)).rejection,
+              Refused::stale_checkpoint);  // asked again
+    EXPECT_EQ(fixture.state.retention().latest_checkpoint()->upto, Lsn{6});
+}
+
+TEST(RetentionInfo, ATrimPastACheckpointDropsIt) {
+    RetentionFixture fixture;
+    fixture.append_records(10);
+    uint64_t id = fixture.put_checkpoint(5);
+    uint64_t upload = raw(fixture.log.end.index) + 1;
+    fixture(fixture.log.put_checkpoint(6, 100, 0, 1));
+    EXPECT_TRUE(fixture(fixture.log.trim(6)).dropped.empty());
+    EXPECT_EQ(fixture(fixture.log.trim(7)).dropped, std::vector<uint64_t>{id});
+    EXPECT_EQ(fixture(fixture.log.trim(9)).dropped, std::vector<uint64_t>{upload});
+    EXPECT_EQ(fixture(fixture.log.put_checkpoint(6, 100, 1, 1)).rejection, Refused::not_found);
+    EXPECT_TRUE(fixture.state.retention().checkpoints().empty());
+}
+
+TEST(RetentionInfo, TooManyAndAbandonedOnesGo) {
+    RetentionFixture fixture;
+    fixture.append_records(10);
+    uint64_t first = fixture.put_checkpoint(1);
+    fixture.put_checkpoint(2);
+    EXPECT_EQ(fixture(fixture.log.put_checkpoint(3, 0, 0, 0)).dropped, std::vector<uint64_t>{first});
+    uint64_t upload = raw(fixture.log.end.index) + 1;
+    fixture(fixture.log.put_checkpoint(4, 9, 0, 1)), fixture(fixture.log.put_checkpoint(5, 9, 0, 1));
+    fixture(fixture.log.put_checkpoint(4, 9, 1, 3));  // the other one has stood still for longer
+    EXPECT_EQ(fixture(fixture.log.put_checkpoint(6, 9, 0, 1)).dropped, std::vector<uint64_t>{upload + 1});
+    std::vector<uint64_t> dropped;
+    for (int i = 0; i < 60; ++i)
+        if (auto effects = apply(fixture.state, fixture.log.records(1)).retention)
+            dropped.insert(dropped.end(), effects->dropped.begin(), effects->dropped.end());
+    EXPECT_EQ(dropped, (std::vector<uint64_t>{upload, upload + 3}));
+}
+
+// A run shares its archive with records that go: it must not go with them.
+TEST(RetentionInfo, ATrimFreesNothingOfARunThatIsUseful) {
+    RetentionFixture fixture;
+    fixture.append_records(3);
+    uint64_t id = fixture.put_checkpoint(3);  // ends the archive of four entries
+    EXPECT_EQ(fixture.state.archives().open_first(), Index{5});
+    fixture.append_records(3);
+    fixture(fixture.log.trim(4));
+    EXPECT_EQ(fixture.state.first_index(), Index{id});
+    fixture(fixture.log.trim(5));  // drops it
+    EXPECT_EQ(fixture.state.first_index(), Index{5});
+}
+
+/// Batches as somebody would count them who doesn't know of archives.
+struct BatchModel {
+    struct Batch {
+        uint64_t lsn, records, bytes, time_ms;
+    };
+    std::deque<Batch> batches;
+
+    uint64_t bytes_from(uint64_t lsn) const {
+        uint64_t bytes = 0;
+        for (const Batch& batch : batches)
+            if (batch.lsn >= lsn) bytes += batch.bytes;
+        return bytes;
+    }
+    /// No bound lets go of what is at or above; `slack`: bytes that a bound in bytes may keep besides.
+    uint64_t trim_bound(const RetentionPolicy& policy, uint64_t end, uint64_t now_ms,
+                        uint64_t slack = 0) const {
+        uint64_t bound = policy.records != 0 && end > policy.records ? end - policy.records : 1, newer = 0;
+        for (auto batch = batches.rbegin(); batch != batches.rend() && policy.bytes != 0; ++batch) {
+            newer += batch->bytes;
+            if (newer >= policy.bytes + slack) {
+                bound = std::max(bound, batch->lsn);
+                break;
+            }
+        }
+        for (const Batch& batch : batches)
+            if (policy.age_ms != 0 && slack == 0 && now_ms > batch.time_ms + policy.age_ms)
+                bound = std::max(bound, batch.lsn + batch.records);
+        return bound;
+    }
+};
+
+// An operator who sets a bound relies on it. A trim that was wanted by an older policy, checkpoints larger
+// than the bound, and holds that end by their limit are among it.
+TEST(RetentionInfo, ABoundKeepsAtLeastWhatItSaysAndNotMuchMore) {
+    uint64_t by_bytes = 0, by_age = 0, by_records = 0, late = 0, held = 0, holds_exceeded = 0;
+    for (uint64_t seed = 1; seed <= 60; ++seed) {
+        Random random(seed);
+        StateLimits limits = kLimits;
+        limits.archive.entries = 1 + random.below(12);
+        const uint64_t slack = 2 * limits.archive.bytes + 2 * 700;
+        StateLog log;
+        State state(limits, LogPoint{}, 3);
+        BatchModel model;
+        const auto due = [&] {
+            return state.retention().policy_trim_target(state.archives(), state.point(), log.now_ms);
+        };
+        for (int i = 0; i < 600; ++i) {
+            log.now_ms += random.below(3) == 0 ? random.below(300) : 0;
+            const TrimTarget before = due();
+            const uint64_t first = raw(state.first_lsn()), end = raw(log.end.lsn_next);
+            const std::string name(1, static_cast<char>('a' + random.below(3)));
+            switch (random.below(16)) {
+                case 0: {
+                    pb::RetentionChange change;
+                    if (random.below(2) == 0) change.set_bytes(random.below(3) * random.below(6000));
+                    if (random.below(2) == 0) change.set_age_ms(random.below(3) * random.below(4000));
+                    if (random.below(2) == 0) change.set_records(random.below(3) * random.below(40));
+                    apply(state, log.change_retention(change));
+                    break;
+                }
+                case 1:
+                    apply(state, log.set_cursor(name, first + random.below(end - first + 1), true,
+                                                random.below(2) * random.below(3000)));
+                    break;
+                case 2:
+                case 3: apply(state, log.remove_cursor(name)); break;
+                case 4:
+                    apply(state, log.put_checkpoint(std::max<uint64_t>(end, 2) - 1, 5000, 0, 5000));
+                    break;
+                default: {
+                    const LoggedEntry entry = log.records(1 + static_cast<uint32_t>(random.below(3)),
+                                                          static_cast<uint32_t>(random.below(600)));
+                    model.batches.push_back({entry.header.lsn_first, entry.header.record_count,
+                                             encoded_bytes(entry.header), entry.header.timestamp_ms});
+                    apply(state, entry);
+                }
+            }
+            // As the leader does it; now and then from what it knew before the last entry.
+            const bool stale = random.below(4) == 0;
+            const TrimTarget trim = stale ? before : due();
+            const uint64_t bound =
+                model.trim_bound(state.retention().policy(), raw(log.end.lsn_next), log.now_ms);
+            const auto cursors = state.retention().cursors();
+            if (raw(trim.before) <= first) continue;
+            const RetentionResult effects = *apply(state, log.trim(raw(trim.before), trim.reason)).retention;
+            const uint64_t now_first = raw(state.first_lsn());
+            ASSERT_LE(now_first, std::max(bound, first)) << "seed " << seed << ", step " << i;
+            for (const auto& [cursor_name, cursor] : cursors) {
+                if (!cursor.hold || raw(cursor.lsn) < first) continue;
+                if (cursor.hold_bytes_max == 0 ||
+                    model.bytes_from(raw(cursor.lsn)) <= cursor.hold_bytes_max) {
+                    ASSERT_LE(now_first, raw(cursor.lsn)) << "seed " << seed << ", cursor " << cursor_name;
+                }
+            }
+            late += stale && now_first < raw(trim.before);
+            held += !effects.floor.cursor.empty();
+            holds_exceeded += !effects.exceeded_holds.empty();
+            by_bytes += trim.reason == TrimReason::bytes;
+            by_age += trim.reason == TrimReason::age;
+            by_records += trim.reason == TrimReason::records;
+            if (stale || !effects.floor.cursor.empty()) continue;
+            // What is far older does go.
+            ASSERT_GE(now_first,
+                      model.trim_bound(state.retention().policy(), raw(log.end.lsn_next), log.now_ms, slack))
+                << "seed " << seed << ", step " << i;
+        }
+    }
+    for (uint64_t count : {by_bytes, by_age, by_records, late, held, holds_exceeded}) EXPECT_GT(count, 20u);
+}
+
+/// Everything there ever was.
+struct EntryModel {
+    struct Entry {
+        uint64_t index, lsn_first, records, checkpoint_id;
+    };
+    std::vector<Entry> entries;
+    uint64_t first_lsn = 1;
+
+    void check(const State& state) const {
+        const uint64_t first = raw(state.first_index());
+        for (const Entry& entry : entries) {
+            if (entry.index >= first) return;
+            ASSERT_LE(entry.lsn_first + entry.records, raw(state.first_lsn())) << entry.index;
+            ASSERT_FALSE(state.retention().checkpoints().contains(entry.checkpoint_id)) << entry.index;
+        }
+    }
+};
+
+TEST(RetentionInfo, NoEntryThatSomebodyMayWantIsFreed) {
+    uint64_t trims = 0, freed = 0, completed = 0, held = 0, dropped = 0;
+    for (uint64_t seed = 1; seed <= 40; ++seed) {
+        Random random(seed);
+        StateLimits limits = kLimits;
+        limits.archive.entries = 1 + random.below(12);
+        limits.retention.upload_idle_bytes_max = 2000 + random.below(20'000);
+        StateLog log;
+        State state(limits, LogPoint{}, 3);
+        EntryModel model;
+        uint64_t upload = 0, upto = 0;
+        for (int i = 0; i < 1500; ++i) {
+            const uint64_t end = raw(log.end.lsn_next), first = raw(state.first_lsn());
+            const uint64_t random_lsn = std::max<uint64_t>(1, first + random.below(end - first + 1));
+            const std::string name(1, static_cast<char>('a' + random.below(3)));
+            uint64_t checkpoint_id = 0;
+            LoggedEntry entry;
+            switch (random.below(24)) {
+                case 0: entry = log.trim(std::min(random_lsn, first + 8)); break;
+                case 1: entry = log.set_cursor(name, random_lsn, random.below(2) == 0); break;
+                case 2: entry = log.remove_cursor(name); break;
+                case 3: entry = log.advance_cursor(name, end); break;
+                case 4:
+                    upto = std::max<uint64_t>(end, 2) - 1;
+                    entry = log.put_checkpoint(upto, 40, 0, 10);
+                    checkpoint_id = upload = entry.header.index;
+                    break;
+                case 5:
+                case 6:
+                case 7:
+                case 8: {
+                    auto iter = state.retention().checkpoints().find(upload);
+                    bool is_uploading =
+                        iter != state.retention().checkpoints().end() && !iter->second.is_complete();
+                    entry = is_uploading ? log.put_checkpoint(upto, 40, iter->second.received, 10)
+                                         : log.records(1);
+                    if (is_uploading) checkpoint_id = upload;
+                    break;
+                }
+                default: entry = log.records(1 + static_cast<uint32_t>(random.below(3))); break;
+            }
+            model.entries.push_back({entry.header.index, entry.header.lsn_first,
+                                     entry.header.kind == EntryKind::batch ? entry.header.record_count : 0,
+                                     checkpoint_id});
+            const Index before = state.first_index();
+            const auto cursors = state.retention().cursors();
+            ApplyResult effects = apply(state, entry);
+            ASSERT_GE(state.first_index(), before);
+            ASSERT_GE(raw(state.first_lsn()), first);
+            ASSERT_LE(state.first_lsn(), log.end.lsn_next);
+            for (const auto& [cursor_name, cursor] : cursors)
+                if (cursor.hold && raw(cursor.lsn) >= first) {
+                    ASSERT_GE(cursor.lsn, state.first_lsn()) << cursor_name;
+                }
+            model.check(state);
+            if (HasFatalFailure()) return;
+            freed += state.first_index() > before;
+            if (!effects.retention) continue;
+            trims += effects.retention->trimmed_to != Lsn{};
+            held += !effects.retention->floor.cursor.empty();
+            dropped += effects.retention->dropped.size();
+            const Checkpoint* newest = state.retention().latest_checkpoint();
+            completed += newest != nullptr && newest->committed == Index{entry.header.index};
+        }
+    }
+    EXPECT_GT(trims, 200u);
+    EXPECT_GT(freed, 100u);
+    EXPECT_GT(completed, 100u);
+    EXPECT_GT(held, 50u);
+    EXPECT_GT(dropped, 100u);
+}
+
+}  // namespace
+}  // namespace raftd::daemon

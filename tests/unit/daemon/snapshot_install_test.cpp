@@ -1,0 +1,362 @@
+// A member that is brought up to date by a snapshot, while its source lies, its disk fails, or its own log
+// and its own snapshots go on. Whatever happens, the snapshot in force is whole, and no file is left behind.
+#include "base/uuid.h"
+#include "tests/unit/daemon/fake_sources.h"
+
+namespace raftd::sim {
+namespace {
+
+using InstallReply = FakeSources::Reply;
+
+/// n1 has this many archives, and is offered the snapshot that has four.
+void offer_install(FakeSources& sources, uint64_t local_archives) {
+    sources.start();
+    sources.feed_snapshot(local_archives);
+    sources.source_snapshot = sources.reference.snapshots.at(4);
+    sources.offers_snapshot = true;
+}
+void begin_install(FakeSources& sources) { offer_install(sources, 1); }
+bool is_install_done(FakeSources& sources) { return sources.snapshot_at() == sources.reference.end(4); }
+
+void expect_installed(FakeSources& sources, uint64_t archive = 4) {
+    sources.expect_snapshot(archive);
+    EXPECT_EQ(sources.leftovers(), std::vector<std::string>{});
+    EXPECT_FALSE(sources.has_alarm("snapshot"));
+}
+
+/// Why the next try ends.
+std::string next_install_error(FakeSources& sources) {
+    const int before = sources.dial_count;
+    sources.run_until([&] { return sources.dial_count > before; });
+    sources.run_for(milliseconds(150));
+    return sources.status().install().why();
+}
+
+TEST(Install, TakesNoPartThatDoesntFit) {
+    const std::vector<std::pair<FakeSources::ReplyEditor, std::string>> edits{
+        {[](InstallReply& reply) { reply.type = proto::FrameType::response; }, "what wasn't asked"},
+        {[](InstallReply& reply) { reply.chunk.size = 8; }, "what wasn't asked"},
+        {[](InstallReply& reply) { reply.times = reply.chunk.offset + 256 < reply.chunk.file_bytes ? 1 : 2; },
+         "what wasn't asked"},
+        {[](InstallReply& reply) { reply.chunk.tag += reply.chunk.offset; }, "parts of different files"},
+        {[](InstallReply& reply) { reply.chunk.file_bytes += reply.chunk.offset; },
+         "parts of different files"},
+        {[](InstallReply& reply) { reply.bytes.clear(), reply.chunk.file_bytes = 0; }, "of another length"},
+        {[](InstallReply& reply) { reply.chunk.file_bytes = 1ull << 60; }, "no such file is as large"}};
+    for (const auto& [edit, expected] : edits) {
+        SCOPED_TRACE(expected);
+        FakeSources sources;
+        begin_install(sources);
+        sources.edit_reply = [&change = edit](InstallReply& reply) {
+            if (snapshot::is_archive_name(reply.name)) change(reply);
+        };
+        const std::string error = next_install_error(sources);
+        EXPECT_NE(error.find(expected), std::string::npos) << error;
+        sources.edit_reply = nullptr;
+        expect_installed(sources);
+    }
+}
+
+// Each of its files is what the manifest says, and the whole would still replace the log by something else.
+TEST(Install, TakesNoSnapshotOfAnotherLog) {
+    using Change = std::function<void(ReferenceLog::Snapshot&)>;
+    const ReferenceLog::Snapshot& older = reference_log().snapshots.at(3);
+    const std::vector<std::pair<Change, std::string>> changes{
+        {[](auto& offered) { ++offered.manifest.cluster_id.low; }, "of another cluster"},
+        {[](auto& offered) { ++offered.manifest.genesis_hash; }, "of another cluster"},
+        {[](auto& offered) {
+             offered.manifest.archives[1].before.chain = ++offered.manifest.archives[0].end.chain;
+         },
+         "archives differ"},
+        {[&](auto& offered) {
+             const std::string name = offered.manifest.state.name;
+             offered.manifest.state = older.manifest.state;
+             offered.manifest.state.name = name;
+             offered.files[name] = older.files.at(older.manifest.state.name);
+         },
+         "of another entry"}};
+    for (const auto& [change, expected] : changes) {
+        FakeSources sources;
+        begin_install(sources);
+        change(sources.source_snapshot);
+        const std::string error = next_install_error(sources);
+        EXPECT_NE(error.find(expected), std::string::npos) << error;
+        sources.expect_snapshot(1);
+    }
+}
+
+// A large file is checked piece by piece, and only the last one shows that its hash is wrong.
+TEST(Install, TakesNoLargeStateThatIsWrong) {
+    FakeSources sources;
+    sources.harness.options.transfer_chunk_bytes = 1u << 20;
+    begin_install(sources);
+    snapshot::StateFileInfo& state = sources.source_snapshot.manifest.state;
+    state.bytes = (1u << 20) + 1;
+    sources.source_snapshot.files.at(state.name).resize(state.bytes);
+    const std::string error = next_install_error(sources);
+    EXPECT_TRUE(error.ends_with("its content doesn't have its hash")) << error;
+    sources.expect_snapshot(1);
+}
+
+// The log's own syncs wait for whatever the disk has taken since the last one.
+TEST(Install, SyncsALargeFileAsItArrives) {
+    FakeSources sources;
+    sources.harness.options.transfer_chunk_bytes = 1u << 20;
+    begin_install(sources);
+    snapshot::StateFileInfo& state = sources.source_snapshot.manifest.state;
+    state.bytes = 9u << 20;
+    sources.source_snapshot.files.at(state.name).resize(state.bytes);
+    std::vector<uint64_t> mib_at_syncs;
+    uint64_t written = 0;
+    sources.harness.storage.fault_hook = [&](uint64_t, const DiskCall& call) {
+        if (!call.path.starts_with(FakeSources::path(state.name))) return DiskFault{};
+        if (call.op == DiskOp::write) written += call.bytes;
+        if (call.op == DiskOp::sync) mib_at_syncs.push_back(written >> 20);
+        return DiskFault{};
+    };
+    ASSERT_TRUE(sources.run_until([&] { return written == state.bytes; }));
+    EXPECT_EQ(mib_at_syncs, (std::vector<uint64_t>{4, 8}));
+}
+
+// Its messages may be lost while its files arrive. A leader of the term in between isn't listened to then.
+TEST(Install, BringsTheTermOfItsSource) {
+    FakeSources sources;
+    begin_install(sources);
+    sources.edit_reply = [](InstallReply& reply) { reply.term = Term{7}; };
+    expect_installed(sources);
+    EXPECT_GE(sources.node().core().term(), Term{7});
+}
+
+// The format allows it, so a source can send it.
+TEST(Install, AManifestMayNameNoUsedIds) {
+    FakeSources sources;
+    begin_install(sources);
+    sources.source_snapshot.manifest.used_ids.clear();
+    expect_installed(sources);
+    EXPECT_EQ(sources.node().core().max_member_id(), NodeId{3});
+}
+
+/// What an earlier try may have left: a state that has rotted since, and parts, of which one is too long.
+void put_stale_install_files(FakeSources& sources) {
+    const auto part = [](const std::string& name) {
+        return name + "." + to_hex(FakeSources::kTag) + ".part";
+    };
+    const std::string third = sources.source_snapshot.manifest.archives[2].name();
+    const std::string fourth = sources.source_snapshot.manifest.archives[3].name();
+    sources.put_file(sources.source_snapshot.manifest.state.name, "rotten");
+    sources.put_file(part(third), sources.source_snapshot.files.at(third).substr(0, 100));
+    sources.put_file(part(fourth), sources.source_snapshot.files.at(fourth) + "more");
+}
+
+TEST(Install, FetchesAgainWhatAnEarlierTryLeftWrong) {
+    FakeSources sources;
+    begin_install(sources);
+    put_stale_install_files(sources);
+    expect_installed(sources);
+    EXPECT_EQ(sources.dial_count, 1);
+}
+
+// A failed sync ends the process; after any other call it goes on.
+TEST(Install, GoesOnWhicheverCallOfTheDiskFails) {
+    for (int nth = 0, remaining = -1; remaining < 0 && !HasFailure(); ++nth) {
+        FakeSources sources;
+        offer_install(sources, 2);
+        put_stale_install_files(sources);
+        std::string failed;
+        remaining = nth;
+        sources.harness.storage.fault_hook = [&](uint64_t, const DiskCall& call) {
+            const bool is_eligible = call.op == DiskOp::list || call.op == DiskOp::rename ||
+                                     (call.path.ends_with(".part") && call.op != DiskOp::sync);
+            if (!is_eligible || is_install_done(sources) || remaining-- != 0) return DiskFault{};
+            failed = std::string(text_of(call.op)) + " " + std::string(call.path);
+            return DiskFault{EIO};
+        };
+        sources.expect_snapshot(4);
+        EXPECT_FALSE(HasFailure()) << failed;
+    }
+}
+
+// It must not look like a wrong file: the operator would search at the source.
+TEST(Install, SaysWhatItsOwnDiskRefuses) {
+    const std::vector<std::tuple<DiskOp, DiskFault, int>> faults{{DiskOp::write, {.error = EDQUOT}, EDQUOT},
+                                                                 {DiskOp::write, {.bytes_max = 9}, ENOSPC},
+                                                                 {DiskOp::rename, {.error = EROFS}, EROFS},
+                                                                 {DiskOp::list, {.error = EMFILE}, EMFILE}};
+    for (const auto& fault : faults) {
+        FakeSources sources;
+        begin_install(sources);
+        sources.harness.storage.fault_hook = [&](uint64_t, const DiskCall& call) {
+            const bool matches =
+                call.op == std::get<0>(fault) && (call.op == DiskOp::list || call.path.ends_with(".part"));
+            return matches ? std::get<1>(fault) : DiskFault{};
+        };
+        const std::string error = next_install_error(sources);
+        EXPECT_TRUE(error.ends_with(std::strerror(std::get<2>(fault)))) << error;
+        sources.harness.storage.fault_hook = nullptr;
+        expect_installed(sources);
+    }
+}
+
+// A next try that began before the jobs of the last one have ended would write the files that they check.
+TEST(Install, GoesOnWheneverTheConnectionEnds) {
+    for_each_held_job(begin_install, is_install_done, [](FakeSources& sources) {
+        sources.run_for(milliseconds(30));
+        sources.disconnect_all();
+        sources.run_for(milliseconds(500));
+        EXPECT_EQ(sources.dial_count, 1);
+        sources.interceptor.release();
+        expect_installed(sources);
+        EXPECT_LE(sources.dial_count, 2);
+    });
+}
+
+// Another leader may still have the entries. n1 then makes files of the same names as those that it fetches.
+void overtake_install(uint64_t local_archives, uint64_t archive) {
+    const auto begin = [local_archives](FakeSources& sources) { offer_install(sources, local_archives); };
+    for_each_held_job(begin, is_install_done, [archive](FakeSources& sources) {
+        sources.offers_snapshot = false;
+        sources.feed(sources.reference.end(archive) + 1);
+        sources.run_for(milliseconds(100));
+        sources.interceptor.release();
+        sources.run_for(milliseconds(100));
+        sources.feed(sources.reference.end(6));
+        expect_installed(sources, 6);
+        EXPECT_FALSE(sources.status().has_install());
+    });
+}
+TEST(Install, TheLogMayReachTheSnapshotAtAnyTime) { overtake_install(1, 4); }
+TEST(Install, TheLogMayPassTheSnapshotAtAnyTime) {
+    for (const uint64_t local_archives : {2, 3}) overtake_install(local_archives, 5);
+}
+
+// Only one of the two may rename CURRENT, and the older snapshot must not come last.
+TEST(Install, WaitsForTheMembersOwnSnapshot) {
+    for (const bool overtaken : {false, true})
+        for_each_held_job(
+            [](FakeSources& sources) {
+                sources.start();
+                sources.feed_snapshot(1);
+                sources.interceptor.hold(io::WorkQueue::state);
+                sources.feed(sources.reference.end(2));
+                sources.interceptor.release();
+            },
+            [](FakeSources& sources) {
+                return sources.snapshot_at() == sources.reference.end(2) && sources.leftovers().empty();
+            },
+            [overtaken](FakeSources& sources) {
+                sources.source_snapshot = sources.reference.snapshots.at(4);
+                sources.offers_snapshot = true;
+                sources.run_for(milliseconds(300));
+                EXPECT_EQ(sources.snapshot_at(), sources.reference.end(1));
+                EXPECT_EQ(sources.status().install().index(), raw(sources.reference.end(4)));
+                if (overtaken) sources.feed(sources.reference.end(5));
+                sources.interceptor.release();
+                expect_installed(sources, overtaken ? 5 : 4);
+            });
+}
+
+// What the backup has kept is removed by a job, and none may run while CURRENT is renamed.
+TEST(Install, ABackupMayEndAtAnyTime) {
+    pb::Request request;
+    const auto begin = [&](FakeSources& sources) {
+        sources.start();
+        sources.feed_snapshot(1);
+        request.mutable_begin_backup();
+        const uint64_t id = sources.harness.rpc(request).backup_started().id();
+        request.mutable_end_backup()->set_id(id);
+        sources.feed_snapshot(2);
+        ASSERT_TRUE(sources.has_file(sources.reference.snapshots.at(1).manifest.state.name));
+        sources.source_snapshot = sources.reference.snapshots.at(4);
+        sources.offers_snapshot = true;
+    };
+    for_each_held_job(begin, is_install_done, [&](FakeSources& sources) {
+        sources.interceptor.release();
+        sources.interceptor.hold(io::WorkQueue::compact);
+        EXPECT_TRUE(sources.harness.rpc(request).has_backup_ended());
+        sources.run_for(milliseconds(200));
+        sources.interceptor.release();
+        expect_installed(sources);
+    });
+}
+
+TEST(Install, AnOwnStateThatIsSavedTooLateIsRemoved) {
+    FakeSources sources;
+    sources.start();
+    sources.interceptor.hold(io::WorkQueue::state);
+    sources.feed(sources.reference.end(2));
+    sources.offers_snapshot = true;
+    sources.expect_snapshot(6);
+    sources.interceptor.release();
+    sources.run_for(seconds(1));
+    expect_installed(sources, 6);
+}
+
+// After a start no offer may come any more, and nothing else would remove them.
+TEST(Install, FetchedFilesGoWhenNobodyOffersThemAfterAStart) {
+    FakeSources sources;
+    begin_install(sources);
+    sources.edit_reply = [&](InstallReply& reply) {
+        reply.times = reply.name != sources.source_snapshot.manifest.archives[3].name();
+    };
+    sources.run_for(milliseconds(500));
+    sources.offers_snapshot = false;
+    sources.start();
+    sources.run_for(seconds(5));
+    EXPECT_TRUE(sources.has_file(sources.source_snapshot.manifest.archives[1].name()));
+    sources.run_for(seconds(6));
+    expect_installed(sources, 1);
+}
+
+// The files of n1's own next snapshot look just like those that were fetched: no manifest names them yet.
+TEST(Install, GivingUpSparesTheSnapshotThatIsBeingTaken) {
+    for (const uint64_t local_archives : {0, 1, 2})
+        for (const bool offered_again : {false, true}) {
+            FakeSources sources;
+            sources.start();
+            if (local_archives == 2) sources.feed_snapshot(1);
+            sources.fail_manifest_writes();
+            sources.feed(sources.reference.end(local_archives));
+            sources.source_snapshot = sources.reference.snapshots.at(4);
+            sources.offers_snapshot = true;
+            sources.run_for(seconds(1));
+            ASSERT_TRUE(sources.has_file(sources.source_snapshot.manifest.archives[2].name()));
+            sources.offers_snapshot = false;
+            sources.run_for(seconds(18));
+            EXPECT_FALSE(sources.has_file(sources.source_snapshot.manifest.archives[2].name()));
+            sources.harness.storage.fault_hook = nullptr;
+            if (offered_again) {
+                sources.source_snapshot = sources.reference.snapshots.at(5);
+                sources.offers_snapshot = true;
+            } else {
+                if (local_archives != 0) sources.expect_snapshot(local_archives);
+                sources.feed(sources.reference.end(5));
+            }
+            expect_installed(sources, 5);
+        }
+}
+
+// Until the new segment is on disk the old ones are still there, and some begin behind what is committed.
+TEST(Install, ReplacesALongerLog) {
+    FakeSources sources;
+    sources.harness.options.settings.snapshot.wal_keep_bytes = 0;
+    sources.start();
+    ScriptedLog local_log(sources.reference.points.begin()->second);
+    while (local_log.last() < sources.reference.end(4)) {
+        local_log.append(std::string(30'000, 'x'), sources.term);
+        const Index at = local_log.last();
+        sources.harness.send_append_as(sources.harness.peer(2),
+                                       {sources.term, local_log.id(at - 1), at, Index{}, 0}, 1,
+                                       local_log.bytes(at, at));
+        ASSERT_TRUE(sources.run_until([&] { return sources.node().core().status().durable == at; }));
+    }
+    sources.term = sources.term + 1;
+    sources.source_snapshot = sources.reference.snapshots.at(2);
+    sources.offers_snapshot = true;
+    expect_installed(sources, 2);
+    sources.feed(sources.reference.end(3) + 1);
+    sources.start();
+    EXPECT_EQ(sources.node().log_end(), sources.reference.points.at(sources.reference.end(3) + 1));
+}
+
+}  // namespace
+}  // namespace raftd::sim

@@ -1,0 +1,188 @@
+// A store's content is foreign bytes, and a backup may be forged. What breaks a bound or an invariant of the
+// state must be damage: taken as it is, it would fail a CHECK later, or make members differ.
+#include <gtest/gtest.h>
+
+#include <cstring>
+
+#include "daemon/state/producer_table.h"
+#include "tests/support/memory_store.h"
+#include "tests/support/state_log.h"
+
+namespace raftd::daemon {
+namespace {
+
+using snapshot::state_key;
+
+/// The store of a state that has as much of each kind as its limits allow.
+struct FilledStore {
+    static constexpr uint64_t kFirst = 4, kSecond = 7;  // the producers
+    static constexpr uint64_t kComplete = 9, kUpload = 10, kApplied = 11;
+
+    FilledStore() {
+        State state(limits, LogPoint{}, 2, StateLog::configuration({1}));
+        for (const LoggedEntry& entry :
+             {log.open_producer("former"), log.batch(1, 1, 1), log.close_producer(1, 1),
+              log.open_producer("first"), log.batch(kFirst, 1, 1), log.batch(kFirst, 1, 2),
+              log.open_producer("second"), log.set_cursor("reader", 1), log.put_checkpoint(1, 1, 0, 1),
+              log.put_checkpoint(2, 2, 0, 1), log.records(1)})
+            apply(state, entry);
+        store.write(state.encode()).value();
+    }
+    /// Changes the record that a value begins with.
+    template <class Record, class Change>
+    void edit(std::string_view key, Change change) {
+        std::string& value = store.keys.at(std::string(key));
+        Record record;
+        std::memcpy(&record, value.data(), sizeof record);
+        change(record);
+        std::memcpy(value.data(), &record, sizeof record);
+    }
+    template <class Change>
+    void edit_header(Change change) {
+        edit<snapshot::StateHeader>(snapshot::kStateHeaderKey, change);
+    }
+    void copy(const std::string& from, const std::string& to) { store.keys[to] = store.keys.at(from); }
+    void move(const std::string& from, const std::string& to) {
+        copy(from, to);
+        store.keys.erase(from);
+    }
+    bool is_rejected() const {
+        const Result<State> loaded = State::load(limits, store);
+        return !loaded && loaded.error().code == Errc::damaged;
+    }
+
+    StateLimits limits{.producers_max = 2,
+                       .results_each_max = 2,
+                       .archive = {.entries = 20, .marks_max = 4},
+                       .retention = {.cursors_max = 1, .checkpoints_max = 1, .uploads_max = 1},
+                       .evicted_max = 2};
+    StateLog log;
+    snapshot::MemoryStore store;
+};
+
+using StoreForgery = std::pair<const char*, void (*)(FilledStore&)>;
+
+void expect_each_rejected(std::initializer_list<StoreForgery> forgeries) {
+    ASSERT_FALSE(FilledStore().is_rejected());
+    for (const auto& [label, forge] : forgeries) {
+        FilledStore filled;
+        forge(filled);
+        EXPECT_TRUE(filled.is_rejected()) << label;
+    }
+}
+
+TEST(StateLoad, RefusesProducersThatCannotBe) {
+    static const std::string first = state_key('p', FilledStore::kFirst),
+                             second = state_key('p', FilledStore::kSecond);
+    expect_each_rejected({
+        {"id 0", [](FilledStore& s) { s.move(second, state_key('p', 0)); }},
+        {"a long name", [](FilledStore& s) { s.store.keys[second].append(kProducerNameBytesMax, 'x'); }},
+        {"one name twice", [](FilledStore& s) { s.store.keys[second].replace(40, 6, "first"); }},
+        {"too many", [](FilledStore& s) { s.store.keys[state_key('p', 6)] = s.store.keys[second] + "2"; }},
+        {"answers of none", [](FilledStore& s) { s.store.keys.erase(first); }},
+        {"too many answers",
+         [](FilledStore& s) {
+             s.limits.results_each_max = 1;
+             s.edit_header([](auto& header) { header.results_each_max = 1; });
+         }},
+    });
+}
+
+TEST(StateLoad, RefusesFormerNamesThatCannotBe) {
+    static const std::string evicted = state_key('g', 1);
+    expect_each_rejected({
+        {"number 0", [](FilledStore& s) { s.move(evicted, state_key('g', 0)); }},
+        {"one former name twice",
+         [](FilledStore& s) {
+             s.copy(evicted, state_key('g', 2));
+             s.edit_header([](auto& header) { header.evicted_last_number = 2; });
+         }},
+        {"too many former names",
+         [](FilledStore& s) {
+             s.limits.evicted_max = 0;
+             s.edit_header([](auto& header) { header.evicted_max = 0; });
+         }},
+    });
+}
+
+TEST(StateLoad, RefusesMembersThatCannotBe) {
+    static const std::string genesis = state_key('c', 0);
+    expect_each_rejected({
+        {"a used id with a value", [](FilledStore& s) { s.store.keys.at(state_key('u', 1)) = "x"; }},
+        {"not applied yet", [](FilledStore& s) { s.copy(genesis, state_key('c', s.kApplied + 1)); }},
+        {"too many configurations",
+         [](FilledStore& s) {
+             for (uint64_t at = 1; at <= State::kConfigsKept; ++at) s.copy(genesis, state_key('c', at));
+         }},
+    });
+}
+
+TEST(StateLoad, RefusesCursorsAndCheckpointsThatCannotBe) {
+    static const std::string complete = state_key('k', FilledStore::kComplete),
+                             upload = state_key('k', FilledStore::kUpload);
+    expect_each_rejected({
+        {"no first LSN", [](FilledStore& s) { s.store.keys.erase("t"); }},
+        {"a cursor without a name", [](FilledStore& s) { s.move("n/reader", "n/"); }},
+        {"a cursor with a long name",
+         [](FilledStore& s) { s.move("n/reader", "n/" + std::string(kCursorNameBytesMax + 1, 'x')); }},
+        {"too many cursors", [](FilledStore& s) { s.copy("n/reader", "n/other"); }},
+        {"checkpoint 0", [](FilledStore& s) { s.move(complete, state_key('k', 0)); }},
+        {"too many checkpoints", [](FilledStore& s) { s.copy(complete, state_key('k', 2)); }},
+        {"too many uploads", [](FilledStore& s) { s.copy(upload, state_key('k', 2)); }},
+    });
+    EXPECT_FALSE(RetentionState({}, Lsn{1}, 2).decode_entry("z", "")) << "a key of another part";
+}
+
+TEST(StateLoad, RefusesArchivesThatCannotBe) {
+    static const std::string mark = state_key('m', 1);
+    expect_each_rejected({
+        {"no mark", [](FilledStore& s) { s.store.keys.erase(mark); }},
+        {"too many marks",
+         [](FilledStore& s) {
+             for (uint64_t first = 2; first <= 5; ++first) s.copy(mark, state_key('m', first));
+             s.edit_header([](auto& header) { header.archive_entries = header.archive_changes = 7; });
+         }},
+        {"begins at entry 0",
+         [](FilledStore& s) {
+             s.move(mark, state_key('m', 0));
+             s.edit_header([](auto& header) { ++header.archive_entries, header.archive_bytes += 1000; });
+         }},
+        {"begins after the end", [](FilledStore& s) { s.move(mark, state_key('m', s.kApplied + 2)); }},
+        {"should have ended",
+         [](FilledStore& s) {
+             s.limits.archive.entries = s.kApplied;
+             s.edit_header([](auto& header) { header.archive_entries_max = header.archive_entries; });
+         }},
+        {"fewer bytes than its headers have",
+         [](FilledStore& s) {
+             s.store.keys.erase(state_key('k', s.kComplete));
+             s.store.keys.erase(state_key('k', s.kUpload));
+             s.edit_header([](auto& header) { header.archive_bytes = header.archive_record_bytes; });
+         }},
+    });
+}
+
+// A load doesn't compare the two. The state must not look before its first mark then.
+TEST(StateLoad, AFirstLsnBeforeTheFirstArchiveKeepsAllArchives) {
+    const ArchiveBounds archives({}, LogPoint{.index = Index{20}, .lsn_next = Lsn{10}});
+    EXPECT_EQ(RetentionState({}, Lsn{3}, 2).first_index(archives), Index{21});
+}
+
+// One more would be epoch 0, and the epochs after that were given before: a fenced process could write again.
+TEST(StateLoad, AProducerInTheLastEpochIsNotOpenedAgain) {
+    FilledStore filled;
+    constexpr uint64_t kId = FilledStore::kFirst;
+    filled.edit<snapshot::ProducerRecord>(state_key('p', kId),
+                                          [](auto& record) { record.epoch = UINT32_MAX; });
+    Result<State> state = State::load(filled.limits, filled.store);
+    ASSERT_TRUE(state);
+    ProducerTable table(*state);
+    const LoggedEntry entry = filled.log.open_producer("first");
+    table.push(entry.header, entry.body);
+    EXPECT_EQ(table.look_up(kId, UINT32_MAX, 3, 0).kind, DedupResult::Kind::next);
+    EXPECT_EQ(apply(*state, entry).producer, ApplyResult::ProducerChange::unknown);
+    EXPECT_EQ(state->find(kId)->epoch, UINT32_MAX);
+}
+
+}  // namespace
+}  // namespace raftd::daemon

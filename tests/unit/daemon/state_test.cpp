@@ -1,0 +1,431 @@
+#include "daemon/state/state.h"
+
+#include <gtest/gtest.h>
+#include <malloc.h>
+
+#include "base/random.h"
+#include "daemon/state/producer_table.h"
+#include "tests/support/memory_store.h"
+#include "tests/support/state_log.h"
+#include "tests/unit/daemon/random_entry.h"
+
+namespace raftd::daemon {
+namespace {
+
+using ProducerEffect = ApplyResult::ProducerChange;
+constexpr StateLimits kSmallLimits{
+    .producers_max = 8, .results_each_max = 5, .results_total_max = 12, .producer_idle_ms = 100};
+
+struct StateFixture {
+    explicit StateFixture(const StateLimits& limits = kSmallLimits) : state(limits, LogPoint{}, 2) {}
+    ApplyResult operator()(const LoggedEntry& entry) { return apply(state, entry); }
+    uint64_t open_producer(std::string name = {}) {
+        return (*this)(log.open_producer(std::move(name))).producer_id;
+    }
+    StateLog log;
+    State state;
+};
+
+State reload_state(const StateLimits& limits, const snapshot::Store& store) {
+    auto loaded = State::load(limits, store);
+    EXPECT_TRUE(loaded) << loaded.error().message;
+    return std::move(*loaded);
+}
+
+TEST(State, TheIndexOfTheRegistrationIsTheProducersId) {
+    StateFixture fixture;
+    fixture(fixture.log.add(EntryKind::noop, {}));
+    ApplyResult effects = fixture(fixture.log.open_producer("jobs"));
+    EXPECT_EQ(effects.producer, ProducerEffect::opened);
+    EXPECT_EQ(effects.producer_id, 2u);
+    const Producer* producer = fixture.state.find("jobs");
+    ASSERT_NE(producer, nullptr);
+    EXPECT_EQ(producer, fixture.state.find(2));
+    EXPECT_EQ(producer->epoch, 1u);
+    EXPECT_EQ(producer->last_sequence, 0u);
+    EXPECT_EQ(producer->opened_index, 2u);
+    EXPECT_EQ(fixture.state.find(1), nullptr);
+    EXPECT_EQ(fixture.state.find("others"), nullptr);
+}
+
+// An older process with the same name must be fenced, and the new one must go on where it ended.
+TEST(State, OpeningAgainRaisesTheEpochAndKeepsTheSequence) {
+    StateFixture fixture;
+    uint64_t id = fixture.open_producer("jobs");
+    fixture(fixture.log.batch(id, 1, 1, 10));
+    EXPECT_EQ(fixture.open_producer("jobs"), id);
+    EXPECT_EQ(fixture.state.find(id)->epoch, 2u);
+    EXPECT_EQ(fixture.state.find(id)->last_sequence, 1u);
+    EXPECT_EQ(fixture.state.find(id)->records, 10u);
+    EXPECT_EQ(fixture(fixture.log.batch(id, 1, 2)).producer, ProducerEffect::unknown);
+    EXPECT_EQ(fixture.state.find(id)->last_sequence, 1u);
+    EXPECT_EQ(fixture(fixture.log.batch(id, 2, 2)).producer, ProducerEffect::none);
+    EXPECT_EQ(fixture.state.find(id)->last_sequence, 2u);
+    EXPECT_EQ(fixture(fixture.log.open_producer({}, {}, id)).producer_id, id);
+    EXPECT_EQ(fixture.state.find(id)->epoch, 3u);
+    EXPECT_EQ(fixture(fixture.log.open_producer({}, {}, 999)).producer, ProducerEffect::unknown);
+}
+
+// Who comes back under a name goes on where it was, however long others had its place. Of names beyond the
+// bound nothing is known, and a new one may be one of those.
+TEST(State, AForgottenNameGoesOnOrIsUnsure) {
+    StateLimits limits = kSmallLimits;
+    limits.evicted_max = 2;
+    StateFixture fixture(limits);
+    std::vector<uint64_t> ids;
+    for (const char* name : {"a", "b", "c"}) {
+        ids.push_back(fixture.open_producer(name));
+        fixture(fixture.log.batch(ids.back(), 1, 1, 10));
+        fixture(fixture.log.batch(ids.back(), 1, 2, 5));
+    }
+    fixture(fixture.log.open_producer({}, {ids[0], ids[1]}));
+    EXPECT_EQ(fixture.state.find("b"), nullptr);
+    const uint64_t reopened = fixture.open_producer("b");
+    EXPECT_NE(reopened, ids[1]) << "a frame of the old one would land";
+    EXPECT_EQ(fixture.state.find(reopened)->records, 15u);
+    EXPECT_FALSE(fixture.state.find(fixture.open_producer("new"))->history_unknown) << "all names are known";
+    fixture(fixture.log.open_producer({}, {reopened, ids[2]}));
+    EXPECT_TRUE(fixture.state.find(fixture.open_producer("a"))->history_unknown);
+    EXPECT_TRUE(fixture.state.find(fixture.open_producer("another"))->history_unknown) << "it looks like `a`";
+    EXPECT_FALSE(fixture.state.find(fixture.open_producer())->history_unknown);
+}
+
+TEST(State, UnnamedProducersAreDifferentOnes) {
+    StateFixture fixture;
+    EXPECT_NE(fixture.open_producer(), fixture.open_producer());
+    EXPECT_EQ(fixture.state.producer_count(), 2u);
+    EXPECT_EQ(fixture.state.find(""), nullptr);
+}
+
+TEST(State, ABatchThatIsNotTheNextOneChangesNothing) {
+    StateFixture fixture;
+    uint64_t id = fixture.open_producer();
+    fixture(fixture.log.batch(id, 1, 1));
+    uint64_t records = fixture.state.find(id)->records;
+    for (const auto& entry : {std::tuple{id, 1u, 1ul}, {id, 1u, 3ul}, {id, 2u, 2ul}, {id + 50, 1u, 1ul}}) {
+        auto [producer, epoch, sequence] = entry;
+        EXPECT_EQ(fixture(fixture.log.batch(producer, epoch, sequence)).producer, ProducerEffect::unknown);
+        EXPECT_EQ(fixture.state.find(id)->last_sequence, 1u);
+        EXPECT_EQ(fixture.state.find(id)->records, records);
+    }
+    EXPECT_EQ(fixture(fixture.log.batch(0, 0, 0)).producer, ProducerEffect::none);
+}
+
+TEST(State, AnAnswerIsThatOfTheEntryInTheLog) {
+    StateFixture fixture;
+    uint64_t id = fixture.open_producer();
+    fixture.log.now_ms = 5000;
+    fixture.log.term = Term{3};
+    LoggedEntry first = fixture.log.batch(id, 1, 1, 4), second = fixture.log.batch(id, 1, 2, 2);
+    fixture(first);
+    fixture(second);
+    const BatchResult* response = fixture.state.find(id)->result_of(1);
+    ASSERT_NE(response, nullptr);
+    EXPECT_EQ(response->index, first.header.index);
+    EXPECT_EQ(response->lsn_first, 1u);
+    EXPECT_EQ(response->term, 3u);
+    EXPECT_EQ(response->timestamp_ms, 5000u);
+    EXPECT_EQ(response->record_count, 4u);
+    EXPECT_EQ(response->body_checksum, first.header.body_checksum);
+    EXPECT_EQ(fixture.state.find(id)->result_of(2)->lsn_first, 5u);
+    EXPECT_EQ(fixture.state.find(id)->result_of(3), nullptr);
+    EXPECT_EQ(fixture.state.find(id)->result_of(0), nullptr);
+}
+
+TEST(State, EachRemembersItsLastAnswersOnly) {
+    StateFixture fixture;
+    uint64_t id = fixture.open_producer();
+    for (uint64_t sequence = 1; sequence <= 9; ++sequence) fixture(fixture.log.batch(id, 1, sequence));
+    for (uint64_t sequence = 1; sequence <= 9; ++sequence)
+        EXPECT_EQ(fixture.state.find(id)->result_of(sequence) != nullptr, sequence > 4) << sequence;
+    EXPECT_EQ(fixture.state.result_count(), 5u);
+}
+
+// What is too old goes by the log's order, so it is the same on every member. Of each the newest stays: by
+// that a client that resumes can tell whether its input is the same.
+TEST(State, OldAnswersAreForgottenButForTheNewestOfEach) {
+    StateFixture fixture;
+    uint64_t a = fixture.open_producer(), b = fixture.open_producer();
+    for (uint64_t sequence = 1; sequence <= 4; ++sequence) fixture(fixture.log.batch(a, 1, sequence));
+    EXPECT_NE(fixture.state.find(a)->result_of(1), nullptr);
+    for (uint64_t sequence = 1; sequence <= 30; ++sequence) fixture(fixture.log.batch(b, 1, sequence));
+    EXPECT_EQ(fixture.state.find(a)->result_of(3), nullptr);
+    ASSERT_NE(fixture.state.find(a)->result_of(4), nullptr);
+    EXPECT_EQ(fixture.state.find(a)->result_of(4)->index, 6u);
+    EXPECT_EQ(fixture.state.result_count(), 1 + kSmallLimits.results_each_max);
+    fixture(fixture.log.batch(a, 1, 5));
+    EXPECT_EQ(fixture.state.find(a)->result_of(5)->index, 37u);
+}
+
+TEST(State, DeepAnswersOfManyAreFound) {
+    StateLimits limits{.producers_max = 50, .results_each_max = 300, .results_total_max = 4000};
+    StateFixture fixture(limits);
+    Random random(7);
+    std::vector<uint64_t> ids, last(50);
+    std::map<std::pair<uint64_t, uint64_t>, uint64_t> index_of;  // of (producer, sequence)
+    for (int i = 0; i < 50; ++i) ids.push_back(fixture.open_producer());
+    for (int i = 0; i < 20000; ++i) {
+        size_t producer = random.below(random.below(2) == 0 ? 3 : 50);
+        LoggedEntry entry = fixture.log.batch(ids[producer], 1, ++last[producer]);
+        fixture(entry);
+        index_of[{ids[producer], last[producer]}] = entry.header.index;
+        ASSERT_LE(fixture.state.result_count(), 4000u + 50);
+    }
+    uint64_t kept = 0;
+    for (size_t producer = 0; producer < 50; ++producer)
+        for (uint64_t sequence = 1; sequence <= last[producer]; ++sequence) {
+            const uint64_t index = index_of[{ids[producer], sequence}];
+            const bool recent =
+                last[producer] - sequence < 300 && index + 3500 > raw(fixture.state.applied());
+            const BatchResult* response = fixture.state.find(ids[producer])->result_of(sequence);
+            ASSERT_TRUE(response != nullptr || !recent) << producer << " " << sequence;
+            if (response == nullptr) continue;
+            ASSERT_EQ(response->index, index);
+            ++kept;
+        }
+    EXPECT_EQ(kept, fixture.state.result_count());
+}
+
+TEST(State, ACloseForgetsTheProducerOfItsOwnEpochOnly) {
+    StateFixture fixture;
+    uint64_t id = fixture.open_producer("jobs");
+    fixture(fixture.log.batch(id, 1, 1));
+    fixture.open_producer("jobs");
+    EXPECT_EQ(fixture(fixture.log.close_producer(id, 1)).producer, ProducerEffect::unknown);
+    ASSERT_NE(fixture.state.find(id), nullptr);
+    EXPECT_EQ(fixture(fixture.log.close_producer(id, 2)).producer, ProducerEffect::closed);
+    EXPECT_EQ(fixture.state.find(id), nullptr);
+    EXPECT_EQ(fixture.state.find("jobs"), nullptr);
+    EXPECT_EQ(fixture(fixture.log.batch(id, 2, 2)).producer, ProducerEffect::unknown);
+    EXPECT_NE(fixture.open_producer("jobs"), id);  // a zombie of the old one can't be taken for the new one
+    EXPECT_EQ(fixture.state.find("jobs")->last_sequence, 0u);
+}
+
+TEST(State, AFullTableTakesNoMoreUntilTheEntryNamesWhoGoes) {
+    StateFixture fixture;
+    std::vector<uint64_t> ids;
+    for (int i = 0; i < 8; ++i) ids.push_back(fixture.open_producer());
+    EXPECT_EQ(fixture(fixture.log.open_producer()).producer, ProducerEffect::full);
+    EXPECT_EQ(fixture.state.producer_count(), 8u);
+    ApplyResult effects = fixture(fixture.log.open_producer("jobs", {ids[3], 777, ids[5]}));
+    EXPECT_EQ(effects.producer, ProducerEffect::opened);
+    EXPECT_EQ(effects.evicted, (std::vector<uint64_t>{ids[3], ids[5]}));
+    EXPECT_EQ(fixture.state.producer_count(), 7u);
+    EXPECT_EQ(fixture.state.find(ids[3]), nullptr);
+    // A known name needs no room.
+    fixture.open_producer();
+    EXPECT_EQ(fixture(fixture.log.open_producer("jobs")).producer, ProducerEffect::opened);
+}
+
+// No leader makes such an entry. Applied, the long name would make a state that can't be loaded again.
+TEST(State, AnOpeningBeyondTheBoundsChangesNothing) {
+    StateFixture fixture;
+    const uint64_t id = fixture.open_producer();
+    ProducerTable table(fixture.state);
+    for (const LoggedEntry& entry :
+         {fixture.log.open_producer(std::string(kProducerNameBytesMax + 1, 'x')),
+          fixture.log.open_producer("jobs", std::vector<uint64_t>(kEvictionsPerCommandMax + 1, id))}) {
+        table.push(entry.header, entry.body);
+        EXPECT_EQ(table.producer_count(), 1u);
+        EXPECT_EQ(fixture(entry).producer, ProducerEffect::none);
+        EXPECT_NE(fixture.state.find(id), nullptr);
+    }
+}
+
+TEST(State, IdleOnesByLogTimeUnnamedFirstLongestFirst) {
+    StateFixture fixture;
+    fixture.log.now_ms = 1000;
+    uint64_t named = fixture.open_producer("a"), first = fixture.open_producer();
+    fixture.log.now_ms = 1010;
+    uint64_t second = fixture.open_producer();
+    fixture.log.now_ms = 1020;
+    fixture(fixture.log.batch(first, 1, 1));
+    fixture.log.now_ms = 1050;
+    uint64_t fresh = fixture.open_producer();
+    EXPECT_TRUE(fixture.state.idle_producers(1099, 10).empty());
+    EXPECT_EQ(fixture.state.idle_producers(1120, 10), (std::vector<uint64_t>{second, first, named}));
+    EXPECT_EQ(fixture.state.idle_producers(1120, 1), (std::vector<uint64_t>{second}));
+    EXPECT_EQ(fixture.state.idle_producers(9000, 10), (std::vector<uint64_t>{second, first, fresh, named}));
+    EXPECT_TRUE(fixture.state.idle_producers(0, 10).empty());
+}
+
+TEST(State, MembersIdsStayUsedAndTheNewestConfigurationsAreKept) {
+    State state(kSmallLimits, LogPoint{}, 2, StateLog::configuration({1, 2}));
+    StateLog log;
+    for (uint64_t id = 3; id < 20; ++id) apply(state, log.change_members({1, id}));
+    EXPECT_EQ(state.used_ids().size(), 19u);
+    EXPECT_TRUE(state.used_ids().contains(NodeId{2}));
+    EXPECT_EQ(state.configs().size(), State::kConfigsKept);
+    EXPECT_EQ(state.configs().rbegin()->first, Index{17});
+    apply(state, log.add(EntryKind::membership, {}));  // can't be read: changes nothing
+    EXPECT_EQ(state.configs().rbegin()->first, Index{17});
+    EXPECT_EQ(state.applied(), Index{18});
+}
+
+TEST(State, TheFeatureLevelNeverFalls) {
+    State state(kSmallLimits, LogPoint{}, 1);
+    StateLog log;
+    EXPECT_EQ(apply(state, log.raise_feature(2)).feature_level, 2u);
+    EXPECT_EQ(state.feature_level(), 2u);
+    EXPECT_FALSE(apply(state, log.raise_feature(1)).feature_level);
+    EXPECT_FALSE(apply(state, log.raise_feature(2)).feature_level);
+    EXPECT_EQ(state.feature_level(), 2u);
+    EXPECT_FALSE(apply(state, log.add(EntryKind::command, std::vector<std::byte>(3))).feature_level);
+    EXPECT_EQ(state.feature_level(), 2u);
+}
+
+StateLimits random_limits(Random& random) {
+    return {.producers_max = 1 + random.below(10),
+            .results_each_max = 1 + random.below(100),
+            .results_total_max = 1 + random.below(300),
+            .producer_idle_ms = random.below(200),
+            .archive = {.bytes = 1 + random.below(3000),
+                        .entries = 1 + random.below(40),
+                        .marks_max = 4 + random.below(30)},
+            .retention = {.cursors_max = 1 + random.below(6),
+                          .checkpoints_max = 1 + random.below(4),
+                          .uploads_max = 1 + random.below(3),
+                          .upload_idle_bytes_max = random.below(4000)},
+            .evicted_max = random.below(4)};
+}
+
+// Two members with the same entries are equal, and one that was stopped at any point and read its store is
+// too: load invents nothing.
+TEST(State, EqualOnEveryMemberAlsoAfterALoadAtAnyPoint) {
+    for (uint64_t seed = 1; seed <= 40; ++seed) {
+        Random random(seed);
+        StateLimits limits = random_limits(random);
+        StateLog log;
+        ClusterConfig genesis = StateLog::configuration({1});
+        State continuous(limits, LogPoint{}, 1, genesis), restarted(limits, LogPoint{}, 1, genesis);
+        snapshot::MemoryStore store;
+        for (int i = 0; i < 1500; ++i) {
+            LoggedEntry entry = random_entry(log, continuous, random);
+            apply(continuous, entry);
+            apply(restarted, entry);
+            if (random.below(30) == 0) {
+                replace_content(store, restarted.encode()).value();
+                restarted = reload_state(limits, store);
+            }
+            ASSERT_EQ(continuous.digest(), restarted.digest()) << seed << " " << i;
+            ASSERT_EQ(continuous.result_count(), restarted.result_count());
+            ASSERT_LE(continuous.memory_bytes(), State::memory_bytes_max(limits));
+            ASSERT_EQ(continuous.applied(), log.end.index);
+        }
+    }
+}
+
+TEST(State, ADigestTellsStatesApart) {
+    StateFixture a, b;
+    a.open_producer("x");
+    b.open_producer("y");
+    EXPECT_NE(a.state.digest(), b.state.digest());
+    StateFixture c, d;
+    uint64_t id = c.open_producer();
+    d.open_producer();
+    EXPECT_EQ(c.state.digest(), d.state.digest());
+    c(c.log.batch(id, 1, 1));
+    d(d.log.batch(0, 0, 0));
+    EXPECT_NE(c.state.digest(), d.state.digest());
+}
+
+// A store's content is foreign bytes: each way in which it can't be is found, and none crashes.
+TEST(State, AChangedStoreIsDamageOrAnotherStateAndNeverACrash) {
+    Random random(3);
+    StateLimits limits{.producers_max = 8,
+                       .results_each_max = 20,
+                       .results_total_max = 100,
+                       .producer_idle_ms = 100,
+                       .archive = {.bytes = 3000},
+                       .evicted_max = 3};
+    StateFixture fixture(limits);
+    auto has_every_kind = [&] {
+        const RetentionState& retained = fixture.state.retention();
+        return fixture.state.producer_count() > 1 && fixture.state.result_count() > 3 &&
+               retained.cursors().size() > 2 && retained.checkpoints().size() > 1 &&
+               fixture.state.evicted_producers().size() > 1 && fixture.state.archives().marks().size() > 3;
+    };
+    for (int i = 0; i < 1200 || (i < 20'000 && !has_every_kind()); ++i)
+        fixture(random_entry(fixture.log, fixture.state, random));
+    ASSERT_TRUE(has_every_kind());
+    snapshot::MemoryStore intact;
+    intact.write(fixture.state.encode()).value();
+    uint64_t rejected = 0, accepted = 0;
+    for (const auto& [key, value] : intact.keys) {
+        for (size_t at = 0; at < value.size(); ++at) {
+            snapshot::MemoryStore store = intact;
+            store.keys[key][at] = static_cast<char>(value[at] ^ (1 << random.below(8)));
+            auto loaded = State::load(limits, store);
+            ++(loaded ? accepted : rejected);
+            EXPECT_TRUE(loaded || loaded.error().code == Errc::damaged);
+            store.keys[key] = value.substr(0, at);
+            EXPECT_FALSE(std::string_view("afcmtkg").find(key[0]) != std::string_view::npos &&
+                         State::load(limits, store));
+        }
+        snapshot::MemoryStore store = intact;
+        store.keys.erase(key);
+        EXPECT_FALSE(key[0] == 'f' && State::load(limits, store));
+    }
+    EXPECT_GT(rejected, accepted / 10);
+    snapshot::MemoryStore store = intact;
+    store.keys["z/unknown"] = "";
+    EXPECT_FALSE(State::load(limits, store));
+    StateLimits other_limits = limits;
+    other_limits.results_total_max += 64;
+    EXPECT_EQ(State::load(other_limits, intact).error().code, Errc::damaged);
+    EXPECT_EQ(State::load(limits, snapshot::MemoryStore{}).error().code, Errc::not_found);
+}
+
+// P7: what it takes is bounded, whatever the producers do. Measured by the allocator where it is the C
+// library's own; a sanitizer's says nothing, and there the reckoning alone is held to the bound.
+TEST(State, MemoryOfTenThousandProducersStaysWithinItsBound) {
+    StateLimits limits;
+    StateLog log;
+    struct mallinfo2 before = mallinfo2();
+    auto state = std::make_unique<State>(limits, LogPoint{}, 2);
+    std::vector<uint64_t> ids;
+    for (uint64_t i = 0; i < limits.producers_max; ++i) {
+        std::string name = std::to_string(i);
+        name.insert(0, kProducerNameBytesMax - name.size(), 'p');
+        ids.push_back(apply(*state, log.open_producer(name)).producer_id);
+    }
+    EntryHeader header{};
+    header.kind = EntryKind::batch;
+    header.record_count = 1;
+    header.producer_epoch = 1;
+    for (uint64_t i = 0; i < 2 * limits.results_total_max; ++i) {
+        header.index = raw(state->applied()) + 1;
+        header.lsn_first = raw(state->point().lsn_next);
+        header.producer = ids[i % ids.size()];
+        header.sequence = i / ids.size() + 1;
+        ASSERT_EQ(state->apply(header, {}).producer, ProducerEffect::none);
+    }
+    EXPECT_EQ(state->producer_count(), limits.producers_max);
+    EXPECT_GE(state->result_count(), limits.results_total_max * 7 / 8);
+    EXPECT_LE(state->result_count(), limits.results_total_max + limits.producers_max);
+    EXPECT_LE(state->memory_bytes(), State::memory_bytes_max(limits));
+    EXPECT_LE(State::memory_bytes_max(limits), 56u << 20);
+    struct mallinfo2 after = mallinfo2();
+    const uint64_t measured = after.uordblks + after.hblkhd - before.uordblks - before.hblkhd;
+    RecordProperty("measured_bytes", std::to_string(measured));
+    RecordProperty("reckoned_bytes", std::to_string(state->memory_bytes()));
+#ifndef RAFTD_SANITIZED  // its allocator isn't counted
+    EXPECT_LE(measured, State::memory_bytes_max(limits));
+    EXPECT_GE(measured, state->memory_bytes() * 3 / 4);
+#endif
+    snapshot::MemoryStore store;
+    store.write(state->encode()).value();
+    EXPECT_EQ(reload_state(limits, store).digest(), state->digest());
+}
+
+// By a forged backup; the next name would get a number that is taken.
+TEST(FormerNames, ANumberMustBeFree) {
+    snapshot::StateHeader header{};
+    header.evicted_last_number = UINT64_MAX;
+    EXPECT_FALSE(EvictedProducers(10).load(header, {}));
+    header.evicted_last_number = 5;
+    EXPECT_TRUE(EvictedProducers(10).load(header, {}));
+}
+
+}  // namespace
+}  // namespace raftd::daemon

@@ -1,0 +1,188 @@
+// Who may do what through a gate with TLS: by a certificate or by a token, and never more than the gate
+// itself.
+#include "tests/unit/gateway/gateway_fixture.h"
+
+namespace raftd::gateway {
+namespace {
+
+const ClusterId kClusterId{1, 2};
+const std::string kToken = "raftd_secret";
+
+/// 200, or why not, of a call that is in the table.
+int authorization_status(const AuthConfig& auth, const io::HttpRequest& request) {
+    ParsedRequest parsed;
+    EXPECT_FALSE(parse_request(request.method, request.target, parsed)) << request.target;
+    conf::Token token;
+    const auto rejection = authorize(auth, request, parsed, token);
+    return rejection ? rejection->status : 200;
+}
+
+io::HttpRequest make_test_request(const std::string& method, const std::string& target,
+                                  io::HttpHeaders headers = {}) {
+    io::HttpRequest request{
+        .method = method, .target = target, .headers = std::move(headers), .body_bytes = 0};
+    request.headers.emplace_back("host", "log.example.org:7301");
+    return request;
+}
+
+AuthConfig make_auth_config(const char* gateway_permissions, const char* token_permissions = "read") {
+    return {{kClusterId, {}, *parse_permissions(gateway_permissions), "n1"},
+            conf::Tokens{{"alice", *parse_permissions(token_permissions), conf::hash_token(kToken)}}};
+}
+
+/// Whom it lets in: `r`ead, `a`ppend, `+` both, `*` admin, and `-` who shows nothing.
+const struct {
+    const char *method, *target, *allowed;
+} kPermissionCases[] = {
+    {"POST", "/v1/records", "a+*"},
+    {"GET", "/v1/records", "r+*"},
+    {"GET", "/v1/records/1", "r+*"},
+    {"POST", "/v1/producers?name=job", "a+*"},
+    {"GET", "/v1/producers/job", "a+*"},
+    {"DELETE", "/v1/producers/7?epoch=1&key=k", "a+*"},
+    {"GET", "/v1/cursors", "r+*"},
+    {"GET", "/v1/cursors/c", "r+*"},
+    {"PUT", "/v1/cursors/c?lsn=1", "r+*"},
+    {"PUT", "/v1/cursors/c?lsn=1&hold", ""},  // this gate itself is no admin
+    {"PUT", "/v1/cursors/c?lsn=1&hold_max=1GiB", ""},
+    {"DELETE", "/v1/cursors/c", "r+*"},
+    {"GET", "/v1/retention", "r+*"},
+    {"GET", "/v1/status", "ra+*"},
+    {"GET", "/v1/why", "ra+*"},
+    {"GET", "/v1/events", "r+*"},
+    {"GET", "/v1/watch", "r+*"},
+    {"GET", "/", "-ra+*"},
+    {"GET", "/metrics", "r+*"},
+    {"GET", "/healthz", "-ra+*"},
+    {"GET", "/readyz", "-ra+*"},
+};
+
+// A request that is added needs a line here: somebody has thought about who may make it.
+TEST(Visitors, EachCallNeedsItsRight) {
+    std::set<const Route*> seen;
+    for (const auto& [method, target, allowed] : kPermissionCases) {
+        const std::string_view allowed_signs = allowed;
+        ParsedRequest parsed;
+        ASSERT_FALSE(parse_request(method, target, parsed)) << target;
+        seen.insert(parsed.route);
+        EXPECT_EQ(authorization_status(make_auth_config("append+read"), make_test_request(method, target)),
+                  allowed_signs.find('-') != allowed_signs.npos ? 200 : 401)
+            << method << " " << target;
+        for (const auto& [sign, permissions] :
+             {std::pair{'r', "read"}, {'a', "append"}, {'+', "append+read"}, {'*', "admin"}}) {
+            const int expected = allowed_signs.find(sign) != allowed_signs.npos ? 200 : 403;
+            io::HttpRequest with_certificate = make_test_request(method, target);
+            with_certificate.principal = {kClusterId, {}, *parse_permissions(permissions), "bob"};
+            EXPECT_EQ(authorization_status(make_auth_config("append+read"), with_certificate), expected)
+                << method << target << permissions;
+            const auto with_token =
+                make_test_request(method, target, {{"authorization", "Bearer " + kToken}});
+            EXPECT_EQ(authorization_status(make_auth_config("append+read", permissions), with_token),
+                      expected)
+                << method << target << permissions;
+        }
+    }
+    EXPECT_EQ(seen.size(), routes().size());
+}
+
+// The members see the gate's certificate alone: what they let an admin or the cursor's reader do, visitors of
+// an admin's gate, or of a gate with the cursor's name, must not get for nothing.
+TEST(Visitors, ACursorThatHoldsIsMovedByItsReaderAlone) {
+    const auto status = [](const char* gateway_permissions, const char* method, const std::string& target,
+                           const char* name, const char* permissions = "read") {
+        io::HttpRequest request = make_test_request(method, target);
+        request.principal = {kClusterId, {}, *parse_permissions(permissions), name};
+        return authorization_status(make_auth_config(gateway_permissions), request);
+    };
+    EXPECT_EQ(status("admin", "PUT", "/v1/cursors/backup?lsn=1", "bob"), 403);
+    EXPECT_EQ(status("admin", "PUT", "/v1/cursors/backup?lsn=1&advance", "bob"), 403);
+    EXPECT_EQ(status("admin", "PUT", "/v1/cursors/backup?lsn=1&advance", "backup"), 200);
+    EXPECT_EQ(status("admin", "PUT", "/v1/cursors/backup?lsn=1", "backup"), 403);  // perhaps back
+    EXPECT_EQ(status("admin", "DELETE", "/v1/cursors/backup", "backup"), 403);
+    EXPECT_EQ(status("admin", "DELETE", "/v1/cursors/backup", "boss", "admin"), 200);
+    EXPECT_EQ(status("admin", "PUT", "/v1/cursors/backup?lsn=1&hold", "boss", "admin"), 200);
+    EXPECT_EQ(status("read", "PUT", "/v1/cursors/n1?lsn=1&advance", "bob"), 403);  // the gate is called n1
+    EXPECT_EQ(status("read", "PUT", "/v1/cursors/n1?lsn=1&advance", "n1"), 200);
+    EXPECT_EQ(status("read", "PUT", "/v1/cursors/n2?lsn=1&advance", "bob"), 200);  // as the members say
+}
+
+// A browser shows a certificate to every page that makes it ask, also to a page elsewhere. A token only its
+// owner sends.
+TEST(Visitors, APageElsewhereCantUseACertificate) {
+    const auto status = [](const char* method, io::HttpHeaders headers, bool has_certificate = true) {
+        io::HttpRequest request = make_test_request(method, "/v1/records", std::move(headers));
+        if (has_certificate) request.principal = {kClusterId, {}, Permissions::all(), "bob"};
+        return authorization_status(make_auth_config("admin", "admin"), request);
+    };
+    const io::HttpHeaders::value_type token{"authorization", "bearer " + kToken};
+    for (const char* method : {"GET", "POST"}) {
+        EXPECT_EQ(
+            status(method, {{"origin", "https://log.example.org:7301"}, {"sec-fetch-site", "same-origin"}}),
+            200);
+        EXPECT_EQ(status(method, {{"sec-fetch-site", "none"}}), 200);  // somebody typed it
+        EXPECT_EQ(status(method, {{"sec-fetch-site", "cross-site"}}), 403);
+        EXPECT_EQ(status(method, {{"sec-fetch-site", "same-site"}}), 403);
+        for (const char* origin : {"https://example.org", "null", "https://log.example.org"})
+            EXPECT_EQ(status(method, {{"origin", origin}}), 403) << origin;
+        EXPECT_EQ(status(method, {{"origin", "https://example.org"}, token}), 200);
+    }
+    // One that is wrong isn't made good by a certificate.
+    EXPECT_EQ(status("GET", {{"authorization", "Bearer " + kToken + "x"}}), 401);
+    EXPECT_EQ(status("GET", {{"authorization", "Basic " + kToken}}), 401);
+    EXPECT_EQ(status("GET", {{"authorization", "Bearer"}}, false), 401);
+}
+
+struct GuardedGate : GateTest {
+    GuardedGate() {
+        gateway->set_principal({kClusterId, {}, {.read = true, .append = true}, "n1"});
+        gateway->set_tokens(tokens);
+    }
+    io::HttpId get_with_token(const std::string& target) {
+        return http.send_request("GET", target, {}, {{"authorization", "Bearer " + kToken}});
+    }
+    const conf::Tokens tokens{{"alice", {.read = true}, conf::hash_token(kToken)}};
+};
+
+TEST_F(GuardedGate, SaysHowToGetIn) {
+    const auto& refused = get("/v1/records");
+    EXPECT_EQ(refused.status, 401);
+    EXPECT_EQ(refused.header("WWW-Authenticate"), "Bearer realm=\"raftd\"");
+    EXPECT_TRUE(body_has(refused, "raftctl tls token")) << refused.body;
+    EXPECT_EQ(get("/").status, 200);
+}
+
+TEST_F(GuardedGate, ARevokedTokenEndsItsStreams) {
+    const io::HttpId stream = get_with_token("/v1/records?from=first&follow");
+    ASSERT_TRUE(run_until([&] { return response(stream).begun; }));
+    gateway->set_tokens(tokens);
+    EXPECT_FALSE(response(stream).is_finished());
+    gateway->set_tokens(conf::Tokens());
+    EXPECT_TRUE(response(stream).aborted);
+    EXPECT_EQ(wait_for_response(get_with_token("/v1/cursors")).status, 401);
+}
+
+TEST_F(GuardedGate, ATokenThatIsReplacedUnderItsNameLosesItsStreams) {
+    const conf::Tokens other_secret{{"alice", {.read = true}, conf::hash_token("raftd_other")}};
+    const conf::Tokens other_permissions{{"alice", {.append = true}, conf::hash_token(kToken)}};
+    for (const conf::Tokens& replacement : {other_secret, other_permissions}) {
+        gateway->set_tokens(tokens);
+        const io::HttpId stream = get_with_token("/v1/records?from=first&follow");
+        ASSERT_TRUE(run_until([&] { return response(stream).begun; }));
+        gateway->set_tokens(replacement);
+        EXPECT_TRUE(response(stream).aborted);
+    }
+}
+
+// Half a file says nothing about who was let in before.
+TEST_F(GuardedGate, AnUnreadableFileLetsInNobodyNew) {
+    const io::HttpId stream = get_with_token("/v1/records?from=first&follow");
+    ASSERT_TRUE(run_until([&] { return response(stream).begun; }));
+    gateway->set_tokens(error(Errc::bad_input, "line 2 isn't whole"));
+    EXPECT_FALSE(response(stream).is_finished());
+    const auto& refused = wait_for_response(get_with_token("/v1/cursors"));
+    EXPECT_EQ(refused.status, 503);
+    EXPECT_EQ(refused.header("Retry-After"), "1");
+}
+
+}  // namespace
+}  // namespace raftd::gateway

@@ -1,0 +1,105 @@
+// The table of requests, and what a request that isn't in it gets.
+#include "gateway/api/routes.h"
+
+#include <gtest/gtest.h>
+
+#include <cstdlib>
+#include <fstream>
+
+#include "conf/load.h"
+#include "gateway/http/auth.h"
+
+namespace raftd::gateway {
+namespace {
+
+/// "STATUS message; hint" of a refused request, or the path of its route.
+std::string describe_routing(std::string_view method, std::string_view target) {
+    ParsedRequest parsed;
+    const auto rejection = parse_request(method, target, parsed);
+    if (!rejection)
+        return std::string(parsed.route->path) + (parsed.path_param.empty() ? "" : " " + parsed.path_param);
+    return std::to_string(rejection->status) + " " + rejection->error.message + "; " + rejection->error.hint;
+}
+
+TEST(Routes, AreFoundByMethodAndPath) {
+    EXPECT_EQ(describe_routing("GET", "/v1/records"), "/v1/records");
+    EXPECT_EQ(describe_routing("GET", "/v1/records/17"), "/v1/records/LSN 17");
+    EXPECT_EQ(describe_routing("DELETE", "/v1/cursors/a%2Fb"), "/v1/cursors/NAME a/b");
+    EXPECT_EQ(describe_routing("GET", "/v1/records?from=@2026-11-20T10:00%2B01:00&follow&count=3"),
+              "/v1/records");
+    EXPECT_EQ(describe_routing("PATCH", "/v1/cursors/a"),
+              "405 /v1/cursors/a takes GET, PUT, DELETE, not PATCH; ");
+}
+
+// People mistype, and a name that is ignored in silence costs them an hour.
+TEST(Routes, NearNamesAreSuggested) {
+    EXPECT_EQ(describe_routing("GET", "/v1/record"),
+              "404 there is nothing at /v1/record; did you mean /v1/records?");
+    EXPECT_EQ(describe_routing("GET", "/v1/records?form=1"),
+              "400 GET /v1/records has no parameter `form`; did you mean format?");
+    EXPECT_EQ(describe_routing("GET", "/v1/records?format=json"),
+              "400 format=json: format is one of jsonl, lines, nul, length, raw; did you mean jsonl?");
+    EXPECT_EQ(describe_routing("GET", "/healthz?x=1"),
+              "400 GET /healthz has no parameter `x`; it takes none");
+}
+
+TEST(Routes, ValuesHaveTheirForms) {
+    for (const char* bad :
+         {"count=0", "count=", "count=-1", "count=99999999999999999999", "from=abc", "from=0",
+          "follow=perhaps", "max_lag=5", "max_lag=1us", "count=1&count=2", "count=%zz", "count=%4"})
+        EXPECT_TRUE(describe_routing("GET", std::string("/v1/records?") + bad).starts_with("400 ")) << bad;
+    for (const char* good :
+         {"count=1", "from=-2h", "follow=1", "follow=false", "max_lag=500ms", "", "&&", "last=5"})
+        EXPECT_EQ(describe_routing("GET", std::string("/v1/records?") + good), "/v1/records") << good;
+    EXPECT_TRUE(describe_routing("PUT", "/v1/cursors/c").starts_with("400 lsn is missing"));
+}
+
+// A page elsewhere, or a name that suddenly leads to this machine, must not reach the log.
+TEST(Entrance, LetsInWhoAsksForThisMachine) {
+    const std::vector<std::string> hosts{"log.example.org"};
+    const auto status = [&](const std::string& method, const std::string& host,
+                            const std::string& origin = {}) {
+        io::HttpRequest request{
+            .method = method, .target = "/", .headers = {{"host", host}}, .body_bytes = 0};
+        if (!origin.empty()) request.headers.emplace_back("origin", origin);
+        const auto rejection = check_host_and_origin(request, hosts);
+        return rejection ? rejection->status : 200;
+    };
+    for (const char* host : {"localhost", "LOCALHOST:80", "127.0.0.1:7301", "127.9.9.9", "[::1]:7301",
+                             "[::1]", "log.example.org", "log.example.org:443"})
+        EXPECT_EQ(status("POST", host), 200) << host;
+    for (const char* host :
+         {"example.org", "localhost.example.org", "10.0.0.1:7301", "", "127.0.0.1.example.org", "[::2]"})
+        EXPECT_EQ(status("GET", host), 421) << host;
+    EXPECT_EQ(status("POST", "localhost:7301", "http://localhost:7301"), 200);
+    EXPECT_EQ(status("POST", "localhost:7301", "https://log.example.org"), 200);
+    EXPECT_EQ(status("GET", "localhost:7301", "https://example.org"),
+              200);  // a browser keeps the answer from it
+    for (const char* origin :
+         {"https://example.org", "null", "http://localhost:3000", "http://localhost:73011"})
+        EXPECT_EQ(status("POST", "localhost:7301", origin), 403) << origin;
+    EXPECT_EQ(strip_authority("http://localhost:7301/v1/why?lsn=1"), "/v1/why?lsn=1");
+    EXPECT_EQ(strip_authority("http://localhost"), "/");
+}
+
+TEST(Entrance, TwoHostsAreNone) {
+    io::HttpRequest request{.method = "GET",
+                            .target = "/",
+                            .headers = {{"host", "localhost"}, {"host", "localhost"}},
+                            .body_bytes = 0};
+    EXPECT_EQ(check_host_and_origin(request, {})->status, 400);
+    request.headers.clear();
+    EXPECT_EQ(check_host_and_origin(request, {})->status, 400);
+}
+
+// The page is made from the table: `UPDATE_DOCS=1 build-dev/test_gate` writes it.
+TEST(Routes, AreWhatTheDocsPageSays) {
+    const std::string file = std::string(RAFTD_SOURCE_DIR) + "/docs/http.md";
+    if (std::getenv("UPDATE_DOCS") != nullptr) std::ofstream(file) << render_api_docs();
+    const auto page = conf::read_text_file(file);
+    ASSERT_TRUE(page) << page.error().message;
+    EXPECT_EQ(*page, render_api_docs());
+}
+
+}  // namespace
+}  // namespace raftd::gateway

@@ -1,0 +1,398 @@
+// HTTP over real sockets, with and without TLS: answers, streams, and clients that misbehave.
+#include "io/asio/http_server.h"
+
+#include <malloc.h>
+#include <sys/resource.h>
+
+#include "io/asio/tls.h"
+#include "tests/unit/io/certificates.h"
+#include "tests/unit/io/http_fixture.h"
+
+namespace raftd::io::asio {
+namespace {
+
+TEST_F(HttpOverSockets, PipelinedRequestsAreAnsweredInOrder) {
+    std::string bytes;
+    for (char c : {'a', 'b', 'c'})
+        bytes += std::string("POST /") + c + " HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n\r\n" + c;
+    const std::string text = fetch_response(bytes, "/c c");
+    EXPECT_LT(text.find("/a a"), text.find("/b b"));
+    EXPECT_LT(text.find("/b b"), text.find("/c c"));
+}
+
+// curl sends a body over 1 MiB only after this word, or after a second of waiting.
+TEST_F(HttpOverSockets, TellsWhoWaitsToGoOn) {
+    RawSocket client(server->address());
+    client.write("POST /a HTTP/1.1\r\nHost: x\r\nContent-Length: 2\r\nExpect: 100-continue\r\n\r\n");
+    std::string text;
+    ASSERT_TRUE(run([&] { return receive(client, text) && text == "HTTP/1.1 100 Continue\r\n\r\n"; }))
+        << text;
+    client.write("ok");
+    EXPECT_TRUE(run([&] { return receive(client, text) && text.ends_with("/a ok"); }));
+}
+
+TEST_F(HttpOverSockets, AFaultEndsTheConnectionBehindItsAnswer) {
+    const std::string text = fetch_response("nonsense\r\n\r\nGET / HTTP/1.1\r\nHost: x\r\n\r\n", {});
+    EXPECT_TRUE(text.starts_with("HTTP/1.1 400 ") && text.ends_with("fault")) << text;
+    EXPECT_NE(text.find("Connection: close"), std::string::npos);
+    EXPECT_EQ(requests.size(), 1u);
+}
+
+TEST_F(HttpOverSockets, AnOldClientGetsNoChunks) {
+    manual_responses = true;
+    RawSocket client(server->address());
+    client.write("GET / HTTP/1.0\r\n\r\n");
+    ASSERT_TRUE(run([&] { return !requests.empty(); }));
+    server->begin_response(requests[0].id, {});
+    server->send_body(requests[0].id, "abc");
+    server->end_response(requests[0].id);
+    std::string text;
+    ASSERT_TRUE(run([&] { return !receive(client, text); }));
+    EXPECT_TRUE(text.ends_with("\r\n\r\nabc")) << text;
+}
+
+TEST_F(HttpOverSockets, AHeadAloneIsAnsweredWithoutABody) {
+    const std::string text =
+        fetch_response("HEAD /a HTTP/1.1\r\nHost: x\r\n\r\nGET /b HTTP/1.1\r\nHost: x\r\n\r\n", "/b ");
+    EXPECT_NE(text.find("Content-Length: 3\r\n\r\nHTTP/1.1 200"), std::string::npos) << text;
+}
+
+// Its answer takes longer than the server's looks at who has gone. Without it, an append would come twice.
+TEST_F(HttpOverSockets, WhoHasSaidAllStillListens) {
+    open({.body_timeout = milliseconds(1)});
+    manual_responses = true;
+    RawSocket client(server->address()), slow(server->address());
+    client.write("GET /a HTTP/1.1\r\nHost: x\r\n\r\n");
+    ::shutdown(client.descriptor, SHUT_WR);
+    ASSERT_TRUE(run([&] { return requests.size() == 1; }));
+    slow.write("POST /b HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n\r\n");
+    ASSERT_TRUE(run([&] { return requests.size() == 2; }));
+    server->read_body(requests[1].id);
+    std::string text;
+    ASSERT_TRUE(run([&] { return receive(slow, text) && text.ends_with("slow"); }));  // the server has looked
+    server->respond(requests[0].id, {200}, "late");
+    EXPECT_TRUE(run([&] { return !receive(client, text) || text.ends_with("late"); }));
+    EXPECT_TRUE(text.ends_with("late")) << text;
+}
+
+// Somebody who opens connections and sends a byte now and then must not keep them.
+TEST_F(HttpOverSockets, WhoIsTooSlowIsToldAndLeft) {
+    open({.header_timeout = milliseconds(1), .body_timeout = milliseconds(1)});
+    const std::string head = fetch_response("GET / HT", {});
+    EXPECT_EQ(requests.at(0).request.parse_error, HttpParseError::timed_out);
+    EXPECT_TRUE(head.ends_with("fault"));
+    EXPECT_TRUE(
+        fetch_response("POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\nabc", {}).ends_with("slow"));
+}
+
+TEST_F(HttpOverSockets, AStreamEndsWithItsReader) {
+    manual_responses = true;
+    RawSocket client(server->address());
+    client.write("GET / HTTP/1.1\r\nHost: x\r\n\r\n");
+    ASSERT_TRUE(run([&] { return !requests.empty(); }));
+    server->begin_response(requests[0].id, {});
+    client.reset();
+    EXPECT_TRUE(run([&] { return closed_ids == std::vector{requests[0].id}; }));
+    EXPECT_TRUE(run([&] { return server->is_idle(); }));
+}
+
+// What it still had to say is never read while the answer goes on: the hang-up behind it must show all the
+// same.
+TEST_F(HttpOverSockets, AReaderThatSaidMoreEndsItsStreamToo) {
+    manual_responses = true;
+    RawSocket client(server->address());
+    client.write("GET / HTTP/1.1\r\nHost: x\r\n\r\n");
+    ASSERT_TRUE(run([&] { return !requests.empty(); }));
+    server->begin_response(requests[0].id, {});
+    client.write("GET /next");
+    client.reset();
+    EXPECT_TRUE(run([&] { return closed_ids == std::vector{requests[0].id}; }));
+}
+
+TEST_F(HttpOverSockets, AReaderThatTakesNothingIsCutOff) {
+    open({.write_timeout = milliseconds(1)});
+    manual_responses = true;
+    RawSocket client(server->address());
+    client.write("GET / HTTP/1.1\r\nHost: x\r\n\r\n");
+    ASSERT_TRUE(run([&] { return !requests.empty(); }));
+    server->begin_response(requests[0].id, {});
+    server->send_body(requests[0].id, std::string(64 << 20, 'x'));  // more than any kernel keeps
+    EXPECT_GT(server->queued_bytes(requests[0].id), 0u);
+    EXPECT_TRUE(run([&] { return !closed_ids.empty(); }));
+}
+
+// A stream that gets more whenever its reader has taken some is never sent to its end.
+TEST_F(HttpOverSockets, WhatHasGoneDoesntStay) {
+    constexpr uint64_t kQueued = 8u << 20, kStreamed = 96u << 20;  // the kernel takes a few MiB at once
+    manual_responses = true;
+    RawSocket client(server->address());
+    const int receive_buffer = 1 << 20;  // otherwise the kernel may grow the buffer beyond kQueued
+    ASSERT_EQ(::setsockopt(client.descriptor, SOL_SOCKET, SO_RCVBUF, &receive_buffer, sizeof(int)), 0);
+    client.write("GET / HTTP/1.1\r\nHost: x\r\n\r\n");
+    ASSERT_TRUE(run([&] { return !requests.empty(); }));
+    const HttpId id = requests[0].id;
+    server->begin_response(id, {});
+    const std::string chunk(1u << 20, 'x');
+    std::string text;
+    const auto heap_bytes = [] { return ::mallinfo2().uordblks + ::mallinfo2().hblkhd; };
+    const size_t before = heap_bytes();
+    for (uint64_t streamed = 0; streamed < kStreamed; streamed += chunk.size()) {
+        server->send_body(id, chunk);
+        ASSERT_TRUE(run([&] {
+            if (server->queued_bytes(id) <= kQueued) return true;
+            for (text = "x"; !text.empty();) text.clear(), receive(client, text);
+            return false;
+        }));
+    }
+    EXPECT_GT(server->queued_bytes(id), 0u);
+    EXPECT_LT(heap_bytes(), before + (32u << 20));
+}
+
+// A byte now and then isn't a body: the time counts for all of body_step_bytes.
+TEST_F(HttpOverSockets, ABodyInDropsIsTooSlow) {
+    open({.body_timeout = milliseconds(200)});
+    RawSocket client(server->address());
+    client.write("POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 60\r\n\r\n");
+    std::string text;
+    Instant next{};
+    EXPECT_TRUE(run([&] {
+        const Instant now = world.world.clock.now();
+        if (text.empty() && now >= next) client.write("x"), next = now + milliseconds(20);
+        return !receive(client, text) || text.find(" xxx") != std::string::npos;
+    }));
+    EXPECT_TRUE(text.ends_with("slow")) << text;
+}
+
+TEST_F(HttpOverSockets, ManyConnectionsPushOutIdleOnes) {
+    open({.connections_max = 2});
+    std::vector<std::unique_ptr<RawSocket>> idle;
+    for (int i = 0; i < 5; ++i) idle.push_back(std::make_unique<RawSocket>(server->address()));
+    EXPECT_TRUE(fetch_response("GET /a HTTP/1.1\r\nHost: x\r\n\r\n", "/a ").ends_with("/a "));
+}
+
+// The limit of connections may be above what the system lets the process open.
+TEST_F(HttpOverSockets, WithoutDescriptorsIdleConnectionsMakeRoom) {
+    const std::string request = "GET /a HTTP/1.1\r\nHost: x\r\n\r\n";
+    RawSocket idle(server->address());
+    idle.write(request);
+    std::string text, response;
+    ASSERT_TRUE(run([&] { return receive(idle, text) && text.ends_with("/a "); }));
+    RawSocket client(server->address());
+    client.write(request);
+    rlimit original_limit{};
+    ASSERT_EQ(::getrlimit(RLIMIT_NOFILE, &original_limit), 0);
+    const int lowest_free_fd = ::dup(client.descriptor);  // the lowest number that is
+    ::close(lowest_free_fd);
+    const rlimit exhausted_limit{static_cast<rlim_t>(lowest_free_fd), original_limit.rlim_max};
+    ASSERT_EQ(::setrlimit(RLIMIT_NOFILE, &exhausted_limit), 0);
+    EXPECT_TRUE(run([&] { return receive(client, response) && response.ends_with("/a "); }));
+    EXPECT_FALSE(receive(idle, text));
+    ::setrlimit(RLIMIT_NOFILE, &original_limit);
+}
+
+// Else a few strangers who read nothing would keep everybody out.
+TEST_F(HttpOverSockets, ManyConnectionsPushOutWhoReadsNoAnswer) {
+    open({.connections_max = 2, .unread_bytes_max = UINT64_MAX, .write_timeout = seconds(600)});
+    manual_responses = true;
+    std::vector<std::unique_ptr<RawSocket>> non_readers;
+    for (int i = 0; i < 2; ++i) {
+        non_readers.push_back(std::make_unique<RawSocket>(server->address()));
+        non_readers.back()->write("GET / HTTP/1.1\r\nHost: x\r\n\r\n");
+    }
+    ASSERT_TRUE(run([&] { return requests.size() == 2; }));
+    for (const HttpRequestEvent& request_event : requests) {
+        server->mark_authenticated(request_event.id, "alice");
+        server->respond(request_event.id, {200}, std::string(64 << 20, 'x'));
+    }
+    manual_responses = false;
+    std::unique_ptr<RawSocket> client;  // is refused, and tries again, until they have had their time
+    std::string text;
+    EXPECT_TRUE(run([&] {
+        if (!client || !receive(*client, text)) {
+            client = std::make_unique<RawSocket>(server->address());
+            client->write("GET /a HTTP/1.1\r\nHost: x\r\n\r\n");
+        }
+        return text.ends_with("/a ");
+    }));
+}
+
+/// The same server with a certificate, and a client that may have one.
+struct HttpOverTls : HttpOverSockets {
+    HttpOverTls() {
+        members_ca.write(dir / "members-ca.pem");
+        clients_ca.write(dir / "clients-ca.pem");
+        server->set_tls_keys(make_keys(uri_of({kClusterId, NodeId{1}}), members_ca));
+    }
+    std::shared_ptr<const TlsKeys> make_keys(const std::string& uri, const TestCertificate& issuer,
+                                             long ends_s = 3600) {
+        TestCertificate({.uri = uri, .not_before_s = -7200, .not_after_s = ends_s}, &issuer)
+            .write(dir / "own.pem", dir / "own.key");
+        return *TlsKeys::load(
+            {dir / "own.pem", dir / "own.key", dir / "members-ca.pem", dir / "clients-ca.pem"});
+    }
+    struct TlsClient {
+        TlsClient(const std::string& address, std::shared_ptr<const TlsKeys> keys)
+            : socket(address), session(std::move(keys), TlsSession::Role::connects) {}
+        RawSocket socket;
+        TlsSession session;
+        std::string received;
+        bool has_sent = false;
+
+        /// Says `text` once, and takes what has come; false: the connection is over.
+        bool pump(std::string_view text) {
+            if (session.is_established() && !std::exchange(has_sent, true)) session.write(as_bytes(text));
+            for (ByteView next = session.pending_output(); !next.empty(); next = session.pending_output()) {
+                const ssize_t count =
+                    ::send(socket.descriptor, next.data(), next.size(), MSG_DONTWAIT | MSG_NOSIGNAL);
+                if (count <= 0) break;
+                session.consume_output(static_cast<size_t>(count));
+            }
+            std::string ciphertext;
+            const bool open = receive(socket, ciphertext);
+            session.feed(as_bytes(ciphertext));
+            std::array<std::byte, 65536> plaintext;
+            while (const size_t count = session.read(plaintext))
+                received += as_text(ByteView(plaintext).first(count));
+            return open && session.failure() == TlsSession::Failure::none;
+        }
+    };
+    /// What comes back for `text`, up to the end of the connection.
+    std::string fetch_over_tls(std::string_view text, std::shared_ptr<const TlsKeys> keys) {
+        TlsClient client(server->address(), std::move(keys));
+        EXPECT_TRUE(run([&] { return !client.pump(text); }));
+        closed_cleanly = client.session.failure() == TlsSession::Failure::peer_closed;
+        return client.received;
+    }
+
+    const ClusterId kClusterId{1, 2};
+    TempDir dir;
+    TestCertificate members_ca{{.uri = {}, .is_ca = true}}, clients_ca{{.uri = {}, .is_ca = true}};
+    bool closed_cleanly = false;  // the last answer, by what its sender said
+};
+
+TEST_F(HttpOverTls, CarriesLongBodiesAndWhoSentThem) {
+    const Principal reader{kClusterId, NodeId{}, {.read = true}, "reader"};
+    const std::string body(3u << 20, 'x');
+    const std::string response = fetch_over_tls(
+        "POST /a HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: " + std::to_string(body.size()) +
+            "\r\n\r\n" + body,
+        make_keys(uri_of(reader), clients_ca));
+    EXPECT_TRUE(response.ends_with("/a " + body)) << response.size();
+    EXPECT_TRUE(closed_cleanly);
+    EXPECT_EQ(requests.at(0).request.principal, reader);
+}
+
+TEST_F(HttpOverTls, AWrongCertificateAsksForNothing) {
+    const std::string request = "GET / HTTP/1.1\r\nHost: x\r\n\r\n";
+    const Principal same_cluster{kClusterId, NodeId{}, Permissions::all(), "x"},
+        other_cluster{ClusterId{1, 3}, NodeId{}, Permissions::all(), "x"};
+    for (const auto& bad_keys :
+         {make_keys(uri_of(other_cluster), clients_ca), make_keys(uri_of(same_cluster), members_ca),
+          make_keys(uri_of(same_cluster), clients_ca, -60),
+          make_keys(uri_of({kClusterId, NodeId{2}}), members_ca)})
+        fetch_over_tls(request, bad_keys);
+    EXPECT_TRUE(requests.empty());
+}
+
+TEST_F(HttpOverTls, AReaderThatTakesNothingIsCutOff) {
+    open({.write_timeout = milliseconds(1)});
+    server->set_tls_keys(make_keys(uri_of({kClusterId, NodeId{1}}), members_ca));
+    manual_responses = true;
+    TlsClient client(server->address(),
+                     make_keys(uri_of({kClusterId, NodeId{}, Permissions::all(), "x"}), clients_ca));
+    ASSERT_TRUE(run([&] { return !client.pump("GET / HTTP/1.1\r\nHost: x\r\n\r\n") || !requests.empty(); }));
+    ASSERT_EQ(requests.size(), 1u);
+    server->begin_response(requests[0].id, {});
+    server->send_body(requests[0].id, std::string(64 << 20, 'x'));
+    EXPECT_GT(server->queued_bytes(requests[0].id), 0u);
+    EXPECT_TRUE(run([&] { return !closed_ids.empty(); }));
+}
+
+TEST_F(HttpOverTls, PlainHttpIsToldSo) {
+    open({.tls_required_body = "speaks TLS"});
+    server->set_tls_keys(make_keys(uri_of({kClusterId, NodeId{1}}), members_ca));
+    const std::string text = fetch_response("GET / HTTP/1.1\r\nHost: x\r\n\r\n", "");
+    EXPECT_TRUE(text.starts_with("HTTP/1.1 400 ") && text.ends_with("speaks TLS")) << text;
+    EXPECT_TRUE(requests.empty());
+}
+
+TEST_F(HttpOverTls, AHandshakeThatDoesntComeIsCutOff) {
+    open({.header_timeout = milliseconds(1)});
+    server->set_tls_keys(make_keys(uri_of({kClusterId, NodeId{1}}), members_ca));
+    EXPECT_EQ(fetch_response("\x16\x03\x01", ""), "");
+    EXPECT_TRUE(requests.empty());
+}
+
+// A stolen certificate ends with its authority, also in the middle of a stream; others go on.
+TEST_F(HttpOverTls, AReplacedAuthorityEndsStreams) {
+    manual_responses = true;
+    TlsClient client(server->address(),
+                     make_keys(uri_of({kClusterId, NodeId{}, Permissions::all(), "x"}), clients_ca));
+    ASSERT_TRUE(run([&] { return !client.pump("GET /a HTTP/1.1\r\nHost: x\r\n\r\n") || !requests.empty(); }));
+    ASSERT_EQ(requests.size(), 1u);
+    server->begin_response(requests[0].id, {});
+    server->set_tls_keys(make_keys(uri_of({kClusterId, NodeId{1}}), members_ca));
+    server->send_body(requests[0].id, "news");
+    EXPECT_TRUE(run([&] { return !client.pump("") || client.received.find("news") != std::string::npos; }));
+    EXPECT_TRUE(closed_ids.empty());
+    members_ca.write(dir / "clients-ca.pem");  // another one
+    server->set_tls_keys(make_keys(uri_of({kClusterId, NodeId{1}}), members_ca));
+    EXPECT_TRUE(run([&] { return closed_ids == std::vector{requests[0].id}; }));
+}
+
+// What began by the old authority may end only now, and a thief can take his time for it.
+TEST_F(HttpOverTls, AHandshakeUnderWayEndsByTheNewKeys) {
+    TlsClient client(server->address(),
+                     make_keys(uri_of({kClusterId, NodeId{}, Permissions::all(), "x"}), clients_ca));
+    const std::string request = "GET /a HTTP/1.1\r\nHost: x\r\n\r\n";
+    ASSERT_TRUE(run([&] { return !client.pump(request) || client.session.is_established(); }));
+    ASSERT_FALSE(client.session.pending_output().empty()) << "the server has its certificate already";
+    members_ca.write(dir / "clients-ca.pem");  // another one
+    server->set_tls_keys(make_keys(uri_of({kClusterId, NodeId{1}}), members_ca));
+    EXPECT_TRUE(run([&] { return !client.pump(request); }));
+    EXPECT_TRUE(requests.empty());
+}
+
+TEST_F(HttpOverTls, AStreamEndsWithItsCertificate) {
+    manual_responses = true;
+    const std::string reader = uri_of({kClusterId, NodeId{}, Permissions::all(), "x"});
+    for (long lifetime_s = 2; requests.empty();
+         lifetime_s *= 2) {  // it may be over before a slow machine asks
+        TlsClient client(server->address(), make_keys(reader, clients_ca, lifetime_s));
+        run([&] { return !client.pump("GET /a HTTP/1.1\r\nHost: x\r\n\r\n") || !requests.empty(); });
+        if (requests.empty()) continue;
+        server->begin_response(requests[0].id, {});
+        EXPECT_TRUE(run([&] { return !closed_ids.empty(); }));
+    }
+}
+
+// Who has said all, and says so at once, still listens.
+TEST_F(HttpOverTls, LastWordsAreAnswered) {
+    for (const char* body : {"hello", "hel"}) {
+        TlsClient client(server->address(),
+                         make_keys(uri_of({kClusterId, NodeId{}, Permissions::all(), "x"}), clients_ca));
+        ASSERT_TRUE(run([&] { return !client.pump("") || client.session.is_established(); }));
+        client.session.write(
+            as_bytes("POST /a HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\n\r\n" + std::string(body)));
+        client.session.shutdown();
+        EXPECT_TRUE(run([&] { return !client.pump(""); }));
+        EXPECT_EQ(client.received.ends_with("/a hello"), body == std::string("hello")) << client.received;
+        EXPECT_EQ(client.session.failure() == TlsSession::Failure::peer_closed, body == std::string("hello"));
+    }
+}
+
+// Who had a connection was let in by the authorities of before.
+TEST_F(HttpOverTls, NewKeysEndIdleConnections) {
+    const auto reader = make_keys(uri_of({kClusterId, NodeId{}, Permissions::all(), "x"}), clients_ca);
+    TlsClient idle(server->address(), reader), new_client(server->address(), reader);
+    const std::string request = "GET /a HTTP/1.1\r\nHost: x\r\n\r\n";
+    ASSERT_TRUE(run([&] { return !idle.pump(request) || idle.received.ends_with("/a "); }));
+    server->set_tls_keys(make_keys(uri_of({kClusterId, NodeId{1}}), members_ca));
+    EXPECT_TRUE(run([&] { return !idle.pump(request); }));
+    EXPECT_TRUE(run([&] { return !new_client.pump(request); }));
+    EXPECT_TRUE(new_client.received.ends_with("/a "))
+        << new_client.received;  // one more, and then it is over
+}
+
+}  // namespace
+}  // namespace raftd::io::asio

@@ -1,0 +1,170 @@
+// Timer, signals, worker lanes, foreign descriptors; and starting and stopping a thousand times.
+#include <fcntl.h>
+#include <poll.h>
+#include <signal.h>
+
+#include <thread>
+
+#include "tests/unit/io/test_world.h"
+
+namespace raftd::io::asio {
+namespace {
+
+TEST(Loop, WakesAtTheEarliestInstantAskedFor) {
+    TestWorld world;
+    Clock& clock = world.world.clock;
+    Instant start = clock.now();
+    clock.wake_at(start + seconds(3600));
+    clock.wake_at(start + milliseconds(30));
+    clock.wake_at(start + milliseconds(90));
+    ASSERT_TRUE(run_until({&world}, [&] { return !world.wakeups.empty(); }));
+    EXPECT_GE(world.wakeups[0], start + milliseconds(30));
+    clock.wake_at(Instant{1});  // long past: the next turn
+    ASSERT_TRUE(run_until({&world}, [&] { return world.wakeups.size() == 2; }));
+    Instant later = clock.now() + milliseconds(20);
+    clock.wake_at(later + milliseconds(20));
+    world.loop.turn(world, clock.now() + milliseconds(1));
+    clock.wake_at(later);  // earlier than the armed one
+    ASSERT_TRUE(run_until({&world}, [&] { return world.wakeups.size() == 3; }));
+    EXPECT_GE(world.wakeups[2], later);
+}
+
+TEST(Loop, ATurnWithoutEventsCallsNobody) {
+    TestWorld world;
+    EXPECT_FALSE(world.loop.turn(world, Instant{0}));
+    EXPECT_FALSE(world.loop.turn(world, world.world.clock.now() + milliseconds(5)));
+    EXPECT_EQ(world.turns, 0);
+}
+
+TEST(Loop, SignalsBecomeEvents) {
+    LoopOptions options;
+    options.signals = true;
+    TestWorld world(options);
+    ::kill(::getpid(), SIGHUP);
+    ASSERT_TRUE(run_until({&world}, [&] { return world.reloads == 1; }));
+    ::kill(::getpid(), SIGTERM);
+    ASSERT_TRUE(run_until({&world}, [&] { return world.stops == 1; }));
+    ::kill(::getpid(), SIGINT);
+    ASSERT_TRUE(run_until({&world}, [&] { return world.stops == 2; }));
+}
+
+struct RecordingJob {
+    void run(Files&) noexcept {
+        order.push_back(number);
+        ran_on = std::this_thread::get_id();
+    }
+    std::vector<int>& order;
+    int number;
+    std::thread::id ran_on{};
+};
+void ignore_completion(std::unique_ptr<RecordingJob>) {}
+
+TEST(Loop, JobsOfALaneRunInOrderBesideTheLoopAndComeBack) {
+    TestWorld world;
+    std::vector<int> state, read, returned;
+    for (int i = 0; i < 50; ++i) {
+        auto done = [&](std::unique_ptr<RecordingJob> job) {
+            EXPECT_NE(job->ran_on, std::this_thread::get_id());
+            returned.push_back(job->number);
+        };
+        world.world.worker.submit(WorkQueue::state, std::unique_ptr<RecordingJob>(new RecordingJob{state, i}),
+                                  done);
+        world.world.worker.submit(WorkQueue::read, std::unique_ptr<RecordingJob>(new RecordingJob{read, i}),
+                                  ignore_completion);
+    }
+    ASSERT_TRUE(run_until({&world}, [&] { return world.completed.size() == 100; }));
+    EXPECT_TRUE(returned.empty()) << "only who takes the completion tells";
+    for (const Completed& completion : world.completed) completion.job->on_done();
+    for (int i = 0; i < 50; ++i) {
+        EXPECT_EQ(state[static_cast<size_t>(i)], i);
+        EXPECT_EQ(read[static_cast<size_t>(i)], i);
+        EXPECT_EQ(returned[static_cast<size_t>(i)], i);
+    }
+}
+
+// A program with an event loop of its own relies on it: it must tell of data and of timers, and fall silent
+// after.
+TEST(Loop, WaitDescriptorTellsWhenThereIsWork) {
+    TestWorld server, client;
+    auto is_readable = [](TestWorld& world, int wait_ms) {
+        pollfd poll_fd{world.loop.wait_descriptor(), POLLIN, 0};
+        return ::poll(&poll_fd, 1, wait_ms) == 1;
+    };
+    auto drain = [](TestWorld& world) {
+        while (world.loop.turn(world, Instant{0})) {
+        }
+    };
+    server.world.network.listen(ConnClass::client, "127.0.0.1:0");
+    ConnId conn = client.world.network.connect(ConnClass::client, server.loop.listen_addresses().at(0));
+    while (server.opened.empty() || client.opened.empty()) {
+        ASSERT_TRUE(is_readable(server, 10000) || is_readable(client, 10000));
+        drain(server);
+        drain(client);
+    }
+    for (int i = 0; i < 3; ++i) drain(server);
+    EXPECT_FALSE(is_readable(server, 0));
+    send_frame(client, conn, 1, "x");
+    client.loop.turn(client, Instant{0});
+    ASSERT_TRUE(is_readable(server, 10000));
+    drain(server);
+    EXPECT_EQ(server.frames.size(), 1u);
+    server.world.clock.wake_at(server.world.clock.now() + milliseconds(20));
+    drain(server);
+    ASSERT_TRUE(is_readable(server, 10000));
+    while (server.wakeups.empty()) drain(server);
+}
+
+// One side has waited for its connection to come up, the other for room to send.
+TEST(Loop, AFrameWakesItOnce) {
+    TestWorld server, client;
+    server.world.network.listen(ConnClass::peer_bulk, "127.0.0.1:0");
+    const ConnId dialed =
+        client.world.network.connect(ConnClass::peer_bulk, server.loop.listen_addresses().at(0));
+    ASSERT_TRUE(
+        run_until({&server, &client}, [&] { return !server.opened.empty() && !client.opened.empty(); }));
+    const ConnId accepted = server.opened[0].conn;
+    send_frame(server, accepted, 1, std::string(12u << 20, 'x'));
+    ASSERT_TRUE(run_until({&server, &client}, [&] { return client.frames.size() == 1; }));
+    for (TestWorld* to : {&client, &server}) {
+        TestWorld& from = to == &client ? server : client;
+        const size_t before = to->frames.size();
+        send_frame(from, to == &client ? accepted : dialed, 2, "x");
+        from.loop.turn(from, Instant{0});
+        ASSERT_TRUE(run_until({to}, [&] { return to->frames.size() > before; }));
+        pollfd poll_fd{to->loop.wait_descriptor(), POLLIN, 0};
+        EXPECT_EQ(::poll(&poll_fd, 1, 0), 0);
+    }
+}
+
+// Handlers that outlive what they point to show up here, under the sanitizers above all.
+TEST(Loop, EndsCleanlyInTheMiddleOfEverything) {
+    TempDir dir;
+    for (int round = 0; round < 200; ++round) {
+        std::vector<int> done;  // outlives the jobs that write to it
+        LoopOptions options;
+        options.data_dir = dir.path;
+        TestWorld server(options), client;
+        server.world.network.listen(ConnClass::peer_control, "127.0.0.1:0");
+        std::string address = server.loop.listen_addresses().at(0);
+        for (int i = 0; i < 3; ++i) {
+            ConnId conn = client.world.network.connect(ConnClass::peer_control, address);
+            send_frame(client, conn, 0, "hello");
+            send_frame(client, conn, 1, random_body(200000, 1));
+            client.world.network.connect(ConnClass::client, "localhost:1");
+            server.world.worker.submit(WorkQueue::compact,
+                                       std::unique_ptr<RecordingJob>(new RecordingJob{done, i}),
+                                       ignore_completion);
+        }
+        server.world.disk.create(dir / "half-made", 64u << 20, Token{2});
+        server.world.clock.wake_at(server.world.clock.now() + milliseconds(1));
+        for (int turn = 0; turn < round % 20; ++turn) {
+            server.loop.turn(server, Instant{0});
+            client.loop.turn(client, Instant{0});
+        }
+        if (round % 3 == 0 && !server.opened.empty()) server.world.network.close(server.opened[0].conn);
+    }
+    EXPECT_FALSE(std::filesystem::exists(dir / "half-made"));
+}
+
+}  // namespace
+}  // namespace raftd::io::asio

@@ -1,0 +1,275 @@
+// A client that takes much memory and many connections doesn't harm the others: over real sockets.
+#include "io/asio/frame_reader.h"
+#include "io/asio/process.h"
+#include "tests/unit/io/test_world.h"
+
+namespace raftd::io::asio {
+namespace {
+
+constexpr uint64_t kOneMiB = 1u << 20;
+
+/// A member's end, with clients that have greeted.
+struct QuotaServer {
+    explicit QuotaServer(const LoopOptions& options) : server(options) {
+        EXPECT_EQ(server.world.network.listen(ConnClass::client, "127.0.0.1:0"), 0);
+    }
+    /// The connection as the server knows it.
+    ConnId connect_client(TestWorld& client, ConnId& to_server) {
+        const size_t before = server.frames.size();
+        to_server = client.world.network.connect(ConnClass::client, server.loop.listen_addresses()[0]);
+        send_frame(client, to_server, 0, "hello");
+        EXPECT_TRUE(run_until({&server, &client}, [&] { return server.frames.size() > before; }));
+        return server.frames.back().conn;
+    }
+    std::unique_ptr<RawSocket> connect_raw_client() {
+        const size_t before = server.frames.size();
+        auto raw = std::make_unique<RawSocket>(server.loop.listen_addresses()[0]);
+        raw->write(make_append_frame(0, "hello"));
+        EXPECT_TRUE(run_until({&server}, [&] { return server.frames.size() > before; }));
+        return raw;
+    }
+    void run_turns(int count) {
+        for (int i = 0; i < count; ++i) server.loop.turn(server, server.world.clock.now() + milliseconds(1));
+    }
+    TestWorld server;
+};
+
+LoopOptions options_with_quota(uint64_t bytes) {
+    LoopOptions options;
+    options.client_bytes_max = bytes;
+    return options;
+}
+
+// Questions of 22 bytes, answers of some KiB that nobody reads: the member's memory was the requester's.
+TEST(NetworkShare, WhoDoesNotReadIsNotReadFrom) {
+    QuotaServer rig({});
+    TestWorld client;
+    ConnId to_server{};
+    const ConnId to_client = rig.connect_client(client, to_server);
+    const std::string response = random_body(16u << 10, 1);
+    rig.server.keep_frames = false;
+    uint32_t requests_read = 0;
+    rig.server.on_frame = [&](Frame& frame) {
+        send_frame(rig.server, frame.conn, ++requests_read, response);
+    };
+    client.world.network.pause_reading(to_server, true);
+    constexpr uint32_t kRequests = 4000;
+    for (uint32_t i = 0; i < kRequests; ++i) send_frame(client, to_server, i, "status");
+    ASSERT_TRUE(run_until({&rig.server, &client},
+                          [&] { return rig.server.world.network.send_capacity(to_client) == 0; }));
+    rig.run_turns(50);
+    EXPECT_LT(requests_read, kRequests);
+    EXPECT_LE(rig.server.world.network.queued_bytes(to_client),
+              Network::kHighWaterBytes + response.size() + 100);
+    client.world.network.pause_reading(to_server, false);
+    ASSERT_TRUE(run_until({&rig.server, &client}, [&] { return client.frames.size() == kRequests; }));
+}
+
+// Many that don't read: together they stay below one bound, and a newcomer always has room.
+TEST(NetworkShare, WhatIsQueuedForAllClientsIsBounded) {
+    QuotaServer rig(options_with_quota(8 * kOneMiB));
+    Network& network = rig.server.world.network;
+    std::vector<std::unique_ptr<RawSocket>> idle_clients;
+    std::vector<ConnId> conns;
+    const std::string part = random_body(64u << 10, 1);
+    for (int i = 0; i < 12; ++i) {
+        idle_clients.push_back(rig.connect_raw_client());
+        conns.push_back(rig.server.frames.back().conn);
+        EXPECT_GT(network.send_capacity(conns.back()), 0u) << i;
+        while (network.send_capacity(conns.back()) > 0) {
+            send_frame(rig.server, conns.back(), 1, part);
+            rig.run_turns(1);
+        }
+    }
+    uint64_t queued = 0;
+    for (ConnId conn : conns) queued += network.queued_bytes(conn);
+    EXPECT_LE(queued, 8 * kOneMiB);
+    EXPECT_TRUE(rig.server.closed.empty());
+    // Answers that were under way come even without room for them: the client that leaves most of them unread
+    // is hung up on.
+    TestWorld reader;
+    ConnId to_server{};
+    const ConnId to_reader = rig.connect_client(reader, to_server);
+    const std::string large = random_body(kOneMiB, 2);
+    for (ConnId conn : conns) send_frame(rig.server, conn, 2, large);
+    send_frame(rig.server, to_reader, 2, "small");
+    ASSERT_TRUE(run_until({&rig.server, &reader},
+                          [&] { return !reader.frames.empty() && !rig.server.closed.empty(); }));
+    queued = 0;
+    for (ConnId conn : conns) queued += network.queued_bytes(conn);
+    EXPECT_LE(queued, 8 * kOneMiB);
+    EXPECT_TRUE(reader.closed.empty());
+}
+
+// Large frames have room one after another, and those that never end give theirs back.
+TEST(NetworkShare, HalvesOfLargeFramesEndAndOthersHaveTheirTurn) {
+    LoopOptions options = options_with_quota(3 * kOneMiB);
+    options.partial_frame_timeout = seconds(1);
+    QuotaServer rig(options);
+    std::vector<std::unique_ptr<RawSocket>> partial_senders;
+    const std::string partial_body(40u << 10, 'x');
+    for (int i = 0; i < 5; ++i) {
+        partial_senders.push_back(rig.connect_raw_client());
+        partial_senders.back()->write(frame_header_only(kOneMiB) + partial_body);
+        rig.run_turns(2);
+        partial_senders.back()->write(partial_body);
+        rig.run_turns(2);
+    }
+    EXPECT_LE(Chunk::live_bytes(), 4 * kOneMiB);
+    std::vector<std::unique_ptr<TestWorld>> clients;
+    const std::string body = random_body(kOneMiB, 3);
+    const size_t before = rig.server.frames.size();
+    for (int i = 0; i < 6; ++i) {
+        clients.push_back(std::make_unique<TestWorld>());
+        const ConnId conn =
+            clients.back()->world.network.connect(ConnClass::client, rig.server.loop.listen_addresses()[0]);
+        send_frame(*clients.back(), conn, 0, "hello");
+        send_frame(*clients.back(), conn, 1, body);
+    }
+    ASSERT_TRUE(run_until({&rig.server, clients[0].get(), clients[1].get(), clients[2].get(),
+                           clients[3].get(), clients[4].get(), clients[5].get()},
+                          [&] { return rig.server.frames.size() == before + 12; }));
+    ASSERT_TRUE(run_until({&rig.server}, [&] { return rig.server.closed.size() == partial_senders.size(); }));
+    for (const auto& client : clients) EXPECT_TRUE(client->closed.empty());
+}
+
+// Frames that would be small enough to need no room, by the thousand.
+TEST(NetworkShare, HalvesOfSmallFramesMakeWayForThoseThatGrow) {
+    LoopOptions options = options_with_quota(8 * BlockPool::kBlockBytes);
+    options.partial_frame_timeout = seconds(1000);
+    QuotaServer rig(options);
+    auto growing = rig.connect_raw_client();
+    const std::string body = random_body(60u << 10, 1);
+    const Slice frame = make_append_frame(9, body);
+    size_t sent = 20u << 10;
+    growing->write(as_text(frame.view()).substr(0, sent));
+    rig.run_turns(2);
+    std::vector<std::unique_ptr<RawSocket>> partial_senders;
+    for (int i = 0; i < 20; ++i) {
+        partial_senders.push_back(rig.connect_raw_client());
+        partial_senders.back()->write(frame_header_only(60u << 10) + std::string(40u << 10, 'x'));
+        rig.run_turns(2);
+        growing->write(as_text(frame.view()).substr(sent, 1u << 10));
+        sent += 1u << 10;
+        rig.run_turns(2);
+    }
+    ASSERT_TRUE(run_until({&rig.server}, [&] { return rig.server.closed.size() == 13; }));
+    growing->write(as_text(frame.view()).substr(sent));
+    ASSERT_TRUE(run_until({&rig.server}, [&] { return rig.server.frames.back().stream == 9; }));
+    EXPECT_EQ(body_of(rig.server.frames.back().bytes), body);
+}
+
+// What one reads on takes more room than what others let lie; they are the ones to go.
+TEST(NetworkShare, WhoReadsOnIsNotHungUpOn) {
+    QuotaServer rig(options_with_quota(8 * kOneMiB));
+    std::vector<std::unique_ptr<RawSocket>> idle_clients;
+    TestWorld reader;
+    ConnId to_server{};
+    const ConnId to_reader = rig.connect_client(reader, to_server);
+    const std::string part = random_body(16u << 10, 1);
+    for (int i = 0; i < 40; ++i) {
+        idle_clients.push_back(rig.connect_raw_client());
+        const ConnId conn = rig.server.frames.back().conn;
+        while (rig.server.world.network.queued_bytes(conn) < 9 * part.size()) {
+            send_frame(rig.server, conn, 1, part);
+            rig.run_turns(1);
+        }
+    }
+    constexpr size_t kFrames = 30;
+    for (size_t i = 1; i <= kFrames; ++i) {
+        send_frame(rig.server, to_reader, 2, random_body(3 * kOneMiB, 2));
+        ASSERT_TRUE(run_until({&rig.server, &reader}, [&] { return reader.frames.size() == i; }));
+    }
+    EXPECT_TRUE(reader.closed.empty());
+    EXPECT_FALSE(rig.server.closed.empty());
+}
+
+// A crowd at the door holds no more memory than its share, and who speaks gets in behind it.
+TEST(NetworkShare, StrangersWaitToBeLetInWhenThereAreMany) {
+    QuotaServer rig(options_with_quota(8 * BlockPool::kBlockBytes));
+    std::vector<std::unique_ptr<RawSocket>> unidentified;
+    for (int i = 0; i < 20; ++i)
+        unidentified.push_back(std::make_unique<RawSocket>(rig.server.loop.listen_addresses()[0]));
+    rig.run_turns(20);
+    EXPECT_LE(rig.server.opened.size() - rig.server.closed.size(), 8u);
+    TestWorld client;
+    ConnId to_server{};
+    rig.connect_client(client, to_server);
+    EXPECT_LE(rig.server.opened.size() - rig.server.closed.size(), 9u);
+}
+
+TEST(NetworkShare, AdminsGetInWhenClientsHaveAllPlaces) {
+    TempDir dir;
+    LoopOptions options;
+    options.connections_max = 3;
+    QuotaServer rig(options);
+    ASSERT_EQ(rig.server.world.network.listen(ConnClass::admin, "unix:" + dir / "admin.sock"), 0);
+    std::vector<std::unique_ptr<RawSocket>> idle_clients;
+    for (int i = 0; i < 3; ++i) idle_clients.push_back(rig.connect_raw_client());
+    TestWorld refused, admin;
+    refused.world.network.connect(ConnClass::client, rig.server.loop.listen_addresses()[0]);
+    ASSERT_TRUE(run_until({&rig.server, &refused}, [&] { return !refused.closed.empty(); }));
+    const ConnId conn = admin.world.network.connect(ConnClass::admin, "unix:" + dir / "admin.sock");
+    send_frame(admin, conn, 7, "status");
+    ASSERT_TRUE(run_until({&rig.server, &admin}, [&] { return rig.server.frames.back().stream == 7; }));
+}
+
+// Without certificates too, strangers that say nothing can't keep the members apart.
+TEST(NetworkShare, WhoSaysNothingMakesWay) {
+    LoopOptions options;
+    options.peer_connections_max = 2;
+    TestWorld server(options), member;
+    ASSERT_EQ(server.world.network.listen(ConnClass::peer_control, "127.0.0.1:0"), 0);
+    RawSocket first(server.loop.listen_addresses()[0]), second(server.loop.listen_addresses()[0]);
+    ASSERT_TRUE(run_until({&server}, [&] { return server.opened.size() == 2; }));
+    size_t tries = 0;
+    ASSERT_TRUE(run_until({&server, &member}, [&] {
+        if (tries == member.closed.size()) {
+            ++tries;
+            send_frame(
+                member,
+                member.world.network.connect(ConnClass::peer_control, server.loop.listen_addresses()[0]), 3,
+                "hello");
+        }
+        return !server.frames.empty();
+    }));
+}
+
+// Nor can those that were refused, and don't hang up.
+TEST(NetworkShare, WhoIsLetGoMakesWay) {
+    LoopOptions options;
+    options.peer_connections_max = 2;
+    TestWorld server(options), member;
+    ASSERT_EQ(server.world.network.listen(ConnClass::peer_control, "127.0.0.1:0"), 0);
+    RawSocket first(server.loop.listen_addresses()[0]), second(server.loop.listen_addresses()[0]);
+    ASSERT_TRUE(run_until({&server}, [&] { return server.opened.size() == 2; }));
+    for (const Opened& opened : server.opened) server.world.network.close(opened.conn);
+    send_frame(member,
+               member.world.network.connect(ConnClass::peer_control, server.loop.listen_addresses()[0]), 3,
+               "hello");
+    ASSERT_TRUE(
+        run_until({&server, &member}, [&] { return !server.frames.empty() || !member.closed.empty(); }));
+    EXPECT_FALSE(server.frames.empty());
+}
+
+// A peak of memory is over: it is worth a walk through the heap once, and not while it only dips.
+TEST(Ebb, SaysSoOnceAfterAPeakThatIsOver) {
+    HeapTrimmer trimmer;
+    Instant now{seconds(100).ns};
+    auto update_after = [&](Duration time, uint64_t used) {
+        return trimmer.should_trim(now = now + time, used);
+    };
+    EXPECT_FALSE(update_after(seconds(1), 100 * kOneMiB));
+    EXPECT_EQ(trimmer.next_check_at(), kNever);
+    EXPECT_FALSE(update_after(seconds(1), 10 * kOneMiB));
+    EXPECT_LT(trimmer.next_check_at(), now + seconds(10));
+    EXPECT_FALSE(update_after(seconds(1), 90 * kOneMiB)) << "it rises again";
+    EXPECT_FALSE(update_after(seconds(5), 10 * kOneMiB));
+    now = trimmer.next_check_at();
+    EXPECT_TRUE(trimmer.should_trim(now, 10 * kOneMiB));
+    EXPECT_EQ(trimmer.next_check_at(), kNever);
+    EXPECT_FALSE(update_after(seconds(60), 1 * kOneMiB)) << "too little";
+}
+
+}  // namespace
+}  // namespace raftd::io::asio

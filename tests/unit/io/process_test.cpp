@@ -1,0 +1,319 @@
+// Log lines and files, the lock on a data directory, and what a service manager is told.
+#include <fcntl.h>
+#include <sys/socket.h>
+#include <sys/stat.h>
+#include <sys/syscall.h>
+#include <sys/un.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <atomic>
+#include <cstdlib>
+#include <filesystem>
+#include <fstream>
+#include <sstream>
+#include <thread>
+
+#include "io/asio/log_file.h"
+#include "io/asio/process.h"
+#include "tests/unit/io/test_world.h"
+
+namespace raftd::io::asio {
+namespace {
+
+std::string read_whole_file(const std::string& path) {
+    std::ifstream file(path);
+    std::ostringstream text;
+    text << file.rdbuf();
+    return text.str();
+}
+
+/// The line that LogLine makes of these values, as the file would have it.
+std::string format_test_line(bool json, std::string_view text, int number) {
+    CapturingLog log;
+    LogLine(log, LogLevel::warn, "went_wrong")("why", text)("count", number)("fatal", false)("peer", "");
+    return format_log_line(json, 1795266000123, LogLevel::warn, log.lines.at(0));
+}
+
+TEST(LogFile, WritesLinesThatPeopleAndProgramsRead) {
+    EXPECT_EQ(format_test_line(false, "no disk", 7),
+              "2026-11-21T13:00:00.123Z warn went_wrong why=\"no disk\" count=7 fatal=false peer=\"\"\n");
+    EXPECT_EQ(format_test_line(true, "no disk", -7),
+              "{\"time\":\"2026-11-21T13:00:00.123Z\",\"level\":\"warn\",\"event\":\"went_wrong\","
+              "\"why\":\"no disk\",\"count\":-7,\"fatal\":false,\"peer\":\"\"}\n");
+    // Bytes of a hostile peer's name must not break the line, nor make invalid JSON.
+    EXPECT_NE(format_test_line(true, "a\"b\\c\n\xff=d", 1)
+                  .find("\"why\":\"a\\\"b\\\\c\\u000a\\u00ff=d\",\"count\":1"),
+              std::string::npos);
+    // A hex id that looks like a number, and one too long for a double, stay text.
+    EXPECT_NE(format_test_line(true, "0123", 1).find("\"why\":\"0123\""), std::string::npos);
+    EXPECT_NE(format_test_line(true, "12345678901234567890", 1).find("\"why\":\"12345678901234567890\""),
+              std::string::npos);
+}
+
+TEST(LogFile, IsCappedKeepsOneOldFileAndCanBeMovedAway) {
+    TempDir dir;
+    LogFileOptions options;
+    options.path = dir / "raftd.log";
+    options.bytes_max = 1000;
+    LogFile log(options);
+    ASSERT_EQ(log.open(), 0);
+    for (int i = 0; i < 100; ++i) LogLine(log, LogLevel::info, "event")("number", i);
+    EXPECT_LE(read_whole_file(options.path).size(), 1000u);
+    EXPECT_LE(read_whole_file(options.path + ".1").size(), 1000u);
+    EXPECT_NE(read_whole_file(options.path).find("number=99"), std::string::npos);
+    EXPECT_FALSE(std::filesystem::exists(options.path + ".2"));
+    std::filesystem::rename(options.path, dir / "moved");
+    log.reopen();
+    LogLine(log, LogLevel::info, "after");
+    LogLine(log, LogLevel::debug, "unwanted");
+    EXPECT_NE(read_whole_file(options.path).find("info after\n"), std::string::npos);
+    EXPECT_EQ(read_whole_file(options.path).find("unwanted"), std::string::npos);
+}
+
+/// A standard descriptor that leads elsewhere for a while.
+class ScopedRedirect {
+public:
+    ScopedRedirect(int fd, int to) : fd_(fd), saved_fd_(::dup(fd)) { ::dup2(to, fd); }
+    ~ScopedRedirect() { ::dup2(saved_fd_, fd_), ::close(saved_fd_); }
+
+private:
+    int fd_, saved_fd_;
+};
+
+struct StalledReader : testing::TestWithParam<std::tuple<std::string, bool>> {
+    TempDir dir;
+    int reader = -1, writer = -1;
+
+    void SetUp() override {
+        const std::string& kind = std::get<0>(GetParam());
+        int fds[2] = {-1, -1};
+        int rc = 0;
+        if (kind == "pipe") rc = ::pipe(fds);
+        if (kind == "socket") rc = ::socketpair(AF_UNIX, SOCK_STREAM, 0, fds);
+        reader = fds[0], writer = fds[1];
+        if (kind == "fifo") {
+            rc = ::mkfifo((dir / "fifo").c_str(), 0600);
+            reader = ::open((dir / "fifo").c_str(), O_RDONLY | O_NONBLOCK);
+            writer = ::open((dir / "fifo").c_str(), O_WRONLY);
+        }
+        if (kind == "terminal") {
+            reader = ::posix_openpt(O_RDWR | O_NOCTTY);
+            rc = ::grantpt(reader) + ::unlockpt(reader);
+            writer = ::open(::ptsname(reader), O_RDWR | O_NOCTTY);
+        }
+        ASSERT_EQ(rc, 0);
+        ASSERT_GE(writer, 0);
+        ::fcntl(reader, F_SETFL, ::fcntl(reader, F_GETFL) | O_NONBLOCK);
+    }
+    void TearDown() override { ::close(reader), ::close(writer); }
+    std::string read_all() {
+        std::string text(1u << 20, '\0');
+        size_t size = 0;
+        for (ssize_t count; (count = ::read(reader, text.data() + size, text.size() - size)) > 0;)
+            size += static_cast<size_t>(count);
+        text.resize(size);
+        return text;
+    }
+};
+
+// The loop thread writes the log: were it to wait, the member would neither vote nor lead (all members, if
+// they share a collector).
+TEST_P(StalledReader, CostsLinesAndNeverTime) {
+    constexpr int kLines = 5000;
+    std::string output;
+    {
+        ScopedRedirect stderr_redirect(2, writer);
+        LogFileOptions options;
+        options.json = std::get<1>(GetParam());
+        LogFile log(options);
+        ASSERT_EQ(log.open(), 0);
+        for (int i = 0; i < kLines; ++i)
+            LogLine(log, LogLevel::info, "event")("number", i)("text", std::string(100, 'x'));
+        output = read_all();
+        log.flush_dropped_count();
+        log.flush_dropped_count();
+        LogLine(log, LogLevel::info, "last");
+        output += read_all();
+    }
+    int lines = 0, lost = 0;
+    for (size_t at = 0; (at = output.find("number", at)) != std::string::npos; ++at) ++lines;
+    // In a pipe there may still be room for this short line where a longer one had none.
+    for (size_t at = 0; (at = output.find("log_lines_lost", at)) != std::string::npos; ++at)
+        lost += std::atoi(output.c_str() + output.find_first_of("0123456789", at));
+    EXPECT_GT(lines, 10);
+    EXPECT_GT(lost, 10);
+    EXPECT_EQ(lines + lost, kLines);
+    EXPECT_NE(output.find("last", output.rfind("log_lines_lost")), std::string::npos);
+}
+
+INSTANTIATE_TEST_SUITE_P(All, StalledReader,
+                         testing::Combine(testing::Values("pipe", "socket", "fifo", "terminal"),
+                                          testing::Bool()));
+
+TEST(LogFile, WaitsForNoReaderOfAFifo) {
+    TempDir dir;
+    LogFileOptions options;
+    options.path = dir / "fifo";
+    options.bytes_max = 10;
+    ASSERT_EQ(::mkfifo(options.path.c_str(), 0600), 0);
+    LogFile log(options);
+    ASSERT_EQ(log.open(), 0);
+    for (int i = 0; i < 3; ++i) LogLine(log, LogLevel::info, "event")("number", i);
+    EXPECT_FALSE(std::filesystem::exists(options.path + ".1")) << "only a file is capped";
+    const int reader = ::open(options.path.c_str(), O_RDONLY | O_NONBLOCK);
+    char text[1000] = {};
+    EXPECT_GT(::read(reader, text, sizeof text - 1), 0);
+    EXPECT_NE(std::string(text).find("number=2"), std::string::npos);
+    ::close(reader);
+}
+
+// Else the disk space of a log that was turned over, and removed, is held until the member ends.
+TEST(LogFile, TakesBothStandardDescriptorsAlong) {
+    const auto inode_of = [](int descriptor) {
+        struct stat info {};
+        ::fstat(descriptor, &info);
+        return info.st_ino;
+    };
+    for (bool shared : {true, false}) {
+        TempDir dir;
+        LogFileOptions options;
+        options.path = dir / "raftd.log";
+        options.redirect_stderr = true;
+        const int log_fd = ::open(options.path.c_str(), O_WRONLY | O_CREAT | O_APPEND, 0600);
+        const int other_fd = ::open((dir / "other").c_str(), O_WRONLY | O_CREAT, 0600);
+        ino_t out = 0, error = 0;
+        {
+            std::fflush(stdout);
+            ScopedRedirect stdout_redirect(1, shared ? log_fd : other_fd), stderr_redirect(2, log_fd);
+            LogFile log(options);
+            log.open();
+            std::filesystem::rename(options.path, dir / "moved");
+            log.reopen();
+            out = inode_of(1), error = inode_of(2);
+        }
+        const int reopened_fd = ::open(options.path.c_str(), O_RDONLY);
+        EXPECT_EQ(error, inode_of(reopened_fd));
+        EXPECT_EQ(out, shared ? inode_of(reopened_fd) : inode_of(other_fd));
+        for (int descriptor : {log_fd, other_fd, reopened_fd}) ::close(descriptor);
+    }
+}
+
+TEST(LogFile, KnowsItsLevels) {
+    LogLevel level{};
+    EXPECT_TRUE(parse_log_level("debug", level));
+    EXPECT_EQ(level, LogLevel::debug);
+    EXPECT_FALSE(parse_log_level("loud", level));
+}
+
+// Two processes on one directory would write over each other's log.
+TEST(DirectoryLock, IsHeldByOneAndNamesTheHolder) {
+    TempDir dir;
+    {
+        auto lock = DirectoryLock::acquire(dir.path);
+        ASSERT_TRUE(lock);
+        auto second = DirectoryLock::acquire(dir.path);
+        ASSERT_FALSE(second);
+        EXPECT_EQ(second.error().code, Errc::conflict);
+        EXPECT_NE(second.error().message.find("in use by process " + std::to_string(::getpid())),
+                  std::string::npos);
+    }
+    EXPECT_TRUE(DirectoryLock::acquire(dir.path));
+    auto missing = DirectoryLock::acquire(dir / "none");
+    ASSERT_FALSE(missing);
+    EXPECT_EQ(missing.error().code, Errc::not_found);
+    EXPECT_FALSE(std::filesystem::exists(dir / "none"));  // never made
+}
+
+// After `kill -9` the first thread may be gone, and another still hold what the process had open.
+TEST(DirectoryLock, WaitsForAProcessThatIsEnding) {
+    TempDir dir;
+    int exit_pipe[2];
+    ASSERT_EQ(::pipe(exit_pipe), 0);
+    const pid_t child = ::fork();
+    if (child == 0) {
+        auto lock = DirectoryLock::acquire(dir.path);
+        if (!lock) ::_exit(1);
+        lock->keep();
+        std::thread([&exit_pipe] {
+            char byte = 0;
+            ::_exit(::read(exit_pipe[0], &byte, 1) == 1 ? 0 : 1);
+        }).detach();
+        ::syscall(SYS_exit, 0);  // this thread alone
+    }
+    const std::string path = "/proc/" + std::to_string(child) + "/stat";
+    while (read_whole_file(path).find(") Z ") == std::string::npos) std::this_thread::yield();
+    const auto is_lock_file = [&dir](const std::filesystem::directory_entry& file) {
+        std::error_code closed_meanwhile;
+        return std::filesystem::read_symlink(file, closed_meanwhile) == dir / "LOCK";
+    };
+    std::atomic<bool> is_acquired = false;
+    std::thread releaser([&] {  // once take() has come as far as the lock
+        while (!is_acquired &&
+               std::ranges::none_of(std::filesystem::directory_iterator("/proc/self/fd"), is_lock_file))
+            std::this_thread::yield();
+        EXPECT_EQ(::write(exit_pipe[1], "x", 1), 1);
+    });
+    auto lock = DirectoryLock::acquire(dir.path);
+    is_acquired = true;
+    EXPECT_TRUE(lock) << lock.error().message;
+    releaser.join();
+    int status = 0;
+    EXPECT_EQ(::waitpid(child, &status, 0), child);
+    EXPECT_EQ(status, 0);
+    ::close(exit_pipe[0]), ::close(exit_pipe[1]);
+}
+
+// Somebody else's directory, or the empty folder under a disk that isn't mounted.
+TEST(DirectoryLock, LeavesARefusedDirectoryAsItWas) {
+    TempDir dir;
+    const std::string path = dir / "LOCK";
+    EXPECT_TRUE(DirectoryLock::acquire(dir.path));
+    EXPECT_FALSE(std::filesystem::exists(path));
+    std::ofstream(path) << "77\n";
+    const auto written = std::filesystem::file_time_type::clock::now() - std::chrono::hours(3);
+    std::filesystem::last_write_time(path, written);
+    {
+        auto lock = DirectoryLock::acquire(dir.path);
+        ASSERT_TRUE(lock);
+        EXPECT_EQ(read_whole_file(path), std::to_string(::getpid()) + "\n") << "it is in use all the same";
+    }
+    EXPECT_EQ(read_whole_file(path), "77\n");
+    EXPECT_EQ(std::filesystem::last_write_time(path), written);
+    auto lock = DirectoryLock::acquire(dir.path);
+    ASSERT_TRUE(lock);
+    lock->keep();
+    DirectoryLock(std::move(*lock));
+    EXPECT_EQ(read_whole_file(path), std::to_string(::getpid()) + "\n");
+}
+
+TEST(PidFile, ComesAndGoes) {
+    TempDir dir;
+    {
+        PidFile file(dir / "raftd.pid");
+        EXPECT_EQ(read_whole_file(dir / "raftd.pid"), std::to_string(::getpid()) + "\n");
+    }
+    EXPECT_FALSE(std::filesystem::exists(dir / "raftd.pid"));
+}
+
+TEST(ServiceManager, IsToldByOneDatagram) {
+    TempDir dir;
+    std::string path = dir / "notify";
+    int socket = ::socket(AF_UNIX, SOCK_DGRAM, 0);
+    sockaddr_un at{};
+    at.sun_family = AF_UNIX;
+    std::strncpy(at.sun_path, path.c_str(), sizeof at.sun_path - 1);
+    ASSERT_EQ(::bind(socket, reinterpret_cast<sockaddr*>(&at), sizeof at), 0);
+    EXPECT_FALSE(notify_service_manager("READY=1"));  // nobody to tell: nothing happens
+    ::setenv("NOTIFY_SOCKET", path.c_str(), 1);
+    EXPECT_TRUE(notify_service_manager("READY=1"));
+    ::unsetenv("NOTIFY_SOCKET");
+    char text[64];
+    ssize_t count = ::recv(socket, text, sizeof text, MSG_DONTWAIT);
+    EXPECT_EQ(std::string(text, static_cast<size_t>(std::max<ssize_t>(count, 0))), "READY=1");
+    ::close(socket);
+}
+
+}  // namespace
+}  // namespace raftd::io::asio

@@ -1,0 +1,147 @@
+// What the tests of lib/io/asio share: a handler that keeps what it is given, a temporary folder, two loops
+// driven by one thread until a condition holds.
+#pragma once
+
+#include <arpa/inet.h>
+#include <gtest/gtest.h>
+#include <sys/socket.h>
+#include <unistd.h>
+
+#include <cstdlib>
+#include <filesystem>
+#include <functional>
+#include <map>
+#include <string>
+#include <vector>
+
+#include "io/asio/loop.h"
+#include "proto/frame.h"
+
+namespace raftd::io::asio {
+
+struct CapturingLog final : LogSink {
+    bool is_enabled(LogLevel) const override { return true; }
+    void write(LogLevel, std::string_view line) override { lines.emplace_back(line); }
+    std::vector<std::string> lines;
+};
+
+struct TempDir {
+    TempDir() {
+        std::string pattern = (std::filesystem::temp_directory_path() / "raftd-test-XXXXXX").string();
+        path = ::mkdtemp(pattern.data());
+    }
+    ~TempDir() { std::filesystem::remove_all(path); }
+    std::string operator/(const std::string& name) const { return path + "/" + name; }
+    std::string path;
+};
+
+/// A world and everything it has reported.
+class TestWorld final : public Handler {
+public:
+    explicit TestWorld(LoopOptions options = {}) : loop(options, log), world(loop.world()) {}
+
+    void handle(Event& event) override {
+        if (auto* frame = std::get_if<Frame>(&event.payload)) {
+            if (on_frame) on_frame(*frame);
+            if (keep_frames) frames.push_back(std::move(*frame));
+        }
+        if (auto* done = std::get_if<Completed>(&event.payload)) completed.push_back(std::move(*done));
+        if (auto* opened_event = std::get_if<Opened>(&event.payload)) opened.push_back(*opened_event);
+        if (auto* closed_event = std::get_if<Closed>(&event.payload)) closed.push_back(*closed_event);
+        if (std::holds_alternative<Writable>(event.payload)) ++writable;
+        if (std::holds_alternative<Wakeup>(event.payload)) wakeups.push_back(event.now);
+        if (std::holds_alternative<Stop>(event.payload)) ++stops;
+        if (std::holds_alternative<Reload>(event.payload)) ++reloads;
+    }
+    void end_turn(Instant) override {
+        ++turns;
+        if (on_turn_end) on_turn_end();
+    }
+    const Completed* find(Token token) const {
+        for (const Completed& completion : completed)
+            if (completion.token == token) return &completion;
+        return nullptr;
+    }
+
+    CapturingLog log;
+    Loop loop;
+    World& world;
+    std::function<void(Frame&)> on_frame;
+    std::function<void()> on_turn_end;
+    bool keep_frames = true;
+    std::vector<Frame> frames;
+    std::vector<Completed> completed;
+    std::vector<Opened> opened;
+    std::vector<Closed> closed;
+    std::vector<Instant> wakeups;
+    int writable = 0, stops = 0, reloads = 0, turns = 0;
+};
+
+/// A plain blocking socket, for what no world of ours would do.
+struct RawSocket {
+    RawSocket(const RawSocket&) = delete;
+    explicit RawSocket(const std::string& address) : descriptor(::socket(AF_INET, SOCK_STREAM, 0)) {
+        sockaddr_in remote{};
+        remote.sin_family = AF_INET;
+        remote.sin_port = htons(static_cast<uint16_t>(std::stoi(address.substr(address.rfind(':') + 1))));
+        remote.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
+        connected = ::connect(descriptor, reinterpret_cast<const sockaddr*>(&remote), sizeof remote) == 0;
+    }
+    ~RawSocket() { reset(); }
+    void reset() {
+        if (descriptor >= 0) ::close(descriptor);
+        descriptor = -1;
+    }
+    void write(const Slice& frame) const { write(as_text(frame.view())); }
+    void write(std::string_view bytes) const {
+        EXPECT_EQ(::send(descriptor, bytes.data(), bytes.size(), MSG_NOSIGNAL),
+                  static_cast<ssize_t>(bytes.size()));
+    }
+    int descriptor;
+    bool connected = false;
+};
+
+/// Turns of all worlds until `done`; false (and the test is to fail) after a time that no healthy run needs.
+inline bool run_until(std::initializer_list<TestWorld*> worlds, const std::function<bool()>& done) {
+    Clock& clock = (*worlds.begin())->world.clock;
+    Instant deadline = clock.now() + seconds(60);
+    while (!done()) {
+        if (clock.now() > deadline) return false;
+        for (TestWorld* world : worlds)
+            world->loop.turn(*world, worlds.size() == 1 ? clock.now() + milliseconds(20)
+                                                        : clock.now() + microseconds(200));
+    }
+    return true;
+}
+
+/// The header of a frame of `length`, and nothing behind it.
+inline std::string frame_header_only(uint32_t length) {
+    proto::FrameHeader header{};
+    header.length = length;
+    header.type = static_cast<uint16_t>(proto::FrameType::append);
+    return {reinterpret_cast<const char*>(&header), sizeof header};
+}
+inline Slice make_append_frame(uint32_t stream, const std::string& body) {
+    uint32_t fixed = 4;
+    return proto::make_frame(proto::FrameType::append, stream,
+                             {reinterpret_cast<const std::byte*>(&fixed), 4}, as_bytes(body));
+}
+inline std::string body_of(const Slice& payload) { return std::string(as_text(payload.view()).substr(4)); }
+inline void send_frame(TestWorld& world, ConnId conn, uint32_t stream, const std::string& body) {
+    Slice frame = make_append_frame(stream, body);
+    world.world.network.send(conn, {&frame, 1});
+}
+/// Distinct, not compressible text of a length.
+inline std::string random_body(size_t bytes, uint64_t seed) {
+    std::string text(bytes, '\0');
+    uint64_t state = seed * 0x9e3779b97f4a7c15 + 1;
+    for (char& c : text) {
+        state ^= state << 13;
+        state ^= state >> 7;
+        state ^= state << 17;
+        c = static_cast<char>(state);
+    }
+    return text;
+}
+
+}  // namespace raftd::io::asio

@@ -1,0 +1,370 @@
+// Only the right certificate is let in: either end refuses each wrong one, and a peer that doesn't speak TLS.
+// What is sent over it arrives complete.
+#include "io/asio/tls.h"
+
+#include <openssl/ssl.h>
+
+#include "tests/unit/io/certificates.h"
+#include "tests/unit/io/test_world.h"
+
+namespace raftd::io::asio {
+namespace {
+
+const ClusterId kCluster{1, 2}, kOtherCluster{1, 3};
+const std::string kMember1Uri = uri_of({kCluster, NodeId{1}}), kMember2Uri = uri_of({kCluster, NodeId{2}});
+const std::string kClientUri = uri_of({kCluster, NodeId{}, {.read = true}, "reader"});
+
+struct Tls : ::testing::Test {
+    TempDir dir;
+    TestCertificate members_ca{{.uri = {}, .is_ca = true}}, clients_ca{{.uri = {}, .is_ca = true}};
+
+    Tls() {
+        members_ca.write(dir / "members-ca.pem");
+        clients_ca.write(dir / "clients-ca.pem");
+    }
+    std::shared_ptr<const TlsKeys> make_keys(const CertificateSpec& spec, const TestCertificate& issuer) {
+        return make_keys(TestCertificate(spec, &issuer));
+    }
+    std::shared_ptr<const TlsKeys> make_keys(const TestCertificate& certificate) {
+        certificate.write(dir / "own.pem", dir / "own.key");
+        auto loaded =
+            TlsKeys::load({dir / "own.pem", dir / "own.key", dir / "members-ca.pem", dir / "clients-ca.pem"});
+        EXPECT_TRUE(loaded) << loaded.error().message;
+        return *loaded;
+    }
+    std::shared_ptr<const TlsKeys> member_keys(const std::string& uri) {
+        return make_keys({.uri = uri}, members_ca);
+    }
+    std::shared_ptr<const TlsKeys> client_keys() {
+        return make_keys({.uri = kClientUri, .usage = "clientAuth"}, clients_ca);
+    }
+};
+
+LoopOptions options_with_tls(std::shared_ptr<const TlsKeys> keys) {
+    LoopOptions options;
+    options.tls = std::move(keys);
+    options.tls_mismatch_frame = Slice::copy_of(as_bytes(std::string_view("not TLS")));
+    return options;
+}
+
+struct TlsPair {
+    TlsPair(std::shared_ptr<const TlsKeys> server_keys, std::shared_ptr<const TlsKeys> dialer_keys,
+            ConnClass kind)
+        : server(options_with_tls(std::move(server_keys))), client(options_with_tls(std::move(dialer_keys))) {
+        EXPECT_EQ(server.world.network.listen(kind, "127.0.0.1:0"), 0);
+        to_server = client.world.network.connect(kind, server.loop.listen_addresses().at(0));
+        send_frame(client, to_server, 1, "hello");  // before it is open, as one may
+    }
+    bool run(const std::function<bool()>& done) { return run_until({&server, &client}, done); }
+    TestWorld server, client;
+    ConnId to_server{};
+};
+
+TEST_F(Tls, BothEndsKnowWhoTheOtherIs) {
+    TlsPair peers(member_keys(kMember1Uri), member_keys(kMember2Uri), ConnClass::peer_control);
+    ASSERT_TRUE(peers.run([&] { return !peers.server.frames.empty(); }));
+    EXPECT_EQ(peers.server.opened.at(0).principal, (Principal{kCluster, NodeId{2}}));
+    EXPECT_EQ(peers.client.opened.at(0).principal, (Principal{kCluster, NodeId{1}}));
+    TlsPair reader(member_keys(kMember1Uri), client_keys(), ConnClass::client);
+    ASSERT_TRUE(reader.run([&] { return !reader.server.frames.empty(); }));
+    EXPECT_EQ(reader.server.opened.at(0).principal, parse_principal(kClientUri));
+}
+
+TEST_F(Tls, CarriesFramesBothWaysInOrder) {
+    TlsPair link(member_keys(kMember1Uri), member_keys(kMember2Uri), ConnClass::peer_control);
+    ASSERT_TRUE(link.run([&] { return !link.server.frames.empty(); }));
+    const ConnId to_client = link.server.opened.at(0).conn;
+    std::vector<std::string> bodies;
+    for (size_t size : {0ul, 10ul, 5000ul, 16'368ul, 70'000ul, 1ul << 20, 12ul << 20, 1ul})
+        bodies.push_back(random_body(size, size));
+    for (size_t i = 0; i < bodies.size(); ++i) {
+        send_frame(link.client, link.to_server, static_cast<uint32_t>(i), bodies[i]);
+        send_frame(link.server, to_client, static_cast<uint32_t>(i), bodies[bodies.size() - 1 - i]);
+    }
+    ASSERT_TRUE(link.run([&] {
+        return link.server.frames.size() == bodies.size() + 1 && link.client.frames.size() == bodies.size();
+    }));
+    for (size_t i = 0; i < bodies.size(); ++i) {
+        EXPECT_TRUE(body_of(link.server.frames[i + 1].bytes) == bodies[i]) << i;
+        EXPECT_TRUE(body_of(link.client.frames[i].bytes) == bodies[bodies.size() - 1 - i]) << i;
+    }
+    // The last words come through, and the end is told as without TLS.
+    send_frame(link.client, link.to_server, 99, "bye");
+    link.client.world.network.close(link.to_server);
+    ASSERT_TRUE(link.run([&] { return !link.server.closed.empty(); }));
+    EXPECT_EQ(link.server.frames.back().stream, 99u);
+    EXPECT_EQ(link.server.closed[0].close_reason, CloseReason::remote);
+}
+
+/// Who is wrong finds out, and the other end never hears of a connection.
+TEST_F(Tls, EachWrongCertificateIsRefusedByEitherEnd) {
+    const TestCertificate unknown_ca({.uri = {}, .is_ca = true});
+    const struct {
+        const char* description;
+        CertificateSpec spec;
+        const TestCertificate* issuer;
+    } cases[] = {
+        {"signed by itself", {.uri = kMember2Uri}, nullptr},
+        {"signed by a stranger", {.uri = kMember2Uri}, &unknown_ca},
+        {"signed by the clients' authority", {.uri = kMember2Uri}, &clients_ca},
+        {"over", {.uri = kMember2Uri, .not_before_s = -7200, .not_after_s = -60}, &members_ca},
+        {"not begun", {.uri = kMember2Uri, .not_before_s = 3000}, &members_ca},
+        {"of another cluster", {.uri = uri_of({kOtherCluster, NodeId{2}})}, &members_ca},
+        {"of a client", {.uri = kClientUri}, &members_ca},
+        {"for something else", {.uri = kMember2Uri, .usage = "codeSigning"}, &members_ca},
+        {"of two members", {.uri = kMember2Uri, .second_uri = kMember1Uri}, &members_ca},
+        {"of nobody", {.uri = "https://example.org"}, &members_ca},
+    };
+    for (const auto& test_case : cases) {
+        TestCertificate(test_case.spec, test_case.issuer).write(dir / "wrong.pem", dir / "wrong.key");
+        const TlsFiles files{dir / "wrong.pem", dir / "wrong.key", dir / "members-ca.pem",
+                             dir / "clients-ca.pem"};
+        auto loaded = TlsKeys::load(files);
+        if (!loaded) {  // said to who has it, before anybody else sees it
+            EXPECT_NE(loaded.error().message.find("which member or client"), std::string::npos)
+                << test_case.description;
+            continue;
+        }
+        TlsPair bad_client(member_keys(kMember1Uri), *loaded, ConnClass::peer_control);
+        ASSERT_TRUE(bad_client.run([&] { return !bad_client.client.closed.empty(); }))
+            << test_case.description;
+        EXPECT_TRUE(bad_client.server.opened.empty()) << test_case.description;
+        TlsPair bad_server(*loaded, member_keys(kMember1Uri), ConnClass::peer_control);
+        ASSERT_TRUE(bad_server.run([&] { return !bad_server.client.closed.empty(); }))
+            << test_case.description;
+        EXPECT_TRUE(bad_server.client.opened.empty()) << test_case.description;
+        EXPECT_TRUE(bad_server.server.opened.empty()) << test_case.description;
+        EXPECT_EQ(bad_server.client.closed[0].close_reason, CloseReason::peer_untrusted)
+            << test_case.description;
+    }
+}
+
+TEST_F(Tls, MembersAndClientsHaveListenersOfTheirOwn) {
+    TlsPair client_at_peers(member_keys(kMember1Uri), client_keys(), ConnClass::peer_control);
+    ASSERT_TRUE(client_at_peers.run([&] { return !client_at_peers.client.closed.empty(); }));
+    EXPECT_EQ(client_at_peers.client.closed[0].close_reason, CloseReason::certificate_rejected);
+    TlsPair member_at_clients(member_keys(kMember1Uri), member_keys(kMember2Uri), ConnClass::client);
+    ASSERT_TRUE(member_at_clients.run([&] { return !member_at_clients.client.closed.empty(); }));
+    EXPECT_TRUE(member_at_clients.server.opened.empty());
+}
+
+TEST_F(Tls, WhoSpeaksInTheClearIsTurnedAway) {
+    TlsPair plain_client(member_keys(kMember1Uri), nullptr, ConnClass::client);
+    ASSERT_TRUE(plain_client.run([&] { return !plain_client.client.closed.empty(); }));
+    EXPECT_TRUE(plain_client.server.opened.empty());
+    TlsPair plain_server(nullptr, client_keys(), ConnClass::client);
+    ASSERT_TRUE(plain_server.run([&] { return !plain_server.client.closed.empty(); }));
+    EXPECT_TRUE(plain_server.client.opened.empty());
+    EXPECT_EQ(plain_server.client.closed[0].close_reason, CloseReason::no_tls);
+}
+
+TEST_F(Tls, AUnixSocketNeedsNone) {
+    TestWorld server(options_with_tls(member_keys(kMember1Uri))), client;
+    const std::string address = "unix:" + dir / "admin.sock";
+    ASSERT_EQ(server.world.network.listen(ConnClass::admin, address), 0);
+    client.world.network.connect(ConnClass::admin, address);
+    ASSERT_TRUE(run_until({&server, &client}, [&] { return !server.opened.empty(); }));
+    EXPECT_FALSE(server.opened[0].principal);
+}
+
+TEST_F(Tls, NewKeysCountForNewConnections) {
+    TlsPair link(member_keys(kMember1Uri), member_keys(kMember2Uri), ConnClass::peer_control);
+    ASSERT_TRUE(link.run([&] { return !link.server.frames.empty(); }));
+    link.server.loop.set_tls_keys(member_keys(uri_of({kCluster, NodeId{7}})));
+    link.client.world.network.connect(ConnClass::peer_control, link.server.loop.listen_addresses().at(0));
+    ASSERT_TRUE(link.run([&] { return link.client.opened.size() == 2; }));
+    EXPECT_EQ(link.client.opened[1].principal->member, NodeId{7});
+    send_frame(link.client, link.to_server, 2, "still here");
+    EXPECT_TRUE(link.run([&] { return link.server.frames.size() == 2; }));
+}
+
+// A stolen certificate ends with its authority, also where it is in use, and on a connection that is about to
+// be made. Other clients stay.
+TEST_F(Tls, AReplacedAuthorityEndsItsClients) {
+    TlsPair link(member_keys(kMember1Uri), client_keys(), ConnClass::client);
+    ASSERT_TRUE(link.run([&] { return !link.server.frames.empty(); }));
+    link.server.loop.set_tls_keys(member_keys(kMember1Uri));
+    send_frame(link.client, link.to_server, 2, "still here");
+    ASSERT_TRUE(link.run([&] { return link.server.frames.size() == 2; }));
+    TlsPair late(member_keys(kMember1Uri), client_keys(), ConnClass::client);
+    ASSERT_TRUE(late.run([&] { return late.server.loop.counters().send_calls != 0; }));
+    ASSERT_TRUE(late.server.opened.empty()) << "it has the client's certificate already";
+    members_ca.write(dir / "clients-ca.pem");  // another one
+    for (TlsPair* pair : {&link, &late}) {
+        pair->server.loop.set_tls_keys(member_keys(kMember1Uri));
+        EXPECT_TRUE(pair->run([&] { return !pair->client.closed.empty(); }));
+    }
+    EXPECT_TRUE(late.server.opened.empty());
+}
+
+// What a certificate allows ends with it, and many clients stay connected for good. A cluster whose members'
+// certificates nobody has renewed works on.
+TEST_F(Tls, ClientsEndWithTheirCertificatesAndMembersDont) {
+    for (long lifetime_s = 2;; lifetime_s *= 2) {
+        TlsPair peers(member_keys(kMember1Uri),
+                      make_keys({.uri = kMember2Uri, .not_after_s = lifetime_s}, members_ca),
+                      ConnClass::peer_control);
+        TlsPair reader(
+            member_keys(kMember1Uri),
+            make_keys({.uri = kClientUri, .usage = "clientAuth", .not_after_s = lifetime_s}, clients_ca),
+            ConnClass::client);
+        for (TlsPair* pair : {&peers, &reader})
+            ASSERT_TRUE(
+                pair->run([&] { return !pair->server.frames.empty() || !pair->client.closed.empty(); }));
+        if (peers.server.frames.empty() || reader.server.frames.empty()) continue;  // a slow machine
+        ASSERT_TRUE(reader.run([&] { return !reader.server.closed.empty(); }));
+        send_frame(peers.client, peers.to_server, 2, "still here");
+        EXPECT_TRUE(peers.run([&] { return peers.server.frames.size() == 2; }));
+        return;
+    }
+}
+
+TEST_F(Tls, SilentStrangersDontKeepMembersOut) {
+    LoopOptions options = options_with_tls(member_keys(kMember1Uri));
+    options.peer_connections_max = 2;
+    TestWorld server(options), idle_clients, member_world(options_with_tls(member_keys(kMember2Uri)));
+    ASSERT_EQ(server.world.network.listen(ConnClass::peer_control, "127.0.0.1:0"), 0);
+    const std::string address = server.loop.listen_addresses().at(0);
+    for (int i = 0; i < 5; ++i) idle_clients.world.network.connect(ConnClass::peer_control, address);
+    ASSERT_TRUE(run_until({&server, &idle_clients}, [&] { return idle_clients.opened.size() == 5; }));
+    member_world.world.network.connect(ConnClass::peer_control, address);
+    ASSERT_TRUE(run_until({&server, &member_world},
+                          [&] { return !member_world.opened.empty() || !member_world.closed.empty(); }));
+    EXPECT_EQ(member_world.opened.size(), 1u);
+}
+
+/// What each says comes to the other, once.
+void exchange_bytes(TlsSession& a, TlsSession& b) {
+    for (auto [from, to] : {std::pair{&a, &b}, std::pair{&b, &a}}) {
+        to->feed(from->pending_output());
+        from->consume_output(from->pending_output().size());
+    }
+}
+
+TEST_F(Tls, ABacklogThatNeverEndsTakesNoMoreMemory) {
+    TlsSession sender(member_keys(kMember1Uri), TlsSession::Role::connects);
+    TlsSession slow(member_keys(kMember2Uri), TlsSession::Role::accepts_members);
+    for (int i = 0; i < 3; ++i) exchange_bytes(sender, slow);
+    ASSERT_TRUE(sender.is_established());
+    const std::vector<std::byte> part(64u << 10);
+    for (int i = 0; i < 300; ++i) {
+        sender.write(part);
+        sender.consume_output(sender.pending_output().size() - 1000);  // the network never takes all
+    }
+    EXPECT_LT(sender.buffer_bytes(), 1u << 20);
+}
+
+/// A client that does what none of ours does.
+struct OpenSslClient {
+    /// Without a name it shows no certificate.
+    OpenSslClient(const std::string& certificate, const std::string& key, int version_max = TLS1_3_VERSION)
+        : context(SSL_CTX_new(TLS_client_method()), SSL_CTX_free), ssl(nullptr, SSL_free) {
+        SSL_CTX_set_max_proto_version(context.get(), version_max);
+        if (!certificate.empty()) {
+            SSL_CTX_use_certificate_file(context.get(), certificate.c_str(), SSL_FILETYPE_PEM);
+            SSL_CTX_use_PrivateKey_file(context.get(), key.c_str(), SSL_FILETYPE_PEM);
+        }
+        ssl.reset(SSL_new(context.get()));
+        SSL_set_bio(ssl.get(), in, out);
+        SSL_set_connect_state(ssl.get());
+    }
+    void exchange_with(TlsSession& server) {
+        SSL_do_handshake(ssl.get());
+        char* data = nullptr;
+        const long bytes = BIO_get_mem_data(out, &data);
+        server.feed(as_bytes({data, static_cast<size_t>(bytes)}));
+        (void)BIO_reset(out);
+        BIO_write(in, server.pending_output().data(), static_cast<int>(server.pending_output().size()));
+        server.consume_output(server.pending_output().size());
+    }
+    void request_key_update() {
+        SSL_key_update(ssl.get(), SSL_KEY_UPDATE_NOT_REQUESTED);
+        SSL_do_handshake(ssl.get());
+    }
+    BIO *in = BIO_new(BIO_s_mem()), *out = BIO_new(BIO_s_mem());
+    std::unique_ptr<SSL_CTX, void (*)(SSL_CTX*)> context;
+    std::unique_ptr<SSL, void (*)(SSL*)> ssl;
+};
+
+// It speaks TLS as it should, and says nothing of who it is.
+TEST_F(Tls, WithoutACertificateNobodyGetsIn) {
+    for (auto role : {TlsSession::Role::accepts_clients, TlsSession::Role::accepts_members}) {
+        TlsSession server(member_keys(kMember1Uri), role);
+        OpenSslClient anonymous({}, {});
+        for (int i = 0; i < 3; ++i) anonymous.exchange_with(server);
+        EXPECT_FALSE(server.is_established());
+        EXPECT_EQ(server.failure(), TlsSession::Failure::peer_untrusted);
+        EXPECT_EQ(server.failure_message(), "shows no certificate");
+    }
+}
+
+// With the right certificate, but the version before: what is said over it isn't what the rest counts on.
+TEST_F(Tls, OlderVersionsAreRefused) {
+    client_keys();
+    for (const auto& [version, is_accepted] : {std::pair{TLS1_2_VERSION, false}, {TLS1_3_VERSION, true}}) {
+        TlsSession server(member_keys(kMember1Uri), TlsSession::Role::accepts_clients);
+        client_keys();
+        OpenSslClient old_client(dir / "own.pem", dir / "own.key", version);
+        for (int i = 0; i < 3; ++i) old_client.exchange_with(server);
+        EXPECT_EQ(server.is_established(), is_accepted) << server.failure_message();
+        EXPECT_EQ(server.failure() == TlsSession::Failure::none, is_accepted) << server.failure_message();
+    }
+}
+
+// What the others would turn away is found before it is used.
+TEST_F(Tls, OwnCertificatesAreLookedAtAsTheOthersWould) {
+    const TestCertificate unknown_ca({.uri = {}, .is_ca = true});
+    EXPECT_TRUE(member_keys(kMember1Uri)->check_trusted(true));
+    EXPECT_FALSE(make_keys({.uri = kMember1Uri}, unknown_ca)->check_trusted(false));
+    EXPECT_FALSE(make_keys({.uri = kMember1Uri}, clients_ca)->check_trusted(false));
+    for (const CertificateSpec& spec :
+         {CertificateSpec{.uri = kMember1Uri, .not_before_s = -7200, .not_after_s = -60},
+          CertificateSpec{.uri = kMember1Uri, .not_before_s = 3000}}) {
+        const auto loaded = make_keys(spec, members_ca);
+        EXPECT_TRUE(loaded->check_trusted(false)) << "the clock may be wrong";
+        const auto checked = loaded->check_trusted(true);
+        ASSERT_FALSE(checked);
+        EXPECT_NE(checked.error().message.find("own.pem"), std::string::npos);
+        EXPECT_NE(checked.error().hint, "");
+    }
+}
+
+// To ask for it is cheap, to do it is dear: a member would do nothing else.
+TEST_F(Tls, WhoChangesKeysWithoutEndIsHungUpOn) {
+    TlsSession server(member_keys(kMember1Uri), TlsSession::Role::accepts_clients);
+    client_keys();
+    OpenSslClient hostile(dir / "own.pem", dir / "own.key");
+    for (int i = 0; i < 3; ++i) hostile.exchange_with(server);
+    ASSERT_TRUE(server.is_established()) << server.failure_message();
+    std::array<std::byte, 1000> buffer;
+    for (int i = 0; i < 10; ++i) hostile.request_key_update();
+    SSL_write(hostile.ssl.get(), "data", 4);
+    hostile.exchange_with(server);
+    EXPECT_EQ(server.read(buffer), 4u) << "some changes are fine";
+    for (int i = 0; i < 1000; ++i) {
+        hostile.request_key_update();
+        SSL_write(hostile.ssl.get(), "x", 1);
+    }
+    hostile.exchange_with(server);
+    EXPECT_LT(server.read(buffer), 20u);
+    EXPECT_EQ(server.failure(), TlsSession::Failure::protocol) << server.failure_message();
+}
+
+TEST_F(Tls, FilesThatAreWrongAreNamed) {
+    const auto load_error = [&](const TlsFiles& files) { return TlsKeys::load(files).error(); };
+    TestCertificate({.uri = kMember1Uri}, &members_ca).write(dir / "member.pem", dir / "member.key");
+    EXPECT_TRUE(TlsKeys::load(member_tls_files(dir.path)));
+    TlsFiles files = member_tls_files(dir.path);
+    files.members_ca = dir / "nothing.pem";
+    EXPECT_EQ(load_error(files).code, Errc::not_found);
+    EXPECT_NE(load_error(files).message.find("nothing.pem"), std::string::npos);
+    files = member_tls_files(dir.path);
+    files.key = dir / "members-ca.pem";
+    EXPECT_EQ(load_error(files).code, Errc::bad_input);
+    TestCertificate({.uri = kMember1Uri}, &members_ca).write(dir / "another.pem", dir / "another.key");
+    files.key = dir / "another.key";
+    EXPECT_NE(load_error(files).message.find("another.key"), std::string::npos) << "of another certificate";
+}
+
+}  // namespace
+}  // namespace raftd::io::asio

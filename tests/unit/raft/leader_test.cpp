@@ -1,0 +1,216 @@
+// A core that leads, given events that are rare or come at an odd moment.
+#include <gtest/gtest.h>
+
+#include "raft/text.h"
+#include "tests/unit/raft/single_core.h"
+
+namespace raftd::raft::test {
+namespace {
+
+// Entries would pile up in memory, and a change would count on a copy that isn't being made.
+TEST(RaftLeader, WithAStalledDiskTakesNothingAndDoesNotCountItself) {
+    SingleCore node;
+    node.become_leader();
+    node.ack_from(2);
+    node.propose();
+    node.turn();
+    node.now = node.now + milliseconds(1001);
+    node.ack_from(2);
+    EXPECT_FALSE(node.core.accepts_proposals());
+    EXPECT_EQ(node.core.check_change(make_config({1, 2})), ChangeRefusal::would_lose_quorum);
+    node.turn_and_sync();
+    EXPECT_TRUE(node.core.accepts_proposals());
+    EXPECT_EQ(node.core.check_change(make_config({1, 2})), std::nullopt);
+}
+
+// H22, at the two moments when no configuration waits for its commit: before the first entry, and before the
+// second.
+TEST(RaftLeader, ASecondChangeIsRefusedFromTheRequestToTheEnd) {
+    SingleCore node;
+    node.become_leader();
+    for (uint64_t id : {2u, 3u}) node.ack_from(id);
+    const Configuration first = make_config({1, 2}), second = make_config({1, 3});
+    EXPECT_EQ(node.core.check_change({first.current, second.current, true}), ChangeRefusal::malformed);
+    node.step(ev::ProposeMembership{first});
+    EXPECT_EQ(node.core.check_change(second), ChangeRefusal::in_progress);
+    node.step(ev::ProposeMembership{second});
+    for (int entry = 0; entry < 2; ++entry) {  // the write check, then the joint configuration
+        node.turn_and_sync();
+        node.ack_from(2);
+    }
+    ASSERT_EQ(node.core.commit(), node.core.last());
+    EXPECT_EQ(node.core.check_change(second), ChangeRefusal::in_progress);
+    node.turn();
+    EXPECT_EQ(node.core.status().membership.members, first);
+}
+
+// Otherwise a lowered limit would forbid the very changes that lead back under it.
+TEST(RaftLeader, MoreMembersThanAllowedMayBecomeFewer) {
+    SingleCore node({.members = make_config({1, 2}, {3, 4}), .options = {.members_max = 2}});
+    node.become_leader();
+    node.ack_from(2);
+    EXPECT_EQ(node.core.check_change(make_config({1, 2}, {3})), std::nullopt);
+    EXPECT_EQ(node.core.check_change(make_config({1, 2}, {3, 4, 5})), ChangeRefusal::too_many_members);
+}
+
+TEST(RaftLeader, LeavesAJointConfigurationOnlyIfThatSaysSo) {
+    SingleCore node({.members = {make_config({1, 2, 3}).current, make_config({1, 2}).current, false}});
+    node.become_leader();
+    node.ack_from(2);
+    node.turn();
+    EXPECT_EQ(node.core.commit(), node.core.last());
+    EXPECT_NE(to_text(node.core.status()).find("members={1 2 3}->{1 2}"), std::string::npos);
+}
+
+// The answer that commits its removal ends its leadership in the middle of the step.
+TEST(RaftLeader, RemovedWithoutASuccessorStepsDownAtTheCommit) {
+    SingleCore node({.members = {make_config({1, 2}).current, make_config({2}).current, true}});
+    node.become_leader();
+    node.step(ev::PeerHealth{NodeId{2}, false});
+    node.ack_from(2);
+    node.turn_and_sync();
+    node.ack_from(2);
+    EXPECT_EQ(node.core.commit(), Index{2});
+    EXPECT_EQ(node.core.role(), Role::follower);
+}
+
+// Otherwise it would take no appends until the transfer timed out.
+TEST(RaftLeader, ATransferEndsWhenItsTargetLosesItsVote) {
+    SingleCore node({.members = {make_config({1, 2, 3}).current, make_config({1, 2}).current, true}});
+    node.become_leader();
+    node.ack_from(3);
+    node.step(ev::TransferLeadership{NodeId{3}});
+    ASSERT_FALSE(node.core.accepts_proposals());
+    node.ack_from(2);
+    node.turn();
+    EXPECT_EQ(node.output.transfer, Output::TransferResult::ineligible);
+    EXPECT_TRUE(node.core.accepts_proposals());
+}
+
+// Members that stop say that they are unfit, and those that are then removed never take it back. In a process
+// that outlived 64 of them, no other member could be marked any more.
+TEST(RaftLeader, KnowsWhoIsUnfitHoweverManyHaveLeft) {
+    SingleCore node;
+    node.become_leader();
+    node.step(ev::PeerHealth{NodeId{3}, false});
+    for (uint64_t removed_id = 100; removed_id < 300; ++removed_id)
+        node.step(ev::PeerHealth{NodeId{removed_id}, false});
+    node.step(ev::PeerHealth{NodeId{2}, false});
+    for (uint64_t id : {2u, 3u}) {
+        node.ack_from(id);
+        node.step(ev::TransferLeadership{NodeId{id}});
+        node.turn();
+        EXPECT_EQ(node.output.transfer, Output::TransferResult::ineligible) << id;
+    }
+}
+
+// A cluster that can't commit has more pressing needs than its favourite leader.
+TEST(RaftLeader, PriorityWaitsForItsFirstCommit) {
+    CoreStart start{.members = make_config({1, 2, 3, 4, 5}), .options = {.check_quorum = false}};
+    start.members.current[1].priority = 5;
+    SingleCore node(start);
+    node.become_leader();
+    for (int beat = 0; beat < 110; ++beat) {
+        node.ack_from(2);
+        node.tick_after(milliseconds(100));
+    }
+    EXPECT_EQ(node.core.status().transfer_to, NodeId{});
+    node.ack_from(3);
+    node.tick_after(milliseconds(100));
+    EXPECT_EQ(node.core.status().transfer_to, NodeId{2});
+}
+
+/// Leads term 2, with entries up to 8 of term 1 in files only, and none up to `base`.
+SingleCore leader_with_old_entries(Index base = {}) {
+    SingleCore node(
+        {.base = {Term{raw(base) == 0 ? 0u : 1u}, base}, .runs = {{Term{1}, base + 1}}, .last = Index{8}});
+    node.become_leader();
+    return node;
+}
+
+// It may have got the entries from another member meanwhile.
+TEST(RaftLeader, StopsOfferingASnapshotToAFollowerThatNamesACommonEntry) {
+    SingleCore node = leader_with_old_entries(Index{5});
+    const auto mode_after = [&](EntryId hint) {
+        node.receive(2, msg::AppendReject{Term{2}, hint, hint.index, 1, msg::RejectReason::conflict});
+        node.turn();
+        return node.core.status().followers.at(0).mode;
+    };
+    EXPECT_EQ(mode_after({Term{1}, Index{2}}), FollowerMode::snapshot);
+    EXPECT_EQ(mode_after({Term{2}, Index{7}}), FollowerMode::snapshot);
+    EXPECT_EQ(mode_after({Term{1}, Index{7}}), FollowerMode::probe);
+    EXPECT_EQ(node.sent_to<msg::AppendEntries>(2).at(0).prev, (EntryId{Term{1}, Index{7}}));
+}
+
+/// Member 2 has entries up to 2. Returns the number of the fetch that the leader starts for it.
+uint64_t start_fetch_for_follower(SingleCore& node) {
+    node.receive(2,
+                 msg::AppendReject{Term{2}, {Term{1}, Index{2}}, Index{2}, 1, msg::RejectReason::conflict});
+    node.receive(2, msg::AppendAck{Term{2}, Index{2}, 1, false});
+    node.turn();
+    return node.output.fetch.at(0).id;
+}
+
+// Asking again at once would keep a processor and the disk busy until the repair.
+TEST(RaftLeader, AsksForDamagedEntriesAgainAHeartbeatLater) {
+    SingleCore node = leader_with_old_entries();
+    node.step(ev::Fetched{start_fetch_for_follower(node), NodeId{2}, {}, {}, 0, ev::FetchStatus::corrupt});
+    node.turn();
+    EXPECT_TRUE(node.output.fetch.empty());
+    node.tick_after(milliseconds(100));
+    node.turn();
+    EXPECT_EQ(node.output.fetch.at(0).first, Index{3});
+}
+
+TEST(RaftLeader, OffersASnapshotForEntriesThatWentWhileTheyWereRead) {
+    SingleCore node = leader_with_old_entries();
+    const uint64_t fetch = start_fetch_for_follower(node);
+    node.ack_from(3);
+    node.step(ev::Compacted{{Term{1}, Index{6}}});
+    node.step(ev::Fetched{fetch, NodeId{2}, {}, {}, 0, ev::FetchStatus::compacted});
+    EXPECT_EQ(node.core.status().followers.at(0).mode, FollowerMode::snapshot);
+    node.turn();
+    EXPECT_EQ(node.sent_to<msg::InstallSnapshot>(2).at(0).last_included.index, Index{6});
+}
+
+TEST(RaftLeader, SendsNoFetchedRangeThatItsLogDoesNotHave) {
+    for (const Index last : {Index{1}, Index{10}}) {
+        SingleCore node = leader_with_old_entries();
+        node.step(
+            ev::Fetched{start_fetch_for_follower(node), NodeId{2}, Index{3}, last, 100, ev::FetchStatus::ok});
+        node.core.set_invariant_checks(
+            false);  // so that a mistake fails this test and doesn't end the program
+        node.turn();
+        EXPECT_TRUE(node.sent_to<msg::AppendEntries>(2).empty());
+        EXPECT_EQ(node.output.fetch.size(), 1u);
+    }
+}
+
+// It was elected while the snapshot was being installed.
+TEST(RaftLeader, KeepsItsLogWhateverASnapshotSays) {
+    SingleCore node = leader_with_old_entries();
+    node.step(ev::SnapshotInstalled{{Term{1}, Index{20}}, make_config({1, 2, 3})});
+    node.turn();
+    EXPECT_FALSE(node.output.reset);
+    EXPECT_EQ(node.core.last(), Index{9});
+    EXPECT_EQ(node.core.commit(), Index{});
+}
+
+// Majorities are counted over the followers that it knows: a member that isn't among them fails a CHECK.
+TEST(RaftLeader, FollowsMembersThatASnapshotOrARepairBrings) {
+    const ConfigEntry config{Index{4}, make_config({1, 2, 3, 4})};
+    const TermRun run{Term{1}, Index{3}};
+    SingleCore installed = leader_with_old_entries(), repaired = leader_with_old_entries();
+    installed.step(ev::SnapshotInstalled{{Term{1}, Index{5}}, config.members});
+    repaired.step(ev::Repaired{Index{3}, Index{5}, {&run, 1}, {}});
+    EXPECT_EQ(repaired.core.status().followers.size(), 2u);
+    repaired.step(ev::Repaired{Index{3}, Index{5}, {&run, 1}, {&config, 1}});
+    for (SingleCore* node : {&installed, &repaired}) {
+        node->turn();
+        EXPECT_EQ(node->sent_to<msg::AppendEntries>(4).size(), 1u);
+        EXPECT_TRUE(node->sent_to<msg::AppendAck>(1).empty());
+    }
+}
+
+}  // namespace
+}  // namespace raftd::raft::test

@@ -1,0 +1,102 @@
+// The small decoders, with each field wrong in turn and no checksum that would show it: identity.toml, a
+// configuration, and the values of the replicated state. What they let through is believed from then on.
+#include <gtest/gtest.h>
+
+#include "base/checksum.h"
+#include "base/uuid.h"
+#include "snapshot/datadir/cluster_config.h"
+#include "snapshot/datadir/identity.h"
+#include "snapshot/state/state_format.h"
+
+namespace raftd::snapshot {
+namespace {
+
+/// With `line` in place of the one for `key`, and the checksum made to fit.
+Result<Identity> parse_edited_identity(const std::string& key, const std::string& line) {
+    std::string text = encode_identity({{3, 4}, "demo", NodeId{2}, "n2", {1, 2}});
+    text.resize(text.rfind("checksum"));
+    const size_t at = text.find("\n" + key + " = ") + 1;
+    text.replace(at, text.find('\n', at) - at, line);
+    return parse_identity(text + "checksum = \"" + to_hex(checksum(as_bytes(text))) + "\"\n");
+}
+
+TEST(Identity, NamesTheKeyThatIsMissingOrWrong) {
+    const std::pair<std::string, std::string> cases[] = {{"format", ""},
+                                                         {"cluster_id", ""},
+                                                         {"cluster_name", ""},
+                                                         {"id", ""},
+                                                         {"name", ""},
+                                                         {"incarnation", ""},
+                                                         {"id", "id = two"},
+                                                         {"id", "id = 2x"},
+                                                         {"id", "id = 18446744073709551616"},
+                                                         {"incarnation", "incarnation = \"12\""}};
+    for (const auto& [key, line] : cases) {
+        auto parsed = parse_edited_identity(key, line);
+        ASSERT_FALSE(parsed) << key << ": " << line;
+        EXPECT_EQ(parsed.error().code, Errc::damaged);
+        EXPECT_TRUE(parsed.error().message.starts_with("identity.toml at byte 0: " + key + " is "))
+            << parsed.error().message;
+    }
+    EXPECT_EQ(parse_edited_identity("id", "\nid = 7").value().id, NodeId{7}) << "an empty line says nothing";
+}
+
+// A leader would have to reach a member of whom it knows no address.
+TEST(ConfigurationBody, NamesTheMembersOfTheSecondHalfToo) {
+    Configuration joint;
+    joint.current = {{.id = NodeId{1}}};
+    joint.incoming = {{.id = NodeId{2}}};
+    MemberInfos infos;
+    infos[NodeId{1}].id = NodeId{1};
+    EXPECT_FALSE(decode_cluster_config(Index{1}, encode_cluster_config(joint, infos)));
+    infos[NodeId{2}].id = NodeId{2};
+    EXPECT_TRUE(decode_cluster_config(Index{1}, encode_cluster_config(joint, infos)));
+}
+
+// The bound of the state's memory counts on this one.
+TEST(ConfigurationBody, BoundsNamesAndAddresses) {
+    Configuration single;
+    single.current = {{.id = NodeId{1}}};
+    for (auto text : {&MemberInfo::name, &MemberInfo::peer, &MemberInfo::client})
+        for (size_t bytes : {300u, 301u}) {
+            MemberInfos infos;
+            infos[NodeId{1}].*text = std::string(bytes, 'x');
+            EXPECT_EQ(decode_cluster_config(Index{1}, encode_cluster_config(single, infos)).has_value(),
+                      bytes == 300);
+        }
+}
+
+/// A value whose `field` is 1 is taken; with 0 there, or without its last byte, it isn't.
+template <class Record, class Number, class Decode>
+void expect_rejects_zero(Number Record::*field, Decode decode, Record record = {}) {
+    const std::string_view value(reinterpret_cast<const char*>(&record), sizeof record);
+    EXPECT_FALSE(decode(value)) << testing::PrintToString(record);
+    record.*field = 1;
+    EXPECT_TRUE(decode(value)) << testing::PrintToString(record);
+    EXPECT_FALSE(decode(value.substr(0, value.size() - 1))) << testing::PrintToString(record);
+}
+
+// Zeros are what a disk most often gives in place of a value.
+TEST(StateValues, WhatCountsFromOneIsNeverZero) {
+    StateHeader header{};
+    header.format = kStateFormat;
+    expect_rejects_zero(&StateHeader::feature_level, decode_state_header, header);
+    expect_rejects_zero(&ArchiveMarkRecord::lsn_first, decode_archive_mark);
+    expect_rejects_zero(&RetentionRecord::first_lsn, decode_retention_record);
+    expect_rejects_zero(&CursorRecord::lsn, decode_cursor_record);
+    expect_rejects_zero(&CheckpointRecord::upto, decode_checkpoint_record);
+    expect_rejects_zero(&ProducerRecord::epoch, decode_producer_record);
+    expect_rejects_zero(&EvictedProducerRecord::records, decode_evicted_producer);
+    expect_rejects_zero(&BatchResultRecord::index, decode_results);
+}
+
+// Else two keys would mean the same producer.
+TEST(StateValues, AKeyHasItsSlash) {
+    std::string key = state_key(kProducerKeys, 7);
+    EXPECT_EQ(parse_state_key(key, kProducerKeys), 7u);
+    key[1] = '.';
+    EXPECT_EQ(parse_state_key(key, kProducerKeys), std::nullopt);
+}
+
+}  // namespace
+}  // namespace raftd::snapshot

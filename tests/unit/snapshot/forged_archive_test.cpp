@@ -1,0 +1,119 @@
+// Archives whose checksums are all right and whose parts don't fit each other, as a bug or a bit that flipped
+// in memory would write them. Readers are served without the hash of the whole, so each frame must be judged
+// by itself.
+#include <gtest/gtest.h>
+#include <zstd.h>
+
+#include "base/checksum.h"
+#include "base/codec.h"
+#include "snapshot/archive_reader.h"
+#include "tests/support/archive_log.h"
+#include "tests/unit/snapshot/short_io_files.h"
+
+namespace raftd::snapshot {
+namespace {
+
+/// The parts of a good archive of two frames, with an entry each. A test changes one of them.
+struct ForgedArchive {
+    fakes::ShortIoFiles files;
+    ArchiveHeader header{};
+    std::array<FrameRecord, 2> records{};
+    std::array<std::string, 2> contents;
+    uint32_t extra_claimed_bytes = 0;  // bytes of content, of the last frame
+
+    explicit ForgedArchive(EntryKind last_kind = EntryKind::noop) {
+        ArchiveLog log({Index{16}, Term{3}, 42, Lsn{9}, 1000});
+        log.add_batch({"hello"}, Term{4}, 1100);
+        log.add(last_kind, 0, {}, Term{4}, 1200);
+        header.before = records[0].before = log.before;
+        records[1].before = log.points[0];
+        header.end = log.end;
+        contents[0] = as_text(log.view().first(log.end_offsets[0]));
+        contents[1] = as_text(log.view().subspan(log.end_offsets[0]));
+    }
+    Result<ArchiveReader> open() {
+        ByteWriter file, index;
+        header.magic_version = kArchiveMagic;
+        header.frame_count = 2;
+        header.content_bytes = 0;
+        for (size_t i = 0; i < 2; ++i) {
+            std::vector<std::byte> compressed(ZSTD_compressBound(contents[i].size()));
+            compressed.resize(ZSTD_compress(compressed.data(), compressed.size(), contents[i].data(),
+                                            contents[i].size(), 1));
+            records[i] = {records[i].before, file.view().size(), static_cast<uint32_t>(compressed.size()),
+                          static_cast<uint32_t>(contents[i].size() + i * extra_claimed_bytes),
+                          checksum(compressed)};
+            header.content_bytes += records[i].content_bytes;
+            file.put_bytes(compressed);
+        }
+        header.frames_bytes = file.view().size();
+        index.put(header);
+        index.put(records);
+        index.put(kArchiveMagic);
+        index.put(uint64_t{sizeof header + sizeof records + sizeof(ArchiveFooter)});
+        index.put(checksum(index.view()));
+        file.put(kSkippableMagic);
+        file.put_text(as_text(index.view()));
+        files.put("/archive", std::string(as_text(file.view())));
+        return ArchiveReader::open(files, "/archive");
+    }
+    /// Why its entries aren't handed out, without the place; empty: they are.
+    std::string read_error() {
+        auto reader = open();
+        std::vector<std::byte> buffer(4096);
+        auto run = reader ? reader->read({}, buffer) : reader.error();
+        if (run) return {};
+        EXPECT_EQ(run.error().code, Errc::damaged);
+        return run.error().message.substr(run.error().message.find(": ") + 2);
+    }
+};
+
+// Readers search by these numbers, so they must rise.
+TEST(ForgedArchives, AnIndexThatCantBeIsRefusedAtOnce) {
+    EXPECT_EQ(ForgedArchive().read_error(), "");
+    void (*const changes[])(ForgedArchive&) = {
+        [](ForgedArchive& forged) { forged.header.reserved = 1; },
+        [](ForgedArchive& forged) { forged.header.end.term = Term{2}; },
+        [](ForgedArchive& forged) { forged.header.end.lsn_next = Lsn{8}; },
+        [](ForgedArchive& forged) { forged.header.end.timestamp_ms = 999; },
+        [](ForgedArchive& forged) { forged.records[1].before = forged.header.end; },
+    };
+    for (size_t i = 0; i < std::size(changes); ++i) {
+        ForgedArchive forged;
+        changes[i](forged);
+        auto reader = forged.open();
+        EXPECT_TRUE(!reader && reader.error().code == Errc::damaged) << i;
+    }
+}
+
+TEST(ForgedArchives, AFrameIsExactlyWhatTheIndexSays) {
+    ForgedArchive shorter, longer, other_end;
+    shorter.extra_claimed_bytes = 1;
+    EXPECT_EQ(shorter.read_error(), "the frame holds less than the index says");
+    longer.contents[1] += 'x';
+    EXPECT_EQ(longer.read_error(), "the frame's entries don't end where the next frame begins");
+    other_end.header.end.chain ^= 1;
+    EXPECT_EQ(other_end.read_error(), "the frame's entries don't end where the next frame begins");
+}
+
+TEST(ForgedArchives, EachEntryIsChecked) {
+    ForgedArchive chain, form(EntryKind{}), body;
+    chain.contents[1][offsetof(EntryHeader, producer)] ^= 1;
+    EXPECT_EQ(chain.read_error(), "entry 18 of the frame is damaged: chain doesn't match");
+    EXPECT_EQ(form.read_error(), "entry 18 of the frame is damaged: unknown codec or flags");
+    body.contents[0].back() ^= 1;
+    EXPECT_EQ(body.read_error(), "entry 17 of the frame is damaged: body checksum doesn't match");
+}
+
+// The file has become shorter since its size was asked.
+TEST(ForgedArchives, AShortReadSaysWhatIsCutOff) {
+    uint64_t nth = 0;
+    for (const std::string part : {"the footer", "the index", "a frame"}) {
+        ForgedArchive forged;
+        forged.files.short_read_at = ++nth;
+        EXPECT_EQ(forged.read_error(), part + " is cut off");
+    }
+}
+
+}  // namespace
+}  // namespace raftd::snapshot

@@ -1,0 +1,358 @@
+#include "snapshot/snapshot_dir.h"
+
+#include <gtest/gtest.h>
+
+#include <cstring>
+#include <fstream>
+
+#include "base/checksum.h"
+#include "snapshot/incoming.h"
+#include "tests/support/memory_files.h"
+#include "tests/support/memory_store.h"
+
+namespace raftd::snapshot {
+namespace {
+
+using raftd::fakes::MemoryFiles;
+
+ArchiveInfo make_archive_info(uint64_t after, uint64_t last) {
+    ArchiveInfo info;
+    info.before = {Index{after}, Term{1}, after * 7, Lsn{after + 1}, after};
+    info.end = {Index{last}, Term{2}, last * 7, Lsn{last + 1}, last};
+    info.content_bytes = 1000, info.file_bytes = 700;
+    info.hash.fill(static_cast<uint8_t>(last));
+    if (after == 0)
+        info.before = {};
+    else
+        info.before.term = Term{2};
+    return info;
+}
+
+SnapshotManifest sample_manifest() {
+    SnapshotManifest manifest;
+    manifest.cluster_id = {1, 2};
+    manifest.cluster_name = "de\"format\":2,mo";
+    manifest.genesis_name = "manifest-0.json";
+    manifest.genesis_hash = 0xfedcba9876543210;
+    manifest.archives = {make_archive_info(0, 20), make_archive_info(20, 33)};
+    manifest.at = manifest.archives.back().end;
+    SnapshotConfig config;
+    config.index = Index{17};
+    config.membership.current = {{NodeId{1}, false, false, 3}, {NodeId{2}, true, true, 0}};
+    config.membership.incoming = {{NodeId{1}, false, false, 3}};
+    config.membership.auto_leave = true;
+    config.infos = {{NodeId{1}, "n1", "h:1", "h:2", {3, 4}, false, 3},
+                    {NodeId{2}, "n2", "h:3", "h:4", {5, 6}, true, 0}};
+    manifest.configs = {config};
+    manifest.used_ids = {NodeId{1}, NodeId{2}, NodeId{9}};
+    manifest.state = {state_file_name(manifest.at.index), 123, {}};
+    return manifest;
+}
+
+TEST(SnapshotManifest, SaysAllOfItAndReadsBack) {
+    const SnapshotManifest manifest = sample_manifest();
+    EXPECT_EQ(manifest.name(), "manifest-33.json");
+    const std::string text = encode_snapshot_manifest(manifest);
+    auto parsed = parse_snapshot_manifest(text);
+    ASSERT_TRUE(parsed) << parsed.error().message;
+    EXPECT_EQ(encode_snapshot_manifest(*parsed), text);
+    EXPECT_EQ(parsed->at, manifest.at);
+    EXPECT_EQ(parsed->archives, manifest.archives);
+    EXPECT_EQ(parsed->used_ids, manifest.used_ids);
+    EXPECT_EQ(parsed->state, manifest.state);
+    EXPECT_EQ(text.find(' '), std::string::npos);
+    const std::string point =
+        "{\"chain\":\"000000000000008c\",\"index\":20,\"lsn_next\":21,\"term\":2,\"timestamp_ms\":20}";
+    EXPECT_NE(text.find("\"end\":" + point), std::string::npos) << text;
+    ASSERT_EQ(parsed->configs.size(), 1u);  // with both halves, and as it was at S
+    EXPECT_EQ(parsed->configs[0].membership, manifest.configs[0].membership);
+    EXPECT_EQ(parsed->configs[0].infos[1].client, "h:4");
+}
+
+TEST(SnapshotManifest, OfANewerFormatIsTooNew) {
+    std::string text = encode_snapshot_manifest(sample_manifest());
+    const size_t at = text.find("\"format\":") + 9;
+    ASSERT_LT(at, text.size());
+    text.insert(at, "1");  // 1 becomes 11
+    auto newer = parse_snapshot_manifest(text);
+    ASSERT_FALSE(newer);
+    EXPECT_EQ(newer.error().code, Errc::too_new) << newer.error().message;
+}
+
+TEST(SnapshotManifest, RefusesPartsThatContradictEachOther) {
+    auto is_rejected = [](auto change) {
+        SnapshotManifest manifest = sample_manifest();
+        change(manifest);
+        return !parse_snapshot_manifest(encode_snapshot_manifest(manifest));
+    };
+    EXPECT_TRUE(is_rejected([](auto& m) { m.archives.pop_back(); }));
+    EXPECT_TRUE(
+        is_rejected([](auto& m) { m.archives.erase(m.archives.begin()), m.archives[0].end.chain++; }));
+    EXPECT_TRUE(is_rejected([](auto& m) { m.archives[1].before.chain++; }));
+    EXPECT_TRUE(is_rejected([](auto& m) { m.archives[0].before = m.archives[0].end; }));
+    EXPECT_TRUE(is_rejected([](auto& m) { m.archives.clear(); }));
+    EXPECT_TRUE(is_rejected([](auto& m) { m.genesis_name.clear(); }));
+    EXPECT_TRUE(is_rejected([](auto& m) { m.configs.clear(); }));
+    EXPECT_TRUE(is_rejected([](auto& m) { m.configs[0].index = Index{34}; }));
+    EXPECT_TRUE(is_rejected([](auto& m) { m.configs.push_back(m.configs[0]); }));
+    EXPECT_TRUE(is_rejected([](auto& m) { m.genesis_name = "../manifest-0.json"; }));
+    EXPECT_FALSE(is_rejected([](auto& m) { m.archives.erase(m.archives.begin()); }));  // after a trim
+    SnapshotManifest newer = sample_manifest();
+    newer.feature_level = 1000;
+    EXPECT_EQ(parse_snapshot_manifest(encode_snapshot_manifest(newer)).error().code, Errc::too_new);
+    std::string text = encode_snapshot_manifest(sample_manifest());
+    for (size_t at = 0; at < text.size(); ++at) {
+        EXPECT_FALSE(parse_snapshot_manifest(text.substr(0, at)));
+        std::string mutated = text;
+        mutated[at] = '?';
+        (void)parse_snapshot_manifest(mutated);  // a value, or an error: never anything else
+    }
+}
+
+TEST(SnapshotDir, BelongsToTheGenesisThatItNames) {
+    MemoryFiles files;
+    files.create_dir("/s");
+    files.put("/s/manifest-0.json", "{}");
+    ASSERT_TRUE(publish(files, "/s", sample_manifest()));
+    auto current = read_current(files, "/s");
+    ASSERT_FALSE(current);
+    EXPECT_EQ(current.error().message,
+              "/s/manifest-0.json at byte 0: its hash isn't the one that the snapshot names");
+}
+
+TEST(SnapshotDir, DoesntEndBeforeItsGenesis) {
+    MemoryFiles files;
+    files.create_dir("/s");
+    Genesis genesis;
+    genesis.cluster_id = {1, 2};
+    genesis.cluster_name = "demo";
+    genesis.members.push_back({NodeId{1}, "n1", "h:1", "h:2", {3, 4}, false, 0});
+    genesis.at = {Term{2}, Index{34}};
+    SnapshotManifest manifest = sample_manifest();
+    manifest.genesis_name = genesis_file_name(genesis);
+    manifest.genesis_hash = genesis_hash(genesis);
+    files.put("/s/" + manifest.genesis_name, encode_genesis(genesis));
+    ASSERT_TRUE(publish(files, "/s", manifest));
+    auto current = read_current(files, "/s");
+    ASSERT_FALSE(current);
+    EXPECT_EQ(current.error().message, "/s/manifest-33.json: the snapshot ends before its cluster's genesis");
+}
+
+struct StateFileTest : ::testing::Test {
+    StateFileTest() {
+        files.create_dir("/s");
+        store.keys = {{"f", "header"}, {"p/1", std::string(300'000, 'x')}, {"u/7", ""}};
+        auto written = write_state_file(files, "/s", {Index{33}, Term{2}, 5, Lsn{9}, 7}, store);
+        EXPECT_TRUE(written);
+        info = *written;
+    }
+    MemoryFiles files;
+    MemoryStore store;
+    StateFileInfo info;
+};
+
+TEST_F(StateFileTest, IsOnItsWayToTheDiskBeforeItsSync) { EXPECT_EQ(files.dirty_bytes_max, 0u); }
+
+TEST_F(StateFileTest, HoldsAllKeysInOrder) {
+    EXPECT_EQ(info.name, "state-33");
+    auto file = StateFile::open(files, "/s", info);
+    ASSERT_TRUE(file) << file.error().message;
+    EXPECT_EQ(file->at().lsn_next, Lsn{9});
+    EXPECT_EQ((*file->marker())->applied, file->at());
+    std::map<std::string, std::string> keys;
+    EXPECT_TRUE(file->for_each([&](auto key, auto value) { keys.emplace(key, value); }));
+    EXPECT_EQ(keys, store.keys);
+    EXPECT_EQ(file->write({}).error().code, Errc::io) << "it is only read";
+}
+
+TEST_F(StateFileTest, IsRefusedWithAnyOtherByte) {
+    store.keys = {{"f", "header"}, {"u/7", ""}};
+    info = *write_state_file(files, "/s", {Index{33}, Term{2}, 5, Lsn{9}, 7}, store);
+    const std::string original = files.content("/s/state-33");
+    for (size_t at = 0; at < original.size(); ++at) {
+        std::string bytes = original;
+        bytes[at] = static_cast<char>(bytes[at] ^ 0x40);
+        files.put("/s/state-33", bytes);
+        auto file = StateFile::open(files, "/s", info);
+        ASSERT_FALSE(file);
+        EXPECT_NE(file.error().message.find("/s/state-33 at byte 0"), std::string::npos);
+        (void)StateFile::parse(bytes, "x");
+        files.put("/s/state-33", original.substr(0, at));
+        EXPECT_FALSE(StateFile::open(files, "/s", info));
+        // Cut between two keys it is a shorter state: only its hash tells.
+        (void)StateFile::parse(original.substr(0, at), "x");
+    }
+    EXPECT_EQ(StateFile::open(files, "/s", {"state-34", 1, {}}).error().code, Errc::not_found);
+}
+
+// A state of tens of MiB is read at any time, by a scrub or for another member: the file's bytes once, and no
+// second copy of them beside.
+TEST_F(StateFileTest, IsHeldOnceWhileItIsRead) {
+    for (int i = 0; i < 512; ++i) store.keys["a/" + std::to_string(1000 + i)] = std::string(128u << 10, 'x');
+    info = *write_state_file(files, "/s", {Index{33}, Term{2}, 5, Lsn{9}, 7}, store);
+    const auto proc_status_bytes = [](const std::string& name) {
+        std::ifstream status("/proc/self/status");
+        for (std::string line; std::getline(status, line);)
+            if (line.starts_with(name)) return std::stoull(line.substr(name.size())) << 10;
+        return 0ull;
+    };
+    ASSERT_TRUE(std::ofstream("/proc/self/clear_refs") << "5") << "the peak can't be reset";
+    [[maybe_unused]] const auto before = proc_status_bytes("VmRSS:");
+    auto file = StateFile::open(files, "/s", info);
+    ASSERT_TRUE(file) << file.error().message;
+#ifndef RAFTD_SANITIZED  // which has memory of its own for each page
+    EXPECT_LT(proc_status_bytes("VmHWM:"), before + info.bytes * 3 / 2);
+#endif
+}
+
+TEST_F(StateFileTest, BoundsItsLengthsAndWantsOrder) {
+    const std::string head = files.content("/s/state-33").substr(0, sizeof(StateFileHeader));
+    auto key = [](uint32_t key_bytes, uint32_t value_bytes, std::string_view bytes) {
+        std::string text(reinterpret_cast<const char*>(&key_bytes), 4);
+        return text.append(reinterpret_cast<const char*>(&value_bytes), 4).append(bytes);
+    };
+    EXPECT_TRUE(StateFile::parse(head + key(1, 1, "ab"), "x"));
+    for (const std::string& bad : {key(1, 1, "ab") + key(1, 1, "ab"), key(1, 0, "b") + key(1, 0, "a"),
+                                   key(UINT32_MAX, 0, "a"), key(1, UINT32_MAX, "a"), key(1, 2, "ab")}) {
+        auto file = StateFile::parse(head + bad, "x");
+        ASSERT_FALSE(file);
+        EXPECT_NE(file.error().message.find("x at byte"), std::string::npos);
+    }
+}
+
+// A crash leaves what CURRENT doesn't lead to; a start removes that and nothing else.
+TEST(SnapshotDir, RemovesLeftoversOnly) {
+    MemoryFiles files;
+    files.create_dir("/s");
+    CurrentManifest current;
+    current.snapshot = sample_manifest();
+    current.name = current.snapshot->name();
+    current.genesis_name = "manifest-0.json";
+    std::set<std::string> kept{"CURRENT", "manifest-0.json", current.name, "state-33", "mine.txt"};
+    for (const ArchiveInfo& info : current.snapshot->archives) kept.insert(info.name());
+    for (const std::string& name : kept) files.put("/s/" + name, "x");
+    ArchiveInfo leftover = make_archive_info(33, 40);
+    for (const std::string& name : {std::string("manifest-20.json"), std::string("state-20"), leftover.name(),
+                                    std::string("archive.tmp"), std::string("CURRENT.tmp")})
+        files.put("/s/" + name, "x");
+    files.changes_left = 0;
+    EXPECT_EQ(remove_leftovers(files, "/s", current).error().code, Errc::io);
+    files.changes_left = UINT64_MAX;
+    auto removed = remove_leftovers(files, "/s", current);
+    ASSERT_TRUE(removed);
+    EXPECT_EQ(*removed, 5u);
+    int error = 0;
+    const auto names = files.list("/s", error);
+    EXPECT_EQ(std::set<std::string>(names.begin(), names.end()), kept);
+}
+
+// The list of archives isn't written again for a comparison, so its own parser must be strict.
+TEST(SnapshotManifest, TakesOnlyLowerCaseHexDigitsInItsArchives) {
+    std::string text = encode_snapshot_manifest(sample_manifest());
+    const size_t at = text.find("\"sha256\":\"") + 10;
+    for (char digit = ' '; digit <= '~'; ++digit) {
+        text[at] = digit;
+        EXPECT_EQ(parse_snapshot_manifest(text).has_value(),
+                  std::strchr("0123456789abcdef", digit) != nullptr)
+            << digit;
+    }
+}
+
+/// The folder /s with sample_manifest() in force, and a genesis that fits it.
+struct SnapshotFolder : ::testing::Test {
+    SnapshotFolder() {
+        files.create_dir("/s");
+        genesis.cluster_id = manifest.cluster_id;
+        publish_manifest();
+    }
+    void publish_manifest() {
+        manifest.genesis_hash = genesis_hash(genesis);
+        files.put("/s/manifest-0.json", encode_genesis(genesis));
+        EXPECT_TRUE(publish(files, "/s", manifest));
+    }
+    Error read_error() {
+        publish_manifest();
+        auto current = read_and_correct_current(files, "/s");
+        return current ? Error{} : current.error();
+    }
+    MemoryFiles files;
+    Genesis genesis;
+    SnapshotManifest manifest = sample_manifest();
+};
+
+// After a downgrade the operator must hear that, and of which file. Damage would call for a new member.
+TEST_F(SnapshotFolder, AManifestOfANewerVersionIsNoDamage) {
+    genesis.feature_level = 1000;
+    EXPECT_EQ(read_error().code, Errc::too_new);
+    EXPECT_TRUE(read_error().message.starts_with("/s/manifest-0.json: ")) << read_error().message;
+    manifest.feature_level = 1000;
+    EXPECT_EQ(read_error().code, Errc::too_new);
+    EXPECT_TRUE(read_error().message.starts_with("/s/manifest-33.json: ")) << read_error().message;
+}
+
+TEST_F(SnapshotFolder, IsOfOneCluster) {
+    manifest.cluster_id.low ^= 1;
+    EXPECT_EQ(read_error().message,
+              "/s/manifest-33.json: the snapshot is of another cluster than the genesis");
+}
+
+// What a crash or a bad disk has left beside the manifest must not keep a start from finding it.
+TEST_F(SnapshotFolder, CurrentIsPutRightAmongLeftovers) {
+    const std::string line = files.content("/s/CURRENT");
+    files.put("/s/manifest-20.json.tmp", encode_snapshot_manifest(manifest));
+    files.create_dir("/s/manifest-21.json");  // it can't be read
+    files.put("/s/CURRENT", "M" + line.substr(1));
+    auto current = read_and_correct_current(files, "/s");
+    ASSERT_TRUE(current) << current.error().message;
+    EXPECT_EQ(current->corrected_line, line);
+}
+
+// A missing archive is fetched again later. A start goes on, and looks at the others.
+TEST_F(SnapshotFolder, AMissingArchiveKeepsItsSize) {
+    files.put("/s/" + manifest.archives[1].name(), "12345");
+    update_archive_sizes(files, "/s", manifest);
+    EXPECT_EQ(manifest.archives[0].file_bytes, 700u);
+    EXPECT_EQ(manifest.archives[1].file_bytes, 5u);
+}
+
+// The note is all that tells a fetched file from a leftover. If it is damaged, they are fetched again.
+TEST_F(SnapshotFolder, OnlyAWholeNoteKeepsWhatWasFetched) {
+    const std::string part = "state-33.0123456789abcdef.part";
+    for (const std::string& name : {part, std::string("x.part")}) files.put("/s/" + name, "x");
+    ASSERT_TRUE(write_incoming_manifest(files, "/s", manifest));
+    EXPECT_EQ(list_incoming_files(files, "/s"),
+              (std::set<std::string>{kIncomingName, "state-33", part, manifest.archives[0].name(),
+                                     manifest.archives[1].name()}));
+    files.put("/s/incoming", files.content("/s/incoming").substr(0, 100));
+    EXPECT_TRUE(list_incoming_files(files, "/s").empty());
+}
+
+// What is returned will be removed. That must never be a file in force, or the archive that is being written.
+TEST_F(SnapshotFolder, ForgettingAFetchGivesUpOnlyWhatIsKnownToBeLeft) {
+    const std::string part = "/s/state-40.0123456789abcdef.part";
+    for (const char* path : {"/s/state-33", "/s/state-40", "/s/archive.tmp", "/s/incoming", part.c_str()})
+        files.put(path, "x");
+    files.fails_at = 1;  // CURRENT can't be read
+    EXPECT_TRUE(clear_incoming(files, "/s").empty());
+    EXPECT_TRUE(files.exists("/s/incoming"));
+    EXPECT_EQ(clear_incoming(files, "/s"), std::vector<std::string>{"state-40"});
+    EXPECT_FALSE(files.exists("/s/incoming") || files.exists(part));
+    EXPECT_TRUE(files.exists("/s/archive.tmp"));
+}
+
+// Somebody who makes room may be quicker. The other leftovers must go all the same.
+TEST(SnapshotDir, ALeftoverThatIsGoneAlreadyIsNoError) {
+    struct RacingFiles final : MemoryFiles {
+        io::FileResult remove(std::string_view path) override {
+            MemoryFiles::remove("/s/state-1");
+            return MemoryFiles::remove(path);
+        }
+    } files;
+    files.create_dir("/s");
+    for (const char* path : {"/s/state-1", "/s/state-2"}) files.put(path, "x");
+    EXPECT_TRUE(remove_leftovers(files, "/s", CurrentManifest{}));
+    EXPECT_FALSE(files.exists("/s/state-2"));
+}
+
+}  // namespace
+}  // namespace raftd::snapshot

@@ -1,0 +1,254 @@
+// The store's contract, over LevelDB on the file system, LevelDB on files that fail, and the simulator's.
+#include <gtest/gtest.h>
+#include <leveldb/db.h>
+
+#include <filesystem>
+#include <fstream>
+
+#include "sim/world/store.h"
+#include "snapshot/state/leveldb_store.h"
+#include "tests/unit/snapshot/fault_env.h"
+#include "tests/unit/snapshot/store_contract.h"
+
+namespace raftd::snapshot {
+namespace {
+
+namespace fs = std::filesystem;
+
+class LevelDbOnDisk final : public StoreUnderTest {
+public:
+    LevelDbOnDisk() {
+        static int instances = 0;
+        dir_ = fs::temp_directory_path() /
+               ("raftd-store-" + std::to_string(::getpid()) + "-" + std::to_string(++instances));
+        fs::remove_all(dir_);
+        fs::create_directory(dir_);
+        factory_ = std::make_unique<LevelDbFactory>((dir_ / "state").string());
+    }
+    ~LevelDbOnDisk() override { fs::remove_all(dir_); }
+    StoreFactory& factory() override { return *factory_; }
+    void fail_at(uint64_t, bool) override {}
+    bool has_failed() const override { return false; }
+    void crash(Random&) override {}
+    bool corrupt(Random& random) override {
+        std::vector<fs::path> files;
+        for (const auto& entry : fs::directory_iterator(dir_ / "state"))
+            if (fs::file_size(entry) > 0) files.push_back(entry.path());
+        std::sort(files.begin(), files.end());
+        const fs::path& chosen = files[random.below(files.size())];
+        if (random.below(3) == 0) return fs::remove(chosen);
+        std::fstream file(chosen, std::ios::in | std::ios::out | std::ios::binary);
+        auto at = static_cast<std::streamoff>(random.below(fs::file_size(chosen)));
+        file.seekg(at);
+        const int byte = file.get();
+        file.seekp(at);
+        file.put(static_cast<char>(byte ^ 0x40));
+        return true;
+    }
+
+private:
+    fs::path dir_;
+    std::unique_ptr<LevelDbFactory> factory_;
+};
+
+class LevelDbOnFaultEnv final : public StoreUnderTest {
+public:
+    StoreFactory& factory() override { return factory_; }
+    void fail_at(uint64_t n, bool is_persistent) override { env_.fail_at(n, is_persistent); }
+    bool has_failed() const override { return env_.has_failed(); }
+    void crash(Random& random) override { env_.crash(random); }
+    bool corrupt(Random& random) override { return env_.corrupt(random); }
+
+private:
+    mutable FaultEnv env_;
+    LevelDbFactory factory_{"/data/state", &env_};
+};
+
+class SimulatedStore final : public StoreUnderTest {
+public:
+    StoreFactory& factory() override { return factory_; }
+    void fail_at(uint64_t n, bool is_persistent) override { disk_.fail_at(n, is_persistent); }
+    bool has_failed() const override { return disk_.has_failed(); }
+    void crash(Random& random) override { disk_.cut_power(random); }
+    bool corrupt(Random&) override {
+        disk_.corrupt();
+        return true;
+    }
+
+private:
+    sim::SimStoreDisk disk_;
+    sim::SimStoreFactory factory_{disk_};
+};
+
+template <class T>
+std::unique_ptr<StoreUnderTest> make_store_under_test() {
+    return std::make_unique<T>();
+}
+
+INSTANTIATE_TEST_SUITE_P(LevelDb, StoreContract, testing::Values(&make_store_under_test<LevelDbOnDisk>));
+INSTANTIATE_TEST_SUITE_P(LevelDbOnFaultyFiles, StoreContract,
+                         testing::Values(&make_store_under_test<LevelDbOnFaultEnv>));
+INSTANTIATE_TEST_SUITE_P(Simulator, StoreContract, testing::Values(&make_store_under_test<SimulatedStore>));
+
+// The sum over the content is what finds a batch that was lost in the middle: each file is good by itself.
+TEST(LevelDbStore, ABatchLostInTheMiddleIsDamage) {
+    FaultEnv env;
+    LevelDbFactory factory("/data/state", &env);
+    StoreBatch batch;
+    auto put = [&](uint64_t index, const std::string& key) {
+        batch.keys = {{key, std::string(900'000, 'x')}};
+        batch.marker.applied.index = Index{index};
+        auto store = factory.open();
+        ASSERT_TRUE(store);
+        ASSERT_TRUE((*store)->write(batch));
+    };
+    put(1, "a");
+    put(2, "b");
+    std::vector<std::string> files;
+    ASSERT_TRUE(env.GetChildren("/data/state", &files).ok());
+    // Each open begins a new table for what the log before it held; without one of them a key is missing.
+    size_t corrupt = 0, tables = 0;
+    for (const std::string& file : files) {
+        if (!file.ends_with(".ldb")) continue;
+        ++tables;
+        ASSERT_TRUE(env.RemoveFile("/data/state/" + file).ok());
+        auto store = factory.open();
+        corrupt += !store && store.error().code == Errc::damaged;
+    }
+    EXPECT_GT(tables, 0u);
+    EXPECT_EQ(corrupt, tables);
+}
+
+// Keys that this program didn't write aren't taken for a state.
+TEST(LevelDbStore, AnotherProgramsKeysAreDamage) {
+    FaultEnv env;
+    const auto open_error = [&](const std::string& key) {
+        leveldb::Options options;
+        options.env = &env;
+        options.create_if_missing = true;
+        leveldb::DB* opened = nullptr;
+        EXPECT_TRUE(leveldb::DB::Open(options, "/data/state", &opened).ok());
+        EXPECT_TRUE(std::unique_ptr<leveldb::DB>(opened)->Put({}, key, "value").ok());
+        auto store = LevelDbFactory("/data/state", &env).open();
+        EXPECT_FALSE(store);
+        return store ? Error{} : store.error();
+    };
+    EXPECT_EQ(open_error("key").code, Errc::damaged);
+    EXPECT_EQ(open_error("!mark").message, "/data/state: the mark can't be read");
+}
+
+TEST(LevelDbStore, ASecondOneInTheSameDirectoryIsRefused) {
+    LevelDbOnDisk on_disk;
+    auto first = on_disk.factory().open();
+    ASSERT_TRUE(first);
+    auto second = on_disk.factory().open();
+    ASSERT_FALSE(second);
+    EXPECT_EQ(second.error().code, Errc::io);
+}
+
+TEST(LevelDbStore, OpeningWhatIsNotThereMakesNothing) {
+    fs::path missing_dir = fs::temp_directory_path() / ("raftd-no-store-" + std::to_string(::getpid()));
+    auto store = LevelDbFactory(missing_dir.string()).open_existing();
+    ASSERT_FALSE(store);
+    EXPECT_EQ(store.error().code, Errc::not_found);
+    EXPECT_FALSE(fs::exists(missing_dir));
+}
+
+// Else a check of simulated files would look at the real disk, and find no state to check.
+TEST(LevelDbStore, LooksForAnExistingOneAmongTheFilesItWasGiven) {
+    FaultEnv env;
+    LevelDbFactory factory("/data/state", &env);
+    EXPECT_EQ(factory.open_existing().error().code, Errc::not_found);
+    ASSERT_TRUE(factory.open());
+    EXPECT_TRUE(factory.open_existing());
+}
+
+/// Changes the database at /data/state as another program would.
+void edit_database_directly(FaultEnv& env, const std::function<void(leveldb::DB&)>& change) {
+    leveldb::Options options;
+    options.env = &env;
+    leveldb::DB* opened = nullptr;
+    ASSERT_TRUE(leveldb::DB::Open(options, "/data/state", &opened).ok());
+    change(*std::unique_ptr<leveldb::DB>(opened));
+}
+
+// LevelDB finds nothing wrong here: only the mark shows that this isn't the state that was written.
+TEST(LevelDbStore, ContentThatItsMarkDoesntVouchForIsDamage) {
+    const auto open_error = [](const std::function<void(leveldb::DB&)>& change) {
+        FaultEnv env;
+        LevelDbFactory factory("/data/state", &env);
+        EXPECT_TRUE(factory.open().value()->write({{{"a", "1"}, {"b", "2"}}, {}}));
+        edit_database_directly(env, change);
+        auto store = factory.open();
+        EXPECT_TRUE(store || store.error().code == Errc::damaged);
+        return store ? std::string() : store.error().message;
+    };
+    const std::string other_keys = "/data/state: keys are missing, or are not those of the mark";
+    EXPECT_EQ(open_error([](leveldb::DB&) {}), "");
+    EXPECT_EQ(open_error([](leveldb::DB& db) { db.Delete({}, "a"); }), other_keys);
+    EXPECT_EQ(open_error([](leveldb::DB& db) { db.Put({}, "b", "1"); }), other_keys);
+    const auto next_format = [](leveldb::DB& db) {
+        std::string mark;
+        ASSERT_TRUE(db.Get({}, "!mark", &mark).ok());
+        ++mark[0];
+        db.Put({}, "!mark", mark);
+    };
+    EXPECT_EQ(open_error(next_format), "/data/state: the mark can't be read");
+}
+
+/// Answers with `status` when a table is opened, or a file is removed.
+struct FailingEnv final : leveldb::EnvWrapper {
+    using EnvWrapper::EnvWrapper;
+    leveldb::Status status;
+    leveldb::Status NewRandomAccessFile(const std::string& name, leveldb::RandomAccessFile** file) override {
+        *file = nullptr;
+        return status.ok() ? target()->NewRandomAccessFile(name, file) : status;
+    }
+    leveldb::Status RemoveFile(const std::string& name) override {
+        const leveldb::Status removed = target()->RemoveFile(name);
+        return status.ok() ? removed : status;
+    }
+};
+
+// A damaged state is made again from the log; a disk that fails isn't cured by that. The text goes into a log
+// line, whatever bytes LevelDB quotes.
+TEST(LevelDbStore, TellsDamageFromADiskThatFails) {
+    using leveldb::Status;
+    const char* const quoted = "a\n\x7f\xff";
+    for (const auto& [status, code] :
+         {std::pair(Status::NotFound(quoted), Errc::damaged), std::pair(Status::IOError(quoted), Errc::io),
+          std::pair(Status::InvalidArgument(quoted), Errc::damaged)}) {
+        FaultEnv files;
+        FailingEnv env(&files);
+        LevelDbFactory factory("/data/state", &env);
+        ASSERT_TRUE(factory.open().value()->write({{{"a", "1"}}, {}}));
+        env.status = status;
+        auto store = factory.open();
+        ASSERT_FALSE(store);
+        EXPECT_EQ(store.error().code, code) << store.error().message;
+        EXPECT_TRUE(store.error().message.ends_with(": a???")) << store.error().message;
+        EXPECT_EQ(factory.remove().has_value(), status.IsNotFound())
+            << "what is gone already needn't be removed";
+    }
+}
+
+// Keys that weren't seen would stay, under a mark that vouches for them.
+TEST(ReplaceContent, WritesNothingIfTheStoreCantBeRead) {
+    struct UnreadableStore final : Store {
+        uint64_t writes = 0;
+        Result<void> write(const StoreBatch&) override {
+            ++writes;
+            return {};
+        }
+        Result<void> flush() override { return {}; }
+        Result<std::optional<AppliedMarker>> marker() const override { return std::nullopt; }
+        Result<void> for_each(const std::function<void(std::string_view, std::string_view)>&) const override {
+            return error(Errc::io, "unreadable");
+        }
+    } store;
+    EXPECT_FALSE(replace_content(store, {{{"a", "1"}}, {}}));
+    EXPECT_EQ(store.writes, 0u);
+}
+
+}  // namespace
+}  // namespace raftd::snapshot

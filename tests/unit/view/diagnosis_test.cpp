@@ -1,0 +1,468 @@
+// For each situation `raftctl why` names the cause, the member concerned, and a step that helps.
+#include "view/diagnosis.h"
+
+#include <gtest/gtest.h>
+
+namespace raftd::view {
+namespace {
+
+using LogTails = std::map<std::string, LocalProcessInfo>;
+
+conf::ClusterSpec three_member_spec() {
+    conf::ClusterSpec spec;
+    spec.name = "demo";
+    for (uint64_t id = 1; id <= 3; ++id)
+        spec.members.push_back({NodeId{id}, "n" + std::to_string(id), "127.0.0.1:710" + std::to_string(id),
+                                "127.0.0.1:720" + std::to_string(id), false, 0, ""});
+    return spec;
+}
+
+MemberResponse failure_from(uint64_t id, const char* failure, Reason reason = Reason::none) {
+    MemberResponse response;
+    response.endpoint = "127.0.0.1:720" + std::to_string(id);
+    response.failure = failure;
+    response.reason = reason;
+    return response;
+}
+
+MemberResponse failure_from(uint64_t id) {
+    return failure_from(id, "connection refused", Reason::connection_refused);
+}
+
+MemberResponse status_from(uint64_t id, const char* role, const std::vector<std::string>& alarms = {}) {
+    MemberResponse response;
+    response.endpoint = "127.0.0.1:720" + std::to_string(id);
+    pb::Status& status = *response.response.emplace().mutable_status();
+    status.set_cluster_name("demo");
+    status.set_node_id(id);
+    status.set_name("n" + std::to_string(id));
+    status.set_role(role);
+    status.set_term(2);
+    status.set_uptime_ms(60'000);
+    status.set_first_lsn(1);
+    status.set_commit_lsn(5);
+    status.set_last_lsn(7);
+    status.set_last_index(9);
+    status.set_has_committed_in_term(std::string_view(role) == "leader");
+    for (const std::string& alarm : alarms) status.add_alarms(alarm);
+    for (uint64_t peer = 1; peer <= 3; ++peer) {
+        pb::MemberInfo& info = *status.add_members();
+        info.set_id(peer);
+        info.set_name("n" + std::to_string(peer));
+        info.set_peer("127.0.0.1:710" + std::to_string(peer));
+        info.set_client("127.0.0.1:720" + std::to_string(peer));
+        info.set_voter(true);
+        status.add_voters(peer);
+        if (peer == id) continue;
+        pb::LinkStatus& link = *status.add_links();
+        link.set_id(peer);
+        link.set_connected(true);
+        if (std::string_view(role) != "leader") continue;
+        pb::FollowerStatus& follower = *status.add_followers();
+        follower.set_id(peer);
+        follower.set_connected(true);
+        follower.set_match_index(9);
+        follower.set_match_lsn(7);
+    }
+    return response;
+}
+
+pb::FollowerStatus& follower_status(MemberResponse& leader, int position) {
+    return *leader.response->mutable_status()->mutable_followers(position);
+}
+
+std::vector<Finding> diagnose_responses(const std::vector<MemberResponse>& responses,
+                                        const LogTails& log_tails = {}, uint64_t lsn = 0) {
+    return diagnose(build_cluster_view(responses, three_member_spec()), log_tails, lsn);
+}
+
+/// "cause member blocks" of each finding, all with a hint.
+std::string summarize_causes(const std::vector<Finding>& findings) {
+    std::string text;
+    for (const Finding& finding : findings) {
+        text += (text.empty() ? "" : ", ") + finding.cause +
+                (finding.member.empty() ? "" : " " + finding.member) + (finding.blocks_commits ? "!" : "");
+        EXPECT_FALSE(finding.hint.empty()) << finding.cause;
+    }
+    return text;
+}
+
+TEST(Why, AWholeClusterHasNoReason) {
+    EXPECT_EQ(summarize_causes(diagnose_responses(
+                  {status_from(1, "leader"), status_from(2, "follower"), status_from(3, "follower")})),
+              "");
+}
+
+TEST(Why, NobodyAnswers) {
+    LogTails log_tails = {{"n1", {true, false, {}}}, {"n2", {true, false, {}}}, {"n3", {true, false, {}}}};
+    auto findings = diagnose_responses({failure_from(1), failure_from(2), failure_from(3)}, log_tails);
+    EXPECT_EQ(findings.front().cause, "nobody_answers");
+    EXPECT_EQ(findings.front().hint, "raftctl start");
+    EXPECT_TRUE(findings.front().blocks_commits);
+}
+
+TEST(Why, TooFewVotersAnswer) {
+    LogTails log_tails = {{"n1", {true, true, {}}}, {"n2", {true, false, {}}}, {"n3", {true, false, {}}}};
+    auto findings =
+        diagnose_responses({status_from(1, "candidate"), failure_from(2), failure_from(3)}, log_tails);
+    EXPECT_EQ(summarize_causes(findings), "no_quorum!, member_down n2, member_down n3");
+    EXPECT_EQ(findings.front().message, "only 1 of 3 voters answer, 2 are needed");
+    EXPECT_EQ(findings.front().hint, "raftctl start n2 n3");
+}
+
+TEST(Why, AnElectionIsUnderWay) {
+    EXPECT_EQ(summarize_causes(diagnose_responses(
+                  {status_from(1, "candidate"), status_from(2, "follower"), status_from(3, "follower")})),
+              "no_leader!");
+}
+
+TEST(Why, AMemberIsDown) {
+    LogTails log_tails = {{"n3", {true, false, {}}}};
+    EXPECT_EQ(summarize_causes(diagnose_responses(
+                  {status_from(1, "leader"), status_from(2, "follower"), failure_from(3)}, log_tails)),
+              "member_down n3");
+}
+
+TEST(Why, AMemberOfAnotherMachineDoesNotAnswer) {
+    auto findings =
+        diagnose_responses({status_from(1, "leader"), status_from(2, "follower"), failure_from(3)});
+    EXPECT_EQ(summarize_causes(findings), "member_down n3");
+    EXPECT_EQ(findings.front().hint, "raftctl start n3 on its machine");
+    findings = diagnose_responses({status_from(1, "leader"), status_from(2, "follower"),
+                                   failure_from(3, "no answer within 2 s", Reason::response_timeout)});
+    EXPECT_EQ(findings.front().hint, "raftctl restart n3 on its machine");
+}
+
+TEST(Why, AMemberIsPaused) {
+    LogTails log_tails = {{"n3", {true, true, {}}}};
+    EXPECT_EQ(summarize_causes(
+                  diagnose_responses({status_from(1, "leader"), status_from(2, "follower"),
+                                      failure_from(3, "no answer within 2 s", Reason::response_timeout)},
+                                     log_tails)),
+              "member_silent n3");
+}
+
+TEST(Why, AMemberEndedByItself) {
+    LogTails log_tails = {{"n3", {true, false, {"the disk failed to sync (exit code 20)", ""}}}};
+    auto findings = diagnose_responses(
+        {status_from(1, "leader"), status_from(2, "follower"), failure_from(3)}, log_tails);
+    EXPECT_EQ(summarize_causes(findings), "member_ended n3");
+    EXPECT_NE(findings.front().message.find("exit code 20"), std::string::npos);
+}
+
+TEST(Why, AFollowerIsCutOff) {
+    MemberResponse leader = status_from(1, "leader");
+    follower_status(leader, 1).set_connected(false);
+    EXPECT_EQ(summarize_causes(
+                  diagnose_responses({leader, status_from(2, "follower"), status_from(3, "follower")})),
+              "not_connected n3");
+}
+
+// It was said to be a matter of the network.
+TEST(Why, AMemberWhoseAdditionWasCutShort) {
+    MemberResponse leader = status_from(1, "leader");
+    leader.response->mutable_status()->mutable_members()->RemoveLast();
+    leader.response->mutable_status()->mutable_followers()->RemoveLast();
+    leader.response->mutable_status()->mutable_voters()->RemoveLast();
+    MemberResponse joining = status_from(3, "follower");
+    joining.response->mutable_status()->clear_members();
+    auto findings = diagnose_responses({leader, status_from(2, "follower"), joining});
+    EXPECT_EQ(summarize_causes(findings), "not_a_member n3");
+    EXPECT_NE(findings.front().message.find("isn't a member yet"), std::string::npos);
+    // Its own log has it: adding it again is refused.
+    findings = diagnose_responses({leader, status_from(2, "follower"), status_from(3, "follower")});
+    EXPECT_EQ(summarize_causes(findings), "not_a_member n3");
+    EXPECT_NE(findings.front().message.find("it was removed"), std::string::npos);
+}
+
+// Which way is cut is seen at the member: whether it still hears the leader.
+TEST(Why, OneWayOfALinkIsCut) {
+    MemberResponse leader = status_from(1, "leader"), third = status_from(3, "follower");
+    leader.response->mutable_status()->set_election_timeout_ms(1000);
+    follower_status(leader, 1).set_heard_ago_ms(1500);
+    auto findings = diagnose_responses({leader, status_from(2, "follower"), third});
+    EXPECT_EQ(summarize_causes(findings), "link_cut n3");
+    EXPECT_EQ(findings.front().message, "nothing gets from the leader n1 to n3, though they are connected");
+    third.response->mutable_status()->set_leader(1);
+    findings = diagnose_responses({leader, status_from(2, "follower"), third});
+    EXPECT_EQ(findings.front().message, "nothing gets from n3 to the leader n1, though they are connected");
+}
+
+TEST(Why, AMemberIsRefusedAndSaysWhy) {
+    MemberResponse leader = status_from(1, "leader");
+    follower_status(leader, 1).set_connected(false);
+    leader.response->mutable_status()->mutable_links(1)->set_failure("refused: its directory is a copy");
+    auto findings = diagnose_responses({leader, status_from(2, "follower"), status_from(3, "follower")});
+    EXPECT_NE(findings.front().message.find("its directory is a copy"), std::string::npos)
+        << findings.front().message;
+}
+
+TEST(Why, AnotherClusterAnswersAtAnAddress) {
+    MemberResponse foreign = failure_from(3, "belongs to cluster 7");
+    foreign.is_wrong_cluster = true;
+    auto findings = diagnose_responses({status_from(1, "leader"), status_from(2, "follower"), foreign});
+    EXPECT_EQ(summarize_causes(findings), "other_cluster n3");
+}
+
+// Then it isn't they who are wrong.
+TEST(Why, AnotherClusterAnswersAtAllAddresses) {
+    MemberResponse first = failure_from(1, "asked for cluster 8, this is 7"), second = failure_from(2);
+    first.is_wrong_cluster = true;
+    const auto findings = diagnose_responses({first, second, failure_from(3)});
+    EXPECT_EQ(findings.front().cause, "other_cluster");
+    EXPECT_NE(findings.front().message.find("this is 7"), std::string::npos) << findings.front().message;
+    EXPECT_EQ(findings.front().hint.find("correct the id in cluster.toml"), 0u);
+}
+
+TEST(Why, LeadershipIsHandedOver) {
+    MemberResponse leader = status_from(1, "leader");
+    leader.response->mutable_status()->set_transfer_to(2);
+    leader.response->mutable_status()->set_election_timeout_ms(1000);
+    EXPECT_EQ(summarize_causes(
+                  diagnose_responses({leader, status_from(2, "follower"), status_from(3, "follower")})),
+              "transfer n2!");
+}
+
+// Its links to the others are cut for a moment. A hint to recover by force would make two clusters of one.
+TEST(Why, AllMembersAreUpAndTheLeaderHasNoMajority) {
+    MemberResponse leader = status_from(1, "leader");
+    for (int i : {0, 1}) leader.response->mutable_status()->mutable_followers(i)->set_connected(false);
+    const auto findings =
+        diagnose_responses({leader, status_from(2, "follower"), status_from(3, "follower")});
+    ASSERT_FALSE(findings.empty());
+    for (const Finding& finding : findings)
+        EXPECT_EQ(finding.hint.find("recover"), std::string::npos) << finding.hint;
+}
+
+// A firewall is between this machine and the leader, which goes on leading.
+TEST(Why, ALeaderThatOnlyTheOthersReach) {
+    MemberResponse second = status_from(2, "follower"), third = status_from(3, "follower");
+    for (MemberResponse* response : {&second, &third}) response->response->mutable_status()->set_leader(1);
+    EXPECT_EQ(summarize_causes(diagnose_responses(
+                  {failure_from(1, "no answer within 2 s", Reason::response_timeout), second, third})),
+              "leader_unreachable n1!");
+}
+
+// The others, which are down, may have it: it isn't lost for that.
+TEST(Why, ARecordThatThoseWhoAnswerLack) {
+    const auto findings =
+        diagnose_responses({status_from(1, "follower"), failure_from(2), failure_from(3)}, {}, 8);
+    EXPECT_TRUE(
+        std::ranges::any_of(findings, [](const Finding& finding) { return finding.cause == "lsn_waits"; }));
+}
+
+TEST(Why, FaultsOnPurposeAndAlarmsWithDetails) {
+    auto findings = diagnose_responses({status_from(1, "leader", {"clock_skew member=n2 difference=+9s"}),
+                                        status_from(2, "follower"),
+                                        status_from(3, "follower", {"fault disconnect to all"})});
+    EXPECT_EQ(summarize_causes(findings), "clock_skew n2, fault n3") << "the leader says it of another one";
+    EXPECT_NE(findings[0].message.find("member=n2"), std::string::npos) << findings[0].message;
+    EXPECT_EQ(findings[1].hint, "raftctl fault clear n3");
+}
+
+TEST(Why, NobodyLeadsAJointConfigurationWhoseNewHalfIsDown) {
+    MemberResponse first = status_from(1, "follower");
+    first.response->mutable_status()->set_config_joint(true);
+    for (uint64_t id : {1, 4, 5}) first.response->mutable_status()->add_next_voters(id);
+    EXPECT_EQ(
+        summarize_causes(diagnose_responses({first, status_from(2, "follower"), status_from(3, "follower")})),
+        "joint_half!");
+    first.response->mutable_status()->clear_next_voters();
+    for (uint64_t id : {1, 2}) first.response->mutable_status()->add_next_voters(id);
+    EXPECT_EQ(
+        summarize_causes(diagnose_responses({first, status_from(2, "follower"), status_from(3, "follower")})),
+        "no_leader!")
+        << "both halves are up";
+}
+
+TEST(Why, ARecordThatWaitsWhileNobodyLeads) {
+    auto findings = diagnose_responses({status_from(1, "follower"), failure_from(2), failure_from(3)}, {}, 7);
+    auto waiting = std::find_if(findings.begin(), findings.end(),
+                                [](const Finding& finding) { return finding.cause == "lsn_waits"; });
+    ASSERT_NE(waiting, findings.end());
+    EXPECT_NE(waiting->message.find("there is no leader"), std::string::npos) << waiting->message;
+}
+
+TEST(Why, ARecordThatWasTrimmed) {
+    MemberResponse leader = status_from(1, "leader");
+    leader.response->mutable_status()->set_first_lsn(4);
+    EXPECT_EQ(summarize_causes(diagnose_responses(
+                  {leader, status_from(2, "follower"), status_from(3, "follower")}, {}, 3)),
+              "lsn_trimmed");
+}
+
+TEST(Why, TheLeadersDiskIsFull) {
+    MemberResponse leader = status_from(1, "leader", {"disk_full"});
+    leader.response->mutable_status()->set_appends_refused("disk_full");
+    EXPECT_EQ(summarize_causes(diagnose_responses(
+                  {leader, status_from(2, "follower"), status_from(3, "follower", {"disk_stalled"})})),
+              "disk_full n1!, disk_stalled n3");
+}
+
+// No alarm of the leader says it: the others have no room.
+TEST(Why, WhatKeepsAppendsOutIsAlwaysNamed) {
+    MemberResponse leader = status_from(1, "leader");
+    auto causes_of = [&](const char* refused, const std::vector<std::string>& alarms) {
+        leader.response->mutable_status()->set_appends_refused(refused);
+        return summarize_causes(diagnose_responses(
+            {leader, status_from(2, "follower", alarms), status_from(3, "follower", alarms)}));
+    };
+    EXPECT_EQ(causes_of("disk_full", {"disk_full"}), "disk_full n2!, disk_full n3!");
+    EXPECT_EQ(causes_of("stopping", {}), "stopping!");
+    EXPECT_EQ(causes_of("something_new", {}), "something_new!");
+}
+
+TEST(Why, TellsHowLongAWriteWaitsAndHowMuchIsFree) {
+    MemberResponse full = status_from(1, "leader", {"disk_full"}),
+                   hung = status_from(2, "follower", {"disk_stalled"});
+    full.response->mutable_status()->set_disk_free_bytes(3 << 20);
+    hung.response->mutable_status()->set_unsynced_ms(12'300);
+    auto findings = diagnose_responses({full, hung, status_from(3, "follower")});
+    ASSERT_EQ(findings.size(), 2u);
+    EXPECT_EQ(findings[0].message, "n1 has too little disk space left (3 MiB)");
+    EXPECT_EQ(findings[1].message,
+              "n2 has a disk that doesn't complete its writes (a write waits for its sync for 12.3 s)");
+}
+
+TEST(Why, AHintNamesItsMember) {
+    auto findings = diagnose_responses(
+        {status_from(1, "leader"), status_from(2, "follower", {"log_removed"}),
+         status_from(3, "follower", {"retention_held cursor=slow", "certificate_ends_soon"})});
+    ASSERT_EQ(summarize_causes(findings), "log_removed n2, retention_held n3, certificate_ends_soon n3");
+    EXPECT_TRUE(findings[0].hint.starts_with("raftctl member replace n2 --local")) << findings[0].hint;
+    EXPECT_TRUE(findings[1].message.ends_with("(cursor=slow)")) << findings[1].message;
+    EXPECT_TRUE(findings[2].hint.starts_with("raftctl tls renew")) << findings[2].hint;
+}
+
+// There were 655 MiB left, and "too little disk space".
+TEST(Why, NoMoreFilesIsNotTooLittleSpace) {
+    auto findings =
+        diagnose_responses({status_from(1, "leader", {"disk_full no_inodes"}), status_from(2, "follower")});
+    EXPECT_NE(findings[0].message.find("has no inodes left"), std::string::npos) << findings[0].message;
+    EXPECT_TRUE(findings[0].hint.starts_with("remove files")) << findings[0].hint;
+}
+
+TEST(Why, AdviceDependsOnTheReasonAndNotOnTheMessage) {
+    const auto finding_for = [](Reason reason, bool is_denied = false) {
+        MemberResponse absent = failure_from(3, "expired within 2 s", reason);
+        absent.is_denied = is_denied;
+        return diagnose_responses({status_from(1, "leader"), status_from(2, "follower"), absent}).at(0);
+    };
+    EXPECT_EQ(finding_for(Reason::name_unresolved).cause, "name_unresolved");
+    EXPECT_EQ(finding_for(Reason::response_timeout).members_to_restart, std::vector<std::string>{"n3"});
+    EXPECT_TRUE(finding_for(Reason::none).members_to_restart.empty());
+    const std::string general = finding_for(Reason::none, true).hint;
+    EXPECT_EQ(finding_for(Reason::certificate_rejected, true).hint, general);
+    EXPECT_NE(finding_for(Reason::certificate_expired, true).hint, general);
+    EXPECT_NE(finding_for(Reason::tls_unsupported, true).hint, general);
+}
+
+TEST(ErrorCodes, OnlyPublishedReasonsReplaceTheCode) {
+    const Error trimmed = error(Errc::not_found, Reason::trimmed, "x");
+    EXPECT_STREQ(http_error_code(wrap_error(trimmed, Errc::not_found, "y")), "trimmed");
+    EXPECT_STREQ(cli_error_code(trimmed), "not_found");
+    EXPECT_STREQ(cli_error_code(error(Errc::unavailable, Reason::no_leader, "x")), "no_leader");
+    EXPECT_STREQ(http_error_code(os_error(Errc::io, "x", EACCES)), "io");
+}
+
+TEST(Why, TheClientHasNoCertificate) {
+    MemberResponse rejected[] = {failure_from(1, "certificate required"),
+                                 failure_from(2, "certificate required"), failure_from(3)};
+    rejected[0].is_denied = rejected[1].is_denied = true;
+    LogTails log_tails = {{"n1", {true, true, {}}}, {"n2", {true, true, {}}}, {"n3", {true, false, {}}}};
+    auto findings = diagnose_responses({rejected[0], rejected[1], rejected[2]}, log_tails);
+    EXPECT_EQ(summarize_causes(findings), "denied!, denied n1, denied n2, member_down n3");
+    EXPECT_NE(findings[0].hint.find("--credentials"), std::string::npos) << "no restart helps";
+}
+
+// "Stopped by a signal, hangs, or overloaded", and a restart that changed nothing.
+TEST(Why, AMemberRunsAtAnotherAddressThanTheFileSays) {
+    LogTails log_tails = {{"n3", {true, true, {}, "", "127.0.0.1:7303"}}};
+    auto findings = diagnose_responses(
+        {status_from(1, "leader"), status_from(2, "follower"), failure_from(3)}, log_tails);
+    EXPECT_EQ(summarize_causes(findings), "other_address n3");
+    EXPECT_NE(findings[0].message.find("runs at 127.0.0.1:7303, and not at 127.0.0.1:7203"),
+              std::string::npos);
+    log_tails["n3"].client_address = "127.0.0.1:7203";
+    findings = diagnose_responses({status_from(1, "leader"), status_from(2, "follower"), failure_from(3)},
+                                  log_tails);
+    EXPECT_NE(findings[0].message.find("is new since it started"), std::string::npos) << findings[0].message;
+    EXPECT_EQ(findings[0].hint, "raftctl restart n3");
+    log_tails["n3"].client_address.clear();
+    findings = diagnose_responses({status_from(1, "leader"), status_from(2, "follower"), failure_from(3)},
+                                  log_tails);
+    EXPECT_NE(findings[0].message.find("it reads its log"), std::string::npos)
+        << "a restart would begin it again";
+    EXPECT_EQ(findings[0].hint, "raftctl logs n3 shows how far its start is");
+}
+
+TEST(Why, MembersThatMovedTogetherDialEachOthersOldAddresses) {
+    std::vector<MemberResponse> responses = {status_from(1, "candidate"), status_from(2, "candidate"),
+                                             status_from(3, "candidate")};
+    for (int i = 0; i < 3; ++i) {
+        pb::Status& status = *responses[static_cast<size_t>(i)].response->mutable_status();
+        status.mutable_members(i)->set_peer("127.0.0.1:730" + std::to_string(i + 1));
+        for (pb::LinkStatus& link : *status.mutable_links())
+            link.set_connected(false), link.set_failure("connection refused");
+    }
+    LogTails log_tails = {{"n1", {true, true, {}, "/c/n1/data", ""}},
+                          {"n2", {true, true, {}, "/c/n2/data", ""}}};
+    auto findings = diagnose_responses(responses, log_tails);
+    EXPECT_EQ(summarize_causes(findings), "no_leader!, not_connected n1, not_connected n1, not_connected n2");
+    EXPECT_EQ(findings[1].message,
+              "n1 isn't connected to n2 at 127.0.0.1:7102: connection refused; n2 listens at 127.0.0.1:7302");
+    EXPECT_EQ(findings[1].hint,
+              "set that address for n2 in the cluster.toml of n1, then: raftctl restart n1");
+}
+
+TEST(Why, NobodyIsElectedWhoseDisksHang) {
+    auto findings =
+        diagnose_responses({status_from(1, "follower", {"disk_stalled"}),
+                            status_from(2, "follower", {"disk_stalled"}), status_from(3, "follower")});
+    EXPECT_NE(findings[0].message.find("too few voters can write their vote: writes hang on the disk of n1"),
+              std::string::npos)
+        << findings[0].message;
+}
+
+TEST(Why, AnUnknownAlarmIsShownAsItIs) {
+    EXPECT_EQ(summarize_causes(diagnose_responses({status_from(1, "leader", {"too_hot"}),
+                                                   status_from(2, "follower"), status_from(3, "follower")})),
+              "too_hot n1");
+}
+
+TEST(Why, TheNewHalfOfAChangeHasNoMajority) {
+    MemberResponse leader = status_from(1, "leader");
+    leader.response->mutable_status()->set_config_joint(true);
+    for (uint64_t id : {3, 4, 5}) leader.response->mutable_status()->add_next_voters(id);
+    auto findings = diagnose_responses({leader, status_from(2, "follower"), status_from(3, "follower")});
+    EXPECT_EQ(summarize_causes(findings), "joint_half!");
+    EXPECT_NE(findings.front().message.find("new half; missing: member 4, member 5"), std::string::npos);
+}
+
+TEST(Why, AFollowerIsFarBehind) {
+    MemberResponse leader = status_from(1, "leader");
+    leader.response->mutable_status()->set_last_index(50'000);
+    follower_status(leader, 0).set_match_index(50'000);
+    EXPECT_EQ(summarize_causes(
+                  diagnose_responses({leader, status_from(2, "follower"), status_from(3, "follower")})),
+              "follower_behind n3");
+    // Elected just now, it hasn't heard how far n3 is.
+    follower_status(leader, 1).set_match_index(0);
+    MemberResponse third = status_from(3, "follower");
+    third.response->mutable_status()->set_last_index(50'000);
+    EXPECT_EQ(summarize_causes(diagnose_responses({leader, status_from(2, "follower"), third})), "");
+}
+
+TEST(Why, OneRecord) {
+    MemberResponse leader = status_from(1, "leader");
+    follower_status(leader, 1).set_match_lsn(5);
+    std::vector<MemberResponse> responses = {leader, status_from(2, "follower"), status_from(3, "follower")};
+    EXPECT_EQ(summarize_causes(diagnose_responses(responses, {}, 5)), "lsn_committed");
+    EXPECT_EQ(summarize_causes(diagnose_responses(responses, {}, 8)), "lsn_beyond_end");
+    auto findings = diagnose_responses(responses, {}, 6);
+    EXPECT_EQ(summarize_causes(findings), "lsn_waits!");
+    EXPECT_NE(findings.front().message.find("missing on n3"), std::string::npos);
+}
+
+}  // namespace
+}  // namespace raftd::view

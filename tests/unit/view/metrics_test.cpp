@@ -1,0 +1,112 @@
+// What Prometheus reads: one wrong character, or a counter that is called a gauge, and a monitoring system
+// drops the whole page or draws nonsense, without an error.
+#include "view/metrics.h"
+
+#include <gtest/gtest.h>
+
+#include <algorithm>
+#include <set>
+
+namespace raftd::view {
+namespace {
+
+ClusterView one_member_view(const pb::Status& status) {
+    MemberResponse response;
+    response.endpoint = "127.0.0.1:7201";
+    *response.response.emplace().mutable_status() = status;
+    return build_cluster_view({response}, {});
+}
+
+pb::Status status_of_n1() {
+    pb::Status status;
+    status.set_cluster_name("demo");
+    status.set_node_id(1);
+    status.set_name("n1");
+    status.set_role("leader");
+    return status;
+}
+
+/// The lines of that name, without their comments.
+std::string sample_lines(const std::vector<MetricFamily>& families, const std::string& name) {
+    for (const MetricFamily& family : families) {
+        if (family.name != name) continue;
+        const std::string text = format_prometheus({family});
+        return text.substr(text.find('\n', text.find("\n# TYPE") + 1) + 1);
+    }
+    return "none of that name";
+}
+
+TEST(Exposition, EscapesWhatWouldEndALabelOrALine) {
+    const MetricFamily family{
+        "a_b", "back\\slash, \"quote\",\nline", false, {{{{"x", "a\\b\"c\nd"}, {"y", ""}}, 1}}};
+    EXPECT_EQ(format_prometheus({family}),
+              "# HELP a_b back\\\\slash, \"quote\",\\nline\n"
+              "# TYPE a_b gauge\n"
+              "a_b{x=\"a\\\\b\\\"c\\nd\",y=\"\"} 1\n");
+}
+
+TEST(Exposition, NumbersAreExactAndHaveNoExponent) {
+    const MetricFamily family{
+        "n_total", "N.", true, {{{}, 0}, {{}, 0.001}, {{}, 1e6}, {{}, 9007199254740992}, {{}, 1e-9}}};
+    EXPECT_EQ(format_prometheus({family}),
+              "# HELP n_total N.\n# TYPE n_total counter\n"
+              "n_total 0\nn_total 0.001\nn_total 1000000\nn_total 9007199254740992\nn_total 0.000000001\n");
+}
+
+TEST(Metrics, NamesFollowTheConventions) {
+    std::set<std::string> names;
+    for (const MetricFamily& family : collect_metrics(one_member_view(status_of_n1()), "")) {
+        EXPECT_TRUE(names.insert(family.name).second) << family.name << " is there twice";
+        EXPECT_TRUE(family.name.starts_with("raftd_"));
+        EXPECT_EQ(family.is_counter, family.name.ends_with("_total")) << family.name;
+        EXPECT_EQ(family.name.find("_ms"), std::string::npos) << family.name;
+        EXPECT_TRUE(family.help.ends_with(".")) << family.name;
+    }
+    EXPECT_GT(names.size(), 50u);
+}
+
+TEST(Metrics, TimesAreInSecondsAndPartsOfOne) {
+    pb::Status status = status_of_n1();
+    status.set_uptime_ms(1500);
+    status.set_sync_p99_ms(2.5);
+    (*status.mutable_counters())["scrub_percent"] = 25;
+    const auto families = collect_metrics(one_member_view(status), "");
+    EXPECT_EQ(sample_lines(families, "raftd_uptime_seconds"),
+              "raftd_uptime_seconds{cluster=\"demo\",member=\"n1\"} 1.5\n");
+    EXPECT_EQ(sample_lines(families, "raftd_sync_p99_seconds"),
+              "raftd_sync_p99_seconds{cluster=\"demo\",member=\"n1\"} 0.0025\n");
+    EXPECT_EQ(sample_lines(families, "raftd_scrub_ratio"),
+              "raftd_scrub_ratio{cluster=\"demo\",member=\"n1\"} 0.25\n");
+}
+
+TEST(Metrics, AlarmsOfOneNameAreOneSeries) {
+    pb::Status status = status_of_n1();
+    for (const char* alarm : {"damaged wal/a", "damaged wal/b", "disk_full"}) status.add_alarms(alarm);
+    EXPECT_EQ(sample_lines(collect_metrics(one_member_view(status), ""), "raftd_alarm"),
+              "raftd_alarm{cluster=\"demo\",member=\"n1\",name=\"damaged\"} 2\n"
+              "raftd_alarm{cluster=\"demo\",member=\"n1\",name=\"disk_full\"} 1\n");
+}
+
+TEST(Metrics, ACounterOfANewerDaemonIsNotLost) {
+    pb::Status status = status_of_n1();
+    (*status.mutable_counters())["brand_new"] = 7;
+    EXPECT_EQ(sample_lines(collect_metrics(one_member_view(status), ""), "raftd_brand_new_total"),
+              "raftd_brand_new_total{cluster=\"demo\",member=\"n1\"} 7\n");
+}
+
+TEST(Metrics, OfAMemberThatIsDownOnlyThat) {
+    conf::ClusterSpec spec;
+    spec.name = "demo";
+    spec.members.push_back({});
+    spec.members.back().id = NodeId{1};
+    spec.members.back().name = "n1";
+    spec.members.back().client = "127.0.0.1:7201";
+    size_t samples = 0;
+    const auto families = collect_metrics(build_cluster_view({}, spec), "n1");
+    for (const MetricFamily& family : families) samples += family.samples.size();
+    EXPECT_EQ(sample_lines(families, "raftd_up"), "raftd_up{cluster=\"demo\",member=\"n1\"} 0\n");
+    EXPECT_EQ(samples, 2u);  // and that it isn't connected
+}
+
+}  // namespace
+}  // namespace raftd::view

@@ -1,0 +1,109 @@
+// Records to and from bytes, and the words for places in the log.
+#include "cli/records/read_options.h"
+
+#include <gtest/gtest.h>
+
+namespace raftd::view {
+namespace {
+
+/// Cuts `input`, fed in pieces of `piece` bytes; "!" and the error's text at its end when it fails.
+std::vector<std::string> split_in_chunks(Framing framing, std::string_view input, size_t chunk_size,
+                                         uint64_t max = 1000) {
+    RecordSplitter splitter(framing, max);
+    std::vector<std::string> output;
+    std::vector<ByteView> records;
+    auto collect = [&](const Result<void>& result) {
+        for (ByteView record : records) output.emplace_back(as_text(record));
+        records.clear();
+        if (!result) output.push_back("!" + result.error().message);
+        return result.has_value();
+    };
+    for (size_t at = 0; at < input.size(); at += chunk_size)
+        if (!collect(splitter.feed(as_bytes(input.substr(at, chunk_size)), records))) return output;
+    collect(splitter.finish(records));
+    return output;
+}
+
+// Where reads happen to end must not show in the records.
+TEST(Splitter, PiecesOfAnySizeGiveTheSameRecords) {
+    using Strings = std::vector<std::string>;
+    std::string nul("a\0\0bc\0d", 7), lengths("\0\0\0\1a\0\0\0\0\0\0\0\3bcd", 16);
+    std::string long_lines = std::string(300, 'x') + "\n" + std::string(299, 'y');
+    for (size_t chunk_size : {1, 2, 3, 5, 7, 1000}) {
+        EXPECT_EQ(split_in_chunks(Framing::lines, "one\n\ntwo\r\nlast", chunk_size),
+                  (Strings{"one", "", "two\r", "last"}));
+        EXPECT_EQ(split_in_chunks(Framing::lines, "one\n", chunk_size), (Strings{"one"}));
+        EXPECT_EQ(split_in_chunks(Framing::lines, "", chunk_size), Strings{});
+        EXPECT_EQ(split_in_chunks(Framing::lines, long_lines, chunk_size),
+                  (Strings{std::string(300, 'x'), std::string(299, 'y')}));
+        EXPECT_EQ(split_in_chunks(Framing::nul, nul, chunk_size), (Strings{"a", "", "bc", "d"}));
+        EXPECT_EQ(split_in_chunks(Framing::raw, "a\nb\n", chunk_size), (Strings{"a\nb\n"}));
+        EXPECT_EQ(split_in_chunks(Framing::raw, "", chunk_size), (Strings{""}));
+        EXPECT_EQ(split_in_chunks(Framing::length, lengths, chunk_size), (Strings{"a", "", "bcd"}));
+    }
+}
+
+TEST(Splitter, ARecordOverTheLimitNamesItsNumber) {
+    for (size_t chunk_size : {1, 4, 100}) {
+        auto lines = split_in_chunks(Framing::lines, "ok\n12345\n123456\nmore\n", chunk_size, 5);
+        ASSERT_EQ(lines.size(), 3u);
+        EXPECT_EQ(lines[0], "ok");
+        EXPECT_EQ(lines[2].find("!line 3 is over the limit"), 0u) << lines[2];
+        auto lengths =
+            split_in_chunks(Framing::length, std::string("\0\0\0\1a\0\0\0\6bcdefg", 15), chunk_size, 5);
+        ASSERT_EQ(lengths.size(), 2u);
+        EXPECT_EQ(lengths[1].find("!record 2 is over the limit"), 0u) << lengths[1];
+    }
+    // A length that lies must not make it wait for, or keep, gigabytes.
+    EXPECT_EQ(
+        split_in_chunks(Framing::length, std::string("\xff\xff\xff\xff", 4) + std::string(100, 'x'), 1, 5)
+            .size(),
+        1u);
+    // Also when nothing follows it: text given as lengths, most likely.
+    EXPECT_EQ(split_in_chunks(Framing::length, "text", 4, 5)[0].find("!record 1 is over the limit"), 0u);
+}
+
+TEST(Splitter, ACutOffLengthIsAnError) {
+    auto records = split_in_chunks(Framing::length, std::string("\0\0\0\1a\0\0\0\2b", 10), 3);
+    ASSERT_EQ(records.size(), 2u);
+    EXPECT_NE(records[1].find("record 2 is cut off"), std::string::npos);
+    EXPECT_EQ(split_in_chunks(Framing::length, std::string("\0\0", 2), 3).size(), 1u);
+}
+
+// `append --format F < <(tail -n all --format F)` must give the same records.
+TEST(Format, WhatTailWritesAppendReads) {
+    std::vector<std::string> records{"", "a", std::string("b\0\xff c", 5), "\n", std::string(700, 'z')};
+    for (Framing framing : {Framing::length, Framing::lines, Framing::nul}) {
+        std::string text;
+        std::vector<std::string> representable;
+        for (const std::string& record : records) {
+            bool fits = framing == Framing::length ||
+                        record.find(framing == Framing::nul ? '\0' : '\n') == std::string::npos;
+            if (!fits) continue;
+            representable.push_back(record);
+            write_record(text, framing, as_bytes(record), false);
+        }
+        EXPECT_EQ(split_in_chunks(framing, text, 13), representable);
+    }
+}
+
+TEST(Format, Base64AsInTheRfc) {
+    EXPECT_EQ(encode_base64(as_bytes("")), "");
+    EXPECT_EQ(encode_base64(as_bytes("f")), "Zg==");
+    EXPECT_EQ(encode_base64(as_bytes("fo")), "Zm8=");
+    EXPECT_EQ(encode_base64(as_bytes("foobar")), "Zm9vYmFy");
+}
+
+TEST(Format, DataIsTextWhenItCanBe) {
+    EXPECT_EQ(format_data_field(as_bytes("h\"i\n"), DataEncoding::automatic), "\"data\":\"h\\\"i\\n\"");
+    EXPECT_EQ(format_data_field(as_bytes("\xff"), DataEncoding::automatic), "\"data_base64\":\"/w==\"");
+    EXPECT_EQ(format_data_field(as_bytes("a"), DataEncoding::encode_base64), "\"data_base64\":\"YQ==\"");
+    for (const char* bad :
+         {"\xc0\x80", "\xed\xa0\x80", "\xf4\x90\x80\x80", "\xe2\x82", "\x80", "\xf8\x88\x80\x80"})
+        EXPECT_FALSE(is_utf8(bad)) << bad;
+    for (const char* good : {"", "a", "\xc3\xa4", "\xe2\x82\xac", "\xf0\x9f\x98\x80", "\xed\x9f\xbf"})
+        EXPECT_TRUE(is_utf8(good)) << good;
+}
+
+}  // namespace
+}  // namespace raftd::view

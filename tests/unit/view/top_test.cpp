@@ -1,0 +1,84 @@
+// What `raftctl top` draws from what members say: without this test a rate across a change of leader could be
+// anything.
+#include "view/top.h"
+
+#include <gtest/gtest.h>
+
+#include "view/text.h"
+
+namespace raftd::view {
+namespace {
+
+ClusterView view_led_by(uint64_t id, uint64_t commit_lsn, uint32_t append_bytes) {
+    MemberResponse response;
+    pb::Status& status = *response.response.emplace().mutable_status();
+    response.endpoint = "127.0.0.1:7201";
+    status.set_cluster_name("demo");
+    status.set_node_id(id);
+    status.set_name("n" + std::to_string(id));
+    status.set_role("leader");
+    status.set_first_lsn(1);
+    status.set_commit_lsn(commit_lsn);
+    status.set_has_committed_in_term(true);
+    status.add_voters(id);
+    (*status.mutable_counters())["append_bytes"] = append_bytes;
+    return build_cluster_view({response}, {});
+}
+
+TEST(Top, ASparklineReachesFromNothingToTheMost) {
+    EXPECT_EQ(format_sparkline({}), "");
+    EXPECT_EQ(format_sparkline({0, 0}), "  ");
+    EXPECT_EQ(format_sparkline({0, 1, 500, 1000}), " ▁▄█");
+}
+
+TEST(Top, RatesGoOnOverAChangeOfLeader) {
+    RateHistory rates;
+    rates.sample(view_led_by(1, 1000, 5000), seconds(1));
+    EXPECT_TRUE(rates.records().empty());  // what came before isn't of this second
+    rates.sample(view_led_by(1, 1100, 6000), seconds(2));
+    rates.sample(ClusterView(), seconds(1));
+    rates.sample(view_led_by(2, 1130, 90'000), seconds(1));
+    rates.sample(view_led_by(2, 1130, 10), seconds(1));  // it was restarted
+    EXPECT_EQ(rates.records(), (std::deque<double>{50, 0, 30, 0}));
+    EXPECT_EQ(rates.bytes(), (std::deque<double>{500, 0, 0, 0}));
+}
+
+TEST(Top, LinesEndAtTheTerminalsWidth) {
+    RateHistory rates;
+    for (uint64_t lsn : {1, 2, 3}) rates.sample(view_led_by(1, lsn, 0), seconds(1));
+    std::string text = format_top(view_led_by(1, 3, 0), rates, 26, false);
+    EXPECT_EQ(text.substr(0, text.find('\n')), "demo is healthy: n1 leads ");
+    EXPECT_NE(text.find("records  1/s            ██\n"), std::string::npos) << text;
+}
+
+// Its end would look like a flood of records.
+TEST(Top, ALeaderThatDoesNotKnowTheEndYetHasNoRate) {
+    RateHistory rates;
+    rates.sample(view_led_by(1, 1000, 0), seconds(1));
+    ClusterView new_leader = view_led_by(2, 0, 0);
+    new_leader.members.front().status->set_has_committed_in_term(false);
+    rates.sample(new_leader, seconds(1));
+    rates.sample(view_led_by(2, 1010, 0), seconds(1));
+    EXPECT_EQ(rates.records(), (std::deque<double>{0, 10}));
+}
+
+TEST(Top, ColourCostsNoWidth) {
+    ClusterView view = view_led_by(1, 3, 0);
+    view.members.front().status->add_alarms("disk_full");
+    const std::string plain = format_top(view, RateHistory(), 80, false);
+    std::string colored = format_top(view, RateHistory(), 80, true);
+    EXPECT_NE(colored.find("\x1b[33mdisk_full\x1b[0m"), std::string::npos) << colored;
+    for (const char* code : {"\x1b[33m", "\x1b[0m"})
+        for (size_t at = colored.find(code); at != std::string::npos; at = colored.find(code))
+            colored.erase(at, std::string_view(code).size());
+    EXPECT_EQ(colored, plain);
+}
+
+TEST(Table, ALastColumnOfNumbersIsAlignedToo) {
+    const std::vector<std::vector<std::string>> rows{{"a", "1"}, {"bb", "100"}};
+    EXPECT_EQ(format_table(rows, "lr"), "a     1\nbb  100\n");
+    EXPECT_EQ(format_table(rows, "ll"), "a   1\nbb  100\n");
+}
+
+}  // namespace
+}  // namespace raftd::view

@@ -1,0 +1,368 @@
+#include "tests/support/wal_rig.h"
+#include "wal/create.h"
+#include "wal/recovery.h"
+
+namespace raftd::wal {
+namespace {
+
+/// Appends until the log has begun `count` more segments, and is quiet again.
+void roll_segments(WalRig& rig, uint64_t count) {
+    for (const uint64_t until = rig.wal->counters().rolls + count; rig.wal->counters().rolls < until;)
+        ASSERT_TRUE(
+            rig.run_until_durable(rig.write(raw(rig.model.end().index), 10, {Term{1}, NodeId{1}}, 3000)));
+    rig.run_until_idle();
+}
+
+TEST(Wal, AppendsAreDurableAndFoundAgain) {
+    WalRig rig;
+    rig.init();
+    ASSERT_TRUE(rig.start()) << rig.failure_message();
+    EXPECT_TRUE(rig.wal->is_closed());
+    ASSERT_TRUE(rig.run_until_durable(rig.write(0, 3, {Term{1}, NodeId{2}})));
+    EXPECT_FALSE(rig.wal->is_closed());
+    ASSERT_TRUE(rig.run_until_durable(rig.append(5)));
+    rig.run_until_idle();
+    EXPECT_TRUE(rig.wal->is_closed());
+    EXPECT_EQ(rig.wal->counters().marker_groups, 1u);
+    rig.check_content();
+    rig.crash(sim::CrashPolicy::lose_all());
+    ASSERT_TRUE(rig.start()) << rig.failure_message();
+    EXPECT_EQ(rig.recovered.last, rig.model.end());
+    EXPECT_EQ(rig.recovered.hard_state, (HardState{Term{1}, NodeId{2}}));
+}
+
+TEST(Wal, RollsOverManySegmentsAndReadsAcrossThem) {
+    WalRig rig;
+    rig.init();
+    ASSERT_TRUE(rig.start()) << rig.failure_message();
+    rig.write(0, 1, {Term{1}, NodeId{1}});
+    for (int i = 0; i < 200; ++i) ASSERT_TRUE(rig.run_until_durable(rig.append(10)));
+    EXPECT_GT(rig.wal->counters().rolls, 5u);
+    rig.run_until_idle();
+    rig.check_content();
+    rig.crash();
+    ASSERT_TRUE(rig.start()) << rig.failure_message();
+    EXPECT_EQ(rig.recovered.last, rig.model.end());
+    EXPECT_LT(rig.recovered.stats.bytes_read, 10u * (64 << 10));  // footers, not bodies, of sealed ones
+}
+
+// What a start reads: the rest of the open segment once, since a group there would be a witness; once the one
+// made ahead, since its header may be what was lost; of sealed ones the footers.
+TEST(Wal, AStartReadsTheOpenSegmentOnceAndLittleElse) {
+    for (const uint64_t entries : {1, 2000}) {
+        WalRig rig;
+        rig.options.first_segment_bytes = rig.options.segment_bytes = 8u << 20;
+        rig.init();
+        ASSERT_TRUE(rig.start()) << rig.failure_message();
+        ASSERT_TRUE(rig.run_until_durable(rig.write(0, entries, {Term{1}, NodeId{1}}, 30'000)));
+        rig.run_until_idle();
+        rig.crash(sim::CrashPolicy::lose_all());
+        ASSERT_TRUE(rig.start()) << rig.failure_message();
+        EXPECT_EQ(rig.recovered.stats.segments > 1, entries > 1);
+        const uint64_t sealed = rig.recovered.stats.segments - 1;
+        EXPECT_LE(rig.recovered.stats.bytes_read, (2 * 8u << 20) + (sealed + 2) * (1u << 20));
+        EXPECT_EQ(rig.recovered.stats.torn_bytes, 0u);
+    }
+}
+
+// A range as large as a drive's erase block, and the power went before the predecessor's seal was on the
+// disk.
+TEST(Wal, GroupsFarBehindALostBeginningAreNoSpare) {
+    WalRig rig;
+    rig.options.first_segment_bytes = rig.options.segment_bytes = 8u << 20;
+    rig.init();
+    ASSERT_TRUE(rig.start()) << rig.failure_message();
+    const std::vector<std::byte> seal(kBlockBytes), beginning(4u << 20);
+    const auto in_second = [&] {
+        const std::vector<std::byte> bytes = rig.storage.visible_bytes(segment_path("d/wal", 2));
+        return bytes.size() > beginning.size() && !is_all_zero(ByteView(bytes).subspan(beginning.size()));
+    };
+    while (!in_second())
+        ASSERT_TRUE(
+            rig.run_until_durable(rig.write(raw(rig.model.end().index), 20, {Term{1}, NodeId{1}}, 30'000)));
+    rig.crash(sim::CrashPolicy::lose_all());
+    rig.storage.overwrite(segment_path("d/wal", 1), kSealOffset, seal);
+    rig.storage.overwrite(segment_path("d/wal", 2), 0, beginning);
+    EXPECT_FALSE(rig.start_unchecked());
+    EXPECT_EQ(rig.open_error.code, Errc::damaged) << rig.failure_message();
+}
+
+// The next one would be taken for gone when only the first is. Two stay for a while, to be used again.
+TEST(Wal, OneSegmentIsRemovedOnceHoweverOftenItIsAsked) {
+    WalRig rig;
+    rig.init();
+    ASSERT_TRUE(rig.start());
+    roll_segments(rig, 4);
+    std::map<std::string, int> removed;
+    rig.storage.fault_hook = [&](uint64_t, const sim::DiskCall& call) {
+        if (call.op == sim::DiskOp::remove) ++removed[std::string(call.path)];
+        return sim::DiskFault{};
+    };
+    const LogPoint end = rig.model.end();
+    rig.world->machine().run([&] {
+        for (uint64_t back = 3; back > 0; --back) rig.wal->drop_below(rig.model.at(raw(end.index) - back));
+    });
+    rig.run_until_idle();
+    EXPECT_EQ(removed.size(), 2u);
+    for (const size_t expected_removed : {3, 4}) {  // a disk that is nearly full takes those back, one by one
+        rig.world->machine().run([&] { rig.wal->release_recycled(); });
+        rig.run_until_idle();
+        EXPECT_EQ(removed.size(), expected_removed);
+    }
+    for (const auto& [path, times] : removed) EXPECT_EQ(times, 1) << path;
+}
+
+TEST(Wal, AsManyOldFilesStayAsAreSoonNeeded) {
+    WalRig rig;
+    rig.init();
+    ASSERT_TRUE(rig.start());
+    roll_segments(rig, 6);
+    int removed = 0;
+    rig.storage.fault_hook = [&](uint64_t, const sim::DiskCall& call) {
+        removed += call.op == sim::DiskOp::remove ? 1 : 0;
+        return sim::DiskFault{};
+    };
+    rig.world->machine().run([&] {
+        rig.wal->drop_below(rig.model.at(raw(rig.model.end().index) - 1), 5 * rig.options.segment_bytes);
+    });
+    rig.run_until_idle();
+    EXPECT_EQ(removed, 1);
+    EXPECT_EQ(rig.wal->live_bytes(), rig.options.segment_bytes);
+}
+
+// What costs a disk most is freeing blocks and zeroing them. A read that goes on keeps its file as it is.
+TEST(Wal, AnOldSegmentBecomesTheNextOne) {
+    WalRig rig;
+    rig.init();
+    ASSERT_TRUE(rig.start());
+    roll_segments(rig, 4);
+    std::map<sim::DiskOp, int> calls;
+    rig.storage.fault_hook = [&](uint64_t, const sim::DiskCall& call) {
+        ++calls[call.op];
+        return sim::DiskFault{};
+    };
+    for (int i = 0; i < 20; ++i) {
+        rig.world->machine().run([&] { rig.wal->drop_below(rig.model.at(raw(rig.model.end().index) - 1)); });
+        roll_segments(rig, 1);
+    }
+    EXPECT_GE(calls[sim::DiskOp::rename], 2 * 18);
+    EXPECT_LE(calls[sim::DiskOp::remove], 4);
+    rig.check_content();
+    rig.options.base = rig.wal->base();  // of the snapshot for which they went
+    rig.crash(sim::CrashPolicy::keep_all());
+    ASSERT_TRUE(rig.start()) << rig.failure_message();
+    EXPECT_EQ(rig.recovered.stats.torn_bytes, 0u);  // what older segments left isn't even looked at twice
+    rig.check_content();
+}
+
+// Its file may be a newer segment's by the time that a read comes to it: that is no damage.
+TEST(Wal, AReadOfASegmentThatIsUsedAgainFindsItGone) {
+    WalRig rig;
+    rig.init();
+    ASSERT_TRUE(rig.start());
+    roll_segments(rig, 4);
+    const std::string oldest = rig.wal->path_of_entry(Index{1});
+    rig.storage.fault_hook = [&](uint64_t, const sim::DiskCall& call) {
+        if (call.op == sim::DiskOp::read && call.path == oldest)
+            rig.storage.overwrite(oldest, kFirstGroupOffset,
+                                  std::vector<std::byte>(kBlockBytes, std::byte{7}));
+        return sim::DiskFault{};
+    };
+    const LogPoint end = rig.model.at(raw(rig.model.end().index) - 1);
+    rig.world->machine().run([&] {
+        rig.wal->read({ReadRequest::By::index, 1, 20'000, Index{UINT64_MAX}}, 5);
+        rig.wal->drop_below(end);
+    });
+    std::optional<ReadResult> result;
+    while (!(result = rig.wal->take_read_result())) ASSERT_TRUE(rig.world->step());
+    EXPECT_EQ(result->code, ReadCode::discarded) << result->message;
+}
+
+TEST(Wal, WhatACrashLeftOfANewSegmentIsRemoved) {
+    WalRig rig;
+    rig.init();
+    const std::string leftover = segment_path("d/wal", 9) + io::kUnfinishedSuffix;
+    int err = 0;
+    rig.storage.open(leftover, true, true, false, err);
+    ASSERT_EQ(err, 0);
+    ASSERT_TRUE(rig.start()) << rig.failure_message();
+    EXPECT_EQ(std::ranges::count(rig.storage.paths(), leftover), 0);
+}
+
+// Any client knows which segment comes next. It must not keep a member from starting.
+TEST(Wal, RecordsThatLookLikeGroupsOfTheNextSegmentAreNone) {
+    WalRig rig;
+    rig.init();
+    ASSERT_TRUE(rig.start());
+    roll_segments(rig, 3);
+    const std::string spare = segment_path("d/wal", 5);
+    const uint64_t bytes = rig.storage.size_of(spare);
+    ASSERT_NE(bytes, 0u);
+    rig.crash(sim::CrashPolicy::keep_all());
+    for (uint64_t at = kFirstGroupOffset; at < bytes; at += kBlockBytes) {
+        Segment fake;
+        fake.key.id = 5;
+        fake.end_offset = at;
+        const GroupHeader header = make_empty_group(fake, {});
+        rig.storage.overwrite(spare, at, {reinterpret_cast<const std::byte*>(&header), sizeof header});
+    }
+    rig.storage.overwrite(spare, bytes - 1, std::vector<std::byte>(1));  // as long as it was
+    ASSERT_TRUE(rig.start()) << rig.failure_message();
+    rig.check_content();
+}
+
+TEST(Wal, WritesMergeWhileAGroupIsInFlight) {
+    WalRig rig;
+    rig.init();
+    ASSERT_TRUE(rig.start()) << rig.failure_message();
+    WriteId last = rig.write(0, 1, {Term{1}, NodeId{1}});
+    for (int i = 0; i < 20; ++i) last = rig.append(1, 20);
+    ASSERT_TRUE(rig.run_until_durable(last));
+    EXPECT_EQ(rig.wal->counters().groups, 2u);
+}
+
+// Every write is answered by a completion, also one that asks for nothing new.
+TEST(Wal, AWriteOfNothingNewBecomesDurableToo) {
+    WalRig rig;
+    rig.init();
+    ASSERT_TRUE(rig.start()) << rig.failure_message();
+    ASSERT_TRUE(rig.run_until_durable(rig.write(0, 2, {Term{1}, NodeId{1}})));
+    ASSERT_TRUE(rig.run_until_durable(rig.append(0)));
+    const WriteId nonempty_write = rig.append(1);
+    rig.append(0);
+    ASSERT_TRUE(rig.run_until_durable(rig.append(0)));
+    EXPECT_GE(rig.model.acked, nonempty_write);
+}
+
+// What the loop thread pays for an entry must not depend on how many wait: one group, one hand-over, few
+// parts.
+TEST(Wal, AThousandEntriesAreOneGroup) {
+    WalRig rig;
+    rig.options.first_segment_bytes = rig.options.segment_bytes = 4 << 20;
+    rig.options.group_bytes_max = 1 << 20;
+    rig.init();
+    ASSERT_TRUE(rig.start()) << rig.failure_message();
+    rig.storage.record_calls(true);
+    ASSERT_TRUE(rig.run_until_durable(rig.write(0, 1000, {Term{1}, NodeId{1}}, 60)));
+    EXPECT_EQ(rig.wal->counters().groups, 1u);
+    EXPECT_EQ(rig.wal->counters().group_entries, 1000u);
+    uint64_t writes = 0;
+    for (const auto& call : rig.storage.recorded_calls()) writes += call.op == sim::DiskOp::write;
+    EXPECT_EQ(writes, 1u);
+}
+
+TEST(Wal, ATruncationRollsAndTheOldSuffixIsNeverRead) {
+    WalRig rig;
+    rig.init();
+    ASSERT_TRUE(rig.start()) << rig.failure_message();
+    ASSERT_TRUE(rig.run_until_durable(rig.write(0, 30, {Term{1}, NodeId{1}})));
+    ASSERT_TRUE(rig.run_until_durable(rig.write(12, 3, {Term{2}, NodeId{3}})));
+    EXPECT_EQ(rig.wal->counters().rolls, 1u);
+    rig.check_content();
+    ASSERT_TRUE(rig.run_until_durable(rig.write(5, 0, {Term{3}, NodeId{}})));
+    ASSERT_TRUE(rig.run_until_durable(rig.append(40)));
+    rig.check_content();
+    rig.crash();
+    ASSERT_TRUE(rig.start()) << rig.failure_message();
+    EXPECT_EQ(rig.recovered.last, rig.model.end());
+}
+
+// A snapshot replaces the log: what it held is gone at once, its files a little later, oldest first.
+TEST(Wal, AResetBeginsBehindTheSnapshotAndRemovesAllBefore) {
+    WalRig rig;
+    rig.init();
+    ASSERT_TRUE(rig.start()) << rig.failure_message();
+    ASSERT_TRUE(rig.run_until_durable(rig.write(0, 20, {Term{1}, NodeId{1}})));
+    while (rig.wal->counters().rolls < 3) ASSERT_TRUE(rig.run_until_durable(rig.append(6, 3000)));
+    const LogPoint base = rig.snapshot_point(1000, Term{2});
+    rig.append(3);  // a group in flight
+    const WriteId reset_id = rig.reset(base, {Term{2}, NodeId{}});
+    EXPECT_EQ(rig.wal->base(), base);
+    EXPECT_LT(rig.model.acked, reset_id);
+    EXPECT_EQ(rig.read({ReadRequest::By::index, 5, 4096, Index{UINT64_MAX}}).code, ReadCode::discarded);
+    ASSERT_TRUE(rig.run_until_durable(reset_id));
+    ASSERT_TRUE(rig.run_until_durable(rig.append(5)));
+    rig.check_content();
+    rig.run_until_idle();
+    EXPECT_EQ(rig.wal->base(), base);
+    EXPECT_EQ(rig.wal->total_bytes(), 2 * rig.options.segment_bytes);  // the active one and the next
+    rig.crash();
+    ASSERT_TRUE(rig.start()) << rig.failure_message();
+    EXPECT_EQ(rig.recovered.base, base);
+    EXPECT_EQ(rig.recovered.last, rig.model.end());
+    EXPECT_FALSE(rig.recovered.stats.finished_reset);
+}
+
+// The write that follows a reset vouches for the new beginning, also when it asks for nothing new while a
+// group of the old log is in flight.
+TEST(Wal, AWriteBehindAResetIsNotDurableWithTheOldLog) {
+    WalRig rig;
+    rig.init();
+    ASSERT_TRUE(rig.start()) << rig.failure_message();
+    const HardState hard{Term{1}, NodeId{1}};
+    ASSERT_TRUE(rig.run_until_durable(rig.write(0, 2, hard)));
+    rig.append(2);
+    const WriteId reset_id = rig.reset(rig.snapshot_point(10, Term{1}), hard);
+    ASSERT_TRUE(rig.run_until_durable(reset_id));
+    EXPECT_EQ(rig.wal->counters().rolls, 1u);
+}
+
+// The process ended between the snapshot's commit point and the log's new beginning.
+TEST(Wal, AStartAfterAnInstalledSnapshotBeginsTheLogAgain) {
+    WalRig rig;
+    rig.init();
+    ASSERT_TRUE(rig.start()) << rig.failure_message();
+    ASSERT_TRUE(rig.run_until_durable(rig.write(0, 20, {Term{1}, NodeId{1}})));
+    const LogPoint base = rig.snapshot_point(100, Term{1});
+    rig.kill();
+    rig.install(base);
+    ASSERT_TRUE(rig.start()) << rig.failure_message();
+    EXPECT_TRUE(rig.recovered.stats.finished_reset);
+    EXPECT_EQ(rig.recovered.base, base);
+    EXPECT_EQ(rig.recovered.last, base);
+    EXPECT_EQ(rig.recovered.hard_state, (HardState{Term{1}, NodeId{1}}));
+    ASSERT_TRUE(rig.run_until_durable(rig.append(3)));
+    rig.kill();
+    ASSERT_TRUE(rig.start()) << rig.failure_message();
+    EXPECT_FALSE(rig.recovered.stats.finished_reset);
+    rig.check_content();
+}
+
+// The snapshot ended among damaged entries, but those were of another leader: that's why it was installed.
+TEST(Wal, AStartAfterASnapshotOfAnotherTermInAHoleBeginsTheLogAgain) {
+    for (const uint64_t term : {1, 2}) {
+        WalRig rig;
+        rig.options.allow_holes = true;
+        rig.init();
+        ASSERT_TRUE(rig.start()) << rig.failure_message();
+        ASSERT_TRUE(rig.run_until_durable(rig.write(0, 4, {Term{1}, NodeId{1}})));
+        const uint64_t middle = kFirstGroupOffset + rig.wal->counters().bytes_written;
+        ASSERT_TRUE(rig.run_until_durable(rig.append(6)));
+        ASSERT_TRUE(rig.run_until_durable(rig.append(4)));
+        rig.run_until_idle();
+        rig.kill();
+        ASSERT_TRUE(rig.storage.flip_bit(segment_path("d/wal", 1), middle + 9, 1));
+        const LogPoint base = term == 1 ? rig.model.at(7) : rig.snapshot_point(7, Term{term});
+        rig.options.base = base;
+        ASSERT_TRUE(rig.start_unchecked()) << rig.failure_message();
+        EXPECT_EQ(rig.recovered.stats.finished_reset, term == 2);
+        EXPECT_EQ(rig.recovered.last, term == 2 ? base : rig.model.end());
+        rig.kill();
+    }
+}
+
+// A log that holds the snapshot's last entry is kept, with all that lies behind it.
+TEST(Wal, ALogThatHoldsTheSnapshotsEndIsKept) {
+    WalRig rig;
+    rig.init();
+    ASSERT_TRUE(rig.start()) << rig.failure_message();
+    ASSERT_TRUE(rig.run_until_durable(rig.write(0, 20, {Term{1}, NodeId{1}})));
+    rig.kill();
+    rig.options.base = rig.model.at(12);
+    ASSERT_TRUE(rig.start()) << rig.failure_message();
+    EXPECT_FALSE(rig.recovered.stats.finished_reset);
+    EXPECT_EQ(rig.recovered.last, rig.model.end());
+}
+
+}  // namespace
+}  // namespace raftd::wal

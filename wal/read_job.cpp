@@ -1,0 +1,178 @@
+#include "wal/read_job.h"
+
+#include <algorithm>
+#include <cerrno>
+#include <cstring>
+
+#include "base/check.h"
+
+namespace raftd::wal {
+namespace {
+constexpr uint64_t kWindowBytesMax = 256u << 10;
+constexpr uint64_t kFileBytesLimitMin = 1u << 20;
+}  // namespace
+
+const SeekPoint* find_seek_point(const SparseIndex& seek_points, const ReadRequest& request) {
+    switch (request.by) {
+        case ReadRequest::By::index: return seek_point_for_index(seek_points, Index{request.value});
+        case ReadRequest::By::lsn: return seek_point_for_lsn(seek_points, Lsn{request.value});
+        case ReadRequest::By::time_ms: return seek_point_for_time(seek_points, request.value);
+    }
+    UNREACHABLE();
+}
+
+void ReadJob::read(io::Files& files) {
+    for (size_t i = 0; i < ranges.size(); ++i)
+        if (!read_range(files, ranges[i], i == 0)) return;
+}
+
+bool ReadJob::report_corruption(const std::string& path, uint64_t offset, const std::string& reason) {
+    if (bytes != 0) return false;  // what was read so far is good; the next read begins at the damage
+    code = ReadCode::corrupt;
+    first = position_.index + 1;
+    message = path + " at byte " + std::to_string(offset) + ": " + reason;
+    return false;
+}
+
+uint64_t ReadJob::window_bytes() const {
+    return std::clamp(request.bytes_max, 2 * kBlockBytes, kWindowBytesMax);
+}
+
+/// A read begins at a mark before its first entry, so a window of the request's size ends a little too early.
+/// The next window is smaller, or the file would be read twice. It stays whole in groups of one block: those
+/// are mostly padding, so a few entries take much of the file.
+uint64_t ReadJob::window_bytes_for(const GroupHeader& group) const {
+    if (group.group_bytes == kBlockBytes) return window_bytes();
+    const uint64_t remaining = request.bytes_max - std::min<uint64_t>(request.bytes_max, bytes);
+    return std::min(window_bytes(), std::max(remaining, kSeekIntervalBytes));
+}
+
+/// True: go on in the next range.
+bool ReadJob::read_range(io::Files& files, const EntryRange& range, bool is_first_range) {
+    std::string path = segment_path(dir, range.key.id);
+    OpenFile file(files, path, io::OpenMode::read);
+    if (!file) {
+        if (bytes != 0) return false;
+        code = file.error() == ENOENT ? ReadCode::discarded : ReadCode::failed;
+        first = range.base.index + 1;
+        message = "can't open " + path + ": " + std::strerror(file.error());
+        return false;
+    }
+    FileWindow window(files, file.id(), window_bytes());
+    if (!is_first_range && position_ != range.base)
+        return report_corruption(path, 0, "the segment doesn't follow the one before it");
+    seek_to_start(window, range, is_first_range);
+    bool has_more = read_entries(window, range, path);
+    if (window.error() != 0 && code != ReadCode::ok) {
+        report_corruption(path, window.error_offset(),
+                          std::string("can't be read: ") + std::strerror(window.error()));
+        return false;
+    }
+    return has_more;
+}
+
+void ReadJob::seek_to_start(FileWindow& window, const EntryRange& range, bool is_first_range) {
+    position_ = range.base;
+    offset_ = kFirstGroupOffset;
+    group_offset_ = 0;
+    if (!is_first_range) return;
+    if (!seek_point && range.footer.offset != 0) {
+        if (std::optional<Footer> footer = read_footer(window, range.key, range.footer)) {
+            loaded_segment_id = range.key.id;
+            loaded_seek_points = std::make_shared<SparseIndex>(std::move(footer->index.seek_points));
+            if (const SeekPoint* point = find_seek_point(*loaded_seek_points, request)) seek_point = *point;
+        }
+        window.clear_error();  // a footer only saves time
+    }
+    if (!seek_point) return;
+    position_ = seek_point->before;
+    offset_ = seek_point->offset;
+    group_offset_ = seek_point->group_offset;
+}
+
+/// The header of the group that offset_ lies in, or of the next one.
+std::optional<GroupHeader> ReadJob::next_group(FileWindow& window, const EntryRange& range) {
+    GroupHeader header;
+    uint64_t group_offset = group_offset_ != 0 ? group_offset_ : offset_;
+    if (offset_ - group_offset >= kSeekIntervalBytes)
+        window.set_read_ahead(kBlockBytes);  // only the header is wanted
+    if (parse_group_header(window.read(group_offset, kGroupHeaderBytes), range.key, group_offset, header)) {
+        if (group_offset_ != 0 || header.before == position_) return header;
+        return std::nullopt;
+    }
+    if (group_offset_ != 0) return std::nullopt;
+    // A lost group without entries is no gap (as in recovery): the later one continues from the same point.
+    std::optional<GroupHeader> later = find_later_group(window, range.key, group_offset, range.end_offset);
+    if (later && later->before == position_) return later;
+    return std::nullopt;
+}
+
+bool ReadJob::read_entries(FileWindow& window, const EntryRange& range, const std::string& path) {
+    while (position_.index < range.last && offset_ < range.end_offset) {
+        std::optional<GroupHeader> group = next_group(window, range);
+        if (!group) return report_corruption(path, offset_, "the group here is damaged");
+        const Index group_last = group->before.index + group->entry_count;
+        const uint64_t group_end = group->file_offset + group->group_bytes;
+        uint64_t offset = group_offset_ != 0 ? offset_ : group->file_offset + kGroupHeaderBytes;
+        while (position_.index < group_last && position_.index < range.last) {
+            window.set_read_ahead(window_bytes_for(*group));
+            EntryHeader header;
+            ByteView entry;
+            EntryError entry_error = EntryError::none;
+            bool is_skipped = false;
+            if (bytes == 0) {  // until the first entry that is wanted, the headers are enough
+                entry_error = read_entry(window, offset, group_end, position_, BodyCheck::skip, header);
+                is_skipped = entry_error == EntryError::none && is_before_start(header);
+            }
+            if (entry_error == EntryError::none && !is_skipped)
+                entry_error =
+                    read_entry(window, offset, group_end, position_, BodyCheck::verify, header, &entry);
+            if (entry_error != EntryError::none)
+                return report_corruption(path, offset, std::string("damaged entry: ") + text_of(entry_error));
+            if (Index{header.index} > request.last_index) return false;
+            if (!is_skipped && !append_entry(header, entry)) return false;
+            position_ = point_after(header);
+            offset += encoded_bytes(header);
+            if (is_skipped) continue;
+            after = position_;
+            file_bytes += encoded_bytes(header);
+            if (request.last_lsn != 0 && raw(after.lsn_next) > request.last_lsn) return false;
+        }
+        if (bytes != 0 && position_.index == group_last) file_bytes += kGroupHeaderBytes + group_end - offset;
+        if (file_bytes / 2 >= std::max(request.bytes_max, kFileBytesLimitMin / 2)) return false;
+        offset_ = group_end;
+        group_offset_ = 0;
+    }
+    return position_.index < request.last_index;
+}
+
+bool ReadJob::is_before_start(const EntryHeader& header) const {
+    switch (request.by) {
+        case ReadRequest::By::index: return header.index < request.value;
+        case ReadRequest::By::lsn:
+            return header.kind != EntryKind::batch || header.lsn_first + header.record_count <= request.value;
+        case ReadRequest::By::time_ms: return header.timestamp_ms < request.value;
+    }
+    UNREACHABLE();
+}
+
+/// False: enough was read.
+bool ReadJob::append_entry(const EntryHeader& header, ByteView entry) {
+    if (bytes == 0) {
+        before = position_;
+        first = Index{header.index};
+        if (entry.size() > buffer.size()) {
+            bytes_needed = static_cast<uint32_t>(entry.size());
+            return false;
+        }
+    } else if (bytes + entry.size() > request.bytes_max || bytes + entry.size() > buffer.size()) {
+        return false;
+    }
+    std::memcpy(buffer.data() + bytes, entry.data(), entry.size());
+    bytes += static_cast<uint32_t>(entry.size());
+    last = Index{header.index};
+    code = ReadCode::ok;
+    return true;
+}
+
+}  // namespace raftd::wal
