@@ -1,6 +1,6 @@
 #include "gateway/gateway.h"
 
-#include "gate/page_html.h"
+#include "gateway/page_html.h"
 #include "gateway/http/read_query.h"
 
 namespace raftd::gateway {

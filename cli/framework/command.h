@@ -15,6 +15,8 @@
 
 namespace raftd::cli {
 
+using view::ExitCode;  // hides raftd::ExitCode, which lists the exit codes of the daemon
+
 using namespace view;      // what other programs show, too
 using view::to_exit_code;  // which commands have for results of their own, besides
 

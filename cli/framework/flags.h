@@ -112,7 +112,7 @@ public:
                         [&target, choices](size_t index) { target = choices[index].second; });
     }
     /// Anything else: `take` uses the text, or says what is wrong with it.
-    using ValueParser = std::function<std::string(const std::string& add_string)>;
+    using ValueParser = std::function<std::string(const std::string& text)>;
     Flag add_custom(const std::string& name, const std::string& description, ValueParser parser);
     /// -V and --version of the program, which run its command `version`.
     void add_version_flag();

@@ -44,10 +44,8 @@ bool is_supported_type(const std::string& type, const ParsedRequest& parsed) {
 
 HttpError unsupported_header_error(const std::string& name, const std::string& value, int status,
                                    const char* hint) {
-    return {status,
-            error(Errc::bad_input, "the header `" + name + ": " + value.substr(0, 100) + "` is not supported",
-                  hint),
-            "unsupported_header"};
+    return {status, error(Errc::bad_input, Reason::unsupported_header,
+                          "the header `" + name + ": " + value.substr(0, 100) + "` is not supported", hint)};
 }
 
 }  // namespace

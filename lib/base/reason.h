@@ -12,12 +12,13 @@ enum class Reason : uint32_t {
     none = 0,  // no further information; version 0.1.0 never sends a reason
 
     // Invalid requests
-    usage = 1,           // the command line is invalid
-    too_large = 2,       // a record or batch exceeds its size limit
-    unknown_member = 3,  // no member has the given name
-    wrong_cluster = 4,   // a value in the request was issued by a different cluster
-    trimmed = 5,         // the LSN is before the start of the log
-    beyond_end = 6,      // the LSN is after the end of the log
+    usage = 1,               // the command line is invalid
+    too_large = 2,           // a record or batch exceeds its size limit
+    unknown_member = 3,      // no member has the given name
+    wrong_cluster = 4,       // a value in the request was issued by a different cluster
+    trimmed = 5,             // the LSN is before the start of the log
+    beyond_end = 6,          // the LSN is after the end of the log
+    unsupported_header = 7,  // the gateway cannot honor a header of the HTTP request
 
     // Appends and conditional changes
     condition_failed = 20,      // the next LSN is not the expected one

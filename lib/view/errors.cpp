@@ -19,6 +19,7 @@ constexpr PublishedReason kPublishedReasons[] = {
     {Reason::wrong_cluster, "wrong_cluster"},
     {Reason::trimmed, "trimmed"},
     {Reason::beyond_end, "beyond_end"},
+    {Reason::unsupported_header, "unsupported_header"},
     {Reason::condition_failed, "condition_failed"},
     {Reason::fenced, "fenced"},
     {Reason::out_of_order, "out_of_order"},

@@ -67,11 +67,11 @@ Result<std::string> get_string(const KeyValues& values, std::string_view key) {
 std::string encode_identity(const Identity& identity) {
     std::string text(kComment);
     text += "format = 1\n";
-    text += "cluster_id = " + quoted(to_hex(identity.cluster_id)) + "\n";
-    text += "cluster_name = " + quoted(identity.cluster_name) + "\n";
+    text += "cluster_id = " + add_quotes(to_hex(identity.cluster_id)) + "\n";
+    text += "cluster_name = " + add_quotes(identity.cluster_name) + "\n";
     text += "id = " + std::to_string(raw(identity.id)) + "\n";
-    text += "name = " + quoted(identity.name) + "\n";
-    text += "incarnation = " + quoted(to_hex(identity.incarnation)) + "\n";
+    text += "name = " + add_quotes(identity.name) + "\n";
+    text += "incarnation = " + add_quotes(to_hex(identity.incarnation)) + "\n";
     uint64_t sum = checksum(as_bytes(text));
     return text + std::string(kChecksumKey) + to_hex(sum) + "\"\n";
 }

@@ -6,7 +6,7 @@
 #include <utility>
 #include <vector>
 
-#include "view/picture/page_html.h"
+#include "view/timeline/page_html.h"
 
 namespace raftd::view {
 namespace {

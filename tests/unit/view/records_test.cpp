@@ -1,5 +1,6 @@
 // Records to and from bytes, and the words for places in the log.
-#include "cli/records/read_options.h"
+#include "view/records.h"
+#include "view/text.h"
 
 #include <gtest/gtest.h>
 
