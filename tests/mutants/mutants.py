@@ -263,8 +263,14 @@ def changed():
 
 def chosen(options):
     mutants = table()
+    stale = []
     for mutant in mutants:
-        mutant.broken()
+        try:
+            mutant.broken()
+        except Wrong as error:
+            stale.append(str(error))
+    if stale:
+        raise Wrong("\n".join(stale))
     if options.always:
         files = changed()
         others = [mutant for mutant in mutants if not mutant.always and mutant.file in files]

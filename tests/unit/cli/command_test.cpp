@@ -92,7 +92,7 @@ TEST(Text, OfAWordForAShell) {
 
 // `start` and `why` show the daemon's own reason and hint, and none of an earlier life.
 TEST(Ending, IsThatOfTheLastLife) {
-    Ending reason =
+    ExitReason reason =
         find_exit_reason({"T info recovered member=n1",
                           "T error start_failed why=\"no room\" hint=\"make \\\"room\\\"\" exit=20"});
     EXPECT_EQ(reason.message, "no room (exit code 20)");
