@@ -19,7 +19,7 @@ from xml.etree import ElementTree
 
 ROOT = pathlib.Path(__file__).resolve().parents[1]
 PR_SET_CHILD_SUBREAPER = 36
-# End-to-end tests spend most of their time waiting. Each needs one of the 74 port ranges of tests/e2e/cluster.py.
+# End-to-end tests spend most of their time waiting. Each needs one of the 74 port ranges of tests/e2e/lib/cluster.py.
 JOBS = min(4 * len(os.sched_getaffinity(0)), 32)
 CPU_SECONDS_OF_BUILD = sum(os.times()[2:4])  # scripts/test replaces itself with this program after the build
 
@@ -132,7 +132,7 @@ def main():
     parser.add_argument("--require-all", action="store_true")
     parser.add_argument("pattern", nargs="?")
     options = parser.parse_intermixed_args()
-    os.environ.pop("RAFTD_TIER", None)  # cmake/e2e.cmake sets the variable for the tests that need it
+    os.environ.pop("RAFTD_TIER", None)  # tests/e2e/CMakeLists.txt sets the variable for the tests that need it
     ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.default_int_handler)

@@ -12,7 +12,7 @@ import sys
 import time
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
-sys.path.insert(0, str(ROOT / "tests" / "e2e"))
+sys.path.insert(0, str(ROOT / "tests" / "e2e" / "lib"))
 
 import bounded
 import cluster as clusters
@@ -65,7 +65,7 @@ class Members(clusters.Cluster):
         return self
 
     def addresses(self):
-        text = (self.folder / "cluster.toml").read_text()
+        text = (self.dir / "cluster.toml").read_text()
         return dict(zip(re.findall(r'^name = "(n\d+)"', text, re.M), re.findall(r'^client = "(.*)"', text, re.M)))
 
     def counters(self, name):
@@ -81,22 +81,22 @@ class Members(clusters.Cluster):
         raise AssertionError(f"{name} has no thread that archives")
 
     def wal_bytes(self, name):
-        return bounded.disk_of(self.folder / name / "data" / "wal")
+        return bounded.disk_usage(self.dir / name / "data" / "wal")
 
     def append(self, count_bytes, record=16 << 10):
-        pour = bounded.Pour(self, record)
-        pour.give(count_bytes)
+        pour = bounded.BulkWriter(self, record)
+        pour.write(count_bytes)
         pour.end()
         return pour.given
 
     def load(self, seconds, *flags):
         done = self.run("bench", "append", "--duration", f"{seconds:g}s", "-o", "json", *flags,
-                        timeout=seconds + clusters.PATIENCE)
+                        timeout=seconds + clusters.TIMEOUT)
         return json.loads(done.stdout)
 
     def log(self, name, event):
         """Each line of that event, as a dictionary."""
-        text = (self.folder / name / "raftd.log").read_text(errors="replace")
+        text = (self.dir / name / "raftd.log").read_text(errors="replace")
         return [dict(re.findall(r"(\w+)=(\S+)", line)) for line in re.findall(rf" {event} (.*)", text)]
 
 
@@ -122,7 +122,7 @@ class Beside:
     def __init__(self, options, archiving_one, other):
         self.options, self.pair = options, (archiving_one, other)
         for name in other.names:  # a folder in the place of the file that an archive begins as
-            (other.folder / name / "data" / "snapshot" / "archive.tmp").mkdir()
+            (other.dir / name / "data" / "snapshot" / "archive.tmp").mkdir()
 
     def rounds(self, *flags):
         """[(of the one that archives, of the other)]; the order turns round."""
@@ -139,7 +139,7 @@ class Beside:
         before = {name: (cluster.counters(name)["archived_bytes"], cluster.pool_seconds(name)) for name in names}
         process = subprocess.Popen(
             ["raftctl", "bench", "append", "--duration", f"{self.options.seconds:g}s", "-o", "json", *flags],
-            cwd=cluster.folder, env=clusters.ENVIRONMENT, stdout=subprocess.PIPE)
+            cwd=cluster.dir, env=clusters.ENVIRONMENT, stdout=subprocess.PIPE)
         begin, low = time.monotonic(), {}  # low: as long as the log is below twice its target
         while process.poll() is None:
             time.sleep(0.1)
@@ -265,7 +265,7 @@ def catch_up_beside_appends(options, programs, cluster, work):
 def killed_thrice(options, cluster):
     """What its sources send of the snapshot's files while it is killed three times, against what it lacks."""
     name = away(cluster, options.away)
-    folder = cluster.folder / name / "data" / "snapshot"
+    folder = cluster.dir / name / "data" / "snapshot"
     here = {file.name for file in folder.iterdir()}
     before = sent(cluster, name)
 

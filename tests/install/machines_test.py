@@ -21,8 +21,8 @@ from own_system import NO_MANAGER, OwnSystem, Unavailable, until
 from package_test import package, step
 
 TREE = pathlib.Path(sys.argv[1]).resolve()
-sys.path.insert(0, str(TREE / "tests" / "e2e"))
-import netspaces  # noqa: E402
+sys.path.insert(0, str(TREE / "tests" / "e2e" / "lib"))
+import namespaces  # noqa: E402
 
 PAGE = (TREE / "docs" / "three-machines.md").read_text(encoding="utf-8")
 HOME = "/var/lib/raftd/demo"
@@ -229,16 +229,16 @@ def follow_page(machines, hosts):
 
 def main():
     missing = [tool for tool in ("dh", "lowdown", "nft", "ip") if shutil.which(tool) is None]
-    why_not = f"missing: {' '.join(missing)}" if missing else netspaces.why_not()
-    if why_not:
-        print(f"NOT TESTED: docs/three-machines.md ({why_not})")
+    skip_reason = f"missing: {' '.join(missing)}" if missing else namespaces.skip_reason()
+    if skip_reason:
+        print(f"NOT TESTED: docs/three-machines.md ({skip_reason})")
         return
     with tempfile.TemporaryDirectory(dir="/var/tmp") as folder:
         step("package")
         packages = [f"{folder}/{name}" for name in package(folder) if name.startswith("raftd_")]
         names = ["n1", "n2", "n3", "n4", "n5", "app", "monitoring"]
         try:
-            with netspaces.Hosts(names, "10.0.0") as hosts, Machines(hosts, packages) as machines:
+            with namespaces.Hosts(names, "10.0.0") as hosts, Machines(hosts, packages) as machines:
                 follow_page(machines, hosts)
         except Unavailable as why:
             print(f"NOT TESTED: docs/three-machines.md ({why})")

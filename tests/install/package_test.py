@@ -128,12 +128,13 @@ def check_library(system):
 def check_sandbox(system):
     """The daemon's tests with the unit's own section, so under the same system-call filter and all else."""
     system.run("mkdir", "-p", "/srv/raftd/tests")
-    system.run("cp", "-r", TREE / "tests" / "e2e", "/srv/raftd/tests/")
+    system.run("cp", "-r", TREE / "tests" / "e2e", TREE / "tests" / "faults", "/srv/raftd/tests/")
     section = re.sub(r"^(Exec\w+|Type|Restart\w*|WatchdogSec)=.*\n", "", UNIT.read_text(), flags=re.M)
     for test in UNDER_THE_UNIT:
+        [script] = [*TREE.glob(f"tests/e2e/*/{test}_test.py"), *TREE.glob(f"tests/faults/{test}_test.py")]
         step(f"e2e.{test} under the unit's filter")
         text = section.replace("[Service]\n", "[Service]\nType=oneshot\nEnvironment=RAFTD_BUILD=/usr/bin\n"
-                               f"ExecStart=/usr/bin/python3 -B /srv/raftd/tests/e2e/{test}_test.py\n"
+                               f"ExecStart=/usr/bin/python3 -B /srv/raftd/{script.relative_to(TREE)}\n"
                                f"StandardOutput=append:/run/{test}.log\nStandardError=append:/run/{test}.log\n")
         system.run("sh", "-c", 'printf %s "$1" >"$2"', "sh", text, f"/run/systemd/system/test-{test}.service")
         system.run("systemctl", "daemon-reload")

@@ -1,0 +1,48 @@
+# Registers each NAME_test.py in tests/e2e/ and tests/faults/ as the test e2e.NAME. These programs run clusters of real
+# processes. If a program marks cases with @long_tier, those cases become the separate test e2e.NAME.long.
+
+# All cases of these programs belong to the long tier.
+set(long_programs bounded catch_up chaos churn dashboard disk_fault full_disk kv net power_loss proxy running timeline)
+
+function(raftd_e2e_test name script labels)
+    add_test(NAME e2e.${name} COMMAND ${Python3_EXECUTABLE} -B ${script})
+    set_tests_properties(e2e.${name} PROPERTIES LABELS "${labels}"
+        ENVIRONMENT "RAFTD_BUILD=${PROJECT_BINARY_DIR};${ARGN}")
+    # These programs run commands from the documentation, which use raftctl's default ports.
+    if(name MATCHES "^(running|transcript)")
+        set_tests_properties(e2e.${name} PROPERTIES RESOURCE_LOCK default_ports)
+    endif()
+    # These programs measure a member's memory, and the address sanitizer would retain 256 MiB of freed memory.
+    if(name MATCHES "^(bounded|gateway_limits|hung_disk|limits)")
+        set_tests_properties(e2e.${name} PROPERTIES
+            ENVIRONMENT_MODIFICATION "ASAN_OPTIONS=string_append::quarantine_size_mb=8")
+    endif()
+endfunction()
+
+# Registers the named programs of `directory`, which is relative to tests/.
+function(raftd_e2e_programs directory)
+    foreach(name ${ARGN})
+        set(script ${PROJECT_SOURCE_DIR}/tests/${directory}/${name}_test.py)
+        set_property(DIRECTORY APPEND PROPERTY CMAKE_CONFIGURE_DEPENDS ${script})
+        file(STRINGS ${script} long_cases REGEX "^ *@long_tier$")
+        if(name IN_LIST long_programs)
+            raftd_e2e_test(${name} ${script} "e2e;long")
+        elseif(long_cases)
+            raftd_e2e_test(${name} ${script} e2e RAFTD_TIER=fast)
+            raftd_e2e_test(${name}.long ${script} "e2e;long" RAFTD_TIER=long)
+        else()
+            raftd_e2e_test(${name} ${script} e2e)
+        endif()
+    endforeach()
+endfunction()
+
+raftd_e2e_programs(e2e/cli append_tail completion config confirm debug follow help init output running start status
+    stop_restart timeline transcript why)
+raftd_e2e_programs(e2e/records checkpoint data exactly_once kv lag retention tail time)
+raftd_e2e_programs(e2e/membership apply churn feature member member_change member_limits member_mistakes readdress
+    recover)
+raftd_e2e_programs(e2e/storage backup catch_up directories disk_format fsck repair snapshot state verify)
+raftd_e2e_programs(e2e/daemon bounded graceful_stop hostnames limits metrics reload service)
+raftd_e2e_programs(e2e/security malformed_input ownership tls tls_files)
+raftd_e2e_programs(e2e/gateway dashboard gateway gateway_limits gateway_ops gateway_tls proxy python python_sharing)
+raftd_e2e_programs(faults chaos disk_fault failover fault_command full_disk hung_disk kill net pause power_loss)

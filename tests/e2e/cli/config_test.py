@@ -1,0 +1,151 @@
+#!/usr/bin/env python3
+"""Tests how `raftctl config`, raftctl's flags and the daemon handle invalid settings."""
+
+import json
+import pathlib
+import resource
+import socket
+import subprocess
+import sys
+import unittest
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+from cluster import Cluster, ENVIRONMENT, TIMEOUT, main, until
+
+
+def address(cluster, key, name="n1"):
+    """The host and port of a member, out of cluster.toml."""
+    block = (cluster.dir / "cluster.toml").read_text().split(f'name = "{name}"')[1]
+    host, port = block.split(f'{key} = "')[1].split('"')[0].split(":")
+    return host, int(port)
+
+
+class Settings(unittest.TestCase):
+    def refused(self, change, says, code=2):
+        """Changes raftd.toml of n1 and starts it: it says where and why, with file, line and column."""
+        with Cluster(1, start=False) as cluster:
+            file = cluster.dir / "n1" / "raftd.toml"
+            file.write_text(change(file.read_text()))
+            done = subprocess.run(["raftd", "--config", file], env=ENVIRONMENT, text=True, capture_output=True,
+                                  timeout=TIMEOUT, check=False)
+            self.assertEqual(done.returncode, code, done.stderr)
+            self.assertRegex(done.stderr, r"raftd\.toml:\d+:\d+")
+            self.assertIn(says, done.stderr)
+            done = cluster.run("start", check=False)
+            self.assertNotEqual(done.returncode, 0)
+            self.assertIn(says, done.stderr + done.stdout)
+
+    def test_addresses_on_the_command_line(self):
+        with Cluster(1, start=False) as cluster:
+            file = cluster.dir / "n1" / "raftd.toml"
+            for given, says in ((["--peer", "foo", "--client", "h:1"], "foo is not HOST:PORT"),
+                                (["--peer", "h:1", "--client", "h:0"], "h:0 is not HOST:PORT"),
+                                (["--peer", "h:1"], "--peer and --client go together")):
+                done = subprocess.run(["raftd", "--config", file, *given], env=ENVIRONMENT, text=True,
+                                      capture_output=True, timeout=5, check=False)
+                self.assertEqual(done.returncode, 2, done.stderr)
+                self.assertIn(says, done.stderr)
+
+    def daemon(self, cluster, *given, limit=None):
+        """Starts n1 by hand, with at most `limit` open files; it must end by itself."""
+        files = limit and (lambda: resource.setrlimit(resource.RLIMIT_NOFILE, (limit, limit)))
+        return subprocess.run(["raftd", "--config", cluster.dir / "n1" / "raftd.toml", *given], env=ENVIRONMENT,
+                              text=True, capture_output=True, timeout=TIMEOUT, check=False, preexec_fn=files)
+
+    def test_what_keeps_the_daemon_from_starting(self):
+        with Cluster(1, start=False) as cluster:
+            self.assertIn("usage: raftd", self.daemon(cluster, "-h", "--unknown").stdout)
+            refusals = [(self.daemon(cluster, "--log-file", cluster.work / "none" / "log"), "can't open the log file"),
+                        (self.daemon(cluster, limit=40), "ulimit -n")]
+            (cluster.dir / "cluster.toml").write_text("[[")
+            refusals.append((self.daemon(cluster), "cluster.toml:1:"))
+            for done, says in refusals:
+                self.assertEqual(done.returncode, 2, done.stderr)
+                self.assertIn(says, done.stderr)
+
+    def test_a_file_that_the_daemon_cant_take_has_its_exit_code_and_a_way_out(self):
+        def of_clients(file):
+            file.write_bytes(file.with_name("clients-ca.pem").read_bytes())
+        with Cluster(1, start=False, flags=["--tls"]) as cluster:
+            cluster.run("start")
+            cluster.run("stop")
+            for name, spoil, code, says in (
+                    ("data/boots", lambda file: file.write_text("x"), 21, "raftctl member replace n1 --local"),
+                    ("data/boots", lambda file: file.symlink_to(file), 20, "raftctl doctor"),
+                    ("tls/member.pem", lambda file: file.symlink_to(file), 23, "member.pem"),
+                    ("tls/members-ca.pem", of_clients, 2, "member.pem")):
+                with self.subTest(name=name, code=code):
+                    file = cluster.dir / "n1" / name
+                    kept = file.read_bytes()
+                    file.unlink()
+                    spoil(file)
+                    done = self.daemon(cluster)
+                    file.unlink()
+                    file.write_bytes(kept)
+                    self.assertEqual(done.returncode, code, done.stderr)
+                    self.assertIn(says, done.stderr)
+
+    def test_the_daemon_logs_where_and_how_it_is_told(self):
+        """Without a cluster.toml, as in a container. A setting that fails only in an emergency is a warning."""
+        with Cluster(1, start=False) as cluster:
+            cluster.configure("n1", "log", disk_free_reserve="1MiB")
+            (cluster.dir / "cluster.toml").unlink()
+            for form, begins in (("json", "{"), ("text", "2")):
+                log = cluster.work / form
+                line = ["raftd", "--config", "n1/raftd.toml", f"--log-file={log}", "--log-format", form]
+                with subprocess.Popen(line, cwd=cluster.dir, env=ENVIRONMENT) as member:
+                    try:
+                        until(lambda log=log: log.exists() and "became_leader" in log.read_text(), "it leads")
+                    finally:
+                        member.terminate()
+                self.assertEqual(member.returncode, 0)
+                self.assertEqual({line[0] for line in log.read_text().splitlines()}, {begins})
+                self.assertIn("settings_doubtful", log.read_text())
+
+    def test_unknown_key_names_the_nearest(self):
+        self.refused(lambda text: text + "\n[raft]\nelection_timout = \"2s\"\n"
+                     if "\n[raft]\n" not in text
+                     else text.replace("\n[raft]\n", "\n[raft]\nelection_timout = \"2s\"\n"), "election_timeout")
+
+    def test_bare_number_shows_the_right_form(self):
+        self.refused(lambda text: text + "\n[raft]\nelection_timeout = 2\n"
+                     if "\n[raft]\n" not in text
+                     else text.replace("\n[raft]\n", "\n[raft]\nelection_timeout = 2\n"),
+                     'write election_timeout = "2s"')
+
+    def test_heartbeat_close_to_election_timeout(self):
+        self.refused(lambda text: text + "\n[raft]\nheartbeat_interval = \"900ms\"\n"
+                     if "\n[raft]\n" not in text
+                     else text.replace("\n[raft]\n", "\n[raft]\nheartbeat_interval = \"900ms\"\n"), "heartbeat")
+
+    def test_port_in_use(self):
+        with Cluster(1, start=False) as cluster, socket.socket() as taken:
+            host, port = address(cluster, "client")
+            taken.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            taken.bind((host, port))
+            taken.listen()
+            done = cluster.run("start", check=False)
+            self.assertNotEqual(done.returncode, 0)
+            self.assertIn(str(port), done.stderr)
+            self.assertIn("hint: ", done.stderr)
+
+
+class ConfigCheck(unittest.TestCase):
+    def test_every_problem_is_named_with_its_place(self):
+        with Cluster(2, start=False) as cluster:
+            toml = cluster.dir / "cluster.toml"
+            good = toml.read_text()
+            toml.write_text(good.replace("id = 2", "id = 1").replace('role = "voter"', 'rolle = "voter"', 1))
+            done = cluster.run("config", "check", check=2)
+            self.assertRegex(done.stderr, r"cluster\.toml:\d+:\d+: member\.id: .* already")
+            self.assertRegex(done.stderr, r"cluster\.toml:\d+:\d+: member\.rolle: .*did you mean member\.role\?")
+            self.assertRegex(cluster.run("start", check=2).stderr, r"cluster\.toml:\d+:\d+: ")
+            toml.write_text(good)
+            cluster.run("config", "check")
+            shown = json.loads(cluster.run("config", "show", "n1/raftd.toml", "-o", "json").stdout)
+            self.assertIn({"setting": "raft.election_timeout", "value": '"1s"', "default": '"1s"', "origin": "default"},
+                          shown["settings"])
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,212 @@
+"""Commands ask before something is lost for good: at a terminal, else they need --yes; never when nothing would be
+lost. And no forgotten variable makes a command remove something elsewhere."""
+
+import hashlib
+import json
+import pathlib
+import re
+import shutil
+import subprocess
+import sys
+import unittest
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+from cluster import ENVIRONMENT, TIMEOUT, Cluster, main, raftctl, until
+from terminal import run_on_tty
+
+
+class Records(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        cls.cluster = Cluster(1).__enter__()
+        cls.cluster.run("append", stdin="".join(f"{n}\n" for n in range(1, 1001)))
+
+    @classmethod
+    def tearDownClass(cls):
+        cls.cluster.__exit__(None, None, None)
+
+    def first(self):
+        return json.loads(self.cluster.run("retention", "show", "-o", "json").stdout)["first_lsn"]
+
+    def asks(self, says, *command):
+        """Refused without --yes, and only told with --dry-run: nothing is done."""
+        policy = self.cluster.run("retention", "show", "-o", "json").stdout
+        refused = self.cluster.run(*command, check=2)
+        self.assertRegex(refused.stderr, says)
+        self.assertIn("--yes", refused.stderr.split("hint: ")[1])
+        self.assertRegex(self.cluster.run(*command, "--dry-run").stdout, says)
+        self.assertEqual(self.cluster.run("retention", "show", "-o", "json").stdout, policy)
+
+    def test_trims_and_bounds_ask_for_what_would_go(self):
+        folder = self.cluster.dir
+        (folder / "state.bin").write_text("state")
+        self.asks(r"about [\d.]+ KiB, LSN 1 to 899\b", "trim", "--before", 900)
+        self.asks(r"LSN 1 to 990\b", "retention", "set", "--records", 10)
+        self.asks(r"about [\d.]+ KiB, LSN 1 to 9\d\d\b", "retention", "set", "--bytes", 10)  # 10GiB was meant
+        self.cluster.run("append", "young")
+        self.asks(r"LSN 1 to 100[01]\b", "retention", "set", "--age", "1ms")
+        self.asks(r"LSN 1 to 500\b", "checkpoint", "put", "state.bin", "--upto", 500, "--trim")
+        self.assertEqual(self.cluster.run("checkpoint", "list").stdout, "")
+        # What is held stays, so it isn't counted.
+        self.cluster.run("cursor", "set", "audit", 301, "--hold")
+        self.asks(r"LSN 1 to 300\b", "trim", "--before", 900)
+        self.cluster.run("cursor", "delete", "audit")
+        # A checkpoint that a trim passes is lost with the records.
+        self.cluster.run("checkpoint", "put", "state.bin", "--upto", 5)
+        self.asks("the newest checkpoint, for LSN 5", "trim", "--before", 900)
+
+        code, seen = run_on_tty(folder, "n", "trim", "--before", 11)
+        self.assertEqual((code, self.first()), (1, 1), seen)
+        code, seen = run_on_tty(folder, "y", "-q", "trim", "--before", 11)
+        self.assertEqual((code, self.first()), (0, 11), seen)
+        self.assertIn("LSN 1 to 10", seen)
+
+        # Nothing would go, so nothing is asked.
+        self.cluster.run("trim", "--before", 11)
+        self.cluster.run("retention", "set", "--bytes", "10GiB", "--records", 5000, "--age", "7d")
+        self.cluster.run("retention", "set", "--bytes", "20GiB", "--records", "off")
+        self.cluster.run("checkpoint", "put", "state.bin", "--upto", 10, "--trim")
+        self.cluster.run("retention", "set", "--records", 500, "--yes")
+        until(lambda: self.first() == 502, "the policy's look")
+        self.cluster.run("retention", "set", "--records", 500)
+        self.assertIn("nothing would be lost", self.cluster.run("trim", "--before", 400, "--dry-run").stdout)
+
+
+    def test_a_hold_that_would_end_lets_records_go(self):
+        with Cluster(1) as cluster:
+            cluster.run("append", stdin=("x" * 1000 + "\n") * 3000)
+            cluster.run("cursor", "set", "audit", 1, "--hold")
+            cluster.run("retention", "set", "--records", 20)  # all are held
+            limited = ["cursor", "set", "audit", 1, "--hold-max", "1MiB"]
+            self.assertRegex(cluster.run(*limited, check=2).stderr, r"LSN 1 to 2980\b")
+            self.assertRegex(cluster.run(*limited, "--dry-run").stdout, r"LSN 1 to 2980\b")
+            cluster.run("cursor", "set", "audit", 1, "--hold-max", "1GiB")
+
+
+class DryRun(unittest.TestCase):
+    def read_files(self, cluster):
+        return {file: hashlib.sha256(file.read_bytes()).digest() for file in cluster.work.rglob("*")
+                if file.is_file() and file.name != "LOCK"}
+
+    def read_last_index(self, cluster):
+        return re.search(r"^raftd_last_index.*", cluster.run("debug", "metrics").stdout, re.M)[0]
+
+    def test_no_dry_run_changes_the_log_or_cluster_toml(self):
+        with Cluster(1) as cluster:
+            file = cluster.dir / "cluster.toml"
+            stale = file.read_text()
+            cluster.run("append", "--no-producer", "one", "two")
+            cluster.run("cursor", "set", "audit", 1, "--hold")
+            cluster.run("member", "set", "n1", "--priority", 4)
+            last_index = self.read_last_index(cluster)
+            names = sorted(cluster.dir.iterdir())
+            file.write_text(stale)
+            preview = cluster.run("member", "apply", "--rebase", "--dry-run").stdout
+            document = json.loads(cluster.run("member", "apply", "--rebase", "--dry-run", "-o", "json").stdout)
+            self.assertEqual(file.read_text(), stale)
+            cluster.run("member", "apply", "--rebase")
+            self.assertEqual((preview, document["contents"]), (file.read_text(),) * 2)
+            edited = file.read_text().replace("priority = 4", "priority = 5")
+            file.write_text(edited)
+            for line in ("member apply", "member replace n1 --local", "member remove n1", "trim --before 2",
+                         "retention set --records 1", "cursor set audit 2", "cursor delete audit", "bench failover",
+                         "checkpoint put cluster.toml --upto 1 --trim"):
+                cluster.run(*line.split(), "--dry-run", "--yes", check=False if "remove" in line else 0)
+                self.assertEqual(self.read_last_index(cluster), last_index, line)
+                self.assertEqual((file.read_text(), sorted(cluster.dir.iterdir())), (edited, names), line)
+
+    def test_no_dry_run_changes_the_files_of_a_stopped_member(self):
+        with Cluster(1) as cluster:
+            cluster.run("append", "one")
+            cluster.run("snapshot", "save", "../backup.tar")
+            cluster.run("stop")
+            before = self.read_files(cluster)
+            for line in ("destroy", "snapshot restore ../backup.tar ../new", "snapshot restore n1 ../new",
+                         "recover --force-new-cluster n1"):
+                cluster.run(*line.split(), "--dry-run", "--yes")
+                self.assertEqual(self.read_files(cluster), before, line)
+
+
+class Clusters(unittest.TestCase):
+    def test_destroy_given_twice_leaves_the_cluster_above(self):
+        with Cluster(1, start=False) as cluster:
+            cluster.run("init", "inner", "--nodes", 1)
+            inner = cluster.dir / "inner"
+            (inner / "notes.txt").write_text("mine")
+            raftctl("destroy", "--yes", cwd=inner)
+            again = raftctl("destroy", "--yes", cwd=inner, check=2).stderr
+            self.assertIn("--cluster", again.split("hint: ")[1])
+            self.assertTrue((cluster.dir / "n1" / "data" / "identity.toml").exists())
+
+    def test_a_hint_means_the_cluster_that_the_line_named(self):
+        with Cluster(1) as cluster, Cluster(1, start=False) as other:
+            hint = other.run("--cluster", cluster.dir, "destroy", check=7).stderr.split("hint: ")[1]
+            self.assertEqual(hint.count(f"raftctl --cluster {cluster.dir}"), hint.count("raftctl"))
+
+    def test_a_destroyed_cluster_is_the_one_that_was_meant(self):
+        with Cluster(1, start=False) as cluster:
+            raftctl("init", "prod", "--nodes", 1, cwd=cluster.work)
+            prod = cluster.work / "prod"
+            meant = dict(ENVIRONMENT, RAFTCTL_CLUSTER=str(prod))
+            for command in (["destroy", "--yes"], ["stop"], ["restart"], ["tls", "init"]):
+                done = subprocess.run(["raftctl", *command], cwd=cluster.dir, env=meant, text=True,
+                                      capture_output=True, timeout=TIMEOUT, check=False)
+                self.assertEqual(done.returncode, 2, done.stderr)
+                self.assertIn("names another cluster", done.stderr)
+            self.assertTrue((prod / "n1" / "data" / "identity.toml").exists())
+            # The same one, by both; and what stands on the line.
+            code, seen = run_on_tty(cluster.dir, "demo", "destroy")
+            self.assertEqual(code, 0, seen)
+            subprocess.run(["raftctl", "destroy", "--yes"], cwd=prod, env=meant, check=True, timeout=TIMEOUT,
+                           capture_output=True)
+            self.assertFalse(prod.exists())
+
+    def test_a_copied_folder_leaves_the_original_alone(self):
+        """Its settings and links still lead to the original's data."""
+        for how in ("link", "settings"):
+            with self.subTest(how), Cluster(1) as cluster:
+                data = cluster.dir / "n1" / "data"
+                cluster.run("append", "one")
+                cluster.run("stop")
+                elsewhere = cluster.work / "disk"
+                data.rename(elsewhere)
+                if how == "link":
+                    data.symlink_to(elsewhere)
+                else:
+                    settings = data.parent / "raftd.toml"
+                    settings.write_text(settings.read_text().replace('data_dir = "data"', f'data_dir = "{elsewhere}"'))
+                cluster.run("start")
+                copy = cluster.work / "copy"
+                shutil.copytree(cluster.dir, copy, symlinks=True, ignore=shutil.ignore_patterns("admin.sock"))
+                for command in (["stop"], ["destroy", "--yes"]):
+                    self.assertIn("isn't this cluster's", raftctl(*command, cwd=copy, check=7).stderr)
+                cluster.run("stop")
+                self.assertIn("was kept", raftctl("destroy", "--yes", cwd=copy).stderr)
+                cluster.run("start")
+                self.assertEqual(cluster.records("n1"), [(1, "one")])
+
+    def test_a_trim_elsewhere_by_a_forgotten_variable(self):
+        with Cluster(1) as prod, Cluster(1, start=False) as other:
+            prod.run("append", "one", "two")
+            endpoint = json.loads(prod.run("member", "list", "-o", "json").stdout)["members"][0]["client"]
+            for variable, value in (("RAFTCTL_CLUSTER", str(prod.dir)), ("RAFTCTL_ENDPOINTS", endpoint)):
+                for command in (["trim", "--before", "2", "--yes"], ["retention", "set", "--records", "1", "--yes"],
+                                ["member", "remove", "n1"]):
+                    done = subprocess.run(["raftctl", *command], cwd=other.dir, text=True, capture_output=True,
+                                          env=dict(ENVIRONMENT, **{variable: value}), timeout=TIMEOUT, check=False)
+                    self.assertEqual(done.returncode, 2, (variable, command, done.stderr))
+                    self.assertIn("names another cluster", done.stderr)
+            self.assertEqual(prod.run("tail", "-n", "all").stdout, "one\ntwo\n")
+            # What goes by the folder would take this one, and not the one that is named.
+            other.run("start")
+            named = dict(ENVIRONMENT, RAFTCTL_ENDPOINTS=endpoint)
+            for command in (["stop"], ["restart"], ["destroy", "--yes"]):
+                done = subprocess.run(["raftctl", *command], cwd=other.dir, text=True, capture_output=True,
+                                      env=named, timeout=TIMEOUT, check=False)
+                self.assertEqual(done.returncode, 2, (command, done.stderr))
+                self.assertIn("names members of another cluster", done.stderr)
+            subprocess.run(["raftctl", "stop"], cwd=prod.dir, env=named, check=True, timeout=TIMEOUT)
+
+
+if __name__ == "__main__":
+    main()

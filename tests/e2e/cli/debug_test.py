@@ -1,0 +1,148 @@
+#!/usr/bin/env python3
+"""What operators watch a cluster with, and send when it fails: `debug metrics` and `debug bundle`. Dashboards rest on
+the names of metrics, and a bundle goes to strangers: it must have no record in it, and no key."""
+
+import json
+import pathlib
+import re
+import sys
+import tarfile
+import unittest
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+from cluster import ROOT, Cluster, main, until
+
+PAGE = ROOT / "docs" / "reference.md"
+SAMPLE = re.compile(r'(raftd_\w+)\{cluster="demo",member="(n\d)"(?:,(\w+)="([^"]*)")?\} (\d+(?:\.\d+)?)')
+
+
+def scrape(cluster, *arguments):
+    """({name: (type, help)}, {(name, member, further label): value}), read as strictly as the format is."""
+    families, samples, name = {}, {}, None
+    for line in cluster.run("debug", "metrics", *arguments).stdout.splitlines():
+        if line.startswith("# HELP "):
+            _, _, name, text = line.split(" ", 3)
+            assert name not in families, f"{name} comes twice"
+            families[name] = (None, text)
+        elif line.startswith("# TYPE "):
+            assert line.split()[2] == name, line
+            families[name] = (line.split()[3], families[name][1])
+        else:
+            sample = SAMPLE.fullmatch(line)
+            assert sample and sample[1] == name, f"not a sample of {name}: {line}"
+            assert (name, sample[2], sample[4]) not in samples, f"twice: {line}"
+            samples[name, sample[2], sample[4]] = float(sample[5])
+    return families, samples
+
+
+class Metrics(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        cls.cluster = Cluster(3).__enter__()
+        cls.cluster.run("append", "a", "b")
+
+    @classmethod
+    def tearDownClass(cls):
+        cls.cluster.__exit__(None, None, None)
+
+    def test_each_is_documented(self):
+        families, _ = scrape(self.cluster)
+        printed = [f"| `{name}` | {kind} | {text.removesuffix('.')} |" for name, (kind, text) in families.items()]
+        documented = re.findall(r"^\| `raftd_\w+` \| (?:gauge|counter) \|.*\|$", PAGE.read_text(), re.M)
+        self.assertEqual(documented, printed, "the table of docs/reference.md should be:\n" + "\n".join(printed))
+
+    def test_they_say_what_is(self):
+        def all_have_both():
+            samples = scrape(self.cluster)[1]
+            return samples if all(samples["raftd_last_lsn", name, None] == 2 for name in self.cluster.names) else None
+        samples = until(all_have_both, "two records on each member")
+        version = self.cluster.run("version").stdout.split()[1]
+        for name in self.cluster.names:
+            self.assertEqual(samples["raftd_up", name, None], 1)
+            self.assertGreaterEqual(samples["raftd_clients", name, None], 1)
+            self.assertGreater(samples["raftd_disk_free_bytes", name, None], 0)
+            self.assertEqual(samples["raftd_build_info", name, version], 1)
+        for once in ("raftd_leader", "raftd_appends_total"):
+            self.assertEqual(sum(samples[once, name, None] for name in self.cluster.names), 1, once)
+
+    def test_counters_never_fall(self):
+        families, before = scrape(self.cluster)
+        _, after = scrape(self.cluster)
+        counters = [key for key in before if families[key[0]][0] == "counter"]
+        self.assertGreater(len(counters), 60)
+        for key in counters:
+            self.assertGreaterEqual(after[key], before[key], key)
+
+    def test_of_one_member(self):
+        _, samples = scrape(self.cluster, "n2")
+        self.assertEqual({member for _, member, _ in samples}, {"n2"})
+        self.assertIn("did you mean", self.cluster.run("debug", "metrics", "n22", check=6).stderr)
+        self.cluster.run("debug", "metrics", "-o", "json", check=2)
+
+
+class Down(unittest.TestCase):
+    def test_a_member_that_is_down_is_a_result(self):
+        with Cluster(3) as cluster:
+            cluster.run("stop", "n3")
+            _, samples = scrape(cluster)
+            self.assertEqual([samples["raftd_up", name, None] for name in cluster.names], [1, 1, 0])
+            cluster.run("stop")
+            _, samples = scrape(cluster)
+            self.assertEqual([samples["raftd_up", name, None] for name in cluster.names], [0, 0, 0])
+
+
+class Bundle(unittest.TestCase):
+    SECRET = "my-own-record-7316"
+
+    def bundle(self, cluster, name):
+        """{file: bytes} of a new bundle."""
+        said = json.loads(cluster.run("debug", "bundle", name, "-o", "json").stdout)
+        path = cluster.dir / name
+        self.assertNotIn(self.SECRET.encode(), path.read_bytes())
+        self.assertEqual(path.stat().st_mode & 0o777, 0o600)
+        with tarfile.open(path) as tar:
+            files = {one.name: tar.extractfile(one).read() for one in tar.getmembers()}
+        self.assertEqual({one["name"]: one["bytes"] for one in said["files"]},
+                         {name: len(data) for name, data in files.items()})
+        return {name.removeprefix(path.stem + "/"): data for name, data in files.items()}
+
+    def test_it_has_what_a_report_needs_and_no_record(self):
+        with Cluster(3) as cluster:
+            cluster.run("append", "--producer", "job", self.SECRET, self.SECRET * 100)
+            cluster.run("snapshot", "take")
+            for place in (cluster.dir / "n1" / "tls", cluster.dir / "n1" / "data" / "tls"):
+                place.mkdir()
+                (place / "n1.pem").write_text(self.SECRET)
+            (cluster.dir / "n1" / "n1.key").write_text(self.SECRET)
+            (cluster.dir / "n1" / "blackbox-1700000000.bin").write_bytes(b"\0box")
+            cluster.run("stop", "n3")
+            files = self.bundle(cluster, "one.tar")
+            self.assertLessEqual({"versions.txt", "metrics.txt", "status.txt", "status.json", "why.txt", "events.txt",
+                                  "events.html", "config.txt", "doctor.txt", "cluster.toml", "n1.dump.txt",
+                                  "n2.dump.txt", "n3.raftd.toml", "n3.raftd.log", "n3.files.txt",
+                                  "n1.blackbox-1700000000.bin"}, set(files))
+            self.assertNotIn("n3.dump.txt", files)
+            self.assertEqual(files["cluster.toml"], (cluster.dir / "cluster.toml").read_bytes())
+            self.assertEqual(json.loads(files["status.json"])["state"], "degraded")
+            self.assertIn(b"hint: raftctl start n3", files["why.txt"] + files["status.txt"])
+            self.assertIn(b"identity.toml  ", files["n1.files.txt"])
+            self.assertNotIn(b"tls", files["n1.files.txt"])
+
+    def test_it_needs_no_member_and_replaces_no_file(self):
+        with Cluster(2) as cluster:
+            cluster.run("append", self.SECRET)
+            cluster.run("stop")
+            files = self.bundle(cluster, "one.tar")
+            self.assertIn(b"exit code 3", files["status.txt"])
+            self.assertIn(b"stopped", files["n1.raftd.log"])
+            before = (cluster.dir / "one.tar").read_bytes()
+            self.assertIn("exists already", cluster.run("debug", "bundle", "one.tar", check=7).stderr)
+            self.assertEqual((cluster.dir / "one.tar").read_bytes(), before)
+            self.assertIn("raftd-bundle.tar: ", cluster.run("debug", "bundle").stdout)
+            cluster.run("debug", "bundle", "no/such/folder.tar", check=1)
+            self.assertTrue(cluster.run("debug", "bundle", "-").stdout.startswith("versions.txt\0"))
+            self.assertFalse((cluster.dir / "-").exists())
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,203 @@
+#!/usr/bin/env python3
+"""Tests `raftctl init`, and the checks on the destination of commands that create a cluster or a file."""
+
+import json
+import os
+import pathlib
+import re
+import shutil
+import socket
+import subprocess
+import sys
+import tempfile
+import unittest
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+import small_disk
+from cluster import BASE_PORT, Cluster, ENVIRONMENT, TIMEOUT, long_tier, main, raftctl
+
+
+def hints_of(done):
+    return [line[len("hint: "):] for line in done.stderr.splitlines() if line.startswith("hint: ")]
+
+
+class InTemporaryDirectory(unittest.TestCase):
+    """A folder of its own."""
+
+    def setUp(self):
+        self.work = pathlib.Path(tempfile.mkdtemp(prefix="raftd-e2e-"))
+        self.addCleanup(shutil.rmtree, self.work, ignore_errors=True)
+
+
+def last_hint(done):
+    return done.stderr.split("hint: ")[-1].strip()
+
+
+def run_hint(hint, cwd):
+    """Runs the hint as a shell would."""
+    return subprocess.run(["bash", "-c", hint], cwd=cwd, env=ENVIRONMENT, text=True, capture_output=True,
+                          stdin=subprocess.DEVNULL, timeout=TIMEOUT, check=False)
+
+
+class Defaults(InTemporaryDirectory):
+    def init(self, *arguments, **options):
+        return raftctl("init", "x", "--base-port", BASE_PORT, *arguments, cwd=self.work, **options)
+
+    def test_what_is_no_host(self):
+        for host in ("my host", "http://localhost", "", "localhost:80", "a,b"):
+            self.assertIn(f"`{host}` is no host name" if host else "is empty",
+                              self.init("--host", host, check=2).stderr)
+            self.assertEqual(os.listdir(self.work), [])
+        done = self.init("--host", "[::1]", "-o", "json")
+        self.assertEqual(json.loads(done.stdout)["members"][0]["peer"].rsplit(":", 1)[0], "[::1]")
+
+    def test_the_ports_of_a_stopped_neighbor_are_not_reused(self):
+        with Cluster(1) as cluster:
+            raftctl("init", "b", "--nodes", 2, "--base-port", BASE_PORT, cwd=cluster.work)
+            raftctl("init", "c/", "--nodes", 1, "--base-port", BASE_PORT, cwd=cluster.work)
+            cluster.run("append", "one")
+            cluster.run("snapshot", "save", "../backup.tar")
+            cluster.run("snapshot", "restore", "../backup.tar", "../restored", "--base-port", BASE_PORT)
+            cluster.names.append("n2")
+            cluster.run("member", "add", "n2", "--local", "--learner")
+            addresses = [address for file in cluster.work.glob("*/cluster.toml")
+                         for address in re.findall(r'^(?:peer|client|http) = "(.*?)"', file.read_text(), re.M)]
+            self.assertEqual(len(addresses), 18)
+            self.assertCountEqual(addresses, set(addresses))
+
+    def test_two_voters_bear_no_failure(self):
+        self.assertIn("2 voters survive no failure", self.init("--nodes", 2).stderr)
+        shutil.rmtree(self.work / "x")
+        self.assertNotIn("survive", self.init("--nodes", 3).stderr)
+
+
+class Init(unittest.TestCase):
+    def test_skips_busy_ports(self):
+        with tempfile.TemporaryDirectory(prefix="raftd-e2e-") as work:
+            with socket.create_server(("127.0.0.1", BASE_PORT)):
+                done = raftctl("init", "x", "--nodes", 1, "--base-port", BASE_PORT, "-o", "json", cwd=work)
+            member = json.loads(done.stdout)["members"][0]
+            self.assertNotEqual(member["peer"], f"127.0.0.1:{BASE_PORT}")
+
+    def test_what_cannot_be_leaves_nothing(self):
+        with tempfile.TemporaryDirectory(prefix="raftd-e2e-") as work:
+            for arguments in (["--nodes", 0], ["--nodes", 10], ["--nodes", 9, "--learners", 8],
+                              ["--member", "n1=127.0.0.1"], ["--member", "a b=127.0.0.1:7000"],
+                              ["--member", "n1=127.0.0.1:22000", "--member", "n1=127.0.0.1:22001"],
+                              ["--member", "n1=127.0.0.1:22000", "--member", "n2=127.0.0.1:22000"]):
+                done = raftctl("init", "x", *arguments, cwd=work, check=2)
+                self.assertTrue(done.stderr.startswith("raftctl: "), done.stderr)
+                self.assertEqual(os.listdir(work), [], arguments)
+
+    def test_members_on_several_machines_begin_alike(self):
+        with tempfile.TemporaryDirectory(prefix="raftd-e2e-") as work:
+            done = raftctl("init", "x", "--member", f"a=127.0.0.1:{BASE_PORT}", "--member", "b=240.0.0.1:23102",
+                           cwd=work)
+            self.assertIn("move x/b", done.stderr)  # no machine has that address
+            self.assertNotIn("move x/a", done.stderr)
+            manifests = {name: pathlib.Path(work, "x", name, "data", "snapshot", "manifest-0.json").read_bytes()
+                         for name in "ab"}
+            self.assertEqual(manifests["a"], manifests["b"])
+
+
+class Directories(unittest.TestCase):
+    def setUp(self):
+        work = tempfile.TemporaryDirectory(prefix="raftd-e2e-")
+        self.addCleanup(work.cleanup)
+        self.work = pathlib.Path(work.name)
+
+    def test_any_name_and_the_folders_above_it(self):
+        done = raftctl("init", "new folder/it's", "--nodes", 1, cwd=self.work)
+        self.assertEqual(run_hint(last_hint(done).split(" && ")[0] + " && ls", self.work).stdout, "cluster.toml\nn1\n")
+        raftctl("init", "", cwd=self.work, check=2)
+
+    def test_of_several_inits_at_once_one_wins(self):
+        for turn in range(12):
+            folder = self.work / f"new{turn}"
+            calls = [subprocess.Popen(["raftctl", "init", folder, "--base-port", str(BASE_PORT)], env=ENVIRONMENT,
+                                      stderr=subprocess.PIPE, text=True) for _ in range(4)]
+            said = [call.communicate()[1] for call in calls]
+            self.assertEqual(sorted(call.returncode for call in calls), [0, 7, 7, 7], said)
+            self.assertEqual(sorted(os.listdir(folder)), ["cluster.toml", "n1", "n2", "n3"])
+            raftctl("fsck", cwd=folder)
+
+    def test_a_working_folder_that_was_removed(self):
+        done = run_hint("mkdir gone && cd gone && rmdir ../gone && raftctl init x -o json", self.work)
+        self.assertEqual(json.loads(done.stdout)["error"]["exit"], done.returncode)
+        done = run_hint("mkdir gone && cd gone && rmdir ../gone && raftctl init x", self.work)
+        self.assertEqual((done.returncode, done.stderr[:9]), (1, "raftctl: "), done.stderr)
+
+    def test_a_member_s_folder_is_no_place_for_a_cluster(self):
+        raftctl("init", "demo", "--nodes", 1, cwd=self.work)
+        self.assertIn("folder of a member", raftctl("init", "demo/n1", cwd=self.work, check=7).stderr)
+        self.assertEqual(sorted(os.listdir(self.work / "demo" / "n1")), ["data", "raftd.toml"])
+
+    def test_a_member_s_folder_in_place_of_its_cluster_s(self):
+        raftctl("init", "demo", "--nodes", 1, cwd=self.work)
+        hint = last_hint(raftctl("status", "--cluster", "demo/n1", cwd=self.work, check=6))
+        self.assertIn("n1", run_hint(f"raftctl status {hint}", "/").stdout)
+
+    def test_addresses_beyond_this_machine_need_a_word_more(self):
+        done = raftctl("init", "demo", "--member", "n1=10.0.0.1:7101", cwd=self.work)
+        self.assertIn('exposure = "unencrypted"', done.stderr)
+
+
+class Destinations(unittest.TestCase):
+    """What would be found impossible at the end of a long work is found before it."""
+
+    @classmethod
+    def setUpClass(cls):
+        cls.cluster = Cluster(1).__enter__()
+        cls.cluster.run("append", stdin="".join(f"{os.urandom(1000).hex()}\n" for _ in range(3000)))  # packed: 3 MB
+        cls.cluster.run("snapshot", "save", "../backup.tar")
+
+    @classmethod
+    def tearDownClass(cls):
+        cls.cluster.__exit__(None, None, None)
+
+    def test_a_name_that_leads_nowhere(self):
+        for command in (["snapshot", "save"], ["checkpoint", "get"]):
+            self.assertIn("is empty", self.cluster.run(*command, "", check=2).stderr)
+            self.assertEqual(hints_of(self.cluster.run(*command, "gone/x", check=6)),
+                             [f"mkdir -p {self.cluster.dir}/gone"])
+        for names in (["../backup.tar", ""], ["", "new"]):
+            self.assertIn("is empty", self.cluster.run("snapshot", "restore", *names, check=2).stderr)
+        done = self.cluster.run("snapshot", "restore", "../backup.tar", "gone/x", check=6)
+        self.assertEqual(hints_of(done), [f"mkdir -p {self.cluster.dir}/gone"])
+
+    @long_tier
+    def test_a_disk_of_its_own(self):
+        if why := small_disk.mount_skip_reason():
+            self.skipTest(f"NOT TESTED: a restore into a mount point ({why})")
+        at = self.cluster.work / "mount"
+        small_disk.mount("tmpfs", at, 200, self.cluster.work)
+        try:
+            done = self.cluster.run("snapshot", "restore", "../backup.tar", at, check=7)
+            self.assertIn("is a mount point", done.stderr)
+            self.assertIn(f"{at}/new", hints_of(done)[0])
+            self.assertEqual(os.listdir(self.cluster.work / "mount"), [])
+            self.cluster.run("snapshot", "restore", "../backup.tar", at / "new")
+        finally:
+            subprocess.run(["umount", "-l", at], check=False)
+
+    @long_tier
+    def test_a_disk_that_is_too_small(self):
+        if why := small_disk.mount_skip_reason():
+            self.skipTest(f"NOT TESTED: a backup that doesn't fit ({why})")
+        at = self.cluster.work / "small"
+        small_disk.mount("tmpfs", at, 2, self.cluster.work)
+        try:
+            for command in (["save", at / "x"], ["restore", "../backup.tar", at / "x"]):
+                self.assertIn("2 MiB left, and this needs", self.cluster.run("snapshot", *command, check=1).stderr)
+                self.assertEqual(os.listdir(at), [])
+        finally:
+            subprocess.run(["umount", "-l", at], check=False)
+
+    def test_a_folder_stands_for_its_files(self):
+        for command in (["config", "check", "n1"], ["config", "check", "."], ["snapshot", "inspect", "n1"]):
+            self.cluster.run(*command)
+
+
+if __name__ == "__main__":
+    small_disk.enter_own_mounts()
+    main()

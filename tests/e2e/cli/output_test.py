@@ -1,0 +1,294 @@
+#!/usr/bin/env python3
+"""Tests the output conventions that all commands share: JSON, --quiet, terminals and write errors."""
+
+import contextlib
+import json
+import os
+import pathlib
+import pty
+import shlex
+import signal
+import subprocess
+import sys
+import tempfile
+import unittest
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+from cluster import Cluster, ENVIRONMENT, TIMEOUT, long_tier, main, raftctl, until
+
+
+def shell(command, cwd):
+    done = subprocess.run(["bash", "-c", command], cwd=cwd, env=ENVIRONMENT, text=True, capture_output=True,
+                          stdin=subprocess.DEVNULL, timeout=TIMEOUT, check=False)
+    return done.returncode, done.stdout, done.stderr
+
+
+def run_hint(hint, cwd):
+    """Runs the hint as a shell would."""
+    return subprocess.run(["bash", "-c", hint], cwd=cwd, env=ENVIRONMENT, text=True, capture_output=True,
+                          stdin=subprocess.DEVNULL, timeout=TIMEOUT, check=False)
+
+
+def commands():
+    """Each command and each part of one, as they are typed."""
+    lines = raftctl("help", "all").stdout.split("flags that work")[0].splitlines()
+    for name in (line.split()[0] for line in lines if line.startswith("  ") and line[2] != " "):
+        yield [name]
+        text = raftctl(name, "--help").stdout
+        for line in text.partition("Subcommands:\n")[2].split("\n\n")[0].splitlines():
+            if line[2] != " ":  # else the line before goes on
+                yield [name, line.split()[0]]
+
+
+class Inspection(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        cls.cluster = Cluster(3).__enter__()
+        cls.cluster.run("append", "a", "b")
+
+    @classmethod
+    def tearDownClass(cls):
+        cls.cluster.__exit__(None, None, None)
+
+    def test_status_as_json(self):
+        status = self.cluster.status()
+        self.assertEqual(status["state"], "healthy")
+        self.assertEqual((status["first_lsn"], status["commit_lsn"]), (1, 2))
+        self.assertEqual(set(status), {"schema", "cluster", "cluster_id", "state", "summary", "details", "leader",
+                                       "term", "first_lsn", "commit_lsn", "last_lsn", "commit_index", "config",
+                                       "members", "gateways"})
+        self.assertEqual(status["config"]["voters"], ["n1", "n2", "n3"])
+        self.assertEqual(set(status["members"][0]), {
+            "id", "name", "peer", "client", "role", "state", "reachable", "term", "commit_index", "commit_lsn",
+            "match_index", "lag_records", "wal_bytes", "archive_bytes", "snapshot_lsn", "rtt_ms", "sync_p99_ms",
+            "uptime_s", "version", "alarms", "error", "applied_index", "producers", "install", "sync_max_ms",
+            "unsynced_ms", "disk_free_bytes", "scrub", "certificates_end_s"})
+
+    def test_flags_work_anywhere(self):
+        for arguments in (["-o", "json", "status"], ["status", "-ojson"], ["status", "--output=json"]):
+            self.assertEqual(json.loads(self.cluster.run(*arguments).stdout)["schema"], 1)
+        self.assertEqual(self.cluster.run("wait", "leader", "-q").stderr, "")
+
+    def test_errors_as_json_are_one_document(self):
+        for code, arguments in ((2, ["stauts"]), (2, ["status", "--chek"]), (6, ["stop", "n9"]), (2, ["wait"]),
+                                (3, ["status", "--endpoint", "127.0.0.1:1"]), (6, ["get", "99"])):
+            done = self.cluster.run(*arguments, "-o", "json", check=code)
+            error = json.loads(done.stdout)["error"]
+            self.assertEqual(error["exit"], code)
+            self.assertTrue(error["message"])
+
+    def test_any_member_tells_of_all(self):
+        toml = (self.cluster.dir / "cluster.toml").read_text()
+        endpoint = toml.split('client = "')[1].split('"')[0]
+        status = json.loads(raftctl("status", "-o", "json", "--endpoint", endpoint, cwd="/").stdout)
+        self.assertEqual([member["state"] for member in status["members"]], ["up"] * 3)
+
+    def test_output_that_cannot_be_written_is_an_error(self):
+        for target in (">&-", ">/dev/full"):
+            # In a coverage build, the file of counts would become standard output.
+            code, _, said = shell(f"LLVM_PROFILE_FILE=/dev/null raftctl status {target}", self.cluster.dir)
+            self.assertEqual(code, 1)
+            self.assertIn("standard output", said)
+        code, out, _ = shell("raftctl status | head -1; echo ${PIPESTATUS[0]}", self.cluster.dir)
+        self.assertTrue(out.endswith("\n0\n"), out)
+        # Who reads no further still has to hear of what is wrong.
+        (self.cluster.work / "bad.toml").write_text("formatt = 1\n")
+        gone, unread = os.pipe()
+        os.close(gone)
+        done = subprocess.run(["raftctl", "config", "check", self.cluster.work / "bad.toml"], env=ENVIRONMENT,
+                              stdout=unread, stderr=subprocess.DEVNULL, timeout=TIMEOUT, check=False)
+        os.close(unread)
+        self.assertEqual(done.returncode, 2)
+
+    def test_logs_are_merged_by_time(self):
+        lines = self.cluster.run("logs", "-n", "1000").stdout.splitlines()
+        times = [line.split()[1] for line in lines]
+        self.assertEqual(times, sorted(times))
+        self.assertEqual({line.split()[0] for line in lines}, {"n1", "n2", "n3"})
+
+    def test_logs_go_on_over_the_file_before(self):
+        log = self.cluster.dir / "n1/raftd.log"
+        log.with_name("raftd.log.1").write_text("2026-01-02T03:04:05.678Z older\n" * 3)
+        lines = self.cluster.run("logs", "n1", "-n", "1000").stdout.splitlines()
+        self.assertEqual([line.split()[-1] for line in lines[:4]].count("older"), 3)
+
+    def test_inside(self):
+        self.assertIn("member=n1", self.cluster.run("debug", "dump", "n1").stdout)
+        segment = min((self.cluster.dir / "n1" / "data" / "wal").glob("*.wal"))
+        self.assertIn("entries=1", self.cluster.run("debug", "wal", segment).stdout)
+        findings = json.loads(self.cluster.run("doctor", "-o", "json", check=False).stdout)["findings"]
+        self.assertIn("clock", [finding["subject"] for finding in findings])
+        measured = [finding["measured"] for finding in findings if "sync_p50_us" in finding.get("measured", {})]
+        self.assertEqual(len(measured), 3)
+        for one in measured:
+            self.assertTrue(0 < one["syncs"] <= 1000)
+            self.assertTrue(one["sync_p50_us"] <= one["sync_p99_us"] <= one["sync_p999_us"] <= one["sync_max_us"])
+            self.assertGreaterEqual(one["election_timeout_min_ms"] * 1000, one["sync_p999_us"] * 10)
+
+    def test_a_list_of_parts_has_a_line_each(self):
+        for command in ("snapshot", "member", "cursor", "fault"):
+            parts = self.cluster.run(command, "--help").stdout.split("Subcommands:\n")[1].split("\n\n")[0]
+            for line in parts.splitlines():
+                self.assertRegex(line, r"^  ([a-z-]+| ) +[a-z]", f"of {command}")
+            self.assertNotIn("raftctl", parts)
+
+    def test_every_help_begins_with_two_examples(self):
+        everything = self.cluster.run("help", "all").stdout.split("flags that work")[0]
+        commands = [line.split()[0] for line in everything.splitlines() if line.startswith("  ") and line[2] != " "]
+        self.assertGreater(len(commands), 10)
+        for command in commands:
+            lines = self.cluster.run(command, "--help").stdout.splitlines()
+            for line in lines[:2]:
+                self.assertIn("raftctl ", line, command)
+                shlex.split(line)
+
+    def test_destroy_refuses_a_running_cluster(self):
+        self.assertIn("raftctl stop", self.cluster.run("destroy", "--yes", check=7).stderr)
+
+
+class Streams(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        cls.cluster = Cluster(1).__enter__()
+
+    @classmethod
+    def tearDownClass(cls):
+        cls.cluster.__exit__(None, None, None)
+
+    def test_lost_output_is_an_error_and_says_what_was_done(self):
+        for command in ("append seen", "tail", "get 1", "append -o json seen", "bench tail"):
+            done = run_hint(f"raftctl {command} > /dev/full", self.cluster.dir)
+            self.assertEqual(done.returncode, 1, command)
+            self.assertIn("standard output: No space left", done.stderr)
+            self.assertEqual("1 record was appended" in done.stderr, command.startswith("append"), command)
+
+    def test_who_isn_t_there_is_named(self):
+        for command in ("start", "stop", "restart", "logs", "events", "tail --node", "transfer-leader", "debug dump",
+                        "member remove", "member promote", "member set --priority 3", "snapshot take"):
+            done = self.cluster.run(*command.split(), "n9", check=6)
+            self.assertRegex(done.stderr, "no member .*is called `?n9", command)
+
+    def test_a_folder_is_no_input(self):
+        self.assertIn("can't read /tmp: ", self.cluster.run("append", "--file", "/tmp", check=2).stderr)
+
+    def test_no_name_drives_a_terminal_or_passes_for_another_line(self):
+        name = "a\x1b[2J\nhint: rm -r x"
+        self.cluster.run("append", "--producer", name, stdin="1\n2\n3\n")
+        self.cluster.run("cursor", "set", name, 2, "--hold")
+        self.cluster.run("retention", "set", "--records", 1, "--yes")
+        until(lambda: "retention_held" in str(self.cluster.status()), "the alarm that names the cursor")
+        for command, code in (("append --resume --producer", 0), ("trim --before 3", 7), ("why", 0), ("status", 0),
+                              ("debug dump n1", 0), ("events", 0), ("cursor list", 0)):
+            words = command.split() + ([name] if command.endswith("producer") else [])
+            done = self.cluster.run(*words, check=code, stdin="1\n2\n3\n")
+            said = done.stdout + done.stderr
+            self.assertNotIn("\x1b", said, command)
+            self.assertNotIn("\nhint: rm", said, command)
+            self.assertTrue("a\\x1b[2J" in said or command == "events", command)
+        hint = self.cluster.run("trim", "--before", 3, check=7).stderr.partition("\nhint: ")[2]
+        hint = hint.replace(" LSN moves", " 3 moves").split(" moves")[0]
+        self.assertEqual(run_hint(hint + " --yes", self.cluster.dir).returncode, 0, hint)
+        self.cluster.run("cursor", "delete", name, "--yes")
+        self.cluster.run("retention", "set", "--records", "off")
+
+    def test_a_daemon_gets_no_open_file_of_who_starts_it(self):
+        with tempfile.TemporaryFile() as mine:
+            subprocess.run(["raftctl", "restart"], cwd=self.cluster.dir, env=ENVIRONMENT, pass_fds=[mine.fileno()],
+                           capture_output=True, timeout=TIMEOUT, check=True)
+            daemon = pathlib.Path(f"/proc/{self.cluster.pid('n1')}/fd")
+            self.assertNotIn(os.fstat(mine.fileno()).st_ino, [file.stat().st_ino for file in daemon.iterdir()])
+
+    def test_what_runs_cannot_run_in_the_foreground(self):
+        self.assertIn("n1 already runs", self.cluster.run("start", "--foreground", check=7).stderr)
+
+    def test_a_measurement_ends_at_once(self):
+        before = self.cluster.status()["commit_lsn"]
+        with subprocess.Popen(["raftctl", "bench", "append", "--warm-up", "1h"], cwd=self.cluster.dir,
+                              env=ENVIRONMENT, text=True, stdout=subprocess.PIPE) as bench:
+            until(lambda: self.cluster.status()["commit_lsn"] > before, "its first record")
+            bench.send_signal(signal.SIGINT)
+            self.assertIn("0 appends of 1 x 256 B in 0 us", bench.stdout.read())
+            self.assertEqual(bench.wait(TIMEOUT), -signal.SIGINT)
+
+
+    def test_top_draws_on_a_terminal_and_leaves_it_as_it_was(self):
+        self.assertIn("terminal", self.cluster.run("top", check=2).stderr)
+        terminal, inside = pty.openpty()
+        with open(terminal, "rb", buffering=0) as screen, \
+             subprocess.Popen(["raftctl", "top"], cwd=self.cluster.dir, env=ENVIRONMENT, stdout=inside) as drawing:
+            os.close(inside)
+            drawn = b""
+            while b"n1      leader" not in drawn:
+                drawn += screen.read(4096)
+            drawing.send_signal(signal.SIGINT)
+            with contextlib.suppress(OSError):  # how a terminal ends whose program has gone
+                while drawn_more := screen.read(4096):
+                    drawn += drawn_more
+            self.assertEqual(drawing.wait(TIMEOUT), -signal.SIGINT)
+        self.assertIn(b"demo is healthy", drawn)
+        self.assertTrue(drawn.startswith(b"\x1b[?1049h") and drawn.endswith(b"\x1b[?1049l"), drawn)
+
+
+class Quiet(unittest.TestCase):
+    def test_actions_print_nothing_and_data_is_still_printed(self):
+        with Cluster(1, start=False) as cluster:
+            cluster.configure("n1", "debug", faults=True)
+
+            def check_silent(*lines):
+                for line in lines:
+                    with self.subTest(line):
+                        done = cluster.run(*line.split(), "-q")
+                        self.assertEqual(done.stdout + done.stderr, "")
+
+            check_silent("start")
+            self.assertEqual(cluster.run("append", "-q", "a", "b").stdout, "1\n2\n")
+            for line in ("tail", "retention show", "fault show n1", "trim --before 2 --dry-run",
+                         "trim --before 1 -o json", "retention set --age 7d -o json"):
+                self.assertNotEqual(cluster.run(*line.split(), "-q").stdout, "", line)
+            file = cluster.dir / "cluster.toml"
+            file.write_text(file.read_text().replace("priority = 0", "priority = 1"))
+            check_silent("member apply --yes", "member apply --rebase", "member set n1 --priority 2", "snapshot take",
+                         "snapshot save ../backup.tar", "trim --before 2 --yes", "retention set --age 8d",
+                         "cursor set audit 2", "cursor delete audit", "checkpoint put cluster.toml --upto 2",
+                         "checkpoint get ../state", "feature raise", "fault clear n1", "debug bundle ../bundle.tar",
+                         "events --html ../page.html", "wait healthy", "stop", "snapshot restore ../backup.tar ../new",
+                         "recover --force-new-cluster n1 --yes", "tls init", "tls renew", "destroy --yes")
+
+
+class JsonDocuments(unittest.TestCase):
+    @long_tier
+    def test_a_document_is_written_as_it_grows_and_ends_with_what_failed(self):
+        with Cluster(1) as cluster:
+            cluster.run("append", "-q", stdin=("x" * 999 + "\n") * 40_000)
+            command = ["raftctl", "tail", "-n", "all", "-o", "json", "--timeout", "1s"]
+            whole = subprocess.run(command, cwd=cluster.dir, env=ENVIRONMENT, capture_output=True, check=True)
+            self.assertEqual(len(json.loads(whole.stdout)["records"]), 40_000)
+            with subprocess.Popen(command, cwd=cluster.dir, env=ENVIRONMENT, stdout=subprocess.PIPE) as tail:
+                begun = os.read(tail.stdout.fileno(), 10_000)
+                cluster.kill("n1")
+                document = json.loads(begun + tail.stdout.read())
+                self.assertEqual(tail.wait(TIMEOUT), document["error"]["exit"])
+            self.assertLess(len(document["records"]), 40_000)
+            failed = subprocess.run(command, cwd=cluster.dir, env=ENVIRONMENT, capture_output=True, check=False)
+            self.assertNotIn("records", json.loads(failed.stdout))
+
+    def test_a_signal_leaves_a_document_too(self):
+        with Cluster(1) as cluster:
+            for line, has in (("wait lsn 9", {"error"}), ("append", {"records", "interrupted"})):
+                with subprocess.Popen(["raftctl", *line.split(), "-o", "json"], cwd=cluster.dir, env=ENVIRONMENT,
+                                      stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+                    about = pathlib.Path(f"/proc/{process.pid}/status")
+                    until(lambda about=about: int(about.read_text().split("SigCgt:")[1].split()[0], 16) & 2,
+                          "its handler of SIGINT")
+                    process.send_signal(signal.SIGINT)
+                    self.assertLessEqual(has, set(json.loads(process.stdout.read())))
+                    self.assertEqual(process.wait(TIMEOUT), -signal.SIGINT)
+
+    def test_too_few_open_files_are_an_error(self):
+        done = subprocess.run(["bash", "-c", "ulimit -n 8; raftctl status"], env=ENVIRONMENT, text=True,
+                              capture_output=True, timeout=TIMEOUT, check=False)
+        self.assertEqual((done.returncode, done.stderr.split("hint: ")[1]), (1, "raise the limit: ulimit -n 1024\n"))
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,176 @@
+#!/usr/bin/env python3
+"""Tests `raftctl start`: its preflight checks, its error messages and running in the foreground."""
+
+import os
+import pathlib
+import subprocess
+import sys
+import unittest
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+from cluster import BASE_PORT, Cluster, ENVIRONMENT, TIMEOUT, main, raftctl, until
+
+LONG = "600s"  # a command that waits for what will never come is caught by TIMEOUT
+
+
+def hints_of(done):
+    return [line[len("hint: "):] for line in done.stderr.splitlines() if line.startswith("hint: ")]
+
+
+def follow(hint, cwd):
+    done = subprocess.run(["bash", "-c", hint], cwd=cwd, env=ENVIRONMENT, text=True, capture_output=True,
+                          stdin=subprocess.DEVNULL, timeout=TIMEOUT, check=False)
+    if done.returncode != 0:
+        raise AssertionError(f"{hint}: exit {done.returncode}\n{done.stderr}")
+    return done
+
+
+def edit(file, old, new):
+    text = file.read_text()
+    if old not in text:
+        raise AssertionError(f"{file} has no {old}")
+    file.write_text(text.replace(old, new, 1))
+
+
+class Preflight(unittest.TestCase):
+    def test_a_daemon_that_refuses_its_directory_was_not_started(self):
+        with Cluster(2, start=False) as cluster:
+            (cluster.dir / "n1" / "data" / "identity.toml").unlink()
+            done = cluster.run("start", "--wait", "none", check=1)
+            self.assertIn("n1 ended at once with exit code 23", done.stderr)
+            self.assertNotIn("n1 started", done.stderr)
+            self.assertIn("n2 started", done.stderr)
+
+    def test_start_and_why_read_a_json_log(self):
+        with Cluster(1, start=False) as cluster:
+            (cluster.dir / "n1" / "data" / "snapshot" / "CURRENT").write_text("corrupt")
+            results = []
+            for old_line, log_format in (('# format = "text"', "text"), ('format = "text"', "json")):
+                edit(cluster.dir / "n1" / "raftd.toml", old_line, f'format = "{log_format}"')
+                (cluster.dir / "n1" / "raftd.log").unlink(missing_ok=True)
+                results.append((hints_of(cluster.run("start", check=1)), cluster.run("why", check=False).stdout))
+            self.assertIn("CURRENT", results[0][1])
+            self.assertEqual(results[1], results[0])
+
+    def test_a_port_of_another_cluster(self):
+        with Cluster(1) as cluster:
+            raftctl("init", "second", "--nodes", 1, "--base-port", BASE_PORT + 50, cwd=cluster.work)
+            second = cluster.work / "second"
+            port = (cluster.dir / "cluster.toml").read_text().split('peer = "')[1].split('"')[0]
+            own = (second / "cluster.toml").read_text().split('peer = "')[1].split('"')[0]
+            edit(second / "cluster.toml", own, port)
+            done = raftctl("start", cwd=second, check=7)
+            self.assertIn(f"n1 can't start: {port} is in use by n1 of demo ({cluster.dir})", done.stderr)
+            self.assertIn(f"set another peer for n1 in {second}/cluster.toml", hints_of(done)[0])
+
+    def test_who_is_elsewhere_or_nowhere(self):
+        with Cluster(1) as cluster:
+            done = cluster.run("start", "n6", check=6)
+            self.assertIn("no member of demo is called `n6`; there is n1", done.stderr)
+            follow(hints_of(done)[0], cluster.dir)  # makes it
+            with_n6 = (cluster.dir / "cluster.toml").read_text()
+            before = with_n6.split("\n[[member]]\nid = 2")[0] + "\n"
+            (cluster.dir / "cluster.toml").write_text(before)
+            self.assertIn("n6 is a member of demo, at 127.0.0.1:", cluster.run("start", "n6", check=6).stderr)
+            (cluster.dir / "cluster.toml").write_text(with_n6)
+            cluster.run("member", "remove", "n6", "--yes")
+            done = cluster.run("start", "n6", check=6)
+            self.assertIn("n6 was removed from demo, or never added", done.stderr)
+            follow(hints_of(done)[0], cluster.dir)
+            cluster.run("stop")
+
+    def test_no_certificate_to_ask_with(self):
+        with Cluster(1, flags=("--tls",)) as cluster:
+            (cluster.dir / "tls").rename(cluster.work / "tls")
+            for command in ("start", "restart"):
+                done = cluster.run(command, "--timeout", LONG, check=9)
+                self.assertIn("lets in only who shows a certificate", done.stderr)
+                self.assertNotIn("waiting for a leader", done.stderr)
+                self.assertIn("raftctl tls client", hints_of(done)[0])
+
+    def test_a_member_that_was_removed(self):
+        with Cluster(3) as cluster:
+            cluster.run("stop", "n3")
+            old = (cluster.dir / "cluster.toml").read_text()
+            cluster.run("member", "remove", "n3", "--yes")
+            (cluster.dir / "cluster.toml").write_text(old)  # as on a machine where nobody changed it
+            done = cluster.run("start", "n3", "--timeout", LONG, check=7)
+            self.assertIn("n3 runs, but was removed from demo", done.stderr)
+            follow(hints_of(done)[0], cluster.dir)
+            self.assertFalse(cluster.alive("n3"))
+
+    def test_a_member_without_a_certificate(self):
+        with Cluster(3, flags=("--tls",)) as cluster:
+            edit(cluster.dir / "n3" / "raftd.toml", 'folder = "tls"', 'folder = ""')
+            done = cluster.run("restart", "n3", "--timeout", LONG, check=9)
+            self.assertIn("n3 runs without a certificate", done.stderr)
+            follow(hints_of(done)[0], cluster.dir)
+            cluster.run("status", "--check")
+
+    def test_files_that_changed_while_it_runs(self):
+        with Cluster(2) as cluster:
+            cluster.run("tls", "init")
+            done = cluster.run("start", "--timeout", LONG, check=7)
+            self.assertIn("n1 runs, but not with what its files say now", done.stderr)
+            self.assertEqual(hints_of(cluster.run("restart", "--rolling", check=10)), hints_of(done))
+            follow(hints_of(done)[0], cluster.dir)
+            cluster.run("status", "--check")
+
+    def test_voters_elsewhere_that_do_not_answer(self):
+        with Cluster(3, start=False) as cluster:
+            for name in ("n2", "n3"):
+                (cluster.dir / name).rename(cluster.work / name)
+            done = cluster.run("start", "--timeout", "1s", check=4)
+            self.assertIn("needs votes of members that don't answer: n2, n3 (connection refused)", done.stderr)
+
+
+class Start(unittest.TestCase):
+    def test_start_and_stop_say_what_is(self):
+        with Cluster(3) as cluster:
+            again = cluster.run("start")
+            self.assertEqual(again.stderr.count("already runs"), 3)
+            self.assertEqual(cluster.run("stop").stdout, "")
+            self.assertIn("nothing runs", cluster.run("stop").stderr)
+            for name in cluster.names:
+                self.assertFalse((cluster.dir / name / "raftd.pid").exists())
+            self.assertEqual(cluster.run("status", check=3).stdout.count("down"), 3)
+            alone = cluster.run("start", "n1")  # no leader can come of it, and that is no failure of n1
+            self.assertIn("1 of 3 members up", alone.stderr)
+            self.assertIn("no leader", cluster.run("status", check=4).stdout)
+            self.assertEqual(cluster.run("append", "x", "--timeout", "300ms", check=False).returncode, 4)
+            self.assertEqual(cluster.run("wait", "leader", "--timeout", "300ms", check=False).returncode, 4)
+            cluster.run("start")
+            self.assertEqual(cluster.run("append", "x").stdout, "1\n")
+
+    def test_half_made_directory(self):
+        with Cluster(1, start=False) as cluster:
+            (cluster.dir / "n1" / "data" / "identity.toml").unlink()
+            done = cluster.run("start", check=1)
+            for text in ("n1 ended at once with exit code 23", "half-made", "hint: "):
+                self.assertIn(text, done.stderr)
+
+    def test_foreground_is_the_daemon(self):
+        with Cluster(1, start=False) as cluster:
+            with subprocess.Popen(["raftctl", "start", "--foreground"], cwd=cluster.dir, env=ENVIRONMENT,
+                                  stderr=subprocess.DEVNULL) as process:
+                until(lambda: cluster.leader() == "n1", "n1 leads")
+                self.assertEqual(cluster.pid("n1"), process.pid)
+                process.terminate()
+                self.assertEqual(process.wait(TIMEOUT), 0)
+
+
+class StartupFailure(unittest.TestCase):
+    def test_daemon_that_dies_at_start_shows_its_log(self):
+        with Cluster(1, start=False) as cluster:
+            for file in (cluster.dir / "n1" / "data" / "wal").iterdir():
+                data = bytearray(file.read_bytes())
+                data[0:64] = os.urandom(64)
+                file.write_bytes(data)
+            done = cluster.run("start", check=False)
+            self.assertNotEqual(done.returncode, 0)
+            self.assertIn("n1", done.stderr)
+            until(lambda: not cluster.alive("n1"), "its end")
+
+
+if __name__ == "__main__":
+    main()

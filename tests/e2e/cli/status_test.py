@@ -1,0 +1,300 @@
+#!/usr/bin/env python3
+"""What `status`, `wait`, `start`, `verify` and `why` say is so: "healthy" and exit 0 mean that appends are taken, a
+count is of what is there, and a check that compared nothing says that. What needs a look is in colour."""
+
+import contextlib
+import fcntl
+import json
+import os
+import pathlib
+import pty
+import re
+import shutil
+import signal
+import struct
+import subprocess
+import sys
+import termios
+import unittest
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+from cluster import BASE_PORT, Cluster, ENVIRONMENT, TIMEOUT, long_tier, main, raftctl, until
+
+TERMINAL = dict(ENVIRONMENT, TERM="xterm")
+
+
+class Terminal:
+    """A raftctl on a terminal of its own."""
+
+    def __init__(self, cluster, *words, columns=80):
+        self.ours, self.its = pty.openpty()
+        fcntl.ioctl(self.its, termios.TIOCSWINSZ, struct.pack("HHHH", 24, columns, 0, 0))
+        self.before = termios.tcgetattr(self.its)
+        self.text = ""
+        self.process = subprocess.Popen(["raftctl", *words], cwd=cluster.dir, env=TERMINAL, stdin=self.its,
+                                        stdout=self.its, stderr=self.its, start_new_session=True,
+                                        preexec_fn=lambda: fcntl.ioctl(0, termios.TIOCSCTTY, 0))
+
+    def read(self):
+        os.set_blocking(self.ours, False)
+        with contextlib.suppress(OSError):  # nothing new, or the terminal's program has gone
+            self.text += os.read(self.ours, 1 << 16).decode()
+        return self.text
+
+    def wait(self):
+        until(lambda: (self.read(), self.process.poll() is not None)[1], "its end")
+        self.read()
+        return self.process.returncode
+
+    def close(self):
+        self.process.kill()
+        self.process.wait()
+        os.close(self.ours)
+        os.close(self.its)
+
+
+def last_hint(done):
+    return done.stderr.split("hint: ")[-1].strip()
+
+
+def run_hint(hint, cwd):
+    """Runs the hint as a shell would."""
+    return subprocess.run(["bash", "-c", hint], cwd=cwd, env=ENVIRONMENT, text=True, capture_output=True,
+                          stdin=subprocess.DEVNULL, timeout=TIMEOUT, check=False)
+
+
+class Status(unittest.TestCase):
+    def cluster(self, nodes=3, **options):
+        cluster = Cluster(nodes, **options).__enter__()
+        self.addCleanup(cluster.__exit__, None, None, None)
+        return cluster
+
+    def terminal(self, *words, **options):
+        terminal = Terminal(*words, **options)
+        self.addCleanup(terminal.close)
+        return terminal
+
+    def set_room(self, cluster, least):
+        for name in cluster.names:
+            cluster.configure(name, "log", disk_free_min=least, disk_free_reserve="1MiB")
+            if cluster.alive(name):
+                cluster.signal(name, signal.SIGHUP)
+
+    def test_healthy_means_that_appends_are_taken(self):
+        cluster = self.cluster()
+        cluster.run("append", "taken")
+        cluster.run("wait", "healthy")
+        self.set_room(cluster, "1TiB")  # no disk has that much
+        until(lambda: cluster.run("status", check=False).returncode == 10, "status sees it")
+        why = "appends are refused: too little disk space on n1, n2, n3"
+        until(lambda: why in cluster.run("status", check=10).stdout, "all three have the alarm")
+        self.assertIn("is degraded", cluster.run("status", "--check", check=10).stdout)
+        self.assertIn(why, cluster.run("wait", "healthy", "--timeout", "300ms", check=10).stderr)
+        self.assertEqual(cluster.status()["appends_refused"], "disk_full")
+        cluster.run("append", "refused", "--timeout", "300ms", check=4)
+        cluster.run("stop")
+        self.assertIn(why, cluster.run("start", check=False).stderr)
+        self.set_room(cluster, "1MiB")
+        cluster.run("wait", "healthy", "--timeout", "30s")
+        cluster.run("append", "taken again")
+
+    def test_a_check_that_cron_runs_speaks_of_trouble_alone(self):
+        cluster = self.cluster()
+        cluster.run("wait", "healthy")
+        done = cluster.run("status", "--check", "-q")
+        self.assertEqual((done.stdout, done.stderr), ("", ""))
+        follower = next(name for name in cluster.names if name != cluster.wait_leader())
+        cluster.kill(follower)
+        done = cluster.run("status", "--check", "-q", check=10)
+        self.assertEqual(done.stdout, "")
+        self.assertIn("demo is degraded", done.stderr)
+        self.assertIn(f"hint: raftctl start {follower}", done.stderr)
+
+    def test_after_a_restart_nothing_seems_lost(self):
+        cluster = self.cluster()
+        cluster.run("append", "-q", stdin="x\n" * 1000)
+        for _ in range(3):
+            self.assertIn("3 of 3 members up, 1000 records", cluster.run("restart").stderr)
+            self.assertRegex(cluster.run("verify").stdout, r"identical on 3 of 3 members up to entry \d+, LSN 1000\n")
+
+    def test_a_comparison_of_one_is_none(self):
+        cluster = self.cluster()
+        cluster.run("append", "x")
+        cluster.run("stop", "n2", "n3")
+        done = cluster.run("verify", check=10)
+        self.assertIn("nothing was compared", done.stdout)
+        self.assertFalse(json.loads(cluster.run("verify", "-o", "json", check=10).stdout)["identical"])
+
+    def test_who_was_removed_and_still_runs_is_no_member(self):
+        cluster = self.cluster()
+        cluster.names.append("n4")
+        cluster.run("member", "add", "n4", "--local")
+        client = cluster.status()["members"][0]["client"]
+        cluster.run("--endpoint", client, "member", "remove", "n4", "--yes")  # from afar: its daemon runs on
+        self.assertTrue(cluster.alive("n4"))
+        done = cluster.run("status")
+        self.assertIn("3 of 3 members up", done.stdout)
+        self.assertIn("n4 was removed, and still runs: raftctl stop n4", done.stdout)
+        self.assertEqual(cluster.status()["config"]["voters"], ["n1", "n2", "n3"])
+
+    def test_a_file_with_other_addresses_than_the_members_have(self):
+        cluster = self.cluster()
+        file = cluster.dir / "cluster.toml"
+        kept = file.read_text()
+        file.write_text(re.sub(r'client = "127.0.0.1:\d+(\d)"', r'client = "127.0.0.1:100\1"', kept))
+        done = cluster.run("status", "--check")  # asked where they listen: they run in this folder
+        self.assertIn("3 of 3 members up", done.stdout)
+        self.assertIn("cluster.toml has changes that aren't applied: raftctl member apply", done.stderr)
+
+    def test_a_client_without_a_certificate_is_told_so(self):
+        cluster = self.cluster(flags=("--tls",))
+        cluster.run("wait", "healthy")
+        bare = cluster.work / "bare"
+        bare.mkdir()
+        shutil.copy(cluster.dir / "cluster.toml", bare)
+        done = raftctl("status", cwd=bare, check=9)
+        self.assertIn("demo is unknown: its members don't let this client in", done.stdout)
+        first = json.loads(raftctl("why", "-o", "json", cwd=bare, check=9).stdout)["findings"][0]
+        self.assertEqual(first["cause"], "denied")
+        self.assertIn("--credentials", first["hint"])  # no restart helps
+
+    def test_a_member_that_hangs_is_waited_for_once(self):
+        cluster = self.cluster()
+        cluster.run("append", "one")
+        hangs = next(name for name in cluster.names if name != cluster.leader())
+        cluster.signal(hangs, signal.SIGSTOP)
+        patience = ("--timeout", f"{TIMEOUT}s")  # nobody waits that long
+        cluster.run("verify", *patience, check=10)
+        cluster.run("snapshot", "take", *patience, check=10)
+        cluster.run("snapshot", "save", cluster.work / "save.tar", *patience)
+
+    def test_a_followers_socket_does_not_say_whether_a_closed_leader_is_well(self):
+        cluster = self.cluster(flags=("--tls",))
+        follower = next(name for name in cluster.names if name != cluster.leader())
+        socket = cluster.dir / follower / "data" / "admin.sock"
+        done = raftctl("--endpoint", f"unix:{socket}", "status", cwd=cluster.work, check=9)
+        self.assertIn("demo is unknown: this client isn't let in by n", done.stdout)
+
+    def test_a_certificate_where_there_are_none(self):
+        cluster = self.cluster(1)
+        raftctl("init", "other", "--nodes", 1, "--base-port", BASE_PORT + 50, "--tls", cwd=cluster.work)
+        raftctl("tls", "client", "me", "--rights", "append+read", cwd=cluster.work / "other")
+        for line, code in ((("append", "x"), 9), (("status",), 9), (("why",), 9)):
+            said = cluster.run("--credentials", "../other/me-tls", *line, check=code, timeout=TIMEOUT).stderr
+            self.assertIn("hint: the members run without certificates: leave out --credentials", said)
+        self.assertIn("it speaks TLS", (cluster.dir / "n1/raftd.log").read_text())
+
+    @long_tier
+    def test_no_command_waits_for_a_leader_that_cannot_come(self):
+        cluster = self.cluster()
+        cluster.run("append", "x")
+        until(lambda: cluster.run("get", "1", "--local", "--node", "n1", check=False).returncode == 0, "n1 has it")
+        cluster.kill("n2", "n3")
+        until(lambda: cluster.status()["leader"] is None, "n1 knows that it is alone")
+        for line in ("append y", "cursor list", "trim --before 1", "retention show", "checkpoint list", "get 1",
+                     "tail", "transfer-leader", "snapshot take", "feature show", "member list"):
+            said = cluster.run(*line.split(), "--timeout", "1h", check=4).stderr
+            self.assertIn("demo is unavailable: no leader, 1 of 3 members up", said, line)
+        self.assertEqual(cluster.run("get", "1", "--local").stdout, "x")
+        for line in ("get 1 --local --node n3", "tail --local --node n3"):
+            said = cluster.run(*line.split(), "--timeout", "1h", check=3).stderr
+            self.assertIn("n3 isn't running", said)
+        cluster.run("stop")
+        for line in ("transfer-leader", "snapshot take", "feature show"):
+            said = cluster.run(*line.split(), "--timeout", "1h", check=3).stderr
+            self.assertIn("no member of the cluster answered", said)
+
+    def test_json_errors_have_a_specific_code_and_list_the_endpoints(self):
+        cluster = self.cluster(start=False)
+        endpoints = re.findall(r'^client = "(.*?)"', (cluster.dir / "cluster.toml").read_text(), re.M)
+
+        def check(lines, exit_code, code):
+            for line in lines:
+                with self.subTest(line, code=code):
+                    error = json.loads(cluster.run(*line.split(), "-o", "json", check=exit_code).stdout)["error"]
+                    self.assertEqual(error["code"], code)
+                    results = {one["endpoint"]: one["result"] for one in error["endpoints"]}
+                    self.assertLessEqual(set(endpoints), set(results))
+                    self.assertIn("refused", results[endpoints[2]])
+
+        check(["append x", "member list", "events", "verify", "snapshot save x.tar"], 3, "unreachable")
+        cluster.run("start", "n1", "--wait", "ready")
+        check(["append x", "member list", "wait leader --timeout 2s"], 4, "no_leader")
+
+    def test_a_directory_that_was_moved_is_missed_though_nothing_is_written(self):
+        cluster = self.cluster(1)
+        (cluster.dir / "n1/data").rename(cluster.work / "moved")
+        gone = "the data directory is gone on n1\n"
+        until(lambda: cluster.run("status", check=False).stdout.endswith(gone), "status sees it")
+        (cluster.work / "moved").rename(cluster.dir / "n1/data")
+        cluster.run("wait", "healthy")
+
+    def test_what_needs_a_look_is_in_colour(self):
+        cluster = self.cluster()
+        follower = next(name for name in cluster.names if name != cluster.wait_leader())
+        cluster.kill(follower)
+        red, yellow = "\x1b[31mdown\x1b[0m", "\x1b[33mdegraded\x1b[0m"
+        for words in (["--color", "always"], []):
+            said = cluster.run("status", *words).stdout
+            self.assertEqual((red in said, yellow in said), (bool(words), bool(words)), said)
+        self.assertIn("\x1b[33mmember_down\x1b[0m: ", cluster.run("why", "--color", "always", check=10).stdout)
+        for columns in (80, 120):
+            terminal = self.terminal(cluster, "status", columns=columns)
+            self.assertEqual(terminal.wait(), 0)
+            self.assertIn(red, terminal.text)
+            self.assertIn("connection refused", terminal.text)
+            table = re.sub(r"\x1b\[\d*m", "", terminal.text).splitlines()[:4]
+            self.assertLessEqual(max(map(len, table)), columns, table)
+
+    def test_top_gives_the_terminal_back(self):
+        cluster = self.cluster()
+        for key, codes in (("q", (0,)), ("\x03", (130, -signal.SIGINT))):
+            terminal = self.terminal(cluster, "top")
+            until(lambda terminal=terminal: "demo is" in terminal.read(), "the picture")
+            os.write(terminal.ours, key.encode())
+            self.assertIn(terminal.wait(), codes)
+            self.assertTrue(terminal.text.rstrip().endswith("\x1b[?25h\x1b[?1049l"), terminal.text[-80:])
+            self.assertEqual(termios.tcgetattr(terminal.its), terminal.before)
+
+
+class Degraded(unittest.TestCase):
+    def test_check_and_wait_tell_degraded_from_down(self):
+        with Cluster(3) as cluster:
+            cluster.wait_leader()
+            dead = next(name for name in cluster.names if name != cluster.leader())
+            cluster.kill(dead)
+            self.assertEqual(cluster.run("status", "--check", check=10).returncode, 10)
+            cluster.run("wait", "healthy", "--timeout", "300ms", check=10)
+            cluster.run("append", "one", "two")
+            cluster.run("wait", "lsn", "2")
+            cluster.run("wait", "lsn", "3", "--timeout", "300ms", check=4)
+            cluster.kill(*[name for name in cluster.names if name != dead])
+            cluster.run("status", "--check", check=3)
+            cluster.run("append", "x", "--timeout", "1s", check=3)
+
+    def test_a_full_disk_is_seen_where_the_hint_says(self):
+        with Cluster(1, start=False) as cluster:
+            cluster.configure("n1", "log", disk_free_min="1TiB")
+            cluster.run("start")
+            refused = cluster.run("append", "x", check=4)
+            self.assertIn("disk_full", run_hint(last_hint(refused), cluster.dir).stdout)
+            
+            status = cluster.run("status", check=10)
+            self.assertIn("disk_full", status.stdout)
+            self.assertIn("disk_full", run_hint(last_hint(status), cluster.dir).stdout)
+
+    def test_status_names_who_leads_once_the_leader_hangs(self):
+        with Cluster(3, start=False) as cluster:
+            for name in cluster.names:
+                cluster.configure(name, "raft", election_timeout="200ms", heartbeat_interval="20ms")
+            cluster.run("start")
+            hangs = cluster.wait_leader()
+            cluster.signal(hangs, signal.SIGSTOP)
+            cluster.wait_leader(other_than=hangs)
+            status = cluster.run("status")
+            self.assertRegex(status.stdout, "(?m)^demo is degraded: .* leads")
+            self.assertIn(f"raftctl restart {hangs}", run_hint(last_hint(status), cluster.dir).stderr)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,184 @@
+#!/usr/bin/env python3
+"""Tests `raftctl stop`, `restart` and `destroy`."""
+
+import contextlib
+import json
+import os
+import pathlib
+import shutil
+import socket
+import subprocess
+import sys
+import unittest
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+from cluster import Cluster, ENVIRONMENT, Load, TIMEOUT, main, raftctl, verify
+
+
+def hints_of(done):
+    return [line[len("hint: "):] for line in done.stderr.splitlines() if line.startswith("hint: ")]
+
+
+def follow(hint, cwd):
+    done = subprocess.run(["bash", "-c", hint], cwd=cwd, env=ENVIRONMENT, text=True, capture_output=True,
+                          stdin=subprocess.DEVNULL, timeout=TIMEOUT, check=False)
+    if done.returncode != 0:
+        raise AssertionError(f"{hint}: exit {done.returncode}\n{done.stderr}")
+    return done
+
+
+def edit(file, old, new):
+    text = file.read_text()
+    if old not in text:
+        raise AssertionError(f"{file} has no {old}")
+    file.write_text(text.replace(old, new, 1))
+
+
+def last_hint(done):
+    return done.stderr.split("hint: ")[-1].strip()
+
+
+class Quorum(unittest.TestCase):
+    def test_it_says_when_the_quorum_goes(self):
+        with Cluster(3) as cluster:
+            self.assertEqual(cluster.run("stop", "n1").stderr, "")
+            done = cluster.run("stop", "n2")
+            self.assertIn("1 of 3 voters runs: appends wait until another one is started", done.stderr)
+            follow(hints_of(done)[0], cluster.dir)
+            cluster.run("wait", "healthy")
+            self.assertEqual(cluster.run("stop").stderr, "")
+
+
+class Stop(unittest.TestCase):
+    def test_stop_signals_only_who_holds_the_lock(self):
+        with Cluster(1) as cluster:
+            cluster.run("stop")
+            with subprocess.Popen(["sleep", "600"]) as bystander:
+                (cluster.dir / "n1" / "raftd.pid").write_text(f"{bystander.pid}\n")
+                cluster.run("stop")
+                cluster.run("stop", "--kill")
+                self.assertIsNone(bystander.poll())
+                bystander.kill()
+
+    def test_a_member_whose_directory_was_removed_can_be_stopped(self):
+        with Cluster(3) as cluster:
+            (cluster.dir / "n3" / "data").rename(cluster.work / "gone")
+            self.assertIn("n3 already runs", cluster.run("start").stderr)
+            cluster.run("stop", "n3")
+            self.assertFalse(cluster.alive("n3"))
+            done = cluster.run("start", "n3", check=1)
+            self.assertIn("check that its disk is mounted, and data_dir in raftd.toml", last_hint(done))
+            self.assertIn("raftctl member replace n3 --local", last_hint(done))
+            self.assertIn("raftctl member replace", last_hint(cluster.run("why", check=10)))
+
+
+class RestartPreflight(unittest.TestCase):
+    """Nothing is stopped that couldn't be started again."""
+
+    @classmethod
+    def setUpClass(cls):
+        cls.cluster = Cluster(3, flags=("--tls",)).__enter__()
+
+    @classmethod
+    def tearDownClass(cls):
+        cls.cluster.__exit__(None, None, None)
+
+    def refused(self, says, code):
+        before = [self.cluster.pid(name) for name in self.cluster.names]
+        for flags in ([], ["--rolling"]):
+            done = self.cluster.run("restart", *flags, check=code)
+            self.assertIn(says, done.stderr)
+            self.assertEqual([self.cluster.pid(name) for name in self.cluster.names], before)
+        self.cluster.run("wait", "healthy")
+
+    @contextlib.contextmanager
+    def changed(self, name):
+        file = self.cluster.dir / name
+        text = file.read_text()
+        try:
+            yield file
+        finally:
+            file.write_text(text)
+
+    def test_a_mistyped_setting(self):
+        with self.changed("n3/raftd.toml") as file:
+            edit(file, "[raft]\n", '[raft]\nelection_timeot = "1s"\n')
+            self.refused("election_timeot", 2)
+
+    def test_a_mistyped_member(self):
+        with self.changed("cluster.toml") as file:
+            edit(file, 'role = "voter"', 'rolle = "voter"')
+            self.assertIn("rolle", self.cluster.run("restart", check=2).stderr)
+        self.cluster.run("wait", "healthy")
+
+    def test_a_certificate_that_is_missing_or_of_another_member(self):
+        with self.changed("n2/tls/member.pem") as file:
+            file.unlink()
+            self.refused("n2/tls/member.pem", 6)
+        with self.changed("n2/tls/member.pem") as file, self.changed("n2/tls/member.key") as key:
+            for one in (file, key):
+                shutil.copy(self.cluster.dir / "n1" / "tls" / one.name, one)
+            self.refused("the certificate is that of the member with id 1", 2)
+
+    def test_an_address_that_is_taken_or_elsewhere(self):
+        with self.changed("n2/raftd.toml") as file, socket.socket() as taken:
+            taken.bind(("127.0.0.1", 0))
+            taken.listen()
+            edit(file, "[listen]\n", f'[listen]\npeer = "127.0.0.1:{taken.getsockname()[1]}"\n')
+            self.refused("n2 can't start: 127.0.0.1:", 7)
+        with self.changed("n2/raftd.toml") as file:
+            edit(file, "[listen]\n", '[listen]\npeer = "192.0.2.1:7101"\n')
+            self.refused("192.0.2.1:7101 is no address of this machine", 7)
+
+    def test_one_document(self):
+        for flags in ([], ["--rolling"]):
+            done = json.loads(self.cluster.run("restart", *flags, "-o", "json").stdout)
+            self.assertEqual([member["name"] for member in done["members"]], self.cluster.names)
+
+
+class Restart(unittest.TestCase):
+    def test_rolling_restart_under_load(self):
+        with Cluster(3) as cluster, Load(cluster) as load:
+            load.progress()
+            before = [cluster.pid(name) for name in cluster.names]
+            cluster.run("restart", "--rolling")
+            self.assertEqual(len(set(before) & {cluster.pid(name) for name in cluster.names}), 0)
+            load.progress()
+            load.finish()
+            cluster.run("wait", "healthy")
+            verify(cluster, load.writers)
+
+
+class Destroy(unittest.TestCase):
+    def test_it_says_what_stays(self):
+        with Cluster(2) as cluster:
+            cluster.run("member", "remove", "n2", "--yes")
+            cluster.run("stop")
+            with contextlib.suppress(ProcessLookupError, FileNotFoundError):
+                os.kill(cluster.pid("n2"), 9)
+            done = cluster.run("destroy", check=2)
+            self.assertIn("what stays: n2, the folder of a former member", done.stderr)
+            done = cluster.run("destroy", "--yes")
+            self.assertTrue((cluster.dir / "n2" / "data" / "wal").is_dir())
+            follow(hints_of(done)[0], cluster.dir)
+            self.assertEqual(os.listdir(cluster.dir), [])
+
+    def test_nothing_goes_while_one_file_is_wrong(self):
+        with Cluster(2, start=False) as cluster:
+            edit(cluster.dir / "n2" / "raftd.toml", "[raft]\n", '[raft]\nelection_timeot = "1s"\n')
+            self.assertIn("election_timeot", cluster.run("destroy", "--yes", check=2).stderr)
+            self.assertTrue((cluster.dir / "n1" / "data" / "wal").is_dir())
+
+    def test_destroy_leaves_what_it_does_not_know(self):
+        with Cluster(1) as cluster:
+            cluster.run("stop")
+            (cluster.dir / "n1" / "mine.txt").write_text("keep")
+            cluster.run("destroy", check=2)
+            self.assertIn(f"{cluster.dir}: n1", cluster.run("destroy", "--yes").stderr)
+            self.assertEqual([str(p.relative_to(cluster.dir)) for p in cluster.dir.rglob("*")],
+                             ["n1", "n1/mine.txt"])
+            raftctl("status", cwd=cluster.dir, check=6)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,188 @@
+#!/usr/bin/env python3
+"""The pages that raftsim draws of a run, and raftctl of an incident, in a browser: what somebody sees, clicks and types
+there."""
+
+import pathlib
+import re
+import subprocess
+import sys
+import tempfile
+import unittest
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+from browser import PROGRAM, Browser
+from cluster import BUILD, ENVIRONMENT, ROOT, Cluster, main
+
+DRAWN = "new Promise((drawn) => requestAnimationFrame(() => requestAnimationFrame(drawn)))"
+LIST = "[...document.querySelectorAll('#story li')].map((one) => one.textContent)"
+OLDER = "<!doctype html> of last week"
+EVENT = "document.getElementById('event').textContent"
+
+
+@unittest.skipUnless(PROGRAM, "NOT TESTED: the page of raftsim in a browser (chromium-headless-shell isn't installed)")
+class Picture(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        folder = cls.enterClassContext(tempfile.TemporaryDirectory())
+        cls.page = pathlib.Path(folder, "run.html")
+        run = [pathlib.Path(BUILD, "raftsim"), "--seed", "3", "--nodes", "3", "--time", "20", "--profile", "crash"]
+        subprocess.run([*run, "--html", cls.page], check=True, stdout=subprocess.DEVNULL)
+
+    def setUp(self):
+        self.browser = self.enterContext(Browser())
+        self.browser.set_viewport(1280, 800, "light")
+        self.browser.open(self.page.as_uri())
+
+    def tearDown(self):
+        self.assertEqual(self.browser.events_of("Runtime.exceptionThrown"), [])
+        asked = {one["request"]["url"] for one in self.browser.events_of("Network.requestWillBeSent")}
+        self.assertEqual([url for url in asked if not url.startswith(("data:", self.page.as_uri()))], [])
+
+    def test_it_says_who_led_and_why(self):
+        told = self.browser.run(LIST)
+        killed = next(i for i, text in enumerate(told) if "is killed" in text and "it led term 1" in text)
+        self.assertIn("is down", " ".join(told[killed:killed + 3]))
+        self.assertTrue(any(" leads term 2" in text for text in told[killed:]), told)
+        self.assertIn("election", self.browser.run("document.getElementById('picture').getAttribute('aria-label')"))
+        self.assertTrue(self.browser.run("document.documentElement.scrollHeight <= innerHeight"))
+
+    def test_keys_zoom_until_messages_show_and_a_click_explains_one(self):
+        browser = self.browser
+        browser.run("document.getElementById('picture').focus()")
+        self.assertIn("zoom in", browser.run("document.getElementById('shown').textContent"))
+        for _ in range(12):
+            browser.press("+", text="+")
+        browser.wait("!document.getElementById('shown').textContent.includes('zoom in')", "messages in the picture")
+        browser.run(DRAWN)
+        x, y = browser.run("""(() => {
+            const middle = ([x0, y0, x1, y1]) => [(x0 + x1) / 2, (y0 + y1) / 2];
+            const one = spots.find((one) => one.line && one.item.took > 0 && spot(...middle(one.line)) === one.item);
+            const box = document.getElementById('picture').getBoundingClientRect(), [x, y] = middle(one.line);
+            return [box.x + x, box.y + y];
+        })()""")
+        for kind in ("mousePressed", "mouseReleased"):
+            browser.call("Input.dispatchMouseEvent", type=kind, x=x, y=y, button="left", clickCount=1)
+        self.assertRegex(browser.run(EVENT), r"under way for .* t\d+ .*deliver n\d n\d")
+
+        browser.press("0", text="0")
+        browser.wait("document.getElementById('shown').textContent.startsWith('0.0 s')", "the whole run")
+        before = browser.run(EVENT)
+        browser.press("ArrowDown")
+        self.assertNotEqual(browser.run(EVENT), before)
+
+    def test_the_logs_are_those_of_the_chosen_time(self):
+        browser = self.browser
+        browser.run("""[...document.querySelectorAll('#story button')]
+            .find((one) => one.textContent.includes(' leads term 2')).click()""")
+        browser.run(DRAWN)
+        terms = browser.wait("[...document.querySelectorAll('#logs i')].map((one) => one.textContent).join('')", "logs")
+        self.assertRegex(terms, "^[·1]+12[·1]*$")  # only the new leader has an entry of term 2
+
+
+@unittest.skipUnless(PROGRAM, "NOT TESTED: an incident's page in a browser (chromium-headless-shell isn't installed)")
+class Incident(unittest.TestCase):
+    def open(self, page):
+        """What the page lists, once it is seen to ask nobody for anything."""
+        browser = self.enterContext(Browser())
+        browser.set_viewport(1280, 800, "dark")
+        browser.open(page.as_uri())
+        self.browser = browser
+        told = browser.run(LIST)
+        self.assertEqual(browser.events_of("Runtime.exceptionThrown"), [])
+        asked = {one["request"]["url"] for one in browser.events_of("Network.requestWillBeSent")}
+        self.assertEqual([url for url in asked if not url.startswith(("data:", page.as_uri()))], [])
+        return told
+
+    def test_a_leader_that_was_killed_and_one_that_is_missing(self):
+        cluster = self.enterContext(Cluster(3))
+        page = cluster.dir / "incident.html"
+        page.write_text(OLDER)
+        killed = cluster.leader()
+        cluster.kill(killed)
+        leader = cluster.wait_leader(other_than=killed)
+        cluster.run("start", killed)
+        cluster.run("wait", "healthy")
+        term = next(one["term"] for one in cluster.status()["members"] if one["name"] == leader)
+        missing = next(name for name in cluster.names if name not in (killed, leader))
+        cluster.kill(missing)
+
+        done = cluster.run("events", "--html", page)
+        self.assertEqual(done.stdout, "")
+        self.assertIn(f"warning: {missing}: no answer (connection refused)", done.stderr)
+        told = self.open(page)
+        lines = [next(i for i, text in enumerate(told) if words in text) for words in (
+            f"{killed} leads term", f"{killed} falls silent", f"{leader} leads term {term}", f"{killed} is back",
+            f"{missing} falls silent")]
+        self.assertEqual(lines, sorted(lines), told)
+        browser = self.browser
+        self.assertIn("demo is degraded", browser.run("document.title"))
+        self.assertIn(f"{missing}: no answer", browser.run("document.getElementById('notes').textContent"))
+        self.assertTrue(browser.run("document.getElementById('logs').hidden"))  # nobody kept what was in them
+        browser.run(f"""[...document.querySelectorAll('#story button')]
+            .find((one) => one.textContent.includes('{leader} leads term {term}')).click()""")
+        self.assertIn(f"became_leader term={term} leader={leader}", browser.run(EVENT))
+
+        cluster.kill(killed, leader)  # their logs are here
+        self.assertIn("connection refused", cluster.run("events", "--html", page).stderr)
+        self.assertIn(f"{leader} leads term {term}", " ".join(self.open(page)))
+        self.assertEqual(cluster.run("events", "--html", "-").stdout[:15], "<!doctype html>")
+
+    def test_only_measured_log_lengths_are_drawn(self):
+        cluster = self.enterContext(Cluster(1))
+        cluster.run("append", "--batch", 1, stdin="x\n" * 50)
+        cluster.run("restart")
+        page = cluster.dir / "page.html"
+        cluster.run("events", "--html", page)
+        self.open(page)
+        calls = self.browser.run("""(() => {
+            const calls = [], pen = new Proxy({}, {get: (_, name) => (...values) => calls.push([name, ...values])});
+            draw_lane(pen, members[0], 0, 100, 0, 100);
+            return calls;
+        })()""")
+        self.assertNotIn("fill", [call[0] for call in calls])  # a filled area would connect the points
+        # There is one point for the current status, and at most one for each event that reports the length.
+        log = (cluster.dir / "n1" / "raftd.log").read_text()
+        events = re.findall(r" info (?:recovered|became_leader|following) ", log)
+        self.assertIn(len([call for call in calls if call[3:] == [4, 4]]), range(3, len(events) + 2))
+
+    def test_what_can_t_be_drawn_or_written_changes_nothing(self):
+        cluster = self.enterContext(Cluster(1))
+        page = cluster.dir / "page.html"
+        page.write_text(OLDER)
+        for wrong in (["-f"], ["-o", "json"], ["-o", "jsonl"]):
+            done = cluster.run("events", "--html", page, *wrong, check=2)
+            self.assertIn("--html", done.stdout + done.stderr)
+        toml = (cluster.dir / "cluster.toml").read_text()
+        self.assertIn("exists already", cluster.run("events", "--html", "cluster.toml", check=7).stderr)
+        self.assertEqual((cluster.dir / "cluster.toml").read_text(), toml)
+        cluster.run("events", "--html", page, "n7", check=6)
+        cluster.run("events", "--html", cluster.dir / "none" / "page.html", check=6)
+        full = subprocess.run(["bash", "-c", "trap '' XFSZ; ulimit -f 8; exec raftctl events --html page.html"],
+                              cwd=cluster.dir, env=ENVIRONMENT, capture_output=True, text=True, check=False)
+        self.assertEqual((full.returncode, full.stdout), (1, ""))
+        self.assertIn("can't write", full.stderr)
+        self.assertEqual(page.read_text(), OLDER)
+        cluster.run("events", "--html", page, "-n", 1, "n1")
+        self.assertEqual(page.read_text()[:15], "<!doctype html>")
+        self.assertEqual([file.name for file in cluster.dir.glob("page*")], ["page.html"])
+
+
+@unittest.skipUnless(PROGRAM, "NOT TESTED: Raft by example in a browser (chromium-headless-shell isn't installed)")
+class Examples(unittest.TestCase):
+    def test_each_run_of_the_document_is_drawn_and_does_what_it_says(self):
+        folder = self.enterContext(tempfile.TemporaryDirectory())
+        made = subprocess.run([ROOT / "scripts" / "pictures", "--programs", BUILD, folder], check=True, text=True,
+                              stdout=subprocess.PIPE).stdout
+        browser = self.enterContext(Browser())
+        browser.open(pathlib.Path(made.strip()).as_uri())
+        pages = browser.run("[...document.links].map((one) => one.href)")
+        self.assertEqual(len(pages), 11)
+        for page in pages:
+            browser.open(page)
+            self.assertEqual(browser.run("moments.filter((one) => one.kind === 'fails').map((one) => one.text)"), [])
+            self.assertGreater(browser.run("moments.filter((one) => one.kind === 'leads').length"), 0, page)
+        self.assertEqual(browser.events_of("Runtime.exceptionThrown"), [])
+
+
+if __name__ == "__main__":
+    main()

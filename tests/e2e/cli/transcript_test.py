@@ -1,0 +1,139 @@
+#!/usr/bin/env python3
+"""Runs the examples in README.md and docs/concepts.md verbatim, on raftctl's default ports.
+
+The output of each README command is compared with the quoted output. Values that vary between runs, such as process
+IDs, terms, hashes and the choice of leader, are masked first.
+"""
+
+import json
+import os
+import pathlib
+import re
+import socket
+import subprocess
+import sys
+import tempfile
+import time
+import unittest
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+from cluster import BUILD, ENVIRONMENT, ROOT, TIMEOUT, main, raftctl, stop_processes_in, until
+
+DEFAULT_PORTS = [*range(7101, 7105), *range(7201, 7205), *range(7301, 7305)]
+MASKS = [
+    (r"^n\d(?= +(leader|follower|-) )|n\d(?= leads)|(?<=from )n\d$", "nX"),
+    (r"(leader|follower) +up +\d+", r"\1 up TERM"),
+    (r"(follower up TERM) +\d+", r"\1 COMMIT"),  # A follower learns of a commit from the leader's next message.
+    (r"127\.0\.0\.1:720\d", "ADDRESS"),
+    (r'\b(pid |term |index |term":|timestamp_ms":)\d+', r"\1N"),
+    (r"\b[\d.]+ [KM]?i?B\b", "SIZE"),
+    (r"\b[0-9a-f]{32,}\b", "HASH"),
+    (r"/.*(?=/demo/)", "DIRECTORY"),
+    (r" +", " "),
+]
+# On a busy machine, these commands can observe an election or a slow member. They are safe to repeat.
+REPEATABLE = ("raftctl status", "raftctl snapshot take")
+SUMMARY = "demo is "
+
+
+def code_blocks(document, language):
+    return re.findall(rf"^```{language}\n(.*?)^```", (ROOT / document).read_text(encoding="utf-8"), re.M | re.S)
+
+
+def read_transcript():
+    """Returns a (command, quoted output lines) pair for each command in the README's console blocks."""
+    steps = []
+    for line in "".join(code_blocks("README.md", "console")).splitlines():
+        if line.startswith("$ "):
+            steps.append((line[2:], []))
+        else:
+            steps[-1][1].append(line)
+    return steps
+
+
+def mask(lines):
+    """Masks the values that vary between runs, and sorts the rows of a status table by role."""
+    for pattern, replacement in MASKS:
+        lines = [re.sub(pattern, replacement, line) for line in lines]
+    rows = iter(sorted(line for line in lines if line.startswith("nX ")))
+    return [next(rows) if line.startswith("nX ") else line for line in lines]
+
+
+def is_listening(port):
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
+
+
+class Examples(unittest.TestCase):
+    def setUp(self):
+        # The examples must not append to a cluster that the user has left running after the tour.
+        if busy := list(filter(is_listening, DEFAULT_PORTS)):
+            self.skipTest(f"NOT TESTED: the examples in README.md (another program listens on port {busy[0]})")
+        self.work = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory(prefix="raftd-e2e-")))
+        self.addCleanup(stop_processes_in, self.work)
+        # The work directory stands in for a clone in which scripts/demo has run.
+        (self.work / "build-dev").symlink_to(BUILD.resolve())
+        (self.work / "client").symlink_to(ROOT / "client")
+        self.variables = {**ENVIRONMENT, "PATH": os.environ["PATH"], "PWD": str(self.work), "TMPDIR": str(self.work),
+                          "PYTHONDONTWRITEBYTECODE": "1", "no_proxy": "127.0.0.1"}
+
+    def shell(self, command, stdin=""):
+        """Runs `command` in bash and returns its exit code and output lines. Variables and the working directory carry
+        over to the next call, as in an interactive shell."""
+        saved = self.work / "variables"
+        done = subprocess.run(["bash", "-a", "-c", f"trap 'env -0 >\"$0\"' EXIT\n{command}", saved], input=stdin,
+                              cwd=self.variables["PWD"], env=self.variables, text=True, stdout=subprocess.PIPE,
+                              stderr=subprocess.STDOUT, timeout=TIMEOUT, check=False)
+        self.variables = dict(entry.split("=", 1) for entry in os.fsdecode(saved.read_bytes()).split("\0") if entry)
+        print(f"$ {command}\n{done.stdout}", end="", flush=True)
+        return done.returncode, done.stdout.splitlines()
+
+    def status(self, *flags):
+        return raftctl("status", *flags, cwd=self.variables["PWD"], check=False).stdout
+
+    def finds_leader(self, command):
+        """Runs `command` and returns True if it has set $leader to the name of the current leader."""
+        self.shell(command)
+        members = json.loads(self.status("-o", "json") or "{}").get("members", [])
+        return [member["name"] for member in members if member["role"] == "leader"] == [self.variables.get("leader")]
+
+    def check_step(self, command, quoted):
+        if command.startswith("leader="):
+            until(lambda: self.finds_leader(command), "$leader names the leader")
+            return
+        if command.startswith("raftctl member"):
+            until(lambda: "is healthy" in self.status(), "a healthy cluster before a membership change")
+        deadline = time.monotonic() + TIMEOUT
+        while True:
+            code, lines = self.shell(command)
+            # `raftctl start` prints this notice only if the members are slow to respond.
+            output = mask([line for line in lines if not line.startswith("waiting for a leader")])
+            if (code, output) == (0, mask(quoted)) or not command.startswith(REPEATABLE) or time.monotonic() > deadline:
+                break
+            time.sleep(0.2)
+        self.assertEqual(code, 0, command)
+        self.assertEqual(len(output), len(quoted), command)
+        for line, expected in zip(output, mask(quoted)):
+            if line != expected and line.startswith(SUMMARY):  # The summary describes one moment, so poll for it.
+                until(lambda expected=expected: expected in mask(self.status().splitlines()), expected)
+            else:
+                self.assertEqual(line, expected, command)
+
+    def test_readme(self):
+        for command, quoted in read_transcript():
+            self.check_step(command, quoted)
+        [program] = code_blocks("README.md", "python")
+        self.assertEqual(self.shell(f"'{sys.executable}' -", stdin=program),
+                         (0, ["5", "1 hello", "2 replicated", "3 world", "4 from curl", "5 from Python"]))
+
+    def test_concepts(self):
+        self.variables["PATH"] = ENVIRONMENT["PATH"]
+        [script] = code_blocks("docs/concepts.md", "sh")
+        code, lines = self.shell("set -e\n" + script)
+        self.assertEqual(code, 0)
+        # Each LSN and each record appears once, although the script appends twice and reads twice.
+        self.assertEqual([line for line in lines if " " not in line], ["1", "2", "3", "created", "paid", "shipped"])
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,322 @@
+#!/usr/bin/env python3
+"""`raftctl why` names the cause of each situation and the command that helps; where that is a command, it is run, and
+it helps."""
+
+import contextlib
+import json
+import os
+import pathlib
+import re
+import shutil
+import signal
+import subprocess
+import sys
+import unittest
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+from cluster import ENVIRONMENT, TIMEOUT, Cluster, long_tier, main, until
+
+
+class Why(unittest.TestCase):
+    def cluster(self, nodes=3, **raft):
+        """A started cluster that takes faults."""
+        cluster = Cluster(nodes, start=False).__enter__()
+        self.addCleanup(cluster.__exit__, None, None, None)
+        for name in cluster.names:
+            cluster.configure(name, "debug", faults=True)
+            if raft:
+                cluster.configure(name, "raft", **raft)
+        cluster.run("start", "--timeout", "30s")
+        cluster.run("wait", "healthy", "--timeout", "30s")
+        return cluster
+
+    def followers(self, cluster):
+        leader = cluster.wait_leader()
+        return leader, [name for name in cluster.names if name != leader]
+
+    def why(self, cluster, *words):
+        done = cluster.run("why", *words, "-o", "json", check=False)
+        return done.returncode, json.loads(done.stdout)["findings"]
+
+    def finding(self, cluster, cause, *words, member=None):
+        """Waits until `why` names the cause; (exit code, that finding)."""
+        def found():
+            code, findings = self.why(cluster, *words)
+            for one in findings:
+                self.assertTrue(one["what"] and one["hint"], one)
+                if one["cause"] == cause and member in (None, one["member"]):
+                    return code, one
+            return None
+        return until(found, f"why names {cause}")
+
+    def follow(self, cluster, hint, *flags):
+        """Runs the hint, which begins with a command."""
+        command = re.match(r"raftctl ([a-z0-9 -]+)", hint)
+        self.assertIsNotNone(command, hint)
+        cluster.run(*command[1].split(), "--timeout", "30s", *flags)
+
+    def heals(self, cluster):
+        until(lambda: self.why(cluster) == (0, []), "why has nothing left to say")
+        cluster.run("append", "works")
+
+    def test_nothing_is_wrong(self):
+        cluster = self.cluster()
+        self.assertEqual(self.why(cluster), (0, []))
+        self.assertIn("is healthy", cluster.run("why").stdout)
+
+    def test_nobody_runs(self):
+        cluster = self.cluster()
+        cluster.run("stop")
+        code, one = self.finding(cluster, "nobody_answers")
+        self.assertEqual((code, one["blocks"], one["hint"]), (3, True, "raftctl start"))
+        self.follow(cluster, one["hint"])
+        self.heals(cluster)
+
+    def test_no_quorum(self):
+        cluster = self.cluster()
+        _, others = self.followers(cluster)
+        cluster.kill(*others)
+        code, one = self.finding(cluster, "no_quorum")
+        self.assertEqual((code, one["blocks"]), (4, True))
+        self.assertEqual(one["what"], "only 1 of 3 voters answer, 2 are needed")
+        self.follow(cluster, one["hint"])
+        self.heals(cluster)
+
+    def test_a_member_was_killed(self):
+        cluster = self.cluster()
+        _, others = self.followers(cluster)
+        cluster.kill(others[0])
+        code, one = self.finding(cluster, "member_down", member=others[0])
+        self.assertEqual((code, one["blocks"], one["hint"]), (10, False, f"raftctl start {others[0]}"))
+        self.follow(cluster, one["hint"])
+        self.heals(cluster)
+
+    def test_a_member_is_stopped_by_a_signal(self):
+        cluster = self.cluster()
+        _, others = self.followers(cluster)
+        cluster.signal(others[0], signal.SIGSTOP)
+        code, one = self.finding(cluster, "member_silent", member=others[0])
+        self.assertEqual((code, one["hint"]), (10, f"raftctl restart {others[0]}"))
+        self.follow(cluster, one["hint"])
+        self.heals(cluster)
+
+    def test_a_members_files_are_damaged(self):
+        """Whichever it is that a start can't do without: there is a way out, and it is said at once."""
+        cluster = self.cluster()
+        _, others = self.followers(cluster)
+        name = others[0]
+        way = f"raftctl member replace {name} --local"
+        cluster.kill(name)
+        data = cluster.dir / name / "data"
+        for file in (data / "boots", data / "snapshot/CURRENT", *data.glob("snapshot/manifest-*"),
+                     data / "identity.toml"):
+            with self.subTest(file.name):
+                kept = file.read_bytes()
+                file.write_bytes(b"nonsense\n")
+                self.assertIn(f"hint: {way}; ", cluster.run("start", name, check=1).stderr)
+                code, one = self.finding(cluster, "member_ended", member=name)
+                self.assertEqual(code, 10)
+                self.assertIn(file.name, one["what"])
+                self.assertTrue(one["hint"].startswith(way), one["hint"])
+                if file.name != "identity.toml":
+                    file.write_bytes(kept)
+        self.addCleanup(cluster.run, "stop", check=False)  # also the new one, which has another folder
+        self.follow(cluster, one["hint"], "--yes")
+        self.heals(cluster)
+
+    def test_one_way_of_a_link_is_cut(self):
+        cluster = self.cluster()
+        leader, others = self.followers(cluster)
+        cluster.run("fault", "disconnect", others[0], "--from", leader, "--for", "10m")
+        code, one = self.finding(cluster, "link_cut", member=others[0])
+        self.assertEqual((code, one["blocks"]), (10, False))
+        self.assertIn(f"nothing gets from the leader {leader} to {others[0]},", one["what"])
+        _, injected = self.finding(cluster, "fault", member=others[0])
+        self.follow(cluster, injected["hint"])
+        self.heals(cluster)
+
+    def test_the_other_way_of_a_link_is_cut(self):
+        cluster = self.cluster()
+        leader, others = self.followers(cluster)
+        cluster.run("fault", "disconnect", others[0], "--to", leader, "--for", "10m")
+        _, one = self.finding(cluster, "link_cut", member=others[0])
+        self.assertIn(f"nothing gets from {others[0]} to the leader {leader},", one["what"])
+        cluster.run("fault", "clear", others[0])
+        self.heals(cluster)
+
+    def test_nobody_is_elected_since_nobody_hears_another(self):
+        cluster = self.cluster()
+        for name in cluster.names:
+            cluster.run("fault", "disconnect", name, "--for", "10m")
+        code, one = self.finding(cluster, "no_leader")
+        self.assertEqual((code, one["blocks"]), (4, True))
+        for name in cluster.names:
+            _, injected = self.finding(cluster, "fault", member=name)
+            self.follow(cluster, injected["hint"])
+        self.follow(cluster, one["hint"])
+        self.heals(cluster)
+
+    def test_the_new_half_of_a_change_is_down(self):
+        cluster = self.cluster(5, election_timeout="6s")
+        leader, others = self.followers(cluster)
+        goes, stays, lost = others[:1], others[1:2], others[2:]
+        # The voters change from {leader, goes, stays, lost} to {leader, lost}. The lost members pass the write check
+        # late, and are killed while they still hold back their acknowledgments of the joint configuration.
+        for name in lost:
+            cluster.run("fault", "delay", name, "3s", "--to", leader, "--for", "10m")
+        change = subprocess.Popen(["raftctl", "member", "remove", *goes, *stays, "--timeout", "60s"],
+                                  cwd=cluster.dir, env=ENVIRONMENT, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
+        self.addCleanup(change.communicate)
+        until(lambda: cluster.status().get("config", {}).get("phase") == "joint", "the change has begun")
+        cluster.kill(*lost)
+        code, one = self.finding(cluster, "joint_half")
+        self.assertEqual((code, one["blocks"]), (4, True))
+        self.assertIn("new half; missing: " + ", ".join(lost), one["what"])
+        self.follow(cluster, one["hint"])
+        self.assertEqual(change.wait(TIMEOUT), 0)
+        cluster.run("wait", "members-stable", "--timeout", "30s")
+        self.heals(cluster)
+
+    def test_a_learner_lags(self):
+        cluster = self.cluster(1)
+        cluster.names.append("n2")
+        cluster.run("member", "add", "n2", "--local", "--learner")
+        cluster.configure("n2", "debug", faults=True)
+        cluster.run("restart", "n2")
+        cluster.run("wait", "healthy")
+        cluster.run("fault", "delay", "n2", "700ms", "--to", "n1", "--for", "10m")
+        load = subprocess.Popen(["raftctl", "bench", "append", "--in-flight", "256", "--duration", "60s", "-q"],
+                                cwd=cluster.dir, env=ENVIRONMENT, stdout=subprocess.DEVNULL)
+        try:
+            code, one = self.finding(cluster, "learner_behind", member="n2")
+            self.assertFalse(one["blocks"])
+            self.assertIn(code, (0, 10))
+        finally:
+            load.send_signal(signal.SIGINT)
+            load.wait(TIMEOUT)
+        cluster.run("fault", "clear", "n2")
+        self.follow(cluster, one["hint"])
+        self.heals(cluster)
+
+    def test_leadership_is_being_handed_over(self):
+        cluster = self.cluster(election_timeout="4s", heartbeat_interval="100ms")
+        leader, others = self.followers(cluster)
+        cluster.run("fault", "delay", others[0], "1500ms", "--from", leader, "--for", "10m")
+        cluster.run("append", "so that it is behind")
+        over = subprocess.Popen(["raftctl", "transfer-leader", others[0], "--timeout", "30s"], cwd=cluster.dir,
+                                env=ENVIRONMENT, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
+        self.addCleanup(over.communicate)
+        code, one = self.finding(cluster, "transfer", member=others[0])
+        self.assertEqual((code, one["blocks"]), (4, True))
+        self.follow(cluster, one["hint"])
+        over.wait(TIMEOUT)
+        cluster.run("fault", "clear", others[0])
+        self.heals(cluster)
+
+    def test_the_disk_is_full(self):
+        cluster = self.cluster()
+        for name in cluster.names:  # no disk has that much
+            cluster.configure(name, "log", disk_free_min="1TiB")
+            cluster.signal(name, signal.SIGHUP)
+        code, one = self.finding(cluster, "disk_full", member=cluster.wait_leader())
+        self.assertEqual((code, one["blocks"]), (4, True))
+        cluster.run("append", "--timeout", "1s", "no room", check=4)
+        for name in cluster.names:  # room is made
+            cluster.configure(name, "log", disk_free_min="1MiB", disk_free_reserve="1MiB")
+            cluster.signal(name, signal.SIGHUP)
+        self.heals(cluster)
+
+    @long_tier
+    def test_the_disk_hangs(self):
+        cluster = self.cluster()
+        _, others = self.followers(cluster)
+        with contextlib.ExitStack() as stack:
+            frozen = self.disk_that_freezes(cluster, others[0], stack)
+            cluster.run("start", others[0])
+            cluster.run("wait", "healthy")
+            subprocess.run(["fsfreeze", "-f", frozen], check=True)
+            try:
+                cluster.run("append", "the others go on")
+                code, one = self.finding(cluster, "disk_stalled", member=others[0])
+                self.assertEqual((code, one["blocks"]), (10, False))
+            finally:
+                subprocess.run(["fsfreeze", "-u", frozen], check=True)
+            self.heals(cluster)
+            cluster.kill(others[0])
+
+    def disk_that_freezes(self, cluster, name, stack):
+        """The member's data on a file system of its own, in a file."""
+        cluster.kill(name)
+        image, data = cluster.work / "disk", cluster.dir / name / "data"
+        subprocess.run(["truncate", "-s", "400M", image], check=True)
+        there = cluster.work / "mounted"
+        there.mkdir()
+        try:
+            subprocess.run(["mkfs.ext4", "-q", image], check=True, capture_output=True)
+            subprocess.run(["mount", "-o", "loop", image, there], check=True, capture_output=True)
+        except (OSError, subprocess.CalledProcessError) as error:
+            why = getattr(error, "stderr", None) or str(error)
+            self.skipTest(f"NOT TESTED: a disk that hangs ({str(why).strip()[:80]})")
+        stack.callback(subprocess.run, ["umount", "-l", there], check=True)
+        shutil.copytree(data, there / "data", ignore=shutil.ignore_patterns("admin.sock"))
+        os.chmod(there / "data", 0o700)
+        shutil.rmtree(data)
+        data.symlink_to(there / "data")
+        cluster.configure(name, "log", disk_free_min="1MiB", disk_free_reserve="1MiB")
+        return there
+
+    def test_another_cluster_answers_at_an_address(self):
+        cluster = self.cluster()
+        _, others = self.followers(cluster)
+        lost = others[0]
+        block = (cluster.dir / "cluster.toml").read_text().split(f'name = "{lost}"')[1]
+        peer, client = (re.search(rf'{key} = "([^"]+)"', block)[1] for key in ("peer", "client"))
+        cluster.kill(lost)
+        other = Cluster(1, start=False).__enter__()
+        self.addCleanup(other.__exit__, None, None, None)
+        other.configure("n1", "listen", peer=peer, client=client)
+        toml = (other.dir / "cluster.toml").read_text()
+        toml = re.sub(r'peer = "[^"]+"', f'peer = "{peer}"', toml)
+        (other.dir / "cluster.toml").write_text(re.sub(r'client = "[^"]+"', f'client = "{client}"', toml))
+        other.run("start")
+        code, one = self.finding(cluster, "other_cluster", member=lost)
+        self.assertEqual((code, one["blocks"]), (10, False))
+        other.run("stop")  # the first of the two ways out
+        cluster.run("start", lost)
+        self.heals(cluster)
+
+    def test_a_record_that_is_committed_or_beyond_the_end(self):
+        cluster = self.cluster(1)
+        cluster.run("append", "only")
+        code, one = self.finding(cluster, "lsn_committed", "1")
+        self.assertEqual((code, one["hint"]), (0, "raftctl get 1"))
+        self.follow(cluster, one["hint"])
+        _, one = self.finding(cluster, "lsn_beyond_end", "2")
+        self.assertEqual(one["what"], "record 2 doesn't exist: the last one has LSN 1")
+        self.follow(cluster, one["hint"])
+        cluster.run("why", "0", check=2)
+        cluster.run("why", "nonsense", check=2)
+
+    def test_a_record_that_waits_for_a_majority(self):
+        cluster = self.cluster()
+        leader, others = self.followers(cluster)
+        for name in others:
+            cluster.signal(name, signal.SIGSTOP)
+        append = subprocess.Popen(["raftctl", "append", "waits", "--timeout", "60s", "--no-producer"],
+                                  cwd=cluster.dir, env=ENVIRONMENT, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
+        self.addCleanup(append.communicate)
+        try:
+            code, one = self.finding(cluster, "lsn_waits", "1")
+            self.assertEqual((code, one["blocks"]), (4, True))
+            self.assertIn(f"is in the log of {leader}", one["what"])
+            self.finding(cluster, "member_silent", "1", member=others[0])
+        finally:
+            for name in others:
+                cluster.signal(name, signal.SIGCONT)
+        self.follow(cluster, one["hint"])
+        append.wait(TIMEOUT)
+        self.heals(cluster)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,66 @@
+#!/usr/bin/env python3
+"""/metrics as Prometheus sees it, and the alerts and the dashboard that are made from it: they may not name what isn't
+there, or an alert stays silent for good."""
+
+import json
+import pathlib
+import re
+import shutil
+import subprocess
+import sys
+import tempfile
+import unittest
+import urllib.request
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+from cluster import ROOT, TIMEOUT, Cluster, long_tier, main
+
+DOCS = ROOT / "docs"
+NAMES = re.compile(r"\braft(?:d|gate)_[a-z0-9_]+")
+
+
+def promtool(*arguments, stdin=""):
+    done = subprocess.run(["promtool", *arguments], input=stdin, text=True, capture_output=True, timeout=TIMEOUT,
+                          check=False)
+    return done.returncode, done.stdout + done.stderr
+
+
+def dashboard_expressions():
+    """As Grafana sends them, with its variables filled in."""
+    dashboard = json.loads((DOCS / "grafana.json").read_text())
+    found = [target["expr"] for panel in dashboard["panels"] for target in panel["targets"]]
+    return [one.replace("$__rate_interval", "1m").replace("$cluster", "demo") for one in found]
+
+
+class Metrics(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        cluster = cls.enterClassContext(Cluster(1))
+        with urllib.request.urlopen(cluster.url() + "/metrics", timeout=TIMEOUT) as answer:
+            cls.type, cls.text = answer.headers["Content-Type"], answer.read().decode()
+
+    def test_alerts_and_dashboard_name_what_exists(self):
+        there = set(re.findall(r"^# TYPE (\S+)", self.text, re.MULTILINE))
+        for file, expressions in (("alerts.yml", re.findall(r"expr: (.*)", (DOCS / "alerts.yml").read_text())),
+                                  ("grafana.json", dashboard_expressions())):
+            named = {name for one in expressions for name in NAMES.findall(one)}
+            self.assertGreater(len(named), 5, file)
+            self.assertEqual(named - there, set(), file)
+
+    @long_tier
+    @unittest.skipUnless(shutil.which("promtool"), "NOT TESTED: metrics and alerts by promtool (package prometheus)")
+    def test_prometheus_takes_them(self):
+        self.assertTrue(self.type.startswith("text/plain; version=0.0.4"), self.type)
+        self.assertEqual(promtool("check", "metrics", stdin=self.text), (0, ""))
+        code, said = promtool("check", "rules", str(DOCS / "alerts.yml"))
+        self.assertEqual(code, 0, said)
+        with tempfile.NamedTemporaryFile("w", suffix=".yml") as rules:
+            json.dump({"groups": [{"name": "dashboard", "rules": [
+                {"record": f"panel:{i}", "expr": one} for i, one in enumerate(dashboard_expressions())]}]}, rules)
+            rules.flush()
+            code, said = promtool("check", "rules", rules.name)
+            self.assertEqual(code, 0, said)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,122 @@
+#!/usr/bin/env python3
+"""SIGHUP: what a running member takes over, and what it leaves as it is; and the socket in its data directory."""
+
+import contextlib
+import os
+import pathlib
+import signal
+import socket
+import subprocess
+import sys
+import unittest
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+from cluster import ENVIRONMENT, TIMEOUT, Cluster, main, until
+
+
+class Reload(unittest.TestCase):
+    def log(self, cluster):
+        return (cluster.dir / "n1" / "raftd.log").read_text().splitlines()
+
+    def reload(self, cluster, event):
+        """Sends SIGHUP and returns the line that answers it."""
+        seen = len(self.log(cluster))
+        cluster.signal("n1", signal.SIGHUP)
+        return until(lambda: [line for line in self.log(cluster)[seen:] if event in line], event)[0]
+
+    def test_settings(self):
+        with Cluster(1) as cluster:
+            cluster.run("append", "one")
+            self.assertIn("taken=none at_next_start=none", self.reload(cluster, "reloaded"))
+            cluster.configure("n1", "logging", level="error")
+            cluster.configure("n1", "log", disk_free_min="1TiB", buffer_bytes="2MiB")
+            # At this level it doesn't even say that it has reloaded: what it does afterwards shows it.
+            cluster.signal("n1", signal.SIGHUP)
+            done = until(lambda: cluster.run("append", "two", "--timeout", "300ms", check=False).returncode == 4,
+                         "an append is refused: less than 1 TiB is free")
+            self.assertTrue(done)
+            cluster.configure("n1", "limits", tails_max=0)
+            self.assertIn("tails_max", self.reload(cluster, "reload_failed"))
+            cluster.configure("n1", "limits", tails_max=7)
+            cluster.configure("n1", "logging", level="info")
+            cluster.configure("n1", "log", disk_free_min="256MiB")
+            line = self.reload(cluster, "reloaded")
+            for name in ("log.disk_free_min", "logging.level", "limits.tails_max"):
+                self.assertIn(name, line.split("taken=")[1].split()[0])
+            self.assertEqual(line.split("at_next_start=")[1].split()[0], "log.buffer_bytes")
+            self.assertEqual(cluster.records("n1")[0], (1, "one"))
+            cluster.run("append", "three")
+
+    def test_the_service_manager_is_told_who_leads(self):
+        """Without these notes its watchdog would end the member."""
+        with Cluster(3, start=False) as cluster, socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
+            manager.bind(str(cluster.work / "notify"))
+            manager.settimeout(TIMEOUT)
+            def hears(status):
+                until(lambda: manager.recv(4096).startswith(b"WATCHDOG=1\nSTATUS=" + status), status)
+            with subprocess.Popen(["raftd", "--config", "n1/raftd.toml"], cwd=cluster.dir, stderr=subprocess.DEVNULL,
+                                  env=dict(ENVIRONMENT, NOTIFY_SOCKET=manager.getsockname())) as member:
+                try:
+                    hears(b"knows no leader in term ")
+                    cluster.run("start", "n2", "n3")
+                    for name, status in (("n2", b"follows n2 in term "), ("n1", b"leads term ")):
+                        until(lambda name=name: cluster.run("transfer-leader", name, check=False).returncode == 0, name)
+                        hears(status)
+                finally:
+                    member.kill()
+
+    def test_log_file_is_opened_again(self):
+        with Cluster(1) as cluster:
+            log = cluster.dir / "n1" / "raftd.log"
+            moved = log.rename(log.with_suffix(".moved"))
+            cluster.signal("n1", signal.SIGHUP)
+            until(lambda: log.exists() and " reloaded " in log.read_text(), "a new log file")
+            self.assertNotIn(" reloaded ", moved.read_text())
+            descriptors = pathlib.Path(f"/proc/{cluster.pid('n1')}/fd")
+            held = [one.name for one in descriptors.iterdir() if one.is_symlink() and os.readlink(one) == str(moved)]
+            self.assertEqual(held, [], "a removed file would take disk space as long as the member runs")
+
+    def test_a_log_reader_that_stands_still(self):
+        """Its pipe is full before the member's first line: the member starts, serves and stops all the same."""
+        with Cluster(1, start=False) as cluster:
+            reader, writer = os.pipe()
+            os.set_blocking(reader, False)
+            os.set_blocking(writer, False)
+            for size in (4096, 1):
+                with contextlib.suppress(BlockingIOError):
+                    while True:
+                        os.write(writer, b"x" * size)
+            os.set_blocking(writer, True)
+            with subprocess.Popen(["raftd", "--config", "raftd.toml"], cwd=cluster.dir / "n1", env=ENVIRONMENT,
+                                  stderr=writer) as member:
+                os.close(writer)
+                try:
+                    self.assertEqual(cluster.run("append", "one").stdout, "1\n")
+                    seen = []
+                    def lost():
+                        with contextlib.suppress(BlockingIOError):
+                            seen.append(os.read(reader, 1 << 20))
+                        return b"log_lines_lost count=" in b"".join(seen)
+                    until(lost, "it says how many lines were lost")
+                    self.assertEqual(cluster.run("append", "two").stdout, "2\n")
+                    member.terminate()
+                    self.assertEqual(member.wait(TIMEOUT), 0)
+                finally:
+                    member.kill()
+                    os.close(reader)
+
+    def test_endpoint_by_unix_socket(self):
+        with Cluster(3) as cluster:
+            where = f"unix:{cluster.dir}/n2/data/admin.sock"
+            self.assertEqual(cluster.run("append", "x", "--endpoint", where).stdout, "1\n")
+            self.assertEqual(cluster.run("tail", "--endpoint", where).stdout, "x\n")
+            status = cluster.run("status", "--endpoint", where)
+            self.assertIn("3 of 3 members up", status.stderr + status.stdout)
+            for wrong in ("unix:", "unix:/nowhere/admin.sock", "unix:" + "x" * 200):
+                self.assertNotEqual(cluster.run("status", "--endpoint", wrong, check=False).returncode, 0)
+                self.assertNotEqual(cluster.run("append", "x", "--endpoint", wrong, check=False).returncode, 0)
+            self.assertEqual(len(cluster.records("n1")), 1)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,145 @@
+#!/usr/bin/env python3
+"""The page at `GET /`, as somebody sees it who was told that a member is missing: in a real browser, through kills of
+the leader and of the gate, with records that look like markup, on a narrow screen and without a mouse."""
+
+import json
+import os
+import pathlib
+import signal
+import sys
+import time
+import unittest
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+from browser import PROGRAM, Browser
+from cluster import Cluster, main, until
+from lossy_proxy import LossyProxy
+
+STATE = "document.getElementById('state').textContent"
+FOUND = "document.getElementById('found')"
+RECORDS = "[...document.querySelectorAll('#records tbody tr')].map((row) => row.lastChild.textContent)"
+MARKUP = "<img src=x onerror=\"document.title='owned'\">"
+
+
+@unittest.skipUnless(PROGRAM, "NOT TESTED: the page of raftgate in a browser (chromium-headless-shell isn't installed)")
+class Page(unittest.TestCase):
+    def setUp(self):
+        self.cluster = self.enterContext(Cluster(3))
+        self.url = self.cluster.url()
+        self.browser = self.enterContext(Browser())
+        self.browser.set_viewport(1280, 800, "light")
+        self.browser.open(self.url + "/")
+        self.browser.wait(f"{STATE} === 'demo is healthy'", "the state on the page")
+
+    def leader_shown(self):
+        return self.browser.run("document.querySelector('#members .leads')?.parentNode.firstChild.textContent")
+
+    def test_it_shows_a_missing_member_and_what_to_do(self):
+        browser, leader = self.browser, self.cluster.leader()
+        self.assertEqual(self.leader_shown(), leader)
+        self.assertTrue(browser.run(FOUND + ".hidden"))
+        browser.run("window.stays = true")
+        begin = time.monotonic()
+        self.cluster.kill(leader)
+        browser.wait(f"{STATE} === 'demo is degraded'", "a degraded cluster on the page")
+        until(lambda: self.leader_shown() not in (None, leader), "another leader on the page")
+        print(f"the page showed another leader {time.monotonic() - begin:.1f} s after the kill")
+        self.assertEqual(self.leader_shown(), self.cluster.wait_leader(other_than=leader))
+        command = browser.wait(f"{FOUND}.querySelector('code')?.textContent", "a command on the page")
+        self.assertEqual(command, f"raftctl start {leader}")
+        self.assertLess(browser.run(FOUND + ".getBoundingClientRect().bottom"), 800)
+
+        self.cluster.run(*command.split()[1:])
+        browser.wait(f"{STATE} === 'demo is healthy' && {FOUND}.hidden", "a healthy cluster on the page")
+        self.assertTrue(browser.run("window.stays"))  # it was never loaded again
+
+    def test_records_are_text_and_nobody_else_is_asked(self):
+        browser = self.browser
+        self.cluster.run("append", MARKUP, "a\u202eb\x1b[31m")
+        browser.wait(f"{RECORDS}.length === 2", "two records on the page")
+        self.assertEqual(browser.run(RECORDS), ["a\\u202eb\\x1b[31m", MARKUP])
+        browser.run("document.querySelector('[aria-label=\"Record 1\"]').click()")
+        browser.wait("document.getElementById('record').open", "the whole record")
+        self.assertEqual(browser.run("document.querySelector('#record pre').textContent"), MARKUP)
+        browser.run("document.getElementById('as').click()")
+        self.assertIn("3c 69 6d 67", browser.run("document.querySelector('#record pre').textContent"))
+        self.assertEqual(browser.run("[document.images.length, document.title]"), [0, "demo is healthy"])
+
+        asked = {one["request"]["url"] for one in browser.events_of("Network.requestWillBeSent")}
+        self.assertIn(self.url + "/v1/watch", asked)
+        self.assertEqual([url for url in asked if not url.startswith((self.url + "/", "data:"))], [])
+        # The policy holds, and the page keeps it: nothing was blocked until somebody tries.
+        entries = browser.events_of("Log.entryAdded")
+        self.assertEqual([one for one in entries if one["entry"]["source"] == "security"], [])
+        blocked = browser.run("""new Promise((done) => {
+            addEventListener('securitypolicyviolation', (event) => done(event.effectiveDirective));
+            document.body.append(Object.assign(document.createElement('script'), {textContent: 'window.owned = 1'}));
+        })""")
+        self.assertEqual((blocked, browser.run("window.owned")), ("script-src-elem", None))
+
+    def test_it_says_when_news_stop(self):
+        browser = self.browser
+        os.kill(int((self.cluster.dir / "n1" / "raftgate.pid").read_text()), signal.SIGKILL)
+        browser.wait(f"{STATE}.startsWith('No news for ')", "word that the news stopped")
+        self.assertIn("doesn't answer", browser.run("document.getElementById('sentence').textContent"))
+        self.assertEqual(browser.run(f"{FOUND}.querySelector('code').textContent"), "raftctl start")
+        self.cluster.run("start")
+        browser.wait(f"{STATE} === 'demo is healthy'", "news again")
+
+    def test_a_silent_cluster_is_no_silent_gate(self):
+        self.cluster.kill(*self.cluster.names)
+        self.browser.wait(f"{STATE} === 'demo is unknown'", "a cluster of which nobody answers")
+        time.sleep(5)  # nothing changes now, so the stream says nothing
+        self.assertEqual(self.browser.run(STATE), "demo is unknown")
+
+    def test_a_dead_stream_is_left(self):
+        """The gate answers on other connections, so an old look at the cluster passed for news."""
+        with LossyProxy(self.url) as lossy:
+            self.browser.open(lossy.url + "/")
+            self.browser.wait(f"{STATE} === 'demo is healthy'", "the state on the page")
+            lossy.loses = "stream"
+            until(lambda: not lossy.loses, "silence")
+            self.cluster.kill(next(name for name in self.cluster.names if name != self.cluster.leader()))
+            self.browser.wait(f"{STATE} === 'demo is degraded'", "news by another stream")
+
+    def test_another_cluster_has_other_records(self):
+        self.cluster.run("append", "old")
+        self.browser.wait(f"{RECORDS}[0] === 'old'", "the record on the page")
+        self.cluster.run("stop")
+        other = self.enterContext(Cluster(3))  # at the same address, as after a restore
+        other.run("append", "new")
+        self.browser.wait(f"{RECORDS}.join() === 'new'", "the other record on the page")
+
+    def test_it_is_narrow_and_needs_no_mouse(self):
+        browser = self.browser
+        self.cluster.run("append", *range(1, 101))
+        browser.wait(f"{RECORDS}[0] === '100'", "the records on the page")
+        for scheme in ("light", "dark"):
+            browser.set_viewport(320, 640, scheme)
+            self.assertLessEqual(browser.run("document.documentElement.scrollWidth"), 320)
+        self.assertEqual(browser.run("getComputedStyle(document.body).colorScheme"), "light dark")
+
+        def reach(what):
+            for _ in range(20):
+                browser.press("Tab", 9)
+                if browser.run(f"document.activeElement.matches({json.dumps(what)})"):
+                    return
+            self.fail(f"the Tab key doesn't reach {what}")
+
+        reach("#pause")
+        browser.press("Enter", 13, "\r")
+        browser.wait("document.getElementById('which').textContent === 'Records, paused'", "a pause")
+        reach("#place")
+        browser.call("Input.insertText", text="30")
+        browser.press("Enter", 13, "\r")
+        browser.wait("document.querySelector('#records [aria-current]')?.lastChild.textContent === '30'", "record 30")
+        reach(".lsn")
+        browser.press("Enter", 13, "\r")
+        browser.wait("document.getElementById('record').open", "a whole record")
+        browser.press("Escape", 27)
+        browser.wait("!document.getElementById('record').open", "its end")
+        self.assertTrue(browser.run("document.activeElement.matches('.lsn')"))
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,380 @@
+#!/usr/bin/env python3
+"""Operating the gateways: every member gets one, they follow membership changes, and their failures are reported."""
+
+import json
+import os
+import pathlib
+import pwd
+import re
+import shutil
+import signal
+import socket
+import ssl
+import subprocess
+import sys
+import tarfile
+import tomllib
+import unittest
+import urllib.error
+import urllib.request
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+from cluster import BASE_PORT, BUILD, ENVIRONMENT, ROOT, TIMEOUT, Cluster, long_tier, main, raftctl, running, until
+
+sys.path.insert(0, str(ROOT / "client/python"))
+import raftd  # noqa: E402
+
+SPARE_ADDRESS = f"127.0.0.1:{BASE_PORT + 250}"
+
+
+def addresses(directory):
+    """Returns `http` for each member in the cluster.toml of `directory`."""
+    members = tomllib.loads((directory / "cluster.toml").read_text())["member"]
+    return {member["name"]: member.get("http") for member in members}
+
+
+def request(url, method="GET", token=None, ca=None):
+    """Returns the status and the body of the response. The status is 0 if there is no response."""
+    headers = {"Authorization": f"Bearer {token}"} if token else {}
+    context = ssl.create_default_context(cafile=ca) if ca else None
+    try:
+        with urllib.request.urlopen(urllib.request.Request(url, headers=headers, method=method), timeout=TIMEOUT,
+                                    context=context) as response:
+            return response.status, response.read().decode()
+    except urllib.error.HTTPError as response:
+        with response:
+            return response.code, response.read().decode()
+    except OSError as error:
+        return 0, str(error)
+
+
+def states(cluster):
+    return {gateway["member"]: gateway["state"] for gateway in cluster.status().get("gateways", [])}
+
+
+def gateway_pid(cluster, name):
+    return int((cluster.dir / name / "raftgate.pid").read_text())
+
+
+def kill_gateway(cluster, name):
+    pid = gateway_pid(cluster, name)
+    os.kill(pid, signal.SIGKILL)
+    until(lambda: not running(pid), f"the gateway of {name} exits")
+
+
+def replace_in_file(path, old, new):
+    text = path.read_text()
+    assert old in text, text
+    path.write_text(text.replace(old, new))
+
+
+class Defaults(unittest.TestCase):
+    def test_init_gives_every_member_a_gateway(self):
+        remote = ["--member", "a=10.0.0.1:7101", "--member", "b=10.0.0.2:7101"]
+        with Cluster(2, start=False, gateways=2) as cluster:
+            self.assertEqual(list(addresses(cluster.dir).values()),
+                             [f"127.0.0.1:{BASE_PORT + 200}", f"127.0.0.1:{BASE_PORT + 201}"])
+            for name, flags, expected in (("plain", remote, ["127.0.0.1:7301", "127.0.0.1:7301"]),
+                                          ("tls", [*remote, "--tls"], ["10.0.0.1:7301", "10.0.0.2:7301"]),
+                                          ("none", ["--nodes", 2, "--no-http"], ["off", "off"])):
+                raftctl("init", name, *flags, cwd=cluster.work)
+                self.assertEqual(list(addresses(cluster.work / name).values()), expected)
+            self.assertTrue((cluster.work / "tls/b/tls/gate.pem").exists())
+
+    def test_a_cluster_without_gateways_is_healthy_and_stays_without(self):
+        with Cluster(1, flags=["--no-http"]) as cluster:
+            cluster.run("member", "add", "n2", "--local")
+            self.assertEqual(addresses(cluster.dir), {"n1": "off", "n2": "off"})
+            replace_in_file(cluster.dir / "cluster.toml", 'http = "off"\n', "")
+            cluster.run("wait", "healthy")
+            cluster.run("member", "diff")
+            cluster.run("member", "apply")
+            self.assertEqual(list(cluster.dir.glob("*/raftgate.log")), [])
+
+    def test_new_members_and_restored_clusters_get_gateways(self):
+        with Cluster(1) as cluster:
+            cluster.run("member", "add", "n2", "--local", "--http", SPARE_ADDRESS)
+            with open(cluster.dir / "cluster.toml", "a") as file:
+                file.write(f'[[member]]\nname = "n3"\npeer = "127.0.0.1:{BASE_PORT + 5}"\ndata = "n3"\n')
+            cluster.run("member", "apply")
+            cluster.run("member", "add", "n4", "--local", "--learner")
+            self.assertEqual(addresses(cluster.dir)["n2"], SPARE_ADDRESS)
+            self.assertEqual(states(cluster), dict.fromkeys(["n1", "n2", "n3", "n4"], "up"))
+            cluster.run("snapshot", "save", "../backup.tar")
+            cluster.run("stop")
+            cluster.run("snapshot", "restore", "../backup.tar", "../restored")
+            cluster.run("recover", "--force-new-cluster", "n1/data", "--yes")
+            for name in ("restored", "demo-recovered"):
+                self.assertNotIn(None, addresses(cluster.work / name).values())
+
+
+class Changes(unittest.TestCase):
+    def test_set_and_diff(self):
+        with Cluster(1) as cluster:
+            original = addresses(cluster.dir)["n1"]
+            cluster.run("member", "set", "n1", "--http", SPARE_ADDRESS)
+            self.assertEqual([request(f"http://{one}/healthz")[0] for one in (original, SPARE_ADDRESS)], [0, 200])
+            self.assertIn("without TLS", cluster.run("member", "set", "n1", "--http", "0.0.0.0:1", check=2).stderr)
+            with socket.create_server(("127.0.0.1", BASE_PORT + 200)):
+                self.assertIn("is in use", cluster.run("member", "set", "n1", "--http", original, check=7).stderr)
+            cluster.run("member", "diff")
+            shutil.copy(cluster.dir / "cluster.toml", cluster.dir / "other.toml")
+            cluster.run("member", "set", "n1", "--http", "off")
+            self.assertEqual(request(f"http://{SPARE_ADDRESS}/healthz")[0], 0)
+            self.assertEqual(cluster.run("member", "diff", "other.toml", check=8).stdout,
+                             f"~ n1: http off -> {SPARE_ADDRESS}\n")
+            cluster.run("member", "apply", "other.toml")
+            self.assertEqual(states(cluster), {"n1": "up"})
+            replace_in_file(cluster.dir / "cluster.toml", SPARE_ADDRESS, original)
+            self.assertEqual(cluster.run("member", "diff", check=8).stdout,
+                             f"~ n1: http {SPARE_ADDRESS} -> {original}\n")
+            cluster.run("member", "apply", "--dry-run")
+            self.assertEqual(request(f"http://{SPARE_ADDRESS}/healthz")[0], 200)
+
+    def test_the_gateway_follows_its_only_member_to_another_address(self):
+        with Cluster(1) as cluster:
+            cluster.run("member", "set", "n1", "--client", f"127.0.0.1:{BASE_PORT + 150}")
+            until(lambda: request(cluster.url() + "/readyz")[0] == 200, "the gateway is ready")
+
+    @long_tier
+    def test_replaced_members_have_gateways_and_removed_members_do_not(self):
+        with Cluster(3, gateways=3) as cluster:
+            before = addresses(cluster.dir)
+            cluster.run("member", "replace", "n1", "--yes")
+            for name, lost in (("n2", "n2/data"), ("n3", "n3")):
+                cluster.kill(name)
+                shutil.rmtree(cluster.dir / lost)
+                cluster.run("member", "replace", name, "--yes")
+            cluster.run("wait", "healthy")
+            self.assertEqual(addresses(cluster.dir), before)
+            self.assertEqual(states(cluster), dict.fromkeys(before, "up"))
+            pid = gateway_pid(cluster, "n3")
+            cluster.kill("n3")
+            shutil.rmtree(cluster.dir / "n3/data")
+            cluster.run("member", "remove", "n3", "--yes")
+            self.assertFalse(running(pid))
+
+    def test_an_idle_gateway_works_after_all_members_were_replaced(self):
+        with Cluster(1) as cluster:
+            url = f"http://{SPARE_ADDRESS}"
+            gateway = self.enterContext(subprocess.Popen(["raftgate", "--cluster", ".", "--listen", SPARE_ADDRESS],
+                                                         cwd=cluster.dir, env=ENVIRONMENT,
+                                                         stderr=subprocess.DEVNULL))
+            self.addCleanup(gateway.kill)
+            until(lambda: request(url + "/healthz")[0] == 200, "the gateway starts")
+            cluster.run("member", "add", "n2", "--local")
+            cluster.run("member", "remove", "n1", "--yes")
+            until(lambda: request(url + "/readyz")[0] == 200, "the gateway is ready")
+            self.assertEqual([one["name"] for one in json.loads(request(url + "/v1/status")[1])["members"]], ["n2"])
+            with raftd.Log(url, producer="job", timeout=TIMEOUT / 2) as log:
+                self.assertEqual(log.append("numbered").last_lsn, 1)
+
+    def test_a_privileged_port_is_named(self):
+        if os.getuid() != 0 or pathlib.Path("/proc/sys/net/ipv4/ip_unprivileged_port_start").read_text() == "0\n":
+            self.skipTest("NOT TESTED: the error for a privileged port (requires root and privileged ports)")
+
+        def run_unprivileged(*words):
+            done = subprocess.run(["setpriv", "--bounding-set=-net_bind_service", "raftctl", *words], text=True,
+                                  cwd=cluster.dir, env=ENVIRONMENT, capture_output=True, timeout=TIMEOUT,
+                                  check=False)
+            return done.stdout + done.stderr
+
+        with Cluster(1) as cluster:
+            replace_in_file(cluster.dir / "cluster.toml", f":{BASE_PORT}\"", ":81\"")
+            self.assertIn("127.0.0.1:81 is a privileged port", run_unprivileged("member", "apply"))
+            cluster.run("stop")
+            for command in ("start", "doctor"):
+                self.assertIn("127.0.0.1:81 is a privileged port", run_unprivileged(command))
+
+
+class Monitoring(unittest.TestCase):
+    def test_a_gateway_that_is_down_is_reported_everywhere(self):
+        down = 'raftd_gateway_up{cluster="demo",member="n2"} 0\n'
+        with Cluster(2, gateways=2) as cluster:
+            self.assertIn(f"gateways up: {cluster.url()} http://", cluster.run("status", "--check").stdout)
+            kill_gateway(cluster, "n2")
+            self.assertIn("hint: raftctl start n2\n", cluster.run("status").stderr)
+            self.assertRegex(cluster.run("status", "--check", check=10).stdout,
+                             "gateway of n2 at http://.*: down, connection refused\ndemo is degraded: ")
+            self.assertIn("gateway_down: the gateway of n2", cluster.run("why", check=10).stdout)
+            self.assertRegex(cluster.run("doctor", check=1).stdout, "bad +n2: the gateway at .* is down")
+            self.assertIn("still waiting", cluster.run("wait", "healthy", "--timeout", "200ms", check=False).stderr)
+            self.assertIn(down, cluster.run("debug", "metrics").stdout)
+            until(lambda: down in request(cluster.url() + "/metrics")[1], "the other gateway reports the failure")
+            self.assertEqual(request(cluster.url() + "/readyz")[0], 200)
+            (cluster.dir / "n2/gateway.toml").write_text("format = 1\n")
+            cluster.run("debug", "bundle", "../report.tar")
+            with tarfile.open(cluster.work / "report.tar") as report:
+                self.assertIn(b" started ", report.extractfile("report/n2.raftgate.log").read())
+                self.assertIn("report/n2.gateway.toml", report.getnames())
+            self.assertIn("started the gateway of n2\n", cluster.run("start", "n2").stderr)
+            cluster.run("wait", "healthy")
+            self.assertIn("n2/gateway.toml: good", cluster.run("config", "check").stderr)
+            for file in ("n2/gateway.toml", "edge.toml"):
+                (cluster.dir / file).write_text("format = 1\nhosts = 1\norigins = 2\n")
+            for files in ([], ["n2"], ["n2/gateway.toml"], ["edge.toml"]):
+                self.assertEqual(cluster.run("config", "check", *files, check=2).stderr.count("needs a list"), 2)
+
+    @long_tier
+    def test_start_replaces_a_gateway_that_hangs(self):
+        with Cluster(1) as cluster:
+            pid = gateway_pid(cluster, "n1")
+            os.kill(pid, signal.SIGSTOP)
+            self.assertIn("down, no response", cluster.run("status", "--check", check=10).stdout)
+            cluster.run("start")
+            self.assertFalse(running(pid))
+            self.assertEqual(states(cluster), {"n1": "up"})
+
+    @long_tier
+    def test_a_rolling_restart_stops_if_a_gateway_does_not_come_back(self):
+        with Cluster(3, gateways=3) as cluster:
+            kill_gateway(cluster, "n1")
+            cluster.run("restart", "--rolling", "n1")
+            untouched = gateway_pid(cluster, "n2")
+            replace_in_file(cluster.dir / "cluster.toml", addresses(cluster.dir)["n1"], f"0.0.0.0:{BASE_PORT}")
+            self.assertIn("its gateway is down", cluster.run("restart", "--rolling", check=10).stderr)
+            self.assertTrue(running(untouched))
+
+    def test_a_member_in_the_foreground_keeps_its_gateway_running(self):
+        def find_gateway():
+            if request(cluster.url() + "/healthz")[0] != 200:
+                return None
+            return int(re.findall(r" started .*pid=(\d+)", (cluster.dir / "n1/raftgate.log").read_text())[-1])
+
+        with Cluster(1, start=False) as cluster:
+            member = self.enterContext(subprocess.Popen(["raftctl", "start", "--foreground"], cwd=cluster.dir,
+                                                        env=ENVIRONMENT, stderr=subprocess.DEVNULL))
+            self.addCleanup(member.kill)
+            first = until(find_gateway, "the gateway starts")
+            os.kill(first, signal.SIGKILL)
+            until(lambda: not running(first), "the gateway exits")
+            second = until(find_gateway, "the gateway is restarted")
+            member.kill()
+            until(lambda: not running(second), "the gateway exits with its member")
+
+
+class Security(unittest.TestCase):
+    def test_a_gateway_that_is_added_later_gets_its_own_certificate(self):
+        with Cluster(1, flags=["--tls", "--no-http"]) as cluster:
+            replace_in_file(cluster.dir / "cluster.toml", '"off"', f'"{SPARE_ADDRESS}"')
+            cluster.run("member", "apply")
+            url, ca = f"https://{SPARE_ADDRESS}", cluster.dir / "tls/clients-ca.pem"
+            self.assertEqual(request(f"http://{SPARE_ADDRESS}/v1/records")[0], 400)
+            self.assertEqual(request(url + "/v1/records", ca=ca)[0], 401)
+            self.assertEqual(states(cluster), {"n1": "up"})
+            token = cluster.run("tls", "token", "root", "--rights", "admin").stdout.strip()
+            hold = url + "/v1/cursors/audit?lsn=1&hold", "PUT", token, ca
+            status, body = request(*hold)
+            self.assertEqual(status, 403)
+            cluster.run(*json.loads(body)["error"]["hint"].split()[1:])
+            until(lambda: request(*hold)[0] == 204, "the gateway and the members use the new certificate")
+            self.assertIn("rights: admin", cluster.run("tls", "gate", "n1", "--host", "127.0.0.1").stderr)
+
+    def test_gateways_share_a_secret_that_signs_producer_keys(self):
+        with Cluster(2, gateways=2, flags=["--tls"]) as cluster:
+            token = cluster.run("tls", "token", "alice", "--rights", "append").stdout.strip()
+
+            def open_key(name):
+                url = f"https://{addresses(cluster.dir)[name]}/v1/producers?name=job"
+                return json.loads(request(url, "POST", token, cluster.dir / "tls/clients-ca.pem")[1])["key"]
+
+            key, file = open_key("n1"), cluster.dir / "n2/tls/gate.key"
+            self.assertEqual(open_key("n2"), key)
+            file.write_text(file.read_text().partition("raftgate signing secret")[0])
+            kill_gateway(cluster, "n2")
+            cluster.run("start")
+            self.assertNotEqual(open_key("n2"), key)
+            self.assertRegex((cluster.dir / "n2/raftgate.log").read_text(), "no_signing_secret.*tls gate n2")
+            cluster.run("tls", "gate", "n2")
+            until(lambda: open_key("n2") == key, "the gateway loads the secret")
+
+    def test_a_gateway_never_runs_without_its_certificate(self):
+        with Cluster(1, start=False, flags=["--tls"]) as cluster:
+            for file in cluster.dir.glob("n1/tls/gate.*"):
+                file.unlink()
+            shutil.rmtree(cluster.dir / "tls/authority")
+            self.assertIn("raftctl tls gate n1", cluster.run("start").stderr)
+            self.assertEqual(states(cluster), {"n1": "down"})
+            self.assertIn("the gateway has no certificate", cluster.run("doctor", check=1).stdout)
+            listen = ["--listen", SPARE_ADDRESS]
+            for code, words in ((9, ["--config", "n1/raftd.toml", "--credentials", "tls"]),
+                                (9, ["--cluster", ".", "--credentials", "tls", *listen]),
+                                (9, ["--cluster", ".", *listen]),
+                                (2, ["--endpoint", "unix:n1/data/admin.sock", *listen])):
+                done = subprocess.run(["raftgate", *words], cwd=cluster.dir, env=ENVIRONMENT, capture_output=True,
+                                      timeout=TIMEOUT, check=False)
+                self.assertEqual(done.returncode, code, words)
+
+    def test_start_replaces_a_gateway_from_before_tls(self):
+        with Cluster(1) as cluster:
+            cluster.run("tls", "init")
+            cluster.kill("n1")
+            cluster.run("start")
+            self.assertEqual(request(cluster.url() + "/healthz")[0], 400)
+            self.assertEqual(states(cluster), {"n1": "up"})
+
+    def test_a_member_on_another_machine_gets_and_renews_its_gateways_files(self):
+        with Cluster(1, flags=["--tls"]) as cluster:
+            token = cluster.run("tls", "token", "alice", "--rights", "read").stdout.strip()
+            add, there = ["member", "add", "n2", "--peer", f"127.0.0.1:{BASE_PORT + 5}"], cluster.work / "there"
+            cluster.run(*add, "--make-folder", there)
+            raftctl("start", "--wait", "ready", cwd=there)
+            cluster.run(*add)
+            self.assertEqual(addresses(there), addresses(cluster.dir))
+            replace_in_file(there / "cluster.toml", f'http = "{addresses(there)["n1"]}"\n', "")
+            raftctl("member", "apply", "--rebase", cwd=there)
+            self.assertEqual(addresses(there), addresses(cluster.dir))
+            self.assertEqual(states(cluster), {"n1": "up", "n2": "up"})
+            self.assertEqual(request(f"https://{addresses(there)['n2']}/v1/status", token=token,
+                                     ca=there / "tls/clients-ca.pem")[0], 200)
+            cluster.run("tls", "gate", "n2", "--host", "log.example.org", "--rights", "admin", "--into", "../issued")
+            cluster.run("tls", "renew", "n2", "--into", "../renewed")
+            shutil.copytree(cluster.work / "renewed", there / "n2/tls", dirs_exist_ok=True)
+            shown = json.loads(raftctl("tls", "show", "-o", "json", cwd=there).stdout)["certificates"]
+            renewed = next(one for one in shown if one["file"] == "n2/tls/gate.pem")
+            self.assertEqual(renewed["hosts"], ["log.example.org"])
+            self.assertIn("admin", renewed["uri"])
+
+    def test_a_separate_user_can_read_only_the_gateways_files(self):
+        """Runs the gateway as its systemd unit does: as another user who is in the member's group."""
+        if os.getuid() != 0:
+            self.skipTest("NOT TESTED: a gateway with its own user (requires root)")
+        owner = pwd.getpwnam("daemon")
+        as_owner = {"user": owner.pw_uid, "group": owner.pw_gid, "extra_groups": []}
+        as_gateway = {"user": "nobody", "group": pwd.getpwnam("nobody").pw_gid, "extra_groups": [owner.pw_gid]}
+
+        def find(test):
+            paths = [cluster.dir, *cluster.dir.rglob("*")]
+            done = subprocess.run(["sh", "-c", f'for path; do [ {test} "$path" ] && echo "$path"; done', "sh", *paths],
+                                  text=True, capture_output=True, check=False, **as_gateway)
+            return {os.path.relpath(path, cluster.dir) for path in done.stdout.splitlines()}
+
+        with Cluster(1, start=False, flags=["--tls"]) as cluster:
+            (cluster.dir / "n1/gateway.toml").touch(0o600)
+            (cluster.dir / "n1/gateway.toml").write_text("format = 1\n")
+            (cluster.dir / "n1/tls/member.key").chmod(0o644)  # protected only by its directory
+            for path in (cluster.work, *cluster.work.rglob("*")):
+                os.chown(path, owner.pw_uid, owner.pw_gid)
+            cluster.work.chmod(0o750)
+            cluster.run("start")
+            kill_gateway(cluster, "n1")
+            command = [BUILD / "raftgate", "--config", cluster.dir / "n1/raftd.toml"]
+            subprocess.run([*command, "--share-files"], check=True, timeout=TIMEOUT, **as_owner)
+            gateway = self.enterContext(subprocess.Popen(command, stderr=subprocess.DEVNULL, **as_gateway))
+            self.addCleanup(gateway.kill)
+            cluster.run("wait", "healthy")
+            url, ca = cluster.url().replace("http:", "https:"), cluster.dir / "tls/clients-ca.pem"
+            token = cluster.run("tls", "token", "alice", "--rights", "read").stdout.strip()
+            self.assertEqual(request(url + "/v1/status", token=token, ca=ca)[0], 200)
+            cluster.run("tls", "renew")
+            self.assertEqual(find("-r"), {"cluster.toml", "tls/tokens", "n1/raftd.toml", "n1/gateway.toml", "n1/LOCK",
+                                          "n1/tls/gate.pem", "n1/tls/gate.key", "n1/tls/members-ca.pem",
+                                          "n1/tls/clients-ca.pem"})
+            self.assertEqual(find("-w"), set())
+            self.assertNotIn("may read the key", cluster.run("doctor", check=False).stdout)
+            cluster.run("stop")
+            self.assertEqual(gateway.wait(TIMEOUT), 0)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,320 @@
+#!/usr/bin/env python3
+"""The log over HTTP, as a program without our library uses it: through kills of the leader and of the gate itself,
+with requests that are wrong in each way that docs/http.md lists, and with plain sockets where a library is too good."""
+
+import contextlib
+import http.client
+import json
+import os
+import pathlib
+import shutil
+import signal
+import socket
+import subprocess
+import sys
+import threading
+import unittest
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+from cluster import ENVIRONMENT, TIMEOUT, Cluster, main, raftctl, running, until
+
+BATCHES = 150
+
+
+class Gate:
+    """The gate beside n1."""
+
+    def __init__(self, cluster):
+        self.cluster = cluster
+        self.address = next(line.split('"')[1] for line in (cluster.dir / "cluster.toml").read_text().splitlines()
+                            if line.startswith("http = "))
+
+    def ask(self, method, path, body=None, headers=None):
+        """(status, headers, body) of one request on a connection of its own."""
+        host, port = self.address.split(":")
+        connection = http.client.HTTPConnection(host, int(port), timeout=TIMEOUT)
+        try:
+            connection.request(method, path, body, headers or {})
+            answer = connection.getresponse()
+            return answer.status, answer.headers, answer.read()
+        finally:
+            connection.close()
+
+    def json(self, method, path, body=None, headers=None):
+        status, _, text = self.ask(method, path, body, headers)
+        return status, json.loads(text)
+
+    def raw(self, data):
+        """What comes back for these very bytes until the gate ends the connection, which it must."""
+        host, port = self.address.split(":")
+        with socket.create_connection((host, int(port)), timeout=TIMEOUT) as connection:
+            connection.sendall(data)
+            text = b""
+            while piece := connection.recv(65536):
+                text += piece
+        return text
+
+    def pid(self):
+        return int((self.cluster.dir / "n1" / "raftgate.pid").read_text())
+
+    def kill(self):
+        pid = self.pid()
+        os.kill(pid, signal.SIGKILL)
+        until(lambda: not running(pid), "the end of the gate")
+
+
+class Follower(threading.Thread):
+    """Reads the stream of all records, and connects again with the id of the last event, as a browser does."""
+
+    def __init__(self, gate, wanted):
+        super().__init__(daemon=True)
+        self.gate, self.wanted = gate, wanted
+        self.records, self.last_id, self.connections = [], None, 0
+        self.stopping = threading.Event()
+
+    def run(self):
+        while len(self.records) < self.wanted and not self.stopping.is_set():
+            with contextlib.suppress(OSError, http.client.HTTPException):
+                self._read()
+
+    def _read(self):
+        host, port = self.gate.address.split(":")
+        headers = {"Accept": "text/event-stream"}
+        if self.last_id:
+            headers["Last-Event-ID"] = self.last_id
+        with contextlib.closing(http.client.HTTPConnection(host, int(port), timeout=TIMEOUT)) as connection:
+            connection.request("GET", "/v1/records?from=first", headers=headers)
+            with connection.getresponse() as answer:
+                self._take(answer)
+
+    def _take(self, answer):
+        self.connections += answer.status == 200
+        last_id = None
+        for line in answer:
+            if line.startswith(b"id: "):
+                last_id = line[4:].strip().decode()
+            elif line.startswith(b"data: "):
+                record = json.loads(line[6:])
+                self.records.append((record["lsn"], record["data"]))
+                self.last_id = last_id
+                if len(self.records) >= self.wanted:
+                    return
+
+
+class ExactlyOnce(unittest.TestCase):
+    def test_batches_land_once_through_kills(self):
+        """Each numbered batch is sent again until it is answered; the gate and the leader are killed in turn."""
+        with Cluster(3) as cluster:
+            gate = Gate(cluster)
+            follower = Follower(gate, BATCHES)
+            follower.start()
+            _, producer = gate.json("POST", "/v1/producers?name=job")
+            attempts = repeated = 0
+            for sequence in range(1, BATCHES + 1):
+                if sequence % 50 == 25:
+                    self.kill_soon(gate.kill)
+                if sequence % 50 == 0:
+                    leader = cluster.wait_leader()
+                    self.kill_soon(lambda name=leader: cluster.kill(name))
+                path = (f"/v1/records?producer={producer['id']}&key={producer['key']}&epoch={producer['epoch']}"
+                        f"&sequence={sequence}")
+
+                def sent():
+                    nonlocal attempts
+                    attempts += 1
+                    with contextlib.suppress(OSError, http.client.HTTPException):
+                        status, answer = gate.json("POST", path, f"record {sequence}")
+                        if status == 200:
+                            return answer
+                        self.assertIn(status, (429, 503, 504), answer)
+                        return None
+                    cluster.run("start", check=False)  # what is down
+                    return None
+
+                repeated += until(sent, f"an answer to batch {sequence}").get("repeated", False)
+            cluster.run("start")
+            cluster.run("wait", "healthy")
+            wanted = [(lsn, f"record {lsn}") for lsn in range(1, BATCHES + 1)]
+            for name in cluster.names:
+                self.assertEqual(cluster.records(name), wanted)
+            until(lambda: len(follower.records) >= BATCHES, "all records in the stream")
+            self.assertEqual(follower.records, wanted)
+            self.assertGreater(follower.connections, 1)
+            print(f"{attempts} requests for {BATCHES} batches, {repeated} repeated, {follower.connections} connections")
+
+    @staticmethod
+    def kill_soon(kill):
+        threading.Thread(target=kill, daemon=True).start()
+
+
+class BadInput(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        cls.cluster = Cluster(1)
+        cls.cluster.__enter__()
+        cls.gate = Gate(cls.cluster)
+        cls.gate.ask("POST", "/v1/records", "one")
+
+    @classmethod
+    def tearDownClass(cls):
+        cls.cluster.__exit__(None, None, None)
+
+    def refused(self, wanted, code, method, path, body=None, headers=None):
+        status, answer = self.gate.json(method, path, body, headers)
+        self.assertEqual((status, answer["error"]["code"]), (wanted, code), answer)
+        return answer["error"]
+
+    def test_each_mistake_has_its_status(self):
+        self.assertIn("/v1/records", self.refused(404, "not_found", "GET", "/v1/recrods")["hint"])
+        self.refused(400, "bad_input", "GET", "/v1/records?from=abc")
+        self.refused(405, "bad_input", "DELETE", "/v1/records")
+        self.assertEqual(self.refused(412, "condition_failed", "POST", "/v1/records?expect_lsn=9", "x")["next_lsn"], 2)
+        self.assertEqual(self.refused(416, "beyond_end", "GET", "/v1/records/9")["last_lsn"], 1)
+        _, producer = self.gate.json("POST", "/v1/producers")
+        key = f"epoch=1&key={producer['key']}"
+        self.assertEqual(self.gate.ask("DELETE", f"/v1/producers/{producer['id']}?{key}")[0], 204)
+        self.refused(409, "expired", "POST", f"/v1/records?producer={producer['id']}&{key}&sequence=1", "x")
+        self.refused(415, "unsupported_header", "POST", "/v1/records", "x", {"Content-Encoding": "gzip"})
+        self.refused(409, "wrong_cluster", "GET", "/v1/records",
+                     headers={"Accept": "text/event-stream", "Last-Event-ID": "00000000-1"})
+        self.refused(421, "denied", "GET", "/v1/records", headers={"Host": "example.org"})
+        self.refused(403, "denied", "POST", "/v1/records", "x", {"Origin": "https://example.org"})
+        large = "x" * (1 << 20) + "x"
+        self.refused(413, "too_large", "POST", "/v1/records", large)
+        lines = "\n".join(["a"] * 16 + [large])
+        self.assertEqual(self.refused(413, "too_large", "POST", "/v1/records?format=lines", lines)["record"], 17)
+        self.assertEqual(self.cluster.records("n1"), [(1, "one")])
+
+    def test_what_is_no_http_ends_the_connection(self):
+        head = b"POST /v1/records HTTP/1.1\r\nHost: localhost\r\n"
+        for status, data in ((431, head + b"X: " + b"x" * 9000 + b"\r\n\r\n"),
+                             (400, head + b"Content-Length: 1\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n"),
+                             (400, head + b"Transfer-Encoding: chunked\r\n\r\nzz\r\n"),
+                             (400, b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03\r\n\r\n"),
+                             (400, b"GET / HTTP/1.1\r\nConnection: close\r\n\r\n")):
+            answer = self.gate.raw(data)
+            self.assertEqual(answer.split()[1], str(status).encode(), answer)
+
+    def test_a_connection_with_an_unread_body_is_not_reused(self):
+        smuggled = b"POST /v1/records HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1\r\nConnection: close\r\n\r\nx"
+        head = b"POST /v1/unknown HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n" % len(smuggled)
+        response = self.gate.raw(head + smuggled)
+        self.assertEqual(response.count(b"HTTP/1.1 "), 1, response)
+        self.assertIn(b"Connection: close", response)
+
+    def test_trimmed_records_are_gone(self):
+        with Cluster(1) as cluster:
+            gate = Gate(cluster)
+            for _ in range(3):
+                gate.ask("POST", "/v1/records", "x")
+            cluster.run("trim", "--before", 3, "--yes")
+            status, answer = gate.json("GET", "/v1/records/1")
+            self.assertEqual((status, answer["error"]["first_lsn"]), (410, 3))
+
+
+class Life(unittest.TestCase):
+    def test_it_comes_and_goes_with_the_cluster(self):
+        with Cluster(1, start=False) as cluster:
+            gate = Gate(cluster)
+            self.assertIn(f"also over HTTP: http://{gate.address}\n", cluster.run("start").stderr)
+            self.assertIn(f"gateways up: http://{gate.address}\n", cluster.run("status").stdout)
+            first = gate.pid()
+            cluster.run("restart")
+            self.assertNotEqual(gate.pid(), first)
+            self.assertEqual(gate.ask("GET", "/readyz")[0], 200)
+            cluster.kill("n1")
+            until(lambda: gate.ask("GET", "/readyz")[0] == 503, "word that no appends are taken")
+            self.assertEqual(gate.ask("GET", "/healthz")[0], 200)
+            second = gate.pid()
+            cluster.run("stop")
+            self.assertFalse(running(second))
+            cluster.run("start")
+            third = gate.pid()
+            cluster.kill("n1")
+            cluster.run("destroy", "--yes")
+            self.assertFalse(running(third))
+            self.assertFalse(cluster.dir.exists())
+
+    @unittest.skipUnless(shutil.which("curl"), "NOT TESTED: curl (it isn't installed)")
+    def test_curl_waits_for_no_second(self):
+        """curl sends a large body only once it was told to go on, or after a second."""
+        with Cluster(1) as cluster:
+            url = f"http://{Gate(cluster).address}/v1/records?format=lines"
+            done = subprocess.run(["curl", "-sv", "--data-binary", "@-", url],
+                                  input="\n" * (2 << 20), text=True, capture_output=True, timeout=TIMEOUT, check=True)
+        self.assertIn("100 Continue", done.stderr)
+        self.assertEqual(json.loads(done.stdout)["count"], 2 << 20)
+
+    def test_a_taken_port_is_a_warning(self):
+        with Cluster(1, start=False) as cluster:
+            host, port = Gate(cluster).address.split(":")
+            with socket.create_server((host, int(port))):
+                started = cluster.run("start").stderr
+            self.assertIn("Address already in use", started)
+            self.assertRegex(started, "degraded: .*the gateway of n1 is down")
+
+    def test_start_moves_it_to_its_new_address(self):
+        with Cluster(1) as cluster:
+            gate = Gate(cluster)
+            host, port = gate.address.split(":")
+            file = cluster.dir / "cluster.toml"
+            file.write_text(file.read_text().replace(gate.address, f"{host}:{int(port) + 1}"))
+            self.assertIn(": down, ", cluster.run("status").stdout)
+            cluster.run("start")
+            self.assertEqual(Gate(cluster).ask("GET", "/readyz")[0], 200)
+            with self.assertRaises(ConnectionRefusedError):
+                gate.ask("GET", "/readyz")
+
+    def test_apply_makes_gates_as_the_file_has_them(self):
+        with Cluster(3) as cluster:
+            gate = Gate(cluster)
+            host, port = gate.address.split(":")
+            file = cluster.dir / "cluster.toml"
+            text = file.read_text()
+            cluster.run("stop", "n2")
+            file.write_text(text.replace(gate.address, f"{host}:{int(port) + 1}"))
+            self.assertIn("also over HTTP", cluster.run("member", "apply").stderr)
+            self.assertEqual(Gate(cluster).ask("GET", "/healthz")[0], 200)
+            self.assertFalse(cluster.alive("n2"))
+            pid = Gate(cluster).pid()
+            file.write_text(text.replace(f'http = "{gate.address}"\n', ""))
+            cluster.run("member", "apply")
+            until(lambda: not running(pid), "the end of a gate that cluster.toml has no more")
+
+    def test_it_ends_with_its_folder(self):
+        with Cluster(1) as cluster:
+            pid = Gate(cluster).pid()
+            cluster.kill("n1")
+            shutil.rmtree(cluster.dir)
+            until(lambda: not running(pid), "the end of a gate whose folder was removed")
+
+    def test_members_that_change_keep_its_address(self):
+        with Cluster(2) as cluster:
+            gate = Gate(cluster)
+            cluster.run("member", "add", "n3", "--local")
+            self.assertEqual(Gate(cluster).address, gate.address)
+            self.assertIn(f'http = "{gate.address}"', cluster.run("member", "list", "--toml").stdout)
+            cluster.names.append("n3")  # which is to end, too
+
+    def test_its_command_line(self):
+        def gate(*arguments):
+            done = subprocess.run(["raftgate", *arguments], env=ENVIRONMENT, text=True, capture_output=True,
+                                  timeout=TIMEOUT, check=False)
+            return done.returncode, done.stdout + done.stderr
+        self.assertEqual(gate("--help")[0], 0)
+        self.assertRegex(gate("--version")[1], r"^raftgate \d+\.\d+\.\d+\n$")
+        for code, text, arguments in ((2, "unknown argument --lisen", ["--lisen=1"]),
+                                      (2, "--listen needs a value", ["--listen"]),
+                                      (2, "one of --config, --cluster and --endpoint", ["--listen", "127.0.0.1:0"]),
+                                      (2, "is not HOST:PORT", ["--endpoint", "a:1", "--listen", "7301"]),
+                                      (9, "can be reached from other machines",
+                                       ["--endpoint", "a:1", "--listen", "0.0.0.0:1"]),
+                                      (6, "/nowhere", ["--cluster", "/nowhere", "--listen", "127.0.0.1:0"])):
+            got = gate(*arguments)
+            self.assertEqual(got[0], code, got)
+            self.assertIn(text, got[1])
+
+
+if __name__ == "__main__":
+    raftctl("version")
+    main()

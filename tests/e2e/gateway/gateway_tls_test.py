@@ -1,0 +1,264 @@
+#!/usr/bin/env python3
+"""The log over HTTPS: who gets in by a certificate or a token, and who doesn't, while certificates are renewed, tokens
+are revoked, and leaders and gates are killed."""
+
+import json
+import os
+import pathlib
+import shutil
+import signal
+import ssl
+import subprocess
+import sys
+import unittest
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+from browser import PROGRAM, Browser
+from cluster import ENVIRONMENT, ROOT, TIMEOUT, Cluster, long_tier, main, until
+
+sys.path.insert(0, str(ROOT / "client/python"))
+import raftd  # noqa: E402
+
+RECORDS = 90
+
+
+class Site:
+    """The gate beside n1, as curl sees it."""
+
+    def __init__(self, cluster):
+        self.cluster = cluster
+        self.ca = str(cluster.dir / "n1/tls/clients-ca.pem")
+        self.address = (cluster.dir / "cluster.toml").read_text().split('http = "')[1].split('"')[0]
+        self.url = f"https://{self.address}"
+
+    def curl(self, path, *flags):
+        """(status, body); status 0: there was no answer, and why."""
+        done = subprocess.run(["curl", "-sS", "--max-time", str(TIMEOUT), "--cacert", self.ca, "-w", "\n%{http_code}",
+                               *flags, path if "://" in path else self.url + path],
+                              capture_output=True, text=True, check=False)
+        body, _, status = done.stdout.rpartition("\n")
+        return int(status), body or done.stderr
+
+    def token(self, name, rights):
+        return self.cluster.run("tls", "token", name, "--rights", rights).stdout.strip()
+
+    def certificate(self, name, rights):
+        self.cluster.run("tls", "client", name, "--rights", rights)
+        folder = self.cluster.dir / f"{name}-tls"
+        return ["--cert", str(folder / "client.pem"), "--key", str(folder / "client.key")]
+
+    def pid(self):
+        return int((self.cluster.dir / "n1/raftgate.pid").read_text())
+
+    def shown(self):
+        """The certificate that new connections see."""
+        host, port = self.address.split(":")
+        return ssl.get_server_certificate((host, int(port)), timeout=TIMEOUT)
+
+
+def bearer(token):
+    return ["-H", f"Authorization: Bearer {token}"]
+
+
+@unittest.skipUnless(shutil.which("curl"), "NOT TESTED: HTTPS by curl (it isn't installed)")
+class Visitors(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        cls.cluster = cls.enterClassContext(Cluster(1, start=False, flags=["--tls"]))
+        cls.started = cls.cluster.run("start").stderr
+        cls.site = Site(cls.cluster)
+
+    def status(self, path, *flags):
+        return self.site.curl(path, *flags)[0]
+
+    def test_rights_are_those_of_the_certificate(self):
+        self.assertIn(f"also over HTTP: {self.site.url}\n", self.started)
+        reader, writer = self.site.certificate("reader", "read"), self.site.certificate("writer", "append")
+        self.assertEqual(self.status("/v1/records", "--data-binary", "hello", *writer), 200)
+        self.assertEqual(self.site.curl("/v1/records/1", *reader), (200, "hello"))
+        status, body = self.site.curl("/v1/records", "--data-binary", "no", *reader)
+        self.assertEqual(status, 403)
+        self.assertIn("client reader may only read: this needs the right append", body)
+        self.assertEqual(self.status("/v1/records/1", *writer), 403)
+        self.assertEqual(self.status("/v1/status", *writer), 200)
+        self.assertEqual(self.status("/v1/records/1", *reader, "-H", "Origin: https://example.org"), 403)
+        self.assertEqual(self.status("/v1/cursors/reader?lsn=1&hold", "-X", "PUT", *reader), 403)
+
+    def test_a_consumer_advances_its_own_held_cursor(self):
+        with Cluster(1, flags=["--tls"]) as cluster:
+            site = Site(cluster)
+            cluster.run("append", "one", "two")
+            cluster.run("cursor", "set", "audit", 1, "--hold")
+            owner, other = bearer(site.token("audit", "read")), bearer(site.token("other", "read"))
+            status, body = site.curl("/v1/cursors/audit?lsn=3&advance", "-X", "PUT", *other)
+            self.assertEqual(status, 403)
+            self.assertIn("client other may only read", body)
+            self.assertEqual(site.curl("/v1/cursors/audit?lsn=2&advance", "-X", "PUT", *owner)[0], 204)
+            self.assertEqual(site.curl("/v1/cursors/audit?lsn=1", "-X", "PUT", *owner)[0], 403)
+            self.assertEqual(site.curl("/v1/cursors/audit", "-X", "DELETE", *owner)[0], 403)
+            cursor = json.loads(site.curl("/v1/cursors/audit", *owner)[1])
+            self.assertEqual((cursor["lsn"], cursor["hold"]), (2, True))
+
+    def test_a_token_works_until_it_is_revoked(self):
+        token = self.site.token("alice", "read")
+        self.assertEqual(self.status("/metrics", *bearer(token)), 200)
+        self.assertEqual(self.status("/v1/records", "--data-binary", "no", *bearer(token)), 403)
+        self.assertNotIn(token, (self.cluster.dir / "tls/tokens").read_text())
+        shown = json.loads(self.cluster.run("tls", "show", "-o", "json").stdout)
+        self.assertIn({"name": "alice", "rights": "read"}, shown["tokens"])
+        self.cluster.run("tls", "token", "alice", "--rights", "admin", check=7)
+        stream = subprocess.Popen(["curl", "-sSN", "--cacert", self.site.ca, *bearer(token),
+                                   self.site.url + "/v1/watch"], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
+        self.assertTrue(stream.stdout.readline())
+        self.cluster.run("tls", "token", "alice", "--revoke")
+        self.assertEqual(self.status("/metrics", *bearer(token)), 401)
+        stream.stdout.read()
+        stream.stdout.close()
+        self.assertNotEqual(stream.wait(TIMEOUT), 0)
+        self.cluster.run("tls", "token", "alice", "--revoke", check=6)
+
+    def test_a_stolen_certificate_ends_with_its_authority(self):
+        """Also where it is in use: a stream, and raftctl."""
+        with Cluster(1, start=False, flags=["--tls"]) as cluster:
+            cluster.run("start")
+            site = Site(cluster)
+            shown = site.certificate("thief", "read")
+            readers = [subprocess.Popen(words, cwd=cluster.dir, env=ENVIRONMENT, stdout=subprocess.PIPE,
+                                        stderr=subprocess.DEVNULL) for words in (
+                ["curl", "-sSN", "--cacert", site.ca, *shown, site.url + "/v1/records?from=first&follow"],
+                ["raftctl", "--credentials", "thief-tls", "tail", "-f", "--from", "first"])]
+            cluster.run("append", "one")
+            self.assertTrue(all(reader.stdout.readline() for reader in readers))
+            for file in cluster.dir.glob("tls/authority/clients-ca.*"):
+                file.unlink()
+            cluster.run("tls", "init")
+            cluster.signal("n1", signal.SIGHUP)
+            log = cluster.dir / "n1/raftd.log"
+            until(lambda: "tls_refused" in log.read_text(), "raftctl is refused when it reconnects")
+            cluster.run("append", "two")
+            self.assertNotEqual(readers[0].wait(TIMEOUT), 0)
+            readers[1].terminate()
+            for reader in readers:
+                self.assertEqual(reader.stdout.read(), b"")
+                reader.stdout.close()
+                reader.wait(TIMEOUT)
+
+    def test_half_a_file_of_tokens_lets_in_nobody_new(self):
+        token = self.site.token("bob", "read")
+        file = self.cluster.dir / "tls/tokens"
+        whole = file.read_text()
+        file.write_text(whole[:-5])
+        self.assertEqual(self.status("/metrics", *bearer(token)), 503)
+        self.assertIn("isn't whole", (self.cluster.dir / "n1/raftgate.log").read_text())
+        file.write_text(whole)
+        self.assertEqual(self.status("/metrics", *bearer(token)), 200)
+
+    def test_strangers_learn_how_to_get_in(self):
+        self.assertEqual([self.status(path) for path in ("/", "/healthz", "/readyz")], [200, 200, 200])
+        status, body = self.site.curl("/v1/records")
+        self.assertEqual(status, 401)
+        self.assertIn("Authorization: Bearer TOKEN", json.loads(body)["error"]["hint"])
+        self.assertEqual(self.status("/v1/records", *bearer("raftd_wrong")), 401)
+        status, body = self.site.curl(f"http://{self.site.address}/v1/records")
+        self.assertEqual((status, body.count("\n")), (400, 1))
+        self.assertIn("this port speaks TLS", body)
+        for url, wanted in ((self.site.url.replace("https:", "http:"), "speaks TLS"), (self.site.url, "isn't trusted")):
+            with self.assertRaisesRegex(raftd.Refused, wanted):
+                raftd.Log(url).append("x")
+        with Cluster(1, flags=["--tls"]) as other:
+            status, why = self.site.curl("/v1/records", *Site(other).certificate("reader", "read"))
+        self.assertEqual(status, 0)
+        self.assertRegex(why, "alert (unknown ca|decrypt error)")
+
+    def test_a_renewed_certificate_needs_no_restart(self):
+        before, pid = self.site.shown(), self.site.pid()
+        self.cluster.run("tls", "renew")
+        until(lambda: self.site.shown() != before, "the new certificate")
+        self.assertEqual(self.status("/healthz"), 200)
+        self.assertEqual(self.site.pid(), pid)
+
+    def test_its_end_is_an_alarm_of_the_member(self):
+        def alarms():
+            self.cluster.signal("n1", signal.SIGHUP)
+            return [alarm for member in self.cluster.status()["members"] for alarm in member["alarms"]]
+
+        self.cluster.run("tls", "gate", "n1", "--host", "localhost", "--host", "127.0.0.1", "--days", 3)
+        until(lambda: "certificate_ends_soon" in alarms(), "the alarm")
+        self.assertIn("n1/tls/gate.pem expires", self.cluster.run("tls", "show").stderr)
+        self.assertIn("n1/tls/gate.pem expires", self.cluster.run("doctor", check=False).stdout)
+        self.cluster.run("tls", "renew")
+        until(lambda: not alarms(), "its end")
+        self.assertEqual(self.status("/healthz"), 200)
+
+
+class BeyondLoopback(unittest.TestCase):
+    def test_only_with_a_certificate(self):
+        def open_to_all(cluster):
+            file, address = cluster.dir / "cluster.toml", cluster.url().removeprefix("http://")
+            file.write_text(file.read_text().replace(address, address.replace("127.0.0.1", "0.0.0.0")))
+            return cluster.run("start").stderr
+
+        with Cluster(1) as cluster:
+            with self.assertRaisesRegex(raftd.Refused, "speaks plain HTTP"):
+                raftd.Log(cluster.url().replace("http:", "https:")).append("x")
+            cluster.run("stop")
+            self.assertIn("raftctl tls gate n1 --host HOST", open_to_all(cluster))
+            self.assertFalse((cluster.dir / "n1/raftgate.pid").exists())
+        with Cluster(1, start=False, flags=["--tls"]) as cluster:
+            cluster.run("tls", "gate", "n1", "--host", "127.0.0.1", "--host", "log.example.org")
+            started = open_to_all(cluster)
+            port = cluster.url().rsplit(":", 1)[1]
+            self.assertIn(f"https://127.0.0.1:{port}\n", started)
+            cluster.run("tls", "gate", "n1", "--host", "a:7301", check=2)
+
+
+@long_tier
+class ExactlyOnce(unittest.TestCase):
+    def test_python_through_kills(self):
+        with Cluster(3, flags=["--tls"]) as cluster:
+            site = Site(cluster)
+            token = site.token("job", "append+read")
+            with self.assertRaises(raftd.Refused) as refused:
+                raftd.Log(site.url, token=token).append("x")  # without `ca`, it isn't trusted
+            self.assertEqual(refused.exception.code, "untrusted")
+            with raftd.Log(site.url, producer="job", token=token, ca=site.ca, timeout=TIMEOUT) as log:
+                for i in range(1, RECORDS + 1):
+                    if i == RECORDS // 3:
+                        os.kill(site.pid(), signal.SIGKILL)
+                        cluster.run("start")
+                    if i == RECORDS // 3 * 2:
+                        cluster.kill(cluster.wait_leader())
+                    self.assertEqual(log.append(str(i)).last_lsn, i)
+                read = [(one.lsn, one.data) for one in log.tail("first", follow=False)]
+            self.assertEqual(read, [(i, b"%d" % i) for i in range(1, RECORDS + 1)])
+
+
+@long_tier
+@unittest.skipUnless(PROGRAM, "NOT TESTED: the page over HTTPS (chromium-headless-shell isn't installed)")
+class Page(unittest.TestCase):
+    def test_it_asks_for_a_token_once(self):
+        with Cluster(1, flags=["--tls"]) as cluster, Browser() as browser:
+            site = Site(cluster)
+            browser.ask("Security.setIgnoreCertificateErrors", ignore=True)
+            browser.look(1280, 800, "light")
+            browser.open(site.url + "/")
+            state = "document.getElementById('state')?.textContent"
+
+            def enter(token):
+                browser.wait("!document.getElementById('who').hidden", "the question who asks")
+                browser.run("document.getElementById('token').focus()")
+                browser.ask("Input.insertText", text=token)
+                browser.press("Enter", 13, "\r")
+
+            enter("raftd_wrong")
+            browser.wait("document.getElementById('who-why').textContent.includes('revoked')", "a refusal")
+            enter(site.token("alice", "read"))
+            browser.wait(f"{state} === 'demo is healthy'", "the cluster")
+            browser.wait("document.getElementById('foot').textContent.includes('the first expires on')", "an end")
+            browser.run("window.old = true")
+            browser.ask("Page.reload")
+            browser.wait(f"!window.old && {state} === 'demo is healthy'", "the cluster once more")
+
+
+if __name__ == "__main__":
+    main()

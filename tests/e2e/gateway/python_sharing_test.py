@@ -1,0 +1,127 @@
+#!/usr/bin/env python3
+"""One Log of client/python/raftd.py that is used from several threads, processes or signal handlers, or is interrupted."""
+
+import concurrent.futures
+import itertools
+import os
+import pathlib
+import signal
+import sys
+import threading
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+from cluster import TIMEOUT, long_tier, main, until
+from python_test import OneMember, raftd
+
+
+class Sharing(OneMember):
+    def fork(self, action):
+        """Runs `action` in a child process and returns a function that asserts that it succeeded."""
+        pid = os.fork()
+        if pid == 0:
+            try:
+                signal.alarm(TIMEOUT)
+                action()
+                os._exit(0)
+            finally:
+                os._exit(1)
+        return lambda: self.assertEqual(os.waitpid(pid, 0)[1], 0)
+
+    def test_threads(self):
+        log = self.log()
+        log.append("first")
+        texts = [f"thread {i}" for i in range(100)] + ["thread same"] * 20
+        with concurrent.futures.ThreadPoolExecutor(4) as threads:
+            results = list(threads.map(lambda text: (log.append(text).first_lsn, log.cursors())[0], texts))
+        stored = {one.lsn: one.data.decode() for one in log.tail("first", follow=False)}
+        self.assertEqual([stored[lsn] for lsn in results], texts)
+        self.assertEqual(len(set(results)), len(texts))
+
+    def test_fork(self):
+        log, named = self.log(), self.log(producer="parent")
+        first = log.append("fork before").first_lsn
+        named.append("x")
+        tail = log.tail(first)
+        next(tail)
+
+        def child():
+            lsn = log.append("fork same").first_lsn
+            self.assertRaises(RuntimeError, named.append, "x")
+            self.assertEqual([next(tail).lsn, next(tail).lsn], [first + 1, lsn])
+            log.close()
+
+        self.fork(child)()
+        log.append("fork same")
+        named.append("x")
+        self.assertEqual([next(tail).data for _ in range(3)], [b"x", b"fork same", b"fork same"])
+
+    def run_with_callback(self, action, line, callback):
+        """Runs `action`, and calls `callback` before the given executed line of raftd.py, as a signal would. Returns
+        False if fewer lines were executed."""
+        lines = itertools.count()
+
+        def trace(frame, event, _):
+            # The interpreter delivers no signal between the end of a `with` block and the release of its lock.
+            if event == "line" and frame.f_code.co_name != "_with_producer" and next(lines) == line:
+                callback()
+            return trace if frame.f_code.co_filename == raftd.__file__ else None
+
+        sys.settrace(trace)
+        try:
+            action()
+        finally:
+            sys.settrace(None)
+        return next(lines) > line
+
+    @long_tier
+    def test_an_interrupt_at_any_line(self):
+        def interrupt():
+            raise KeyboardInterrupt
+
+        log = self.log(producer="interrupted")
+        log.append("x")
+        for line in itertools.count():
+            try:
+                self.run_with_callback(lambda: log.append(f"interrupt {line}"), line, interrupt)
+                break
+            except KeyboardInterrupt:
+                log.append(f"interrupt {line}")  # The same bytes must not be mistaken for a retry.
+                log.append(f"interrupt {line} end")
+        texts = self.texts("interrupt")
+        self.assertEqual({texts.count(f"interrupt {i}") for i in range(line)}, {1, 2})
+        self.assertEqual([text for text in texts if text.endswith("end")], [f"interrupt {i} end" for i in range(line)])
+
+    def test_a_signal_handler_cannot_append_during_an_append(self):
+        log, outcomes = self.log(), set()
+
+        def handler():
+            try:
+                outcomes.add(type(log.append("handler")))
+            except RuntimeError:
+                outcomes.add(RuntimeError)
+
+        for line in range(0, 40, 4):
+            self.run_with_callback(lambda: log.append("handled"), line, handler)
+        self.assertEqual(outcomes, {raftd.Committed, RuntimeError})
+        self.assertEqual(len(self.texts("handled")), 10)
+
+    def test_close_ends_a_tail(self):
+        lsn = self.log().append("x").last_lsn
+        for url in (self.url, "http://127.0.0.1:1"):
+            log, seen = self.log(url), []
+            reader = threading.Thread(target=lambda: seen.extend(itertools.chain(log.tail(lsn), ["end"])), daemon=True)
+            reader.start()
+            until(lambda: seen or url != self.url, "the first record")
+            log.close()
+            reader.join(TIMEOUT / 2)
+            self.assertEqual(seen[-1:], ["end"])
+        log = self.log()
+        log.append("y")
+        export = log.tail(lsn, follow=False)
+        next(export)
+        log.close()
+        self.assertRaises(ValueError, next, export)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,436 @@
+#!/usr/bin/env python3
+"""client/python/raftd.py as a program uses it: each record once and in order while leaders and gates are killed, and the three
+outcomes of an append, with a connection that loses answers or requests."""
+
+import concurrent.futures
+import json
+import os
+import pathlib
+import pickle
+import signal
+import socket
+import sys
+import threading
+import time
+import unittest
+import unittest.mock
+import urllib.error
+import urllib.request
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+from cluster import BASE_PORT, ROOT, TIMEOUT, Cluster, long_tier, main, until
+from lossy_proxy import LossyProxy
+
+sys.path.insert(0, str(ROOT / "client/python"))
+import raftd  # noqa: E402
+
+WRITERS = 8
+
+
+def started_with_gates(cluster):
+    """Their URLs: one beside each member, though Cluster keeps only that of n1."""
+    first = cluster.url()
+    address, port = first.rsplit(":", 1)
+    urls = [first] + [f"{address}:{int(port) + i}" for i in (1, 2)]
+    file = cluster.dir / "cluster.toml"
+    text = file.read_text()
+    for name, url in zip(("n2", "n3"), urls[1:]):
+        text = text.replace(f'data = "{name}"\n', f'data = "{name}"\nhttp = "{url.removeprefix("http://")}"\n')
+    file.write_text(text)
+    cluster.run("start")
+    return urls
+
+
+class Lookups(unittest.TestCase):
+    def test_a_hanging_name_is_skipped_and_the_last_known_address_is_kept(self):
+        real, released, hanging, lookups = socket.getaddrinfo, threading.Event(), {"a.test"}, []
+
+        def look_up(host, *rest, **options):
+            lookups.append(host)
+            if host in hanging:
+                released.wait(TIMEOUT)
+                hanging.clear()
+            return real("127.0.0.1" if host.endswith(".test") else host, *rest, **options)
+
+        self.addCleanup(released.set)
+        with Cluster(1) as cluster, unittest.mock.patch("socket.getaddrinfo", look_up):
+            urls = [cluster.url().replace("127.0.0.1", host) for host in ("a.test", "b.test")]
+            with raftd.Log(*urls, headers={"Host": "localhost"}) as log:
+                log.append("one")
+            hanging.add("b.test")
+            for _ in range(2):
+                with raftd.Log(urls[1], headers={"Host": "localhost"}) as log:
+                    log.append("more")
+            self.assertEqual(hanging, {"a.test", "b.test"}, "an append waited for a lookup")
+            self.assertEqual(lookups.count("b.test"), 2)
+
+
+class Kills(unittest.TestCase):
+    @long_tier
+    def test_each_record_once_and_in_order(self):
+        """Eight writers of numbered batches and a reader, through three gates, while gates and leaders are killed."""
+        with Cluster(3, start=False) as cluster:
+            urls = started_with_gates(cluster)
+            written = [[] for _ in range(WRITERS)]
+            finished = threading.Event()
+
+            def write(number):
+                own = urls[number % 3:] + urls[:number % 3]
+                with raftd.Log(*own, producer=f"job{number}", timeout=TIMEOUT) as log:
+                    while not finished.is_set():
+                        batch = [f"{number}: {len(written[number]) + i}" for i in range(3)]
+                        log.append(*batch)
+                        written[number] += batch
+
+            def read():
+                texts = []
+                with raftd.Log(*reversed(urls)) as log:
+                    for record in log.tail("first"):
+                        self.assertEqual(record.lsn, len(texts) + 1)
+                        texts.append(record.data.decode())
+                        if texts[-1] == "end":
+                            return texts
+
+            def kill_gate(name):
+                os.kill(int((cluster.dir / name / "raftgate.pid").read_text()), signal.SIGKILL)
+
+            with concurrent.futures.ThreadPoolExecutor(WRITERS + 1) as threads:
+                reader = threads.submit(read)
+                writers = [threads.submit(write, number) for number in range(WRITERS)]
+                try:
+                    for name in cluster.names:
+                        for kill in (lambda: kill_gate(name), lambda: cluster.kill(cluster.wait_leader())):
+                            before = [len(texts) for texts in written]
+                            until(lambda: all(len(texts) > old for texts, old in zip(written, before)),
+                                  "a batch of each writer")
+                            kill()
+                            cluster.run("start")
+                finally:
+                    finished.set()
+                    concurrent.futures.wait(writers, TIMEOUT)
+                    cluster.run("append", "end")  # the reader waits for it, whatever failed
+                for writer in writers:
+                    writer.result(TIMEOUT)
+                texts = reader.result(TIMEOUT)
+            for number in range(WRITERS):
+                self.assertEqual([text for text in texts if text.startswith(f"{number}: ")], written[number])
+            for name in cluster.names:
+                self.assertEqual([text for _, text in cluster.records(name)], texts)
+            print(f"{len(texts)} records")
+
+    def test_another_cluster_at_the_address_is_refused(self):
+        """As after a restore from a backup: going on by the number alone would skip its records, or mix them."""
+        with Cluster(1) as cluster:
+            log = self.enterContext(raftd.Log(cluster.url()))
+            log.append("one", "two")
+            records = log.tail("first")
+            self.assertEqual([next(records).data, next(records).data], [b"one", b"two"])
+        with Cluster(1) as cluster:
+            cluster.run("append", 1, 2, 3)
+            with self.assertRaises(raftd.Refused) as caught:
+                next(records)
+            self.assertEqual(caught.exception.code, "wrong_cluster")
+
+
+class OneMember(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        cls.cluster = cls.enterClassContext(Cluster(1))
+        cls.url = cls.cluster.url()
+
+    def setUp(self):
+        def give_up(*_):
+            raise AssertionError(f"no end after {TIMEOUT} s")
+
+        signal.signal(signal.SIGALRM, give_up)  # a tail waits forever for a gate
+        signal.alarm(TIMEOUT)
+        self.addCleanup(signal.alarm, 0)
+
+    def log(self, *urls, **options):
+        return self.enterContext(raftd.Log(*(urls or [self.url]), **options))
+
+    def texts(self, prefix):
+        """Returns the records that start with `prefix`."""
+        return [one.data.decode() for one in self.log().tail("first", follow=False)
+                if one.data.startswith(prefix.encode())]
+
+
+class Outcomes(OneMember):
+    def test_committed(self):
+        log = self.log()
+        records = [b"", "Gr\u00fc\u00dfe", b"\xff\x00\n"]
+        first = log.append(*records)
+        self.assertEqual((first.count, first.last_lsn), (3, first.first_lsn + 2))
+        self.assertEqual(log.append("one").first_lsn, first.last_lsn + 1)
+        found = [one.data for one in log.tail(first.first_lsn, follow=False)]
+        self.assertEqual(found, [b"", "Gr\u00fc\u00dfe".encode(), b"\xff\x00\n", b"one"])
+
+    def test_refused(self):
+        log = self.log()
+        for code, records, options in (("condition_failed", ["x"], {"expect_lsn": 1 << 40}),
+                                       ("too_large", [b"x" * ((1 << 20) + 1)], {})):
+            with self.assertRaises(raftd.Refused) as caught:
+                log.append(*records, **options)
+            self.assertEqual(caught.exception.code, code)
+        with self.assertRaises(TypeError):  # and not 17 zeros
+            log.append(17)
+        log.append("its number was still free")
+        with self.assertRaises(raftd.Refused) as caught:
+            raftd.Log("http://127.0.0.1:1", timeout=0.2).append("x")
+        self.assertEqual(caught.exception.code, "unavailable")
+
+    def test_unknown_is_settled(self):
+        with LossyProxy(self.url) as lossy:
+            log = self.log(lossy.url, producer="settled", timeout=1)
+            log.append("before")
+            for loses in ("answer", "request"):
+                lossy.loses = loses
+                with self.assertRaises(raftd.Unknown) as caught:
+                    log.append("lost " + loses)
+                with self.assertRaises(raftd.Unknown):  # while nobody can say, it may still land
+                    log.resolve(caught.exception)
+                lossy.loses = ""
+                if loses == "answer":
+                    lsn = log.resolve(caught.exception).first_lsn
+                    self.assertEqual(self.cluster.run("get", lsn).stdout, "lost answer")
+                else:
+                    log.append("after")  # settles it, too
+                    with self.assertRaises(raftd.Refused):
+                        log.resolve(caught.exception)
+            self.assertEqual(log.landed(), 3)
+        texts = [one.data for one in self.log().tail("first", follow=False)]
+        self.assertEqual([texts.count(b"lost answer"), texts.count(b"lost request")], [1, 0])
+
+    def test_a_name_belongs_to_who_opened_it_last(self):
+        old, new = self.log(producer="taken"), self.log(producer="taken")
+        old.append("one", "two")
+        self.assertEqual(new.landed(), 2)
+        for _ in range(2):
+            with self.assertRaises(raftd.Refused) as caught:
+                old.append("three")
+            self.assertEqual(caught.exception.code, "fenced")
+        new.append("three")
+
+    def test_what_a_successor_appends_is_its_own(self):
+        """A log that comes back said "committed" of its successor's batch, and took the name from it."""
+        for name, appends in (("idle", False), ("busy", True)):
+            with LossyProxy(self.url) as lossy:
+                old, new = self.log(lossy.url, producer=name, timeout=1), self.log(producer=name)
+                old.append("before")
+                lossy.loses = "request"
+                with self.assertRaises(raftd.Unknown) as caught:
+                    old.append("lost")
+                if appends:
+                    with self.assertRaises(raftd.Unknown):  # its openings are lost, too, and raise no epoch
+                        old.resolve(caught.exception)
+                self.assertEqual(new.landed(), 1)
+                if appends:
+                    new.append("another")
+                lossy.loses = ""
+                with self.assertRaises(raftd.Unknown if appends else raftd.Refused):
+                    old.resolve(caught.exception)
+                for lossy.loses in ("", "request", ""):  # and no lost opening changes that
+                    with self.assertRaises(raftd.Refused) as caught:
+                        old.append("late")
+                    self.assertEqual(caught.exception.code, "fenced")
+                new.append("more")
+
+    def test_a_late_opening_fences_nobody(self):
+        """A gate that was paused carries out what another one has done meanwhile."""
+        for name in (None, "late"):
+            with LossyProxy(self.url) as lossy, unittest.mock.patch.object(raftd, "_ATTEMPT_S", 0.5):
+                lossy.loses = "time"
+                log = self.log(lossy.url, self.url, producer=name)
+                lsn = log.append("one").last_lsn
+                lossy.goes_on.set()
+                until(lambda: lossy.late, "the late opening")
+                self.assertEqual(log.append("two").last_lsn, lsn + 1)
+
+    def test_another_gate_does_what_one_cannot(self):
+        self.log().append("x")
+        with LossyProxy(self.url) as lossy:
+            lossy.loses = "patience"
+            for bad in ("http://127.0.0.1:1", lossy.url):
+                self.assertEqual(next(self.log(bad, self.url).tail(1)).lsn, 1)
+                self.log(bad, self.url, timeout=5).append("x")
+
+    def test_a_change_without_answer_is_not_refused(self):
+        with LossyProxy(self.url) as lossy:
+            log = self.log(lossy.url, timeout=1)
+            log.set_cursor("lossy", 1)
+            lossy.loses = "one answer"
+            log.delete_cursor("lossy")
+            with self.assertRaises(raftd.Refused):
+                log.delete_cursor("lossy")
+            lossy.loses = "answer"
+            with self.assertRaises(raftd.Error) as caught:
+                log.set_cursor("lossy", 1)
+            self.assertEqual((type(caught.exception), caught.exception.code), (raftd.Error, "unknown_outcome"))
+            self.assertEqual(self.log().cursor("lossy"), 1)
+
+    def test_cursors_and_places(self):
+        log = self.log()
+        lsn = log.append("a", "b", "c").first_lsn
+        self.assertIsNone(log.cursor("reader"))
+        log.set_cursor("reader", lsn + 1, hold=True)
+        log.set_cursor("reader", lsn, advance=True)
+        self.assertEqual(log.cursors()["reader"], lsn + 1)
+        self.assertEqual(next(log.tail(log.cursor("reader"))).data, b"b")
+        log.delete_cursor("reader")
+        self.assertIsNone(log.cursor("reader"))
+        self.assertEqual(next(log.tail("first")).lsn, 1)
+        self.assertEqual(next(log.tail("-1h")).lsn, 1)
+        self.assertEqual(list(log.tail("end", follow=False)), [])
+        with self.assertRaises(raftd.Refused):
+            next(log.tail("nowhere"))
+
+    def test_a_tail_from_a_future_time_skips_earlier_records(self):
+        log, real, seen = self.log(), raftd._stream, []
+
+        def stream_until_first_event(*arguments):
+            log.append("too early")
+            events = real(*arguments)
+            seen.append(next(events)[1])
+            events.close()
+            log.close()
+            yield from ()
+
+        tomorrow = f"@{int(time.time()) + 86400}"
+        self.assertEqual(list(log.tail(tomorrow, follow=False)), [])
+        with unittest.mock.patch.object(raftd, "_stream", stream_until_first_event):
+            list(log.tail(tomorrow))
+        self.assertEqual(seen, [None])
+
+    def test_a_list_is_a_batch(self):
+        self.assertEqual(self.log().append(["listed a", b"listed b"]).count, 2)
+        self.assertEqual(self.texts("listed"), ["listed a", "listed b"])
+
+    def test_exceptions_can_be_pickled(self):
+        for error in (raftd.Refused("code", "message", "hint", {"next_lsn": 2}), raftd.Unknown("why", 1, 2)):
+            copy = pickle.loads(pickle.dumps(error))
+            self.assertEqual((type(copy), str(copy), vars(copy)), (type(error), str(error), vars(error)))
+
+    def test_a_lost_attempt_does_not_hide_a_failed_condition(self):
+        with LossyProxy(self.url) as lossy:
+            log = self.log(lossy.url)
+            log.append("x")
+            lossy.loses = "one answer"
+            with self.assertRaises(raftd.Refused) as caught:
+                log.append("y", expect_lsn=1 << 40)
+            self.assertEqual(caught.exception.code, "condition_failed")
+
+    def test_an_ambiguous_response_is_unknown(self):
+        for loses in ("timeout", 503, "duplicate"):
+            with self.subTest(loses), LossyProxy(self.url) as lossy:
+                log = self.log(lossy.url, timeout=1)
+                log.append("x")
+                lossy.loses = loses
+                with self.assertRaisesRegex(raftd.Unknown, "read the log" if loses == "duplicate" else "resolve"):
+                    log.append(f"ambiguous {loses}")
+                lossy.loses = ""
+                log.append(f"ambiguous {loses} was followed")
+                self.assertEqual(len(self.texts(f"ambiguous {loses}")), 2)
+
+    def test_a_proxy_gets_credentials_and_its_refusal_is_reported(self):
+        with LossyProxy(self.url) as lossy:
+            lossy.loses = 401
+            log = self.log(lossy.url.replace("//", "//me:p%40ss@"), timeout=TIMEOUT * 2)
+            for call in (lambda: log.append("x"), log.cursors, lambda: next(log.tail(1))):
+                with self.assertRaisesRegex(raftd.Refused, "401") as caught:
+                    call()
+                self.assertEqual(caught.exception.code, "denied")
+            self.assertEqual(lossy.authorization, "Basic bWU6cEBzcw==")
+        with self.assertRaisesRegex(ValueError, "unencrypted"):
+            raftd.Log("http://me:secret@log.example.org")
+
+    def test_resume_checks_the_input(self):
+        log = self.log(producer="resumed input")
+        self.assertEqual(list(log.resume("abc")), ["a", "b", "c"])
+        log.append("a")
+        log.append("b", "c")
+        for different in ("xyzw", "xbcd", "abxd", "ab"):
+            with self.assertRaises(raftd.Refused) as caught:
+                self.log(producer="resumed input").resume(different)
+            self.assertEqual(caught.exception.code, "different_input")
+        self.assertEqual(list(log.resume("abcd")), ["d"])
+        self.assertEqual(log.landed(), 3)
+
+    def test_an_anonymous_producer_has_no_name_and_is_closed(self):
+        with LossyProxy(self.url) as lossy, raftd.Log(lossy.url, timeout=1) as log:
+            log.append("x")
+            lossy.loses = "answer"
+            with self.assertRaises(raftd.Unknown) as caught:
+                log.append("x")
+            lossy.loses = ""
+            log.resolve(caught.exception)
+            url = f"{self.url}/v1/producers/{caught.exception.details['producer']}"
+            with urllib.request.urlopen(url) as response:
+                self.assertIsNone(json.load(response)["name"])
+        with self.assertRaisesRegex(urllib.error.HTTPError, "404"):
+            urllib.request.urlopen(url)
+
+    def test_a_delayed_request_does_not_overwrite_a_newer_one(self):
+        direct = self.log()
+        lsn = direct.append("a", "b").last_lsn
+        direct.set_cursor("deleted late", 1)
+        successor = self.log(producer="opened late")
+        for delayed, newer, check in (
+                (lambda log: log.set_cursor("set late", 1), lambda: direct.set_cursor("set late", lsn),
+                 lambda: direct.cursor("set late") == lsn),
+                (lambda log: log.delete_cursor("deleted late"), lambda: direct.set_cursor("deleted late", lsn),
+                 lambda: direct.cursor("deleted late") == lsn),
+                (lambda log: log.landed(), successor.landed, lambda: successor.append("not fenced"))):
+            with LossyProxy(self.url) as lossy, unittest.mock.patch.object(raftd, "_ATTEMPT_S", 0.5):
+                lossy.loses = "time"
+                delayed(self.log(lossy.url, self.url, producer="opened late"))
+                newer()
+                lossy.goes_on.set()
+                until(lambda: lossy.late, "the delayed request")
+            self.assertTrue(check())
+
+    def test_a_retry_does_not_overwrite_a_newer_change(self):
+        direct = self.log()
+        lsn = direct.append("a", "b").last_lsn
+        with LossyProxy(self.url) as lossy, concurrent.futures.ThreadPoolExecutor(1) as threads:
+            lossy.loses = "delay"
+            older = threads.submit(self.log(lossy.url).set_cursor, "retried", 1)
+            until(lambda: direct.cursor("retried"), "the first attempt")
+            direct.set_cursor("retried", lsn)
+            lossy.goes_on.set()
+            self.assertEqual(getattr(older.exception(), "code", None), "unknown_outcome")
+        self.assertEqual(direct.cursor("retried"), lsn)
+
+
+class Restores(unittest.TestCase):
+    def test_a_writer_does_not_continue_blindly(self):
+        with Cluster(1) as cluster:
+            running = self.enterContext(raftd.Log(cluster.url(), producer="job"))
+            for text in "abc":
+                running.append(text)
+            listing, waiting = (self.enterContext(raftd.Log(cluster.url())) for _ in range(2))
+            listing.cursors()
+            self.assertEqual(list(waiting.tail("end", follow=False)), [])
+            streaming = self.enterContext(raftd.Log(cluster.url()))
+            self.assertIsNone(next(raftd._stream(streaming._get_producer().gateways, 4, None))[1])
+            backup, restored = cluster.work / "backup.tar", cluster.work / "restored"
+            cluster.run("snapshot", "save", backup)
+            cluster.run("stop")
+            cluster.run("snapshot", "restore", backup, restored, "--to", 2, "--base-port", BASE_PORT)
+            cluster.dir = restored
+            cluster.configure("n1", "log", segment_bytes="4MiB")
+            cluster.run("start")
+            restarted = self.enterContext(raftd.Log(cluster.url(), producer="job"))
+            for code, call in (("wrong_cluster", lambda: running.append("d")),
+                               ("wrong_cluster", lambda: running.set_cursor("reader", 1)),
+                               ("wrong_cluster", lambda: next(running.tail(1))),
+                               *(("wrong_cluster", lambda log=log: next(log.tail(1)))
+                                 for log in (listing, waiting, streaming)),
+                               ("unsure", restarted.landed), ("unsure", lambda: restarted.resume("abc"))):
+                with self.assertRaises(raftd.Refused) as caught:
+                    call()
+                self.assertEqual(caught.exception.code, code)
+            self.assertEqual(cluster.records("n1"), [(1, "a"), (2, "b")])
+
+
+if __name__ == "__main__":
+    main()

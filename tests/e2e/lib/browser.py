@@ -1,0 +1,123 @@
+"""One page in a real browser without a window, driven over a pair of pipes by Chromium's own protocol."""
+
+import base64
+import contextlib
+import json
+import os
+import pathlib
+import select
+import shutil
+import subprocess
+import tempfile
+import time
+
+from cluster import TIMEOUT, until
+
+PROGRAM = next(filter(None, map(shutil.which, ("chromium-headless-shell", "chromium"))), None)
+
+
+class Browser:
+    """`with Browser() as browser:` has an empty page; `events` is what the browser said of it."""
+
+    def __init__(self):
+        self.events = []
+        self._last = 0
+        self._session = None
+        self._rest = b""
+
+    def __enter__(self):
+        self.home = tempfile.mkdtemp(prefix="raftd-browser-")
+        theirs_in, self._out = os.pipe()
+        self._in, theirs_out = os.pipe()
+
+        def descriptors():  # the protocol is spoken on 3 and 4, which may be among these four
+            ends = [os.dup2(end, 100 + i) for i, end in enumerate((theirs_in, theirs_out))]
+            os.dup2(ends[0], 3)
+            os.dup2(ends[1], 4)
+
+        command = [PROGRAM, "--headless", "--remote-debugging-pipe", f"--user-data-dir={self.home}", "--disable-gpu",
+                   "--disable-background-networking", "--disable-component-update", "--no-first-run",
+                   "--disable-dev-shm-usage", "--no-proxy-server"]
+        if os.geteuid() == 0:
+            command.append("--no-sandbox")  # which needs another user than root
+        self._log = pathlib.Path(self.home, "log").open("wb")
+        self._process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=self._log, stderr=self._log,
+                                         preexec_fn=descriptors, close_fds=False, start_new_session=True)
+        os.close(theirs_in)
+        os.close(theirs_out)
+        # Not the page that it begins with, which may still be loading its own emptiness.
+        page = self.call("Target.createTarget", url="about:blank")["targetId"]
+        self._session = self.call("Target.attachToTarget", targetId=page, flatten=True)["sessionId"]
+        for domain in ("Page", "Runtime", "Network", "Log"):
+            self.call(domain + ".enable")
+        return self
+
+    def __exit__(self, *_):
+        with contextlib.suppress(OSError, AssertionError):
+            self._session = None
+            self.call("Browser.close")
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            self._process.wait(10)
+        with contextlib.suppress(ProcessLookupError):
+            os.killpg(self._process.pid, 9)
+        self._process.wait()
+        os.close(self._in)
+        os.close(self._out)
+        self._log.close()
+        shutil.rmtree(self.home, ignore_errors=True)
+
+    def call(self, method, **parameters):
+        self._last += 1
+        message = {"id": self._last, "method": method, "params": parameters}
+        if self._session:
+            message["sessionId"] = self._session
+        os.write(self._out, json.dumps(message).encode() + b"\0")
+        end = time.monotonic() + TIMEOUT
+        while time.monotonic() < end:
+            for answer in self._read(1):
+                if answer.get("id") == self._last:
+                    assert "result" in answer, (method, answer)
+                    return answer["result"]
+        raise AssertionError(f"the browser doesn't answer {method}")
+
+    def _read(self, seconds):
+        if not select.select([self._in], [], [], seconds)[0]:
+            return []
+        piece = os.read(self._in, 1 << 20)
+        assert piece, "the browser has ended: " + pathlib.Path(self.home, "log").read_text(errors="replace")[-2000:]
+        *whole, self._rest = (self._rest + piece).split(b"\0")
+        messages = [json.loads(one) for one in whole]
+        self.events += [one for one in messages if "method" in one]
+        return messages
+
+    def events_of(self, *methods):
+        """The parameters of all events of these kinds so far."""
+        self.run("0")
+        return [one["params"] for one in self.events if one["method"] in methods]
+
+    def open(self, url):
+        self.call("Page.navigate", url=url)
+        until(lambda: self.run(f"location.href === {json.dumps(url)} && document.readyState === 'complete'"), url)
+
+    def run(self, script):
+        """What the script's last expression gives, as JSON has it; a promise is waited for."""
+        got = self.call("Runtime.evaluate", expression=script, returnByValue=True, awaitPromise=True, userGesture=True)
+        assert "exceptionDetails" not in got, (script, got["exceptionDetails"])
+        return got["result"].get("value")
+
+    def wait(self, script, what):
+        return until(lambda: self.run(script), what)
+
+    def press(self, key, code=0, text=""):
+        """A key by its name, as KeyboardEvent.key has it."""
+        for kind in ("keyDown", "keyUp"):
+            self.call("Input.dispatchKeyEvent", type=kind, key=key, code=key, windowsVirtualKeyCode=code,
+                      **({"text": text} if text and kind == "keyDown" else {}))
+
+    def set_viewport(self, width, height, scheme):
+        self.call("Emulation.setDeviceMetricsOverride", width=width, height=height, deviceScaleFactor=1, mobile=False)
+        self.call("Emulation.setEmulatedMedia", features=[{"name": "prefers-color-scheme", "value": scheme}])
+
+    def screenshot(self, file, whole=False):
+        got = self.call("Page.captureScreenshot", captureBeyondViewport=whole)
+        pathlib.Path(file).write_bytes(base64.b64decode(got["data"]))

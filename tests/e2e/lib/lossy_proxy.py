@@ -1,0 +1,86 @@
+"""A proxy in front of a gate, for what a bad connection or a paused gate does to its clients."""
+
+import contextlib
+import http.client
+import http.server
+import threading
+
+from cluster import TIMEOUT
+
+
+class LossyProxy(http.server.ThreadingHTTPServer):
+    """Passes requests on to a gate. `loses` is what happens to them instead:
+    request, answer  gets lost, and the connection ends
+    one answer       the same, once
+    time             it is carried out once `goes_on` is set, and the answer gets lost
+    patience         503 at once
+    delay            the response is lost once, and `goes_on` is awaited before the connection ends
+    duplicate        the request is passed on twice
+    a number         that status with an HTML page; a 5xx status after passing the request on
+    timeout          the gateway's own 504, after passing the request on
+    stream           a stream falls silent with its next bytes, once"""
+
+    def __init__(self, gate):
+        super().__init__(("127.0.0.1", 0), Forwarder)
+        self.gate, self.loses = gate.removeprefix("http://"), ""
+        self.authorization = None  # the header of the last request
+        self.goes_on, self.late = threading.Event(), 0
+        self.url = f"http://127.0.0.1:{self.server_port}"
+        threading.Thread(target=self.serve_forever, daemon=True).start()
+
+    def __exit__(self, *_):
+        self.goes_on.set()
+        self.shutdown()
+        self.server_close()
+
+
+class Forwarder(http.server.BaseHTTPRequestHandler):
+    def pass_on(self):
+        body = self.rfile.read(int(self.headers.get("Content-Length") or 0))
+        loses = self.server.loses
+        self.server.authorization = self.headers["Authorization"]
+        if loses == "request":
+            return
+        if "precondition=new" in self.path and loses in ("answer", "one answer", "time", "delay"):
+            loses = ""  # The request changes nothing.
+        if loses in ("one answer", "delay"):
+            self.server.loses = ""
+        if loses in ("duplicate", "timeout") or (isinstance(loses, int) and loses >= 500):
+            with contextlib.closing(http.client.HTTPConnection(self.server.gate, timeout=TIMEOUT)) as connection:
+                connection.request(self.command, self.path, body)
+                connection.getresponse().read()
+        if isinstance(loses, int):
+            self.send_error(loses)
+            return
+        if loses in ("patience", "timeout"):
+            self.send_response(503 if loses == "patience" else 504)
+            self.end_headers()
+            self.wfile.write(b'{"schema":1,"error":{"code":"unavailable","message":"injected"}}')
+            return
+        if loses == "time":
+            self.server.goes_on.wait(TIMEOUT)
+        with contextlib.closing(http.client.HTTPConnection(self.server.gate, timeout=TIMEOUT)) as connection:
+            connection.request(self.command, self.path, body)
+            answer = connection.getresponse()
+            if loses in ("answer", "one answer", "time", "delay"):
+                answer.read()
+                if loses == "delay":
+                    self.server.goes_on.wait(TIMEOUT)
+                self.server.late += loses == "time"
+                return
+            self.send_response(answer.status)
+            for name in ("Content-Type", "Content-Length"):
+                if name in answer.headers:
+                    self.send_header(name, answer.headers[name])
+            self.end_headers()
+            with contextlib.suppress(ConnectionError, http.client.HTTPException):  # either side may be gone
+                while piece := answer.read1():
+                    if self.server.loses == "stream" and self.path.endswith("/watch"):
+                        self.server.loses = ""
+                        self.server.goes_on.wait()
+                    self.wfile.write(piece)
+
+    do_GET = do_POST = do_PUT = do_DELETE = pass_on
+
+    def log_message(self, *_):
+        pass

@@ -1,0 +1,97 @@
+#!/usr/bin/env python3
+"""Takes the screenshots in README.md. Run it through `scripts/pictures --readme`.
+
+usage: screenshots.py DIRECTORY
+"""
+
+import json
+import math
+import pathlib
+import random
+import subprocess
+import sys
+import tempfile
+import time
+
+from browser import PROGRAM, Browser
+from cluster import ENVIRONMENT, Cluster
+
+CHART_SECONDS = 300  # The dashboard's charts cover five minutes, and only the time for which the page has been open.
+BATCHES_PER_SECOND = 20
+SIMULATION = "raftsim --seed 2 --nodes 3 --time 20 --profile crash"
+
+
+def generate_orders():
+    """Yields an endless series of JSON records that look like the events of a web shop."""
+    chance = random.Random(1)
+    for order in range(48000, sys.maxsize):
+        yield {"order": order, "event": "created", "items": chance.randint(1, 6)}
+        yield {"order": order - 7, "event": "paid", "cents": chance.randint(5, 240) * 100 - 1}
+        if chance.random() < 0.8:
+            yield {"order": order - 315, "event": "shipped", "to": chance.choice(["US", "DE", "JP", "BR", "CA"])}
+
+
+def disconnect_follower(cluster):
+    leader = cluster.wait_leader()
+    follower = next(name for name in reversed(cluster.names) if name != leader)
+    cluster.run("fault", "disconnect", follower, "--for", f"{CHART_SECONDS // 12}s")
+
+
+def restart_leader(cluster):
+    cluster.kill(cluster.wait_leader())
+    cluster.run("start")
+
+
+def capture_dashboard(browser, file):
+    """Shows a cluster under a varying load, after a follower was disconnected and the leader was killed."""
+    with Cluster(3, start=False) as cluster:
+        for name in cluster.names:
+            cluster.configure(name, "debug", faults=True)
+        cluster.run("start")
+        cluster.run("retention", "set", "--age", "30d", "--yes")
+        browser.set_viewport(1280, 668, "light")
+        browser.call("Network.disable")  # Otherwise five minutes of unread events accumulate in the pipe.
+        browser.open(cluster.url() + "/")
+        incidents = [(0.3, disconnect_follower), (0.7, restart_leader)]
+        orders = generate_orders()
+        with subprocess.Popen(["raftctl", "append"], cwd=cluster.dir, env=ENVIRONMENT, text=True,
+                              stdin=subprocess.PIPE, stdout=subprocess.DEVNULL) as writer:
+            start, previous = time.monotonic(), 0
+            while (progress := (time.monotonic() - start) / CHART_SECONDS) < 1:
+                if incidents and progress > incidents[0][0]:
+                    incidents.pop(0)[1](cluster)
+                rate = 900 + 500 * progress + 300 * math.sin(progress * 11) + 90 * math.sin(progress * 47)
+                for _ in range(round(rate * (progress - previous) * CHART_SECONDS)):
+                    print(json.dumps(next(orders)), file=writer.stdin)
+                writer.stdin.flush()
+                previous = progress
+                time.sleep(1 / BATCHES_PER_SECOND)
+            browser.screenshot(file)
+
+
+def capture_simulation(browser, file):
+    with tempfile.TemporaryDirectory() as directory:
+        page = pathlib.Path(directory, "run.html")
+        subprocess.run([*SIMULATION.split(), "--html", page], env=ENVIRONMENT, stdout=subprocess.DEVNULL, check=True)
+        browser.set_viewport(1280, 640, "light")
+        browser.open(page.as_uri())
+        # Selects a later election. At the first election, the logs at the bottom of the page are still empty.
+        browser.run("choose(moments.filter((moment) => moment.kind === 'leads')[1])")
+        browser.run("new Promise((done) => requestAnimationFrame(() => requestAnimationFrame(done)))")
+        browser.screenshot(file)
+
+
+def main():
+    if len(sys.argv) != 2:
+        sys.exit(__doc__)
+    if PROGRAM is None:
+        sys.exit("cannot take screenshots: no browser was found; install chromium-headless-shell")
+    directory = pathlib.Path(sys.argv[1])
+    with Browser() as browser:
+        for name, capture in (("simulator.png", capture_simulation), ("dashboard.png", capture_dashboard)):
+            capture(browser, directory / name)
+            print(directory / name, flush=True)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,206 @@
+"""What raftctl sees of systemd: `systemctl` and `journalctl`, first in PATH, over the units of the package and those of
+a test. Their command lines run as they stand there, with a test's folders in place of /usr/bin and /var/lib/raftd.
+tests/install/package_test.py has the same units under the real one, where a second system can be started."""
+
+import configparser
+import contextlib
+import json
+import os
+import pathlib
+import pwd
+import re
+import shlex
+import signal
+import socketserver
+import subprocess
+import tempfile
+import threading
+import time
+import uuid
+
+from cluster import BUILD, ENVIRONMENT, ROOT, until
+
+DEBIAN = ROOT / "debian"
+TEMPLATES = {"raftd@": DEBIAN / "raftd@.service", "raftgate@": DEBIAN / "raftd@.raftgate.service"}
+PROGRAM = """#!/usr/bin/python3 -IS
+import json, socket, sys
+with socket.socket(socket.AF_UNIX) as manager:
+    manager.connect({socket!r})
+    manager.sendall(json.dumps(sys.argv).encode() + b"\\n")
+    exit_code, text = json.loads(manager.makefile().readline())
+sys.stdout.write(text)
+sys.exit(exit_code)
+"""
+
+
+class Unit:
+    """A service: its file, and the thread that starts it again."""
+
+    def __init__(self, name, text, manager):
+        self.name, self.enabled, self.journal = name, False, []
+        self.process, self.thread, self.wanted = None, None, False
+        self.state, self.code, self.status, self.starts = "inactive", 0, 0, []
+        instance = name.partition("@")[2].removesuffix(".service")
+        text = text.replace("%i", instance).replace("%I", instance.replace("-", "/"))
+        text = re.sub(r"^User=raft(d|gate)\n", "", text, flags=re.M)  # the test's own user has its directories
+        text = text.replace("/usr/bin/", f"{manager.programs}/").replace("/var/lib/raftd/", f"{manager.work}/")
+        self.file = configparser.ConfigParser(strict=False, interpolation=None, delimiters="=")
+        self.file.read_string(text)
+
+    def get(self, section, key, default=""):
+        return self.file.get(section, key, fallback=default)
+
+    def start(self):
+        if len(self.starts) >= int(self.get("Unit", "StartLimitBurst", "5")):
+            return "start request repeated too quickly"
+        if self.thread is None or not self.thread.is_alive():
+            self.state, self.wanted = "activating", True
+            self.thread = threading.Thread(target=self.run, daemon=True)
+            self.thread.start()
+        return None
+
+    def run(self):
+        prevented = self.get("Service", "RestartPreventExitStatus").split()
+        while self.wanted and len(self.starts) < int(self.get("Unit", "StartLimitBurst", "5")):
+            self.starts.append(time.monotonic())
+            user = self.get("Service", "User", None)
+            identity = {"user": user, "group": pwd.getpwnam(user).pw_gid, "extra_groups": []} if user else {}
+            environment = {"PATH": ENVIRONMENT["PATH"], "INVOCATION_ID": uuid.uuid4().hex}
+            with subprocess.Popen(shlex.split(self.get("Service", "ExecStart")), env=environment, text=True,
+                                  stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
+                                  start_new_session=True, **identity) as process:
+                self.process, self.state = process, "active"
+                self.journal.extend(line.rstrip("\n") for line in process.stdout)
+            ended = process.returncode
+            self.process, self.code, self.status = None, 1 if ended >= 0 else 2, abs(ended)
+            self.state = "failed" if ended != 0 else "inactive"
+            if ended == 0 or not self.wanted or str(ended) in prevented or self.get("Service", "Restart") == "no":
+                return
+            self.state = "auto-restart"
+            time.sleep(float(self.get("Service", "RestartSec", "0.1")) / 10)
+        self.state = "failed" if self.state == "auto-restart" else self.state
+
+    def signal(self, number):
+        with contextlib.suppress(AttributeError, ProcessLookupError):
+            os.kill(self.process.pid, number)
+
+    def stop(self):
+        self.wanted = False
+        self.signal(signal.SIGTERM)
+        self.signal(signal.SIGCONT)
+
+    def show(self):
+        command = " ".join(shlex.split(self.get("Service", "ExecStart")))  # systemd quotes nothing here
+        sub = {"active": "running", "activating": "start"}.get(self.state, self.state)
+        return "\n".join([
+            f"MainPID={self.process.pid if self.process else 0}", f"ExecMainCode={self.code}",
+            f"ExecMainStatus={self.status}", f"Id={self.name}",
+            f"ExecStart={{ path={command.split()[0]} ; argv[]={command} ; ignore_errors=no ; pid=0 ; status=0/0 }}",
+            f"ActiveState={'activating' if sub == 'auto-restart' else self.state}", f"SubState={sub}", ""])
+
+
+class ServiceManager:
+    """`with ServiceManager(cluster.work) as systemd:`; what was asked of it is in systemd.calls."""
+
+    def __init__(self, work, programs=BUILD):
+        self.work, self.programs, self.units, self.calls, self.refusal = work, programs, {}, [], None
+        self.answering = threading.Event()  # cleared: each call hangs
+        self.answering.set()
+        self.path = ENVIRONMENT["PATH"]
+
+    def __enter__(self):
+        manager = self
+
+        class Caller(socketserver.StreamRequestHandler):
+            def handle(self):
+                program, *words = json.loads(self.rfile.readline())
+                manager.answering.wait()
+                answer = manager.journalctl(words) if program.endswith("journalctl") else manager.systemctl(words)
+                with contextlib.suppress(BrokenPipeError):
+                    self.wfile.write(json.dumps(answer).encode() + b"\n")
+
+        self.dir = tempfile.TemporaryDirectory(prefix="raftd-systemd-")
+        place = pathlib.Path(self.dir.name)
+        place.chmod(0o755)
+        self.server = socketserver.ThreadingUnixStreamServer(str(place / "socket"), Caller)
+        self.server.daemon_threads = True
+        (place / "socket").chmod(0o777)
+        threading.Thread(target=self.server.serve_forever, daemon=True).start()
+        for name in ("systemctl", "journalctl"):
+            (place / name).write_text(PROGRAM.format(socket=str(place / "socket")))
+            (place / name).chmod(0o755)
+        ENVIRONMENT["PATH"] = f"{place}:{self.path}"
+        return self
+
+    def __exit__(self, *_):
+        ENVIRONMENT["PATH"] = self.path
+        self.answering.set()
+        for unit in self.units.values():
+            unit.wanted = False
+            unit.signal(signal.SIGKILL)
+        self.server.shutdown()
+        self.server.server_close()
+        self.dir.cleanup()
+
+    def add(self, name, text):
+        """A unit of somebody's own, enabled."""
+        self.units[name] = Unit(name, text, self)
+        self.units[name].enabled = True
+
+    def unit(self, name):
+        if name not in self.units:
+            self.units[name] = Unit(name, TEMPLATES[name.partition("@")[0] + "@"].read_text(), self)
+        return self.units[name]
+
+    def loaded(self):
+        """In memory: what runs or failed, what starts with the machine, and what such a unit wants."""
+        loaded = [one for one in self.units.values() if one.enabled or one.state != "inactive"]
+        wanted = [self.unit(name) for one in loaded for name in one.get("Unit", "Wants").split()
+                  if name.endswith(".service")]
+        return {one.name: one for one in loaded + wanted}.values()
+
+    def systemctl(self, words):
+        flags = [word for word in words if word.startswith("-")]
+        verb, *names = [word for word in words if not word.startswith("-")]
+        if "--user" in flags:
+            return 1, "Failed to connect to bus: No medium found\n"
+        if verb == "show":
+            return 0, "\n".join(one.show() for one in (self.loaded() if names == ["*.service"] else
+                                                       map(self.unit, names)))
+        self.calls.append((verb, *names))
+        if self.refusal and verb != "is-enabled":
+            return 4, f"Failed to {verb} {names[0]}: {self.refusal}\nSee system logs for details.\n"
+        return self.act(verb, self.unit(names[0]))
+
+    def act(self, verb, unit):
+        if verb == "is-enabled":
+            return (0, "enabled\n") if unit.enabled else (1, "disabled\n")
+        if verb == "reset-failed":
+            unit.starts = []
+            unit.state = "inactive" if unit.state == "failed" else unit.state
+        elif verb == "start":
+            if why := unit.start():
+                return 1, f"Failed to start {unit.name}: {why}\n"
+            for name in unit.get("Unit", "Wants").split():
+                if name.endswith(".service"):
+                    self.unit(name).start()
+        elif verb == "kill":
+            unit.signal(signal.SIGKILL)
+        elif verb == "stop":
+            for one in [unit, *self.units.values()]:
+                if one is unit or one.get("Unit", "PartOf") == unit.name:
+                    one.stop()
+        return 0, ""
+
+    def journalctl(self, words):
+        lines = self.units[words[-1].partition("=")[2]].journal
+        after = next((int(word.partition("=")[2]) for word in words if word.startswith("--after-cursor=")), None)
+        count = next((int(word.partition("=")[2]) for word in words if word.startswith("--lines=")), len(lines))
+        found = lines[after:] if after is not None else lines[-count:]
+        return 0, "".join(f"{line}\n" for line in [*found, f"-- cursor: {len(lines)}"])
+
+    def crash_to_start_limit(self, name):
+        def given_up():
+            self.units[name].signal(signal.SIGKILL)
+            return self.units[name].state == "failed"
+        until(given_up, f"{name} gives up")

@@ -1,0 +1,331 @@
+#!/usr/bin/env python3
+"""cluster.toml is how members are changed: edited as text and applied, while appends go on and leaders are killed."""
+
+import json
+import os
+import pathlib
+import re
+import shutil
+import signal
+import subprocess
+import sys
+import unittest
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+from cluster import BASE_PORT, ENVIRONMENT, TIMEOUT, Cluster, Load, long_tier, main, raftctl, verify
+
+
+def members(cluster):
+    listed = json.loads(cluster.run("member", "list", "-o", "json").stdout)["members"]
+    return {member["name"]: member for member in listed}
+
+
+class File:
+    """cluster.toml, as a person edits it."""
+
+    def __init__(self, cluster):
+        self.cluster, self.path = cluster, cluster.dir / "cluster.toml"
+
+    def __str__(self):
+        return self.path.read_text()
+
+    def write(self, text):
+        """All at once, as editors do: an append that begins meanwhile reads it, too."""
+        real = self.path.resolve()
+        new = real.with_suffix(".new")
+        new.write_text(text)
+        shutil.copymode(real, new)
+        new.replace(real)
+
+    def add(self, name, number, *lines):
+        """A block with the least that a person has to write."""
+        self.write(f'{self}\n[[member]]  # {name} joins\nname = "{name}"\npeer = "127.0.0.1:{BASE_PORT + number}"\n'
+                   + "".join(f"{line}\n" for line in lines or (f'data = "{name}"',)))
+
+    def take_out(self, *names):
+        head, *blocks = str(self).split("[[member]]")
+        gone = [f'name = "{name}"' for name in names]
+        self.write("[[member]]".join([head] + [block for block in blocks if not any(one in block for one in gone)]))
+
+
+class Apply(unittest.TestCase):
+    def apply(self, cluster, *flags, kill=False):
+        """Runs it to its end. With `kill`, the leader is killed meanwhile, and started again."""
+        call = subprocess.Popen(["raftctl", "member", "apply", "--yes", *flags], cwd=cluster.dir, env=ENVIRONMENT,
+                                text=True, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+        killed = cluster.leader() if kill else None
+        if killed:
+            cluster.kill(killed)
+            cluster.run("start", killed, "--wait", "none", check=False)  # it may have left by now
+        said, _ = call.communicate(timeout=2 * TIMEOUT)
+        if call.returncode != 0 and killed:  # the same command finishes what was interrupted
+            said += self.apply(cluster, *flags)
+            return said
+        self.assertEqual(call.returncode, 0, said)
+        return said
+
+    @long_tier
+    def test_one_to_three_to_five_and_back_by_the_file_alone(self):
+        with Cluster(1) as cluster, Load(cluster) as load:
+            file = File(cluster)
+            load.progress()
+            file.add("n2", 20)
+            file.add("n3", 21)
+            cluster.names += ["n2", "n3"]
+            self.apply(cluster)
+            load.progress()
+            file.add("n4", 22)
+            file.add("n5", 23)
+            cluster.names += ["n4", "n5"]
+            self.apply(cluster, kill=True)
+            self.assertEqual(sorted(members(cluster)), ["n1", "n2", "n3", "n4", "n5"])
+            load.progress()
+            file.take_out("n1", "n4")
+            self.apply(cluster, kill=True)
+            self.assertEqual(sorted(members(cluster)), ["n2", "n3", "n5"])
+            load.progress()
+            file.take_out("n2", "n3", "n5")
+            for number in (1, 2, 3):
+                file.add(f"m{number}", 30 + number)
+            cluster.names += ["m1", "m2", "m3"]
+            self.apply(cluster, kill=True)
+            self.assertEqual(sorted(members(cluster)), ["m1", "m2", "m3"])
+            load.progress()
+            file.take_out("m1", "m3")
+            self.apply(cluster)
+            load.progress()
+            load.finish()
+            self.assertEqual(list(members(cluster)), ["m2"])
+            self.assertEqual([name for name in cluster.names if cluster.alive(name)], ["m2"])
+            names, cluster.names = cluster.names, ["m2"]
+            print(f"1, 3, 5, 3, three others, 1: {verify(cluster, load.writers)} records")
+            cluster.names = names
+
+    def test_what_a_person_wrote_stays(self):
+        with Cluster(1) as cluster:
+            file = File(cluster)
+            file.write("# ours\n" + str(file))
+            file.add("n2", 20)
+            real = cluster.work / "real.toml"
+            file.path.rename(real)
+            os.chmod(real, 0o640)
+            file.path.symlink_to(real)
+            before = str(file)
+            cluster.names.append("n2")
+            plan = cluster.run("member", "apply", "--dry-run").stdout
+            self.assertIn("+ n2 (voter", plan)
+            self.assertIn("survives the loss of any", plan)
+            self.assertEqual(str(file), before)
+            self.assertFalse((cluster.dir / "n2").exists(), "only a plan")
+            self.apply(cluster)
+            self.assertTrue(file.path.is_symlink())
+            self.assertEqual(real.stat().st_mode & 0o777, 0o640)
+            kept = re.sub(r"config_index = \d+", "config_index = 1", str(file))
+            lines = iter(kept.splitlines())
+            self.assertTrue(all(line in lines for line in before.splitlines()), kept)  # in this order
+            for filled in ("id = 2", f'client = "127.0.0.1:{BASE_PORT + 120}"', 'role = "voter"', "priority = 0"):
+                self.assertIn(filled, str(file).split("# n2 joins")[1])
+            after = str(file)
+            self.apply(cluster)
+            self.assertEqual(str(file), after)
+
+    def test_addresses_roles_and_priorities_are_carried_out(self):
+        with Cluster(3) as cluster, Load(cluster) as load:
+            file = File(cluster)
+            ports = {name: int(member["peer"].rsplit(":", 1)[1]) for name, member in members(cluster).items()}
+            text = str(file)
+            for name in cluster.names:  # all of them move, the leader too
+                text = text.replace(f":{ports[name]}\"", f":{ports[name] + 40}\"")
+            file.write(text.replace("priority = 0", "priority = 3", 1))
+            self.apply(cluster)
+            load.progress()
+            load.finish()
+            after = members(cluster)
+            self.assertEqual({name: int(member["peer"].rsplit(":", 1)[1]) for name, member in after.items()},
+                             {name: port + 40 for name, port in ports.items()})
+            self.assertEqual(after["n1"]["priority"], 3)
+            cluster.run("wait", "healthy")
+            cluster.run("restart")
+            cluster.run("wait", "healthy")
+            verify(cluster, load.writers)
+
+    def test_the_only_member_moves(self):
+        with Cluster(1) as cluster, Load(cluster) as load:
+            load.progress()
+            file, port = File(cluster), int(members(cluster)["n1"]["peer"].rsplit(":", 1)[1])
+            file.write(str(file).replace(f':{port}"', f':{port + 40}"').replace(f':{port + 100}"', f':{port + 140}"'))
+            self.apply(cluster)
+            self.assertEqual(members(cluster)["n1"]["client"], f"127.0.0.1:{port + 140}")
+            cluster.run("append", "there")
+
+    def test_a_file_that_cant_be_edited_changes_nothing(self):
+        with Cluster(1) as cluster:
+            file, before = File(cluster), members(cluster)
+            block = str(file).split("[[member]]\n")[1].strip().splitlines()
+            inline = f"member = [{{ {', '.join(block)} }}]\n[cluster]"
+            file.write(str(file).split("[[member]]")[0].replace("[cluster]", inline))
+            self.assertEqual(cluster.run("member", "diff").stdout, "")
+            self.assertIn("can't be edited", cluster.run("member", "add", "n2", "--local", check=2).stderr)
+            self.assertEqual(members(cluster), before)
+            self.assertFalse((cluster.dir / "n2").exists())
+
+    def test_a_folder_that_isnt_a_members_own_is_refused(self):
+        with Cluster(3) as cluster:
+            file, old = File(cluster), str(File(cluster))
+            for data in (".", "..", "n2/", "n2/data", "n2"):
+                file.add("n4", 20, f'data = "{data}"')
+                cluster.run("member", "apply", check=2)
+                self.assertEqual(len(list(cluster.dir.iterdir())), 4)
+                file.write(old)
+            file.write(old.replace('data = "n1"', 'data = "x"').replace('data = "n3"', 'data = "n1"'))
+            self.assertIn("the folder of n1", cluster.run("member", "apply", check=2).stderr)
+
+    @long_tier
+    def test_no_restart_takes_the_quorum_away(self):
+        with Cluster(3) as cluster:
+            file, before = File(cluster), members(cluster)
+            leads = cluster.wait_leader()
+            down, moved = (name for name in cluster.names if name != leads)
+            cluster.kill(down)
+            port = int(before[moved]["peer"].rsplit(":", 1)[1])
+            pid = cluster.pid(moved)
+            file.write(str(file).replace(f':{port}"', f':{port + 40}"'))
+            said = cluster.run("member", "apply", check=4).stderr
+            self.assertIn("without it too few voters are connected", said)
+            self.assertEqual(cluster.pid(moved), pid)
+            self.assertEqual(members(cluster), before)
+            cluster.run("append", "by two")
+            cluster.run("start", down)
+            self.apply(cluster)  # the same command finishes
+            self.assertNotEqual(cluster.pid(moved), pid)
+            cluster.run("wait", "healthy")
+
+    def test_status_says_what_the_file_lacks(self):
+        with Cluster(3) as cluster:
+            file, old = File(cluster), str(File(cluster))
+            self.assertNotIn("cluster.toml", cluster.run("status").stderr)
+            file.write(old.replace("priority = 0", "priority = 5", 1))
+            self.assertIn("has changes that aren't applied: raftctl member apply", cluster.run("status").stderr)
+            self.apply(cluster)
+            self.assertNotIn("cluster.toml", cluster.run("status").stderr)
+            file.write(old)
+            self.assertIn("is behind the cluster: raftctl member apply --rebase", cluster.run("status").stderr)
+
+    @long_tier
+    def test_interrupted_anywhere_the_same_command_finishes(self):
+        with Cluster(1) as cluster:
+            file = File(cluster)
+            file.add("n2", 20)
+            file.add("n3", 21)
+            cluster.names += ["n2", "n3"]
+            for step in range(40):
+                call = subprocess.Popen(["raftctl", "member", "apply", "--yes"], cwd=cluster.dir, env=ENVIRONMENT,
+                                        stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+                try:
+                    call.wait(0.03 * (step + 1))
+                except subprocess.TimeoutExpired:
+                    call.send_signal(signal.SIGKILL)
+                if call.wait(TIMEOUT) == 0:
+                    break
+            self.apply(cluster)
+            self.assertEqual(sorted(members(cluster)), ["n1", "n2", "n3"])
+            self.assertEqual({member["role"] for member in members(cluster).values()}, {"voter"})
+            self.assertEqual(sorted(path.name for path in cluster.dir.iterdir() if path.is_dir()), cluster.names)
+            cluster.run("wait", "healthy")
+
+    def test_a_member_of_another_machine_gets_a_folder_to_be_moved(self):
+        with Cluster(1) as cluster:
+            file = File(cluster)
+            file.add("n2", 20, "")  # no `data`: elsewhere
+            said = cluster.run("member", "apply", check=3).stderr
+            self.assertIn("raftctl start", said)
+            self.assertEqual(list(members(cluster)), ["n1"])
+            there = cluster.work / "there"
+            (cluster.dir / "for-n2").rename(there)
+            raftctl("start", "--wait", "ready", cwd=there)
+            try:
+                self.apply(cluster)
+                self.assertEqual(members(cluster)["n2"]["role"], "voter")
+                raftctl("append", "from there", cwd=there)
+                self.assertEqual(raftctl("member", "diff", cwd=there).stdout, "")
+            finally:
+                raftctl("stop", "--kill", cwd=there)
+
+    def test_a_file_that_is_behind_is_refused_and_rebased(self):
+        with Cluster(3) as cluster:
+            file = File(cluster)
+            old = str(file)
+            cluster.run("member", "remove", "n3", "--yes")
+            cluster.run("member", "set", "n2", "--priority", "4")
+            now = members(cluster)
+            file.write(old)
+            said = cluster.run("member", "apply", "--yes", check=7).stderr
+            self.assertIn("+ n3", said)
+            self.assertIn("priority 4 -> 0", said)
+            self.assertEqual(members(cluster), now)
+            cluster.run("member", "apply", "--rebase")
+            self.assertEqual(cluster.run("member", "diff").stdout, "")
+            self.assertEqual(str(file).count("[[member]]"), 2)
+            self.assertIn('data = "n2"', str(file))
+            rendered = cluster.run("member", "list", "--toml").stdout
+            (cluster.work / "cluster.toml").write_text(rendered)
+            self.assertEqual(raftctl("member", "diff", cwd=cluster.work).stdout, "")
+
+    def test_a_file_of_another_cluster_is_rejected(self):
+        with Cluster(1) as cluster:
+            before = members(cluster)
+            foreign = cluster.work / "foreign.toml"
+            text = re.sub(r'id = "\w{32}"', f'id = "{"ab" * 16}"', str(File(cluster)))
+            text = text.replace("priority = 0", "priority = 7")
+            foreign.write_text(text)
+            for words in (["apply", "--yes"], ["apply", "--rebase"], ["diff"]):
+                self.assertIn("ab" * 16, cluster.run("member", *words, foreign, check=7).stderr)
+                # Without a cluster.toml to compare with, the members reject the ID in the handshake.
+                raftctl("--endpoint", before["n1"]["client"], "member", *words, foreign, cwd=cluster.work, check=7)
+            self.assertEqual((members(cluster), foreign.read_text()), (before, text))
+
+    def test_another_machines_file_learns_of_a_replacement(self):
+        """The new member has another id, which no edit of that file could have meant."""
+        with Cluster(3) as cluster:
+            there = cluster.work / "there"
+            there.mkdir()
+            (there / "cluster.toml").write_text(cluster.run("member", "list", "--toml").stdout)
+            cluster.run("stop", "n3", "--kill")
+            shutil.rmtree(cluster.dir / "n3" / "data")
+            cluster.run("member", "replace", "n3")
+            said = raftctl("member", "apply", cwd=there, check=2).stderr
+            self.assertIn("is behind the cluster", said)
+            self.assertIn("member apply --rebase", said)
+            raftctl("member", "apply", "--rebase", cwd=there)
+            self.assertEqual(raftctl("member", "diff", cwd=there).stdout, "")
+
+    def test_edits_that_wait_survive_another_change(self):
+        with Cluster(3) as cluster:
+            file = File(cluster)
+            file.add("n4", 20)
+            file.write(str(file).replace("priority = 0", "priority = 2", 1))  # of n1
+            cluster.run("member", "set", "n2", "--priority", "7")
+            self.assertIn("# n4 joins", str(file))
+            self.assertIn("priority = 2", str(file))
+            self.assertIn("priority = 7", str(file))
+            self.assertEqual(members(cluster)["n1"]["priority"], 0)
+            cluster.names.append("n4")
+            self.apply(cluster)
+            self.assertEqual(members(cluster)["n1"]["priority"], 2)
+            self.assertIn("n4", members(cluster))
+
+    def test_what_cant_work_is_refused_before_anything_is_made(self):
+        with Cluster(3) as cluster:
+            file, old = File(cluster), str(File(cluster))
+            cluster.run("member", "remove", "n3", "--yes")
+            file.write(f'{file}\n[[member]]\nid = 3\nname = "n9"\npeer = "127.0.0.1:{BASE_PORT + 9}"\ndata = "n9"\n')
+            self.assertIn("former member", cluster.run("member", "apply", check=7).stderr)
+            self.assertFalse((cluster.dir / "n9").exists())
+            file.write(str(file).replace('name = "n2"', 'name = "x2"'))
+            self.assertIn("keeps its name", cluster.run("member", "apply", check=2).stderr)
+            self.assertEqual(len(members(cluster)), 2)
+            self.assertIn("n3", old)
+
+
+if __name__ == "__main__":
+    main()

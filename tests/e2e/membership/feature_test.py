@@ -1,0 +1,134 @@
+"""Feature levels with two programs: build/newer holds raftd and raftctl as of the next level, from the same sources. A
+cluster of both works at the older one; it is raised once all are newer; an older program on such a log stops with 24,
+and says what to do."""
+
+import json
+import os
+import pathlib
+import shutil
+import subprocess
+import sys
+import unittest
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+from cluster import BASE_PORT, BUILD, ENVIRONMENT, TIMEOUT, Cluster, main, until
+
+NEWER = BUILD / "newer"
+TOO_NEW = 24
+NEXT = 3  # as cmake/layers.cmake has it
+
+
+class Mixed(Cluster):
+    """A cluster whose members are started by either program."""
+
+    def __init__(self, made_by_old):
+        super().__init__(3, start=False)
+        self._made_by_old = made_by_old
+
+    def __enter__(self):
+        self.dir.parent.mkdir(exist_ok=True)
+        program = self.old if self._made_by_old else self.new
+        program("init", "demo", "--nodes", 3, "--no-http", "--base-port", BASE_PORT, cwd=self.work)
+        return self
+
+    def call(self, folder, arguments, check=0, cwd=None):
+        environment = {**ENVIRONMENT, "PATH": f"{folder}:{os.environ['PATH']}"}
+        done = subprocess.run([folder / "raftctl", *map(str, arguments)], cwd=cwd or self.dir, env=environment,
+                              stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=TIMEOUT, check=False)
+        if check is not None and done.returncode != check:
+            raise AssertionError(f"{folder}/raftctl {arguments}: exit {done.returncode}\n{done.stdout}{done.stderr}")
+        return done
+
+    def old(self, *arguments, **options):
+        return self.call(BUILD, arguments, **options)
+
+    def new(self, *arguments, **options):
+        return self.call(NEWER, arguments, **options)
+
+    def all_linked(self):
+        return until(lambda: all(member["level_max"] for member in self.features()["members"]), "all members connected")
+
+    def features(self):
+        return json.loads(self.new("feature", "show", "-o", "json").stdout)
+
+    def upgrade(self, name):
+        self.old("stop", name)
+        self.new("start", name)
+        self.new("wait", "healthy", "--timeout", "30s")
+
+
+class Upgrade(unittest.TestCase):
+    def test_a_rolling_upgrade(self):
+        with Mixed(made_by_old=True) as cluster:
+            cluster.old("start")
+            self.assertEqual(cluster.old("append", "by all old").stdout, "1\n")
+            self.assertIn("nothing to raise", cluster.old("feature", "raise").stderr)
+            cluster.upgrade("n1")
+            cluster.upgrade("n2")
+            cluster.all_linked()
+            self.assertEqual(cluster.new("append", "by both").stdout, "2\n")
+            self.assertEqual(cluster.old("append", "by both, old client").stdout, "3\n")
+            features = cluster.features()
+            self.assertEqual({member["name"]: member["level_max"] for member in features["members"]},
+                             {"n1": NEXT, "n2": NEXT, "n3": NEXT - 1})
+            self.assertEqual((features["level"], features["raisable_to"]), (NEXT - 1, NEXT - 1))
+
+            refused = cluster.new("feature", "raise", check=7)
+            self.assertIn(f"n3 (older program, level {NEXT - 1})", refused.stderr)
+            self.assertNotIn("n1", refused.stderr)
+            self.assertIn("hint:", refused.stderr)
+            cluster.new("feature", "raise", "--to", NEXT, check=7)
+            cluster.old("stop", "n3")
+            until(lambda: cluster.new("feature", "raise", check=7).stderr.find("n3 (not connected)") >= 0,
+                  "a raise that names who isn't connected")
+            self.assertEqual(cluster.features()["level"], NEXT - 1)
+
+            cluster.new("start", "n3")
+            cluster.new("wait", "healthy", "--timeout", "30s")
+            cluster.all_linked()
+            self.assertIn(f"feature level {NEXT}", cluster.new("feature", "raise").stdout)
+            again = cluster.new("feature", "raise")
+            self.assertIn("nothing to raise", again.stderr)
+            self.assertEqual(cluster.features()["level"], NEXT)
+            beyond = cluster.new("feature", "raise", "--to", NEXT + 1, check=7)
+            self.assertIn(f"older program, level {NEXT}", beyond.stderr)
+            self.assertEqual(cluster.new("append", "at the next level").stdout, "4\n")
+            self.check_over_restarts(cluster)
+
+    def check_over_restarts(self, cluster):
+        """The level outlives all members, and an old program doesn't go on from there."""
+        cluster.new("stop")
+        cluster.new("start")
+        self.assertEqual(cluster.features()["level"], NEXT)
+        cluster.new("stop", "n3")
+        self.stops_as_too_old(cluster, "n3")
+        shutil.rmtree(cluster.dir / "n3/data/state", ignore_errors=True)  # from the log alone, too
+        self.stops_as_too_old(cluster, "n3")
+        cluster.new("start", "n3")
+        cluster.new("wait", "healthy", "--timeout", "30s")
+        until(lambda: cluster.new("tail", "--local", "--node", "n3", "-n", "1").stdout == "at the next level\n",
+              "n3 shows what is committed")
+
+    def stops_as_too_old(self, cluster, name):
+        done = subprocess.run([BUILD / "raftd", "--config", cluster.dir / name / "raftd.toml"], capture_output=True,
+                              text=True, timeout=TIMEOUT, check=False)
+        self.assertEqual(done.returncode, TOO_NEW, done.stderr)
+        self.assertRegex(done.stderr, "feature level")
+        self.assertRegex(done.stderr, "install the version that the other members run")
+
+    def test_a_cluster_of_the_new_program_begins_at_its_level(self):
+        with Mixed(made_by_old=False) as cluster:
+            self.stops_as_too_old(cluster, "n1")
+            cluster.new("start")
+            self.assertEqual(cluster.features()["level"], NEXT)
+            self.assertIn("nothing to raise", cluster.new("feature", "raise").stderr)
+
+    def test_without_a_leader_nothing_is_claimed(self):
+        with Mixed(made_by_old=True) as cluster:
+            cluster.new("start", "n1", "--wait", "none")
+            for command in ("raise", "show"):
+                cluster.new("feature", command, "--timeout", "1s", check=4)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,93 @@
+#!/usr/bin/env python3
+"""Changes of the members that are interrupted, and the events of changes: `member apply` over the end of the leader,
+`events -f`."""
+
+import json
+import pathlib
+import signal
+import subprocess
+import sys
+import unittest
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+from cluster import ENVIRONMENT, TIMEOUT, Cluster, Load, main, until, verify
+
+
+def voters(cluster):
+    listed = json.loads(cluster.run("member", "list", "-o", "json").stdout)["members"]
+    return sorted(member["name"] for member in listed if member["role"] == "voter")
+
+
+class Changes(unittest.TestCase):
+    def test_a_file_is_applied_though_the_leader_is_killed(self):
+        with Cluster(5) as cluster, Load(cluster) as load:
+            load.progress()
+            leads = cluster.wait_leader()
+            others = [name for name in cluster.names if name != leads]
+            text = (cluster.dir / "cluster.toml").read_text()
+            head, *blocks = text.split("\n[[member]]\n")
+            gone = [f'name = "{name}"' for name in others[:2]]
+            kept = [block for block in blocks if not any(name in block for name in gone)]
+            (cluster.dir / "wanted.toml").write_text("\n[[member]]\n".join([head, *kept]))
+            apply = subprocess.Popen(["raftctl", "member", "apply", "wanted.toml", "--yes"], cwd=cluster.dir,
+                                     env=ENVIRONMENT, text=True, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
+                                     stderr=subprocess.STDOUT)
+            cluster.kill(leads)
+            said, _ = apply.communicate(timeout=TIMEOUT)
+            self.assertEqual(apply.returncode, 0, said)
+            self.assertEqual(voters(cluster), sorted([leads, *others[2:]]))
+            cluster.run("start", leads)
+            cluster.names = sorted([leads, *others[2:]])
+            load.progress()
+            load.finish()
+            cluster.run("wait", "healthy")
+            for name in cluster.names:
+                cluster.run("wait", "caught-up", name)
+            verify(cluster, load.writers)
+            cluster.names += others[:2]  # so that they are ended, too
+
+    def test_a_replacement_that_is_interrupted_at_its_end_has_happened(self):
+        with Cluster(3, start=False) as cluster:
+            for name in cluster.names:
+                cluster.configure(name, "debug", faults=True)
+            cluster.run("start")
+            leads = cluster.wait_leader()
+            lost, late = (name for name in cluster.names if name != leads)
+            cluster.names.append(f"{lost}-2")
+            cluster.kill(lost)
+            cluster.run("fault", "delay", late, "400ms", "--to", leads, "--for", "10m")  # each entry takes that long
+            replace = subprocess.Popen(["raftctl", "member", "replace", lost, "--local", "--yes"], cwd=cluster.dir,
+                                       env=ENVIRONMENT, text=True, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
+                                       stderr=subprocess.STDOUT)
+            until(lambda: f'"{lost}-2"' in (cluster.dir / "cluster.toml").read_text(), "the change is in the log")
+            replace.send_signal(signal.SIGINT)
+            said, _ = replace.communicate(timeout=TIMEOUT)
+            self.assertEqual(replace.returncode, -signal.SIGINT, said)
+            cluster.run("fault", "clear", late)
+            cluster.run("wait", "members-stable")
+            cluster.run("restart", lost)
+            cluster.run("wait", "healthy")
+
+    def test_events_are_followed(self):
+        with Cluster(3) as cluster:
+            leads = cluster.wait_leader()
+            other = next(name for name in cluster.names if name != leads)
+            news = cluster.work / "news"
+            with news.open("w") as out:
+                follow = subprocess.Popen(["raftctl", "events", "-f", "-n", "0"], cwd=cluster.dir, env=ENVIRONMENT,
+                                          stdin=subprocess.DEVNULL, stdout=out, stderr=subprocess.STDOUT)
+            try:
+                # What happened before it looked isn't news: handed over until it tells of it.
+                def told():
+                    to = other if cluster.leader() != other else leads
+                    cluster.run("transfer-leader", to, check=False)
+                    return "became_leader" in news.read_text()
+                until(told, "a new leader among the events")
+                self.assertIsNone(follow.poll())
+            finally:
+                follow.send_signal(signal.SIGINT)
+                follow.wait(TIMEOUT)
+
+
+if __name__ == "__main__":
+    main()

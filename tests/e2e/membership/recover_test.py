@@ -1,0 +1,228 @@
+#!/usr/bin/env python3
+"""The quorum is lost for good: a new cluster from what one member has, and back to three."""
+
+import json
+import pathlib
+import subprocess
+import sys
+import unittest
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+from cluster import BASE_PORT, Cluster, Load, PacedWriter, long_tier, main, raftctl, until, verify
+
+
+class Recover(unittest.TestCase):
+    def facts(self, cluster, name):
+        return json.loads(cluster.run("recover", "--force-new-cluster", f"{name}/data", "--dry-run", "-o",
+                                      "json").stdout)
+
+    def test_a_new_cluster_goes_on_behind_all_that_the_survivor_had(self):
+        with Cluster(3) as cluster:
+            with Load(cluster, writer_type=PacedWriter) as load:
+                load.progress(200)
+                cluster.run("member", "set", "n1", "--priority", "3")  # a configuration in the log
+                load.progress()
+                load.finish()
+            cluster.run("append", "--producer", "job", stdin="one\ntwo\n")
+            cluster.kill(*cluster.names)
+            # As an operator would: of those that can be read, the one that has most.
+            survivor = max(cluster.names, key=lambda name: (self.facts(cluster, name)["term"],
+                                                            self.facts(cluster, name)["last_index"]))
+            acknowledged = {}
+            for writer in load.writers:
+                acknowledged.update(writer.acknowledged)
+            data = f"{survivor}/data"
+            facts = self.facts(cluster, survivor)
+            self.assertIsNone(facts["folder"])
+            done = cluster.run("recover", "--force-new-cluster", data, check=2)
+            self.assertIn("nothing was done", done.stderr)
+            self.assertIn(f"{survivor} of demo: term ", done.stdout)
+            made = json.loads(cluster.run("recover", "--force-new-cluster", data, "--nodes", 3, "--base-port",
+                                          BASE_PORT, "--yes", "-o", "json").stdout)
+            self.assertEqual(made["new_id"], 4)
+            self.assertNotEqual(made["new_cluster_id"], facts["cluster_id"])
+            cluster.run("recover", "--force-new-cluster", data, "--yes", check=7)  # it is there already
+
+            old_folder, cluster.dir = cluster.dir, cluster.work / "demo-recovered"
+            cluster.run("start")
+            records = cluster.records(survivor)
+            self.assertEqual(len(records), facts["last_lsn"])
+            at = {record: lsn for lsn, record in records}
+            for record, lsn in acknowledged.items():
+                self.assertEqual(at.get(record), lsn, record)
+            self.assertEqual(int(cluster.run("append", "behind").stdout), facts["last_lsn"] + 1)
+            # The producer's place was kept; who comes with the old cluster's name is told so.
+            done = cluster.run("append", "--producer", "job", "--resume", stdin="one\ntwo\nthree\n")
+            self.assertEqual(int(done.stdout), facts["last_lsn"] + 2)
+            done = raftctl("append", "stray", cwd=old_folder, check=False)
+            self.assertEqual(done.returncode, 7, done.stderr)
+            self.assertIn("of another cluster", done.stderr)
+
+            load = Load(cluster, writer_type=PacedWriter)
+            for writer in load.writers:
+                writer.name_ = "new-" + writer.name_
+            with load:
+                load.progress(50)
+                cluster.kill(cluster.wait_leader())
+                load.progress(50)
+                load.finish()
+            cluster.run("start")
+            until(lambda: cluster.status()["state"] == "healthy", "three members")
+            for name in cluster.names:
+                cluster.run("wait", "caught-up", name)
+            self.assertGreater(verify(cluster, load.writers), facts["last_lsn"] + 2)
+
+    def recovered(self, cluster, folder, into):
+        """The cluster in `folder`, whose only member n1 is stopped, made again in `into` and started there."""
+        cluster.run("recover", "--force-new-cluster", folder / "n1" / "data", "--into", into, "--yes")
+        cluster.dir = into
+        cluster.run("start")
+
+    @long_tier
+    def test_archives_are_taken_over_again_and_again(self):
+        with Cluster(3) as cluster:
+            for begin in (0, 100):
+                cluster.run("append", "--producer", "job", *(["--resume"] if begin else []),
+                            stdin="".join(f"{n}\n" for n in range(begin + 100)))
+                cluster.run("snapshot", "take")
+            cluster.run("cursor", "set", "audit", "40")
+            cluster.run("trim", "--yes", "--before", 101)
+            cluster.run("append", stdin="".join(f"{n}\n" for n in range(200, 230)))
+            wanted = cluster.records("n1")
+            self.assertEqual(wanted, [(n + 1, str(n)) for n in range(100, 230)])
+            cluster.run("wait", "caught-up", "n1")
+            cluster.kill(*cluster.names)
+            facts = self.facts(cluster, "n1")
+            self.assertEqual((facts["first_lsn"], facts["last_lsn"]), (101, 230))
+            done = cluster.run("recover", "--force-new-cluster", "n1/data", "--to", 220, "--dry-run", check=7)
+            self.assertIn("a trim since its last snapshot removed archives", done.stderr)
+            archives = sorted((cluster.dir / "n1" / "data" / "snapshot").glob("*.zst"))
+            self.recovered(cluster, cluster.dir, cluster.work / "second")
+            self.assertEqual(cluster.records("n1"), wanted)
+            taken = sorted((cluster.dir / "n1" / "data" / "snapshot").glob("*.zst"))
+            self.assertEqual([path.name for path in taken], [path.name for path in archives])
+            # Producers and cursors came along, those of the snapshot and those behind it.
+            done = cluster.run("append", "--producer", "job", "--resume", stdin="".join(f"{n}\n" for n in range(201)))
+            self.assertEqual(done.stdout.split()[-1], "231")
+            self.assertIn("audit", cluster.run("cursor", "list").stdout)
+            for name in ("n2", "n3"):
+                cluster.run("member", "add", name, "--local")
+            until(lambda: cluster.status()["state"] == "healthy", "three members")
+            cluster.run("verify", "--deep")
+            wanted = cluster.records("n2")
+            file = cluster.work / "save.tar"
+            cluster.run("snapshot", "save", file)
+            cluster.run("stop")
+
+            # What a restore made, and has gone on since.
+            cluster.run("snapshot", "restore", file, cluster.work / "third", "--nodes", 1)
+            cluster.dir = cluster.work / "third"
+            cluster.run("start")
+            cluster.run("append", "behind the restore")
+            cluster.run("stop")
+            self.recovered(cluster, cluster.dir, cluster.work / "fourth")
+            self.assertEqual(cluster.records("n1"), [*wanted, (232, "behind the restore")])
+            cluster.run("snapshot", "take")
+            cluster.run("snapshot", "verify")
+            cluster.run("stop")
+            archive = sorted((cluster.dir / "n1" / "data" / "snapshot").glob("*.zst"))[0]
+            content = bytearray(archive.read_bytes())
+            content[len(content) // 2] ^= 1
+            archive.write_bytes(content)
+            done = cluster.run("recover", "--force-new-cluster", cluster.dir / "n1" / "data", "--into",
+                               cluster.work / "fifth", "--yes", check=8)
+            self.assertIn(f"{archive.name} at byte", done.stderr)
+            self.assertFalse((cluster.work / "fifth").exists())
+
+    def test_what_leaves_a_doubt_is_refused(self):
+        with Cluster(3) as cluster:
+            cluster.run("append", "a record to be hurt")
+            cluster.run("append", "and one behind it")
+            done = cluster.run("recover", "--force-new-cluster", "n1/data", "--yes", check=7)
+            self.assertIn("is in use by process", done.stderr)
+            done = cluster.run("recover", "n1/data", check=2)
+            self.assertIn("--force-new-cluster", done.stderr)
+            done = cluster.run("recover", "--force-new-cluster", "n1", check=7)
+            self.assertIn("is in use by process", done.stderr)
+            cluster.run("recover", "--force-new-cluster", "n9/data", check=6)
+            for command in (("recover", "--force-new-cluster", ".", "--dry-run"), ("snapshot", "restore", ".", "../y")):
+                done = cluster.run(*command, check=6)  # the whole cluster: no hint may say to remove it
+                self.assertIn("is not a data directory", done.stderr)
+            cluster.kill(*cluster.names)
+            segment = min((cluster.dir / "n1" / "data" / "wal").glob("*01.wal"))
+            content = bytearray(segment.read_bytes())
+            content[content.index(b"a record to be hurt")] ^= 1
+            segment.write_bytes(content)
+            done = cluster.run("recover", "--force-new-cluster", "n1/data", "--yes", check=8)
+            self.assertIn(f"{segment.name} at byte", done.stderr)
+            (cluster.dir / "n2" / "data" / "identity.toml").unlink()
+            done = cluster.run("recover", "--force-new-cluster", "n2/data", "--yes", check=7)
+            self.assertIn("half-made or emptied", done.stderr)
+            self.assertFalse((cluster.work / "demo-recovered").exists())
+
+    def test_a_cluster_that_lives_is_not_lost(self):
+        with Cluster(3) as cluster:
+            cluster.run("append", "one")
+            cluster.run("stop", "n1")
+            cluster.run("wait", "leader")
+            for command in (("recover", "--force-new-cluster", "n1/data"), ("snapshot", "restore", "n1", "../new")):
+                for flag in ("--dry-run", "--yes"):
+                    done = cluster.run(*command, flag, check=7)
+                    self.assertIn("the cluster isn't lost: demo is degraded: ", done.stderr)
+                    self.assertIn("hint: raftctl start n1 ", done.stderr)
+            cluster.kill("n2")  # n3 alone can't go on, whatever it still believes
+            cluster.run("snapshot", "restore", "n1", "../new", "--nodes", 0, "--yes", check=2)
+            self.assertIn("n1 of demo: term ", cluster.run("snapshot", "restore", "n1", "../new", "--dry-run").stdout)
+            self.assertEqual([path.name for path in cluster.work.iterdir()], ["demo"])
+            cluster.run("recover", "--force-new-cluster", "n1", "--yes")
+
+    def test_two_survivors_make_two_clusters(self):
+        with Cluster(1) as cluster:
+            cluster.run("append", "one")
+            cluster.run("stop")
+            ids = set()
+            for into in ("first", "second"):  # whatever cluster.toml is named
+                made = json.loads(cluster.run("--cluster", cluster.dir, "recover", "--force-new-cluster", "n1/data",
+                                              "--yes", "--into", cluster.work / into, "-o", "json").stdout)
+                ids |= {made["new_cluster_id"], made["cluster_id"]}
+            self.assertEqual(len(ids), 3)
+
+    def test_a_restored_tls_cluster_does_not_start_without_tls(self):
+        with Cluster(1, flags=["--tls"]) as cluster:
+            cluster.run("append", "secret")
+            cluster.run("snapshot", "save", "../backup.tar")
+            cluster.run("stop")
+            # Repacking loses the TLS marker, which backups of older versions do not have either.
+            subprocess.run("mkdir files && tar xf backup.tar -C files && cd files && tar cf ../repacked.tar *",
+                           shell=True, cwd=cluster.work, check=True)
+            done = raftctl("snapshot", "restore", "repacked.tar", "unknown", cwd=cluster.work)
+            self.assertIn("cannot tell whether the original cluster used TLS", done.stderr)
+            done = raftctl("snapshot", "restore", "backup.tar", "new", "--base-port", BASE_PORT, "-o", "json",
+                           cwd=cluster.work)
+            self.assertIn("the original cluster used TLS, so", done.stderr)
+            cluster.dir = cluster.work / "new"
+            self.assertIn("tls init", cluster.run("start", check=False).stderr)
+            self.assertFalse(cluster.alive("n1"))
+            cluster.run("tls", "init")
+            cluster.run("start")
+            self.assertEqual(cluster.records("n1"), [(1, "secret")])
+
+    def test_a_cluster_with_tls_is_not_opened(self):
+        """It once listened in the clear, which says nothing any more since it has certificates."""
+        with Cluster(1, start=False) as cluster:
+            cluster.configure("n1", "listen", exposure="unencrypted")
+            cluster.run("tls", "init")
+            self.assertIn('exposure = "loopback"', (cluster.dir / "n1" / "raftd.toml").read_text())
+            cluster.configure("n1", "listen", exposure="unencrypted")
+            cluster.run("recover", "--force-new-cluster", "n1/data", "--yes")
+            made = (cluster.work / "demo-recovered" / "n1" / "raftd.toml").read_text()
+            self.assertNotIn('exposure = "unencrypted"', made)
+            # Not even on loopback, where others may be at home, it is there without certificates.
+            cluster.dir = cluster.work / "demo-recovered"
+            self.assertIn("tls init", cluster.run("start", check=False).stderr)
+            cluster.run("tls", "init")
+            cluster.run("start")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,160 @@
+"""Checkpoints: the application's own state in place of a prefix, up and down, over kills and beside appends."""
+
+import hashlib
+import json
+import os
+import pathlib
+import subprocess
+import sys
+import unittest
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+import wire
+from cluster import ENVIRONMENT, Cluster, Load, PacedWriter, main, until
+
+
+class Checkpoints(unittest.TestCase):
+    def setUp(self):
+        self.cluster = Cluster(3)
+        self.cluster.__enter__()
+        self.addCleanup(self.cluster.__exit__, None, None, None)
+        self.run_ = self.cluster.run
+
+    def make(self, name, size):
+        data = os.urandom(size)
+        (self.cluster.dir / name).write_bytes(data)
+        return data
+
+    def fetched(self):
+        self.run_("checkpoint", "get", "back.bin", "--force")
+        return (self.cluster.dir / "back.bin").read_bytes()
+
+    def listed(self):
+        return json.loads(self.run_("checkpoint", "list", "-o", "json").stdout)["checkpoints"]
+
+    def test_put_get_and_a_new_reader(self):
+        self.run_("append", stdin="".join(f"{n}\n" for n in range(1, 31)))
+        self.run_("checkpoint", "get", check=6)
+        data = self.make("state.bin", 3_000_001)
+        self.run_("checkpoint", "put", "state.bin", "--upto", 31, check=6)
+        self.run_("checkpoint", "put", "nothing.bin", "--upto", 20, check=6)
+        done = self.run_("checkpoint", "put", "state.bin", "--upto", 20, "--trim", "--yes", "-o", "json")
+        put = json.loads(done.stdout)
+        self.assertEqual((put["upto"], put["size"], put["whole"]), (20, len(data), True))
+        self.assertEqual(put["sha256"], hashlib.sha256(data).hexdigest())
+        self.assertEqual(self.fetched(), data)
+        out = subprocess.run(["raftctl", "checkpoint", "get"], cwd=self.cluster.dir, env=ENVIRONMENT,
+                             capture_output=True, timeout=60, check=True)
+        self.assertEqual(out.stdout, data)
+        self.assertIn("--from 21", out.stderr.decode())
+        self.run_("checkpoint", "get", "back.bin", check=7)  # it may be somebody's only copy of something
+        got = json.loads(self.run_("checkpoint", "get", "new.bin", "-o", "json").stdout)
+        self.assertEqual(self.run_("tail", "--from", got["upto"] + 1, "--strict").stdout,
+                         "".join(f"{n}\n" for n in range(21, 31)))
+        self.assertEqual(self.run_("tail", "-n", "all").stdout.split()[0], "21")
+        # Only a later one takes its place.
+        self.run_("checkpoint", "put", "state.bin", "--upto", 20)  # asked again: it is there
+        other = self.make("other.bin", 0)
+        self.run_("checkpoint", "put", "other.bin", "--upto", 20, check=7)
+        self.run_("checkpoint", "put", "state.bin", "--upto", 15, check=6)
+        self.run_("checkpoint", "put", "other.bin", "--upto", 30)
+        self.assertEqual(self.fetched(), other)
+        self.assertEqual([c["upto"] for c in self.listed()], [20, 30])
+        self.run_("trim", "--yes", "--before", 31)
+        self.assertEqual([c["upto"] for c in self.listed()], [30])
+        events = self.run_("events", "-n", 100).stdout
+        self.assertIn("checkpoint_dropped", events)
+        self.assertIn("trimmed", events)
+        for name in self.cluster.names:
+            self.run_("restart", name)
+        self.run_("wait", "healthy")
+        self.assertEqual(self.fetched(), other)
+        self.assertEqual([c["upto"] for c in self.listed()], [30])
+
+    def test_a_wrong_upload_with_the_same_hash_is_not_resumed_and_nothing_is_trimmed(self):
+        self.run_("append", "one", "two")
+        data = self.make("state.bin", 1000)
+        for upto, stored in ((1, 400), (2, 1000)):  # an unfinished upload, and a complete one
+            def upload_zeros(upto=upto, stored=stored):
+                members = json.loads(self.run_("member", "list", "-o", "json").stdout)["members"]
+                host, port = next(one["client"] for one in members if one["leader"]).split(":")
+                with wire.greet((host, int(port))) as connection:
+                    connection.sendall(wire.put_checkpoint(1, upto, 1000, hashlib.sha256(data).digest(), bytes(stored)))
+                    wire.receive(connection)
+                return any(one["upto"] == upto for one in self.listed())
+            until(upload_zeros, "the wrong upload")
+            done = self.run_("checkpoint", "put", "state.bin", "--upto", upto, "--trim", "--yes", check=8)
+            self.assertIn("different bytes", done.stderr)
+            self.assertEqual(self.listed()[-1]["received"], stored)
+            self.assertEqual(self.run_("tail", "-n", "all").stdout, "one\ntwo\n")
+
+    def test_a_dash_is_a_pipe(self):
+        self.run_("append", stdin="one\ntwo\nthree\n")
+        (self.cluster.dir / "-").write_text("an old file")
+        self.run_("checkpoint", "put", "-", "--upto", 3, "--trim", "--yes", stdin="state2\n")
+        self.assertEqual(self.run_("checkpoint", "get", "-").stdout, "state2\n")
+        self.run_("checkpoint", "get", "-", "-o", "json", check=2)
+        self.assertEqual((self.cluster.dir / "-").read_text(), "an old file")
+        self.run_("append", "four")
+        full = "trap '' XFSZ; ulimit -f 100; exec raftctl checkpoint put - --upto 4"  # as on a full disk
+        done = subprocess.run(["sh", "-c", full], cwd=self.cluster.dir, env=ENVIRONMENT, input=bytes(3_000_001),
+                              capture_output=True, timeout=60, check=False)
+        self.assertEqual(done.returncode, 1, done.stderr)
+        self.assertIn(b"hint: TMPDIR names another folder", done.stderr)
+        self.assertEqual([c["upto"] for c in self.listed()], [3])
+
+    def test_an_interrupted_upload_is_nobodys_checkpoint(self):
+        self.run_("append", "one")
+        self.make("state.bin", 64 << 20)
+        upload = subprocess.Popen(["raftctl", "checkpoint", "put", "state.bin", "--upto", "1"],
+                                  cwd=self.cluster.dir, env=ENVIRONMENT, stdout=subprocess.DEVNULL,
+                                  stderr=subprocess.DEVNULL)
+        until(lambda: any(c["received"] > 0 for c in self.listed()), "an upload under way")
+        upload.kill()
+        upload.wait(60)
+        self.run_("checkpoint", "get", check=6)
+        left = self.listed()
+        self.assertEqual([c["whole"] for c in left], [False])
+        data = self.make("small.bin", 70_000)
+        self.run_("checkpoint", "put", "small.bin", "--upto", 1)
+        self.assertEqual(self.fetched(), data)
+        self.run_("append", "two")
+        self.run_("trim", "--yes", "--before", 3)
+        self.assertEqual(self.listed(), [])
+
+    def test_parts_of_a_file_that_was_overwritten_are_in_no_checkpoint(self):
+        """The same file is put again later, and its upload goes on after the parts that are there."""
+        self.run_("append", "one")
+        data = self.make("state.bin", 64 << 20)
+        with subprocess.Popen(["raftctl", "checkpoint", "put", "state.bin", "--upto", "1"], cwd=self.cluster.dir,
+                              env=ENVIRONMENT, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) as upload:
+            until(lambda: any(c["received"] > 0 for c in self.listed()), "an upload under way")
+            with open(self.cluster.dir / "state.bin", "r+b") as file:
+                file.write(bytes(len(data)))
+            self.assertIn("changed while it was read", upload.communicate(timeout=60)[1])
+        (self.cluster.dir / "state.bin").write_bytes(data)
+        self.run_("checkpoint", "put", "state.bin", "--upto", 1)
+        self.assertEqual(self.fetched(), data)
+
+    def test_over_a_killed_leader_and_beside_appends(self):
+        data = self.make("state.bin", 16 << 20)
+        with Load(self.cluster, writer_type=PacedWriter) as load:
+            load.progress(20)
+            upload = subprocess.Popen(["raftctl", "checkpoint", "put", "state.bin", "--upto", "10"],
+                                      cwd=self.cluster.dir, env=ENVIRONMENT, stdout=subprocess.PIPE,
+                                      stderr=subprocess.PIPE, text=True)
+            until(lambda: any(c["received"] > 1 << 20 for c in self.listed()) or upload.poll() is not None,
+                  "an upload under way")
+            self.cluster.kill(self.cluster.wait_leader())
+            load.progress(20)
+            _, told = upload.communicate(timeout=60)
+            self.assertEqual(upload.returncode, 0, told)
+            self.run_("start")
+            load.progress(20)
+            load.finish()
+        self.assertEqual(self.fetched(), data)
+        self.assertEqual([c["whole"] for c in self.listed() if c["received"] == c["size"]], [True])
+
+
+if __name__ == "__main__":
+    main()

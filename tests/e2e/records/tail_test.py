@@ -1,0 +1,67 @@
+#!/usr/bin/env python3
+"""Tails from files while appends go on, and what status says of a quiet cluster."""
+
+import pathlib
+import re
+import subprocess
+import sys
+import unittest
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+from cluster import ENVIRONMENT, TIMEOUT, Cluster, Load, main, until
+
+
+class Tail(unittest.TestCase):
+    def test_last_n_from_files_under_appends_are_n(self):
+        with Cluster(3, start=False) as cluster:
+            for name in cluster.names:
+                cluster.configure(name, "log", buffer_bytes="1MiB", record_bytes_max="64KiB")
+            cluster.run("start")
+            cluster.run("append", stdin="".join(f"{n}:{'x' * 1000}\n" for n in range(6000)))
+            with Load(cluster) as load:
+                load.progress()
+                for name in cluster.names * 10:
+                    lines = cluster.run("tail", "-n", 3000, "--with-lsn", "--node", name).stdout.splitlines()
+                    self.assertEqual(len(lines), 3000)
+                    lsns = [int(line.split()[0]) for line in lines]
+                    self.assertEqual(lsns, list(range(lsns[0], lsns[0] + 3000)))
+                load.finish()
+
+    def test_a_tail_from_the_future_is_not_sent_earlier_records(self):
+        with Cluster(1) as cluster:
+            def read_metric(name):
+                found = re.search(rf"^raftd_{name}{{.*}} (\d+)$", cluster.run("debug", "metrics").stdout, re.M)
+                return int(found[1])
+
+            def follow(start):
+                tail = self.enterContext(subprocess.Popen(
+                    ["raftctl", "tail", "-f", "--from", start, "--count", "1", "--with-lsn"], cwd=cluster.dir,
+                    env=ENVIRONMENT, text=True, stdout=subprocess.PIPE, stderr=subprocess.PIPE))
+                self.addCleanup(tail.kill)
+                return tail
+
+            by_lsn, _ = follow("103"), follow("@2200-01-01T00:00Z")
+            self.assertIn("waiting for record 103", by_lsn.stderr.readline())
+            until(lambda: read_metric("tails") == 2, "both tails")
+            cluster.run("append", "--batch", 1, stdin="early\n" * 100)
+            self.assertEqual(read_metric("tail_bytes_total"), 0)
+            # Neither a trim nor a reconnect before the requested record affects the tail.
+            cluster.run("trim", "--before", 101, "--yes")
+            cluster.run("restart")
+            until(lambda: read_metric("tails") == 2, "both tails again")
+            cluster.run("append", "a", "b", "wanted", "d")
+            self.assertEqual(by_lsn.communicate(timeout=TIMEOUT)[0], "103\twanted\n")
+
+    def test_commit_is_equal_in_a_quiet_cluster(self):
+        with Cluster(3) as cluster:
+            cluster.run("append", "one", "two")
+
+            def equal():
+                return {member["commit_lsn"] for member in cluster.status()["members"]} == {2}
+            until(equal, "all members know the commit")
+            for _ in range(20):
+                self.assertTrue(equal())
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,80 @@
+#!/usr/bin/env python3
+"""Tests that a member closes a connection that sends malformed data, and continues to serve."""
+
+import os
+import pathlib
+import socket
+import struct
+import sys
+import unittest
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+import wire
+from cluster import Cluster, TIMEOUT, main
+
+
+def address(cluster, key, name="n1"):
+    """The host and port of a member, out of cluster.toml."""
+    block = (cluster.dir / "cluster.toml").read_text().split(f'name = "{name}"')[1]
+    host, port = block.split(f'{key} = "')[1].split('"')[0].split(":")
+    return host, int(port)
+
+
+class MalformedInput(unittest.TestCase):
+    """Whatever is said to its ports, a member closes the connection and goes on."""
+
+    def say(self, where, data):
+        with socket.create_connection(where, timeout=TIMEOUT) as connection:
+            try:
+                connection.sendall(data)
+                connection.shutdown(socket.SHUT_WR)
+                while connection.recv(65536):
+                    pass
+            except ConnectionError:
+                pass
+
+    def resident(self, process):
+        """KiB; a sanitizer's own share is there from the beginning."""
+        status = pathlib.Path(f"/proc/{process}/status").read_text()
+        return next(int(line.split()[1]) for line in status.splitlines() if line.startswith("VmRSS"))
+
+    def test_garbage(self):
+        with Cluster(1) as cluster:
+            before = cluster.pid("n1")
+            at_first = self.resident(before)
+            for key in ("client", "peer"):
+                where = address(cluster, key)
+                for data in (b"GET / HTTP/1.1\r\nHost: x\r\n\r\n", os.urandom(4096), b"\0" * 4096, b"\xff" * 64,
+                             struct.pack("<IHHII", 0xFFFFFFFF, 32, 0, 1, 0) + b"x" * 1024,
+                             struct.pack("<IHHII", 16, 1, 0, 0, 0), b""):
+                    self.say(where, data)
+            self.assertEqual(cluster.run("append", "still here").stdout, "1\n")
+            self.assertEqual(cluster.pid("n1"), before)
+            self.assertLess(self.resident(before) - at_first, 256 * 1024, "KiB; a claim of 4 GiB was given memory")
+
+    def test_a_body_whose_count_lies(self):
+        """Frames and checksums are right, and the number of records isn't: refused, connection and log unharmed."""
+        body = struct.pack("<II", 2, 3) + b"abcde"  # two records
+        lies = {"one record": (1, body), "three": (3, body), "none": (0, b""), "4 billion": (0xFFFFFFFF, body),
+                "no room for the lengths": (2, b"abc"), "too long": (1, struct.pack("<I", 6) + b"abcde"),
+                "too short": (1, struct.pack("<I", 4) + b"abcde"),
+                "sums that wrap": (2, struct.pack("<II", 0xFFFFFFFF, 6) + b"abcde")}
+        with Cluster(1) as cluster, socket.create_connection(address(cluster, "client"), timeout=TIMEOUT) as member:
+            member.sendall(wire.hello())
+            self.assertEqual(wire.receive(member)[0], wire.HELLO_ACCEPT)
+            for stream, (name, (count, body_of)) in enumerate(lies.items(), 1):
+                with self.subTest(name):
+                    member.sendall(wire.append(stream, count, body_of))
+                    self.assertEqual(wire.append_done(member), [(stream, wire.BAD_BATCH, 0)])
+            member.sendall(wire.append(90, 2, body, body_checksum=1))
+            self.assertEqual(wire.append_done(member), [(90, wire.BAD_BATCH, 0)])
+            member.sendall(wire.append(91, 2, body))
+            self.assertEqual(wire.append_done(member), [(91, wire.COMMITTED, 1)])
+            # A body of another size than it says can't be told from the frame behind it.
+            member.sendall(wire.append(92, 2, body, body_bytes=12))
+            self.assertEqual(member.recv(1), b"")
+            self.assertEqual(cluster.records("n1"), [(1, "ab"), (2, "cde")])
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,205 @@
+#!/usr/bin/env python3
+"""Root works in a folder of another user, who puts links in its way; and who owns what afterwards. Without this a
+service's user could make root write anywhere, or an administrator could lock them out of their own cluster."""
+
+import contextlib
+import os
+import pathlib
+import pwd
+import shutil
+import signal
+import stat
+import subprocess
+import sys
+import tempfile
+import unittest
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+from cluster import BASE_PORT, ENVIRONMENT, TIMEOUT, main, raftctl
+
+OWNER = "nobody"
+
+
+def as_owner(*arguments, cwd):
+    """raftctl, run by the folder's owner."""
+    entry = pwd.getpwnam(OWNER)
+    return subprocess.run(["raftctl", *map(str, arguments)], cwd=cwd, env=ENVIRONMENT, user=entry.pw_uid,
+                          group=entry.pw_gid, extra_groups=[], text=True, capture_output=True, timeout=TIMEOUT,
+                          check=False)
+
+
+def access_of(path):
+    found = path.lstat()
+    return found.st_uid, found.st_gid, stat.S_IMODE(found.st_mode)
+
+
+def all_in(folder):
+    return {str(path.relative_to(folder)): (access_of(path), path.read_bytes() if path.is_file() else b"")
+            for path in folder.rglob("*")}
+
+
+class ForeignFolder(unittest.TestCase):
+    def setUp(self):
+        if os.geteuid() != 0:
+            self.skipTest("NOT TESTED: root in the folder of somebody else (this isn't root)")
+        self.work = pathlib.Path(tempfile.mkdtemp(prefix="raftd-e2e-"))
+        self.addCleanup(shutil.rmtree, self.work, ignore_errors=True)
+        self.addCleanup(self.kill)
+        self.work.chmod(0o755)
+        self.dir = self.work / "demo"
+        self.own = self.dir / "n1"
+        self.victim = self.work / "victim"  # only root may write there; that others may read it shows what is changed
+        self.victim.mkdir()
+        self.victim.chmod(0o755)
+        self.user = pwd.getpwnam(OWNER).pw_uid
+
+    def make(self, *flags):
+        raftctl("init", "demo", "--nodes", 1, "--base-port", BASE_PORT, *flags, cwd=self.work)
+        self.give(self.dir)
+
+    def give(self, folder):
+        for path in (folder, *folder.rglob("*")):
+            os.chown(path, self.user, pwd.getpwnam(OWNER).pw_gid, follow_symlinks=False)
+
+    def run_(self, *arguments, **options):
+        return raftctl(*arguments, cwd=self.dir, **options)
+
+    def kill(self):
+        for file in filter(pathlib.Path.is_file, self.dir.glob("*/data/LOCK")):
+            with contextlib.suppress(OSError, ValueError):
+                os.kill(int(file.read_text()), signal.SIGKILL)
+
+    def lead_astray(self, name, *files):
+        """A link in place of `name`, to a folder of root's that has these files."""
+        for file in files:
+            (self.victim / file).parent.mkdir(parents=True, exist_ok=True)
+            (self.victim / file).write_text("root's")
+            (self.victim / file).chmod(0o600)
+        path = self.own / name
+        if path.is_dir():
+            path.rename(self.work / "aside")
+        path.unlink(missing_ok=True)
+        path.symlink_to(self.victim)
+        return all_in(self.victim)
+
+    def test_certificates_are_written_to_no_link(self):
+        self.make("--tls")
+        before = self.lead_astray("tls", "member.pem", "member.key")
+        self.run_("tls", "renew", "n1", check=9)
+        self.assertEqual(all_in(self.victim), before)
+
+    def test_a_folder_that_its_owner_reaches_elsewhere(self):
+        # As a container's volume is, seen from the machine.
+        self.make("--tls")
+        self.work.chmod(0o700)
+        self.run_("tls", "renew", "n1")
+        self.run_("fsck")
+        self.assertEqual({path for path in self.own.rglob("*") if path.lstat().st_uid != self.user}, set())
+        self.assertIn("can't reach", self.run_("start", check=False).stderr)
+        before = self.lead_astray("tls", "member.pem", "member.key")
+        self.run_("tls", "renew", "n1", check=9)
+        self.assertEqual(all_in(self.victim), before)
+
+    def test_nothing_is_removed_behind_a_link(self):
+        self.make()
+        before = self.lead_astray("data", "wal/one", "snapshot/two", "identity.toml")
+        self.run_("destroy", "--yes", check=False)
+        self.assertEqual(all_in(self.victim), before)
+
+    def test_no_setting_hands_over_another_cluster(self):
+        self.make()
+        raftctl("init", "other", "--nodes", 1, "--base-port", BASE_PORT + 10, cwd=self.work)
+        other = self.work / "other"
+        other.chmod(0o755)
+        before = all_in(other)
+        settings, cluster = self.own / "raftd.toml", self.dir / "cluster.toml"
+        for file, old, new in ((settings, 'data_dir = "data"', f'data_dir = "{other}/n1/data"'),
+                               (cluster, 'data = "n1"', 'data = "../other/n1"')):
+            text = file.read_text()
+            self.assertIn(old, text)
+            file.write_text(text.replace(old, new))
+            self.assertIn("belongs to another user", self.run_("destroy", "--yes", check=9).stderr)
+            self.assertEqual(all_in(other), before)
+            file.write_text(text)
+        raftctl("start", cwd=other)
+        (self.own / "data").rename(self.work / "aside")
+        (self.own / "data").symlink_to(other / "n1" / "data")
+        self.run_("stop", "--kill", check=9)
+        raftctl("status", "--check", cwd=other)
+        raftctl("stop", "--kill", cwd=other)
+
+    def test_a_start_writes_to_no_link(self):
+        self.make()
+        secret = self.victim / "secret"
+        secret.write_text("root's")
+        for name, target in (("raftd.pid", secret), ("raftd.log", self.victim / "new")):
+            (self.own / name).unlink(missing_ok=True)
+            (self.own / name).symlink_to(target)
+            before = all_in(self.victim)
+            self.run_("start", "--wait", "none", check=False)
+            self.assertEqual(all_in(self.victim), before, name)
+            self.run_("stop", "--kill", check=False)
+            (self.own / name).unlink(missing_ok=True)
+
+    def test_a_pipe_holds_no_command_up(self):
+        self.make()
+        for name in ("raftd.pid", "raftd.log", "data/LOCK"):
+            (self.own / name).unlink(missing_ok=True)
+            os.mkfifo(self.own / name)
+            for command in ("why", "stop", "start --wait none", "logs"):
+                self.run_(*command.split(), check=False)
+            self.kill()
+            (self.own / name).unlink(missing_ok=True)
+
+    def test_an_administrator_shuts_nobody_out(self):
+        self.make()
+        file = self.dir / "cluster.toml"
+        file.rename(self.dir / "real.toml")
+        file.symlink_to("real.toml")
+        self.give(file)
+        (self.dir / "real.toml").chmod(0o640)
+        before = access_of(self.dir / "real.toml")
+        self.run_("start")
+        daemon = int((self.own / "raftd.pid").read_text())
+        self.assertEqual(os.stat(f"/proc/{daemon}").st_uid, self.user)
+        self.run_("member", "set", "n1", "--priority", 3)
+        self.assertIn("priority = 3", file.read_text())
+        self.assertTrue(file.is_symlink())
+        self.assertEqual(access_of(self.dir / "real.toml"), before)
+        self.run_("member", "add", "n2", "--local")
+        self.run_("stop")
+        self.run_("fsck", "--repair")
+        self.assertEqual({path for path in self.dir.rglob("*") if path.lstat().st_uid != self.user}, set())
+        for command in (["start"], ["append", "x"], ["destroy", "--yes"]):
+            done = as_owner(*command, cwd=self.dir)
+            self.assertEqual(done.returncode, 7 if command == ["destroy", "--yes"] else 0, done.stderr)
+
+    def test_who_may_not_look_is_told_so(self):
+        raftctl("init", "demo", "--nodes", 1, "--base-port", BASE_PORT, cwd=self.work)
+        for path, mode in ((self.dir, 0o755), (self.own, 0o755), (self.dir / "cluster.toml", 0o644)):
+            path.chmod(mode)
+        self.run_("start")
+        for command in (["stop"], ["start"], ["restart"], ["destroy", "--yes"]):
+            done = as_owner(*command, cwd=self.dir)
+            self.assertEqual(done.returncode, 9, done.stderr)
+            self.assertIn("Permission denied\nhint: run it as", done.stderr)
+        self.run_("status", "--check")
+
+    def test_who_signs_stays_root(self):
+        self.make()
+        self.run_("tls", "init")
+        authority = self.dir / "tls" / "authority"
+        roots = {path for path in self.dir.rglob("*") if path.lstat().st_uid == 0}
+        self.assertEqual(roots, {authority, *authority.iterdir()})
+        self.assertEqual(len(roots), 5)
+        self.run_("tls", "renew")
+        self.assertIn("isn't readable", as_owner("tls", "renew", cwd=self.dir).stderr)
+        # Another cluster's authority in its place must not sign.
+        raftctl("init", "other", "--nodes", 1, "--base-port", BASE_PORT, "--tls", cwd=self.work)
+        authority.rename(self.dir / "aside")
+        authority.symlink_to(self.work / "other" / "tls" / "authority")
+        self.run_("tls", "renew", check=9)
+
+
+if __name__ == "__main__":
+    main()

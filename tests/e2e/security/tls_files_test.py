@@ -1,0 +1,260 @@
+#!/usr/bin/env python3
+"""Certificates as the commands leave them: who gets which, who a handshake says they are for, and what an administrator
+does with them over the years. raftd's own TLS isn't used: Python's judges them."""
+
+import contextlib
+import fcntl
+import json
+import os
+import pathlib
+import shutil
+import signal
+import ssl
+import struct
+import subprocess
+import sys
+import tempfile
+import unittest
+import unittest.mock
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+from cluster import BUILD, ENVIRONMENT, TIMEOUT, Cluster, main, raftctl, until
+
+SHIM = BUILD / "libraftd_disk_shim.so"
+
+
+def shake_hands(first, second):
+    """In memory, until both know each other. An error is that of who refuses."""
+    todo = [first, second]
+    for _ in range(10):
+        for end, other in ((first, second), (second, first)):
+            with contextlib.suppress(ssl.SSLWantReadError):
+                end.tls.do_handshake()
+                todo = [one for one in todo if one is not end]
+            other.received.write(end.sent.read())
+        if not todo:
+            return
+    raise AssertionError("the handshake doesn't end")
+
+
+class End:
+    def __init__(self, context, is_server):
+        self.received, self.sent = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self.tls = context.wrap_bio(self.received, self.sent, server_side=is_server)
+
+    def other(self):
+        """Who the other one is, by the one name in its certificate."""
+        (kind, uri), = self.tls.getpeercert()["subjectAltName"]
+        assert kind == "URI", kind
+        return uri.split("/", 3)[3]
+
+
+def meet(member, dials, kind, trusts):
+    """Who the member in a folder takes the other one for, and the other way round, by URI."""
+    server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    server.load_cert_chain(member / "member.pem", member / "member.key")
+    server.load_verify_locations(member / trusts)
+    server.verify_mode = ssl.CERT_REQUIRED
+    client = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    client.check_hostname = False
+    client.load_cert_chain(dials / f"{kind}.pem", dials / f"{kind}.key")
+    client.load_verify_locations(dials / "members-ca.pem")
+    at_client, at_server = End(client, False), End(server, True)
+    shake_hands(at_client, at_server)
+    return at_server.other(), at_client.other()
+
+
+class Certificates(unittest.TestCase):
+    def setUp(self):
+        self.work = pathlib.Path(tempfile.mkdtemp(prefix="raftd-e2e-"))
+        self.addCleanup(shutil.rmtree, self.work, ignore_errors=True)
+        self.dir = self.work / "demo"
+
+    def make(self, *flags):
+        return raftctl("init", "demo", "--nodes", 3, *flags, cwd=self.work)
+
+    def run_(self, *arguments, **options):
+        return raftctl(*arguments, cwd=self.dir, **options)
+
+    def shown(self):
+        listed = json.loads(self.run_("tls", "show", "-o", "json").stdout)["certificates"]
+        return {one["file"]: one for one in listed}
+
+    def files(self):
+        files = [path for path in self.dir.rglob("*") if path.is_file()]
+        return {str(path.relative_to(self.dir)): path.read_bytes() for path in files}
+
+    def test_a_cluster_begins_with_them(self):
+        self.make("--tls")
+        self.assertEqual(meet(self.dir / "n1/tls", self.dir / "tls", "client", "clients-ca.pem"),
+                         ("client/admin/admin", "member/1"))
+        self.assertEqual(meet(self.dir / "n1/tls", self.dir / "n3/tls", "member", "members-ca.pem"),
+                         ("member/3", "member/1"))
+        with self.assertRaises(ssl.SSLError):  # no client passes for a member
+            meet(self.dir / "n1/tls", self.dir / "tls", "client", "members-ca.pem")
+        self.run_("config", "check")
+        self.run_("fsck")
+        open_files = [path for path in self.dir.rglob("*.key") if path.stat().st_mode & 0o077]
+        self.assertEqual(open_files, [])
+        self.run_("destroy", "--yes")
+        self.assertFalse(self.dir.exists())
+
+    def test_a_cluster_gets_them_later(self):
+        self.make()
+        own = self.dir / "n2" / "raftd.toml"
+        own.write_text(own.read_text() + "\n# mine\n")
+        before = self.files()
+        done = self.run_("tls", "init")
+        self.assertIn("hint: raftctl stop && raftctl start", done.stderr)
+        after = self.files()
+        for name, text in before.items():
+            wanted = text.replace(b"\n[tls]\n", b'\n[tls]\nfolder = "tls"\n') if name.endswith("raftd.toml") else text
+            self.assertEqual(after[name], wanted, name)
+        self.assertIn("nothing is missing", self.run_("tls", "init").stderr)
+        self.assertEqual(self.files(), after)
+
+    def test_renewal(self):
+        self.make("--tls")
+        before = self.files()
+        self.run_("tls", "renew", "n2", "--days", 20)
+        changed = {name for name, text in self.files().items() if text != before[name]}
+        renewed = {"n2/tls/member.pem", "n2/tls/gate.pem"}
+        self.assertEqual(changed, renewed, "the key stays, so that the pair fits at any moment")
+        self.assertEqual({name for name, one in self.shown().items() if one["ends_soon"]}, renewed)
+        self.assertIn("hint: raftctl tls renew", self.run_("tls", "show").stderr)
+        self.run_("tls", "renew")
+        self.assertFalse(any(one["ends_soon"] for one in self.shown().values()))
+        self.assertEqual(self.files()["tls/authority/members-ca.pem"], before["tls/authority/members-ca.pem"])
+
+    def test_a_member_elsewhere(self):
+        self.make("--tls")
+        shutil.move(self.dir / "n3", self.work / "n3")
+        self.assertIn("--into DIR", self.run_("tls", "renew", "n3", check=6).stderr)
+        self.run_("tls", "renew", "n3", "--into", "for-n3")
+        self.assertEqual(meet(self.dir / "n1/tls", self.dir / "for-n3", "member", "members-ca.pem"),
+                         ("member/3", "member/1"))
+        self.run_("destroy", "--yes")  # n3 goes on, and needs somebody who signs
+        self.assertTrue((self.dir / "tls/authority/members-ca.key").exists())
+
+    def test_users(self):
+        self.make("--tls")
+        self.run_("tls", "client", "ingest", "--rights", "append")
+        self.run_("tls", "client", "alice", "--rights", "read+append", "--into", "../a")
+        meets = [meet(self.dir / "n2/tls", folder, "client", "clients-ca.pem")[0]
+                 for folder in (self.dir / "ingest-tls", self.work / "a")]
+        self.assertEqual(meets, ["client/append/ingest", "client/append+read/alice"])
+        self.run_("tls", "client", "ingest", "--rights", "admin", check=7)
+        self.assertEqual(self.shown()["ingest-tls/client.pem"]["subject"], "demo client ingest")
+        self.assertIn("is not one of", self.run_("tls", "client", "bob", "--rights", "all", check=2).stderr)
+        for name in ("a/b", "a,b"):
+            self.run_("tls", "client", name, "--rights", "read", check=2)
+        self.run_("destroy", "--yes")
+        self.assertFalse(self.dir.exists())
+
+    def test_a_stolen_key_of_a_client(self):
+        self.make("--tls")
+        shutil.copytree(self.dir / "tls", self.work / "stolen")
+        for file in self.dir.glob("tls/authority/clients-ca.*"):
+            file.unlink()
+        self.run_("tls", "init")
+        self.assertNotEqual(self.files()["tls/client.key"], (self.work / "stolen/client.key").read_bytes())
+        with self.assertRaises(ssl.SSLError):
+            meet(self.dir / "n1/tls", self.work / "stolen", "client", "clients-ca.pem")
+        self.assertEqual(meet(self.dir / "n1/tls", self.dir / "tls", "client", "clients-ca.pem")[0],
+                         "client/admin/admin")
+
+    def test_a_member_that_takes_the_place_of_another(self):
+        """Until it has caught up, its id isn't the one in cluster.toml."""
+        self.make("--tls")
+        file = self.dir / "cluster.toml"
+        file.write_text(file.read_text().replace("id = 1\n", "id = 4\n"))
+        self.run_("tls", "renew", "n1")
+        who, _ = meet(self.dir / "n2/tls", self.dir / "n1/tls", "member", "members-ca.pem")
+        self.assertEqual(who, "member/1")
+
+    def test_a_renewal_that_waited_signs_by_the_new_authority(self):
+        self.make("--tls")
+        shutil.copytree(self.dir, self.work / "copy")
+        for file in (self.work / "copy/tls/authority").glob("clients-ca.*"):
+            file.unlink()
+        raftctl("tls", "init", cwd=self.work / "copy")
+        folder = os.open(self.dir, os.O_RDONLY)
+        fcntl.flock(folder, fcntl.LOCK_EX)
+        with subprocess.Popen(["raftctl", "tls", "renew"], cwd=self.dir, env=ENVIRONMENT,
+                              stderr=subprocess.DEVNULL) as renewal:
+            files = pathlib.Path(f"/proc/{renewal.pid}/fd")
+            until(lambda: any(os.path.realpath(file) == str(self.dir) for file in files.iterdir()), "it waits")
+            for file in (self.work / "copy/tls/authority").iterdir():
+                shutil.copy(file, self.dir / "tls/authority")
+            os.close(folder)
+            self.assertEqual(renewal.wait(TIMEOUT), 0)
+        self.assertEqual((self.dir / "n1/tls/clients-ca.pem").read_bytes(),
+                         (self.work / "copy/tls/authority/clients-ca.pem").read_bytes())
+
+    def test_a_new_authority_of_members_needs_a_restart_also_after_an_interruption(self):
+        self.make("--tls")
+        old = (self.dir / "n2/tls/members-ca.pem").read_bytes()
+        for file in (self.dir / "tls/authority").glob("members-ca.*"):
+            file.unlink()
+        restart = [json.loads(self.run_("tls", "init", "-o", "json").stdout)["restart_all"]]
+        (self.dir / "n2/tls/members-ca.pem").write_bytes(old)  # as if the call had ended before n2
+        restart += [json.loads(self.run_("tls", "init", "-o", "json").stdout)["restart_all"] for _ in range(2)]
+        self.assertEqual(restart, [True, True, False])
+
+    def test_a_clock_that_is_behind_signs_nothing(self):
+        self.make("--tls")
+        before = self.files()
+        (self.work / "clock").write_bytes(struct.pack("=q", -400 * 86_400 * 1_000_000_000))
+        behind = {"LD_PRELOAD": str(SHIM), "RAFTD_SHIM_CLOCK": str(self.work / "clock")}
+        with unittest.mock.patch.dict(ENVIRONMENT, behind):
+            for command in ("init", "renew"):
+                self.assertIn("clock is behind", self.run_("tls", command, check=1).stderr)
+        self.assertEqual(self.files(), before)
+
+    def test_where_nothing_signs(self):
+        self.make()
+        for command in (["renew"], ["client", "x", "--rights", "read"], ["show"]):
+            self.assertIn("hint: raftctl tls init", self.run_("tls", *command, check=6).stderr)
+        self.run_("tls", "init")
+        shutil.rmtree(self.dir / "tls" / "authority")
+        before = self.files()
+        for command in (["tls", "init"], ["tls", "renew"], ["tls", "client", "x", "--rights", "read"],
+                        ["member", "replace", "n1", "--local"]):
+            self.assertIn("signed on another machine", self.run_(*command, check=7).stderr, command)
+        self.assertEqual(self.files(), before)
+
+    def test_the_doctor_looks_at_them(self):
+        raftctl("init", "demo", "--nodes", 1, "--tls", cwd=self.work)
+        self.assertRegex(self.run_("doctor", check=False).stdout, "(?m)^good +tls: 5 certificates")
+        self.run_("tls", "renew", "n1", "--days", 3)
+        (self.dir / "n1/tls/member.key").chmod(0o644)
+        said = self.run_("doctor", check=False).stdout
+        self.assertRegex(said, "(?m)^warning +tls: .*/n1/tls/member.pem expires on .*: raftctl tls renew")
+        self.assertRegex(said, "(?m)^warning +tls: others may read the key of .*/n1/tls/member.pem: chmod 600 ")
+
+
+class Reloading(unittest.TestCase):
+    def test_settings_with_an_error_do_not_hold_up_a_new_certificate(self):
+        with Cluster(1, flags=["--tls"]) as cluster:
+            log = cluster.dir / "n1" / "raftd.log"
+            cluster.run("tls", "renew", "n1")
+            cluster.configure("n1", "limits", tails_max=0)
+            seen = len(log.read_text())
+            cluster.signal("n1", signal.SIGHUP)
+            until(lambda: "taken=certificate" in log.read_text()[seen:], "the certificate is taken")
+
+
+class Joining(unittest.TestCase):
+    def test_a_new_member_brings_its_own(self):
+        with Cluster(1, flags=["--tls"]) as cluster:
+            cluster.names.append("n2")
+            cluster.run("member", "add", "n2", "--local")
+            cluster.run("member", "add", "n3", "--peer", "127.0.0.1:9", "--make-folder", "for-n3")
+            ours = cluster.dir / "n1/tls"
+            self.assertEqual(meet(ours, cluster.dir / "n2/tls", "member", "members-ca.pem")[0], "member/2")
+            self.assertEqual(meet(ours, cluster.dir / "for-n3/n3/tls", "member", "members-ca.pem")[0], "member/3")
+            self.assertIn('folder = "tls"', (cluster.dir / "for-n3/n3/raftd.toml").read_text())
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,76 @@
+#!/usr/bin/env python3
+"""What version 0.1.0 left on a disk, every later one reads: a cluster's folder as it was, with archives, log files, a
+cursor, a checkpoint and a producer, started by today's programs.
+
+Run with RAFTD_FREEZE=VERSION in the environment, it makes the folder of a new version instead."""
+
+import json
+import os
+import pathlib
+import re
+import shutil
+import subprocess
+import sys
+import unittest
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+from cluster import BASE_PORT, ROOT, Cluster, main
+
+FROZEN = ROOT / "tests/support/golden"
+EARLY = [f"early {number}" for number in range(1, 41)]
+LATE = [f"late {number}" for number in range(1, 11)]
+JOB = [f"job {number}" for number in range(1, 21)]
+STATE = "what 30 records came to"
+
+
+def freeze(version):
+    """Archives first, then more in the log files."""
+    with Cluster(1, start=False) as cluster:
+        cluster.configure("n1", "log", segment_bytes="1MiB")
+        cluster.run("start")
+        cluster.run("append", stdin="\n".join(EARLY))
+        cluster.run("cursor", "set", "audit", 5, "--hold-max", "1GiB")
+        cluster.run("checkpoint", "put", "-", "--upto", 30, stdin=STATE)
+        cluster.run("retention", "set", "--records", 1000)
+        cluster.run("snapshot", "take")
+        cluster.run("append", "--producer", "job", "--batch", 7, stdin="\n".join(JOB))
+        cluster.run("append", stdin="\n".join(LATE))
+        cluster.run("stop")
+        for log in cluster.dir.glob("n1/*.log*"):
+            log.unlink()
+        subprocess.run(["tar", "-C", cluster.dir, "--zstd", "--sort=name", "--owner=0", "--group=0", "-cf",
+                        FROZEN / f"cluster-{version}.tar.zst", "."], check=True)
+
+
+class Frozen(unittest.TestCase):
+    def test_each_versions_folder(self):
+        folders = sorted(FROZEN.glob("cluster-*.tar.zst"))
+        self.assertTrue(folders)
+        for folder in folders:
+            with self.subTest(folder.name), Cluster(1, start=False) as cluster:
+                self.look(folder, cluster)
+
+    def look(self, folder, cluster):
+        shutil.rmtree(cluster.dir)
+        cluster.dir.mkdir()
+        subprocess.run(["tar", "-C", cluster.dir, "--zstd", "-xf", folder], check=True)
+        self.assertEqual(cluster.run("fsck", "n1", "-o", "json", check=False).returncode, 0)
+        toml = cluster.dir / "cluster.toml"
+        ports = iter(range(BASE_PORT, BASE_PORT + 9))  # free ones: the member moves, as running.md says
+        toml.write_text(re.sub(r"(?<=127.0.0.1:)\d+", lambda _: str(next(ports)), toml.read_text()))
+        cluster.run("start")
+        cluster.run("member", "apply")
+        self.assertEqual(cluster.records("n1"), list(enumerate(EARLY + JOB + LATE, 1)))
+        self.assertEqual(cluster.run("cursor", "get", "audit").stdout, "5\n")
+        self.assertEqual(cluster.run("checkpoint", "get", "-").stdout, STATE)
+        kept = json.loads(cluster.run("retention", "show", "-o", "json").stdout)
+        self.assertEqual(kept["records"], 1000, kept)
+        cluster.run("append", "--producer", "job", "--resume", stdin="\n".join([*JOB, "job 21"]))
+        self.assertEqual(cluster.records("n1")[-2:], [(70, LATE[-1]), (71, "job 21")])
+
+
+if __name__ == "__main__":
+    if version := os.environ.get("RAFTD_FREEZE"):
+        freeze(version)
+    else:
+        main()

@@ -1,0 +1,115 @@
+#!/usr/bin/env python3
+"""Bytes that change on the disk of a stopped member: it starts, repairs itself from the others while the cluster
+works, and all is as it was. If no member has the bytes any more, the members end with 21 and say what is lost."""
+import pathlib
+import random
+import signal
+import subprocess
+import sys
+import unittest
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "lib"))
+from cluster import ENVIRONMENT, TIMEOUT, Cluster, Load, PacedWriter, main, until
+from corruption import archives, data_files, fill, flip, flip_in_record, small_log
+
+
+def events(cluster):
+    return cluster.run("events", "-n", "500").stdout
+
+
+class Repair(unittest.TestCase):
+    def test_a_segment_and_an_archive_under_load(self):
+        with Cluster(3, start=False) as cluster:
+            small_log(cluster, keep="64MiB")
+            cluster.run("start")
+            fill(cluster, records=1000, record_bytes=2000)
+            cluster.run("append", stdin="".join(f"tail-{n}-{'z' * 2000}\n" for n in range(200)))
+            leader = next(m["name"] for m in cluster.status()["members"] if m["role"] == "leader")
+            victim = next(name for name in cluster.names if name != leader)
+            cluster.run("stop", victim)
+            active = [path for path in data_files(cluster, victim, "wal/*.wal") if b"tail-" in path.read_bytes()][-1]
+            flip_in_record(active, b"tail-")
+            archive = archives(cluster, victim)[0]
+            flip(archive, 100)
+            with Load(cluster, writer_type=PacedWriter) as load:
+                load.progress(1)
+                cluster.run("start", victim)
+                until(lambda: f"repaired file=wal/{active.name}" in events(cluster), "the segment is whole again")
+                cluster.run("verify", "--deep", check=8)  # names the archive, which it reads
+                until(lambda: f"repaired file=snapshot/{archive.name}" in events(cluster), "the archive too")
+                load.progress()
+            self.assertIn("identical on 3 of 3 members", cluster.run("verify", "--deep").stdout)
+            self.assertEqual([alarm for m in cluster.status()["members"] for alarm in m["alarms"]], [])
+            cluster.run("stop", victim)
+            cluster.run("start", victim)
+            self.assertIn("identical on 3 of 3 members", cluster.run("verify", "--deep").stdout)
+
+    def test_an_archive_that_the_others_packed_otherwise(self):
+        """Its file has another size then than the manifest says; nobody may take that for damage."""
+        with Cluster(3, start=False) as cluster:
+            small_log(cluster)
+            for name in cluster.names:
+                cluster.configure(name, "snapshot", compression=1 if name == "n1" else 19)
+            cluster.run("start")
+            draw = random.Random(1)
+            words = [f"{draw.getrandbits(40):x}" for _ in range(3000)]
+            cluster.run("append", stdin="".join(" ".join(draw.choices(words, k=40)) + "\n" for _ in range(1500)))
+            cluster.run("snapshot", "take")
+            archive = archives(cluster, "n1")[0]
+            before = archive.stat().st_size
+            flip(archive, 100)
+            cluster.run("verify", "--deep", check=8)
+            until(lambda: f"repaired file=snapshot/{archive.name}" in events(cluster), "the archive is whole again")
+            self.assertNotEqual(archive.stat().st_size, before)
+            save = cluster.work / "save.tar"
+            for start_again in (False, True):
+                if start_again:
+                    cluster.run("restart", "n1")
+                    cluster.run("wait", "healthy")
+                cluster.run("snapshot", "save", save, "--force", "--node", "n1")
+                cluster.run("snapshot", "verify", save)
+            cluster.run("stop")
+            cluster.run("fsck", "n1/data")
+            cluster.run("snapshot", "verify", "n1/data")
+            cluster.run("recover", "--force-new-cluster", "n1/data", "--dry-run")
+
+    def test_a_reader_that_meets_damage_waits_or_reads_elsewhere(self):
+        with Cluster(3, start=False) as cluster:
+            small_log(cluster, keep="64MiB")
+            cluster.run("start")
+            # More than the members keep in memory, and in no archive yet.
+            cluster.run("append", stdin="".join(f"0-{n}-{'z' * 3000}\n" for n in range(2000)))
+            whole = cluster.run("tail", "-n", "all").stdout
+            for name, record in (("n1", 100), ("n2", 100), ("n3", 300)):
+                start = b"0-%d-" % record
+                segment = next(path for path in data_files(cluster, name, "wal/*.wal") if start in path.read_bytes())
+                flip_in_record(segment, start)
+            for name in ("n2", "n3"):
+                cluster.signal(name, signal.SIGSTOP)  # nobody can repair n1
+            with open(cluster.work / "seen", "w+") as seen, \
+                 subprocess.Popen(["raftctl", "tail", "-n", "all", "--local", "--node", "n1"], cwd=cluster.dir,
+                                  env=ENVIRONMENT, stdout=seen) as tail:
+                log = cluster.dir / "n1" / "raftd.log"
+                until(lambda: tail.poll() is not None or log.read_text().count("log_read_failed") > 5, "several tries")
+                for name in ("n2", "n3"):
+                    cluster.signal(name, signal.SIGCONT)
+                self.assertEqual(tail.wait(TIMEOUT), 0)
+                self.assertEqual((cluster.work / "seen").read_text(), whole)
+            cluster.wait_leader()
+            self.assertEqual(cluster.run("tail", "-n", "all").stdout, whole)
+
+    def test_what_nobody_has_is_named(self):
+        with Cluster(1) as cluster:
+            cluster.run("append", stdin="".join(f"first-{n}-{'y' * 200}\n" for n in range(50)))
+            cluster.run("append", stdin="".join(f"second-{n}\n" for n in range(50)))
+            cluster.run("stop")
+            segment = data_files(cluster, "n1", "wal/*.wal")[0]
+            flip_in_record(segment, b"first-25-")
+            started = cluster.run("start", check=False)
+            said = started.stdout + started.stderr + cluster.run("logs", "n1", check=False).stdout
+            self.assertIn("are lost here and no other member has them", said)
+            self.assertIn(segment.name, said)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,499 @@
+"""A cluster in a bad world, and witnesses of what it promises.
+
+Five members, each on a host of its own (namespaces.py), with certificates. They are killed, paused and cut off, their
+links and disks fail, their clocks jump, they come and go, while eight producers append, five readers follow the log,
+and a key-value server answers. chaos_test.py has a minute of it, scripts/chaos as many as you like."""
+
+import collections
+import contextlib
+import os
+import random
+import re
+import shutil
+import signal
+import struct
+import subprocess
+import sys
+import threading
+import time
+
+import namespaces
+import stopped_thread
+from availability import ELECTION_TIMEOUT, Availability, MachineProbe
+from cluster import BUILD, ENVIRONMENT, TIMEOUT, Cluster, raftctl, until
+from kv_cluster import Client, Kvd
+from linearizable import first_contradiction, linearizable
+from small_disk import MIB, mount
+from workload import Job, Producer, Reader, Oracle, check_backup
+
+HOSTS = [f"n{number}" for number in range(1, 8)]
+SMALL = {"n1": 200, "n2": 200}  # members with a disk of their own, in MiB; they never leave
+LONG = 10  # seconds of silence whose reason somebody will want to know
+TROUBLE = {0, 3, 4, 5, 7, 8, 10}  # how a command may end beside a fault; the same command then finishes it
+BRIEFLY = ("--timeout", "2s")  # beside a fault, which lasts as long as the command: a majority may be paused
+SHIM = BUILD / "libraftd_disk_shim.so"
+
+
+class World(Cluster):
+    """`with World(seed) as world:` is the cluster, its witnesses at work. `names` are its members. After a failure,
+    or if no append was acknowledged for LONG seconds, the directory `keep` has the members' logs and a timeline."""
+
+    def __init__(self, seed, keep=None):
+        super().__init__(5, start=False)
+        self.keep = keep
+        self.random = random.Random(seed)
+        self.hosts = namespaces.Hosts(HOSTS)
+        self.truth, self.jobs = Oracle(), {}
+        self.availability = Availability()
+        self.probe = MachineProbe(self.availability, self.work / "probe", self.measured_pids)
+        self.witnesses, self.servers, self.clients = [], [], []
+        self.counts = collections.Counter()
+        self.judged = 0
+
+    def __enter__(self):
+        self.hosts.__enter__()
+        try:
+            members = [part for name in self.names
+                       for part in ("--member", f"{name}={self.hosts.address[name]}:7101")]
+            raftctl("init", "demo", "--tls", "--no-http", *members, cwd=self.work)
+            for name in HOSTS:
+                (self.work / f"clock-{name}").write_bytes(bytes(8))
+            for name in self.names:
+                self.prepare_member(name)
+                self.start(name)
+            self.run("wait", "healthy", "--timeout", "60s")
+            self.begin_witnesses()
+        except BaseException:
+            self.__exit__(*sys.exc_info())
+            raise
+        return self
+
+    def __exit__(self, kind, error, trace):
+        self.probe.stopping.set()
+        for witness in self.witnesses + self.clients:
+            witness.stopping.set()
+        for witness in self.witnesses:
+            witness.kill_process()
+        for server in self.servers:
+            with contextlib.suppress(OSError):
+                server.process.kill()
+        self.names = HOSTS
+        if self.keep and (kind is not None or self.truth.silence > LONG or any(self.bugs())):
+            self.keep.mkdir(parents=True, exist_ok=True)
+            (self.keep / "timeline").write_text("\n".join(self.availability.timeline) + "\n")
+            for log in self.dir.glob("n*/raftd.log*"):
+                (self.keep / log.parent.name).mkdir(exist_ok=True)
+                shutil.copy(log, self.keep / log.parent.name)
+        try:
+            super().__exit__(kind, error, trace)
+        finally:
+            for name in SMALL:
+                subprocess.run(["umount", "-l", self.dir / name / "data"], capture_output=True, check=False)
+            shutil.rmtree(self.work, ignore_errors=True)
+            self.hosts.__exit__(kind, error, trace)
+
+    def prepare_member(self, name):
+        """Settings for a new member, in force from its next start; and its disk, if that is to be small."""
+        self.configure(name, "debug", faults=True)
+        self.configure(name, "log", segment_bytes="4MiB", disk_free_min="12MiB", disk_free_reserve="6MiB")
+        self.configure(name, "snapshot", wal_keep_bytes="4MiB")
+        self.configure(name, "raft", election_timeout=f"{ELECTION_TIMEOUT * 1000:.0f}ms", heartbeat_interval="50ms")
+        if name in SMALL:
+            data, kept = self.dir / name / "data", self.work / f"kept-{name}"
+            data.rename(kept)
+            mount("tmpfs", data, SMALL[name], self.work)
+            shutil.copytree(kept, data, dirs_exist_ok=True)
+            os.chmod(data, 0o700)
+
+    def on(self, name, *words, timeout=2 * TIMEOUT):
+        """raftctl on that host, whose clock may be wrong."""
+        environment = ENVIRONMENT | {"LD_PRELOAD": str(SHIM), "RAFTD_SHIM_CLOCK": str(self.work / f"clock-{name}")}
+        return subprocess.run([*self.hosts.inside(name), "raftctl", *map(str, words)], cwd=self.dir, text=True,
+                              env=environment, stdin=subprocess.DEVNULL, capture_output=True, timeout=timeout,
+                              check=False)
+
+    def start(self, name):
+        done = self.on(name, "start", name, "--wait", "none")
+        if done.returncode != 0:
+            raise AssertionError(f"start {name}: exit {done.returncode}\n{done.stdout}{done.stderr}")
+        self.availability.end_faults("killed", member=name)
+
+    def restart_if_killed(self, name):
+        if self.alive(name):
+            return
+        if not self.availability.has_fault("killed", name):
+            raise AssertionError(f"{name} exited although the test did not kill it\n{self.diagnostics()}")
+        self.start(name)
+
+    def measured_pids(self):
+        """Returns the PIDs of the processes that an append depends on: the members and the producers."""
+        pids = [witness.process.pid for witness in self.witnesses if isinstance(witness, Producer) and witness.process]
+        for name in self.names:
+            with contextlib.suppress(OSError, ValueError, IndexError):  # the member is starting
+                pids.append(self.pid(name))
+        return pids
+
+    def voters_in_file(self):
+        blocks = (self.dir / "cluster.toml").read_text().split("[[member]]")[1:]
+        return {re.search(r'name = "(.*?)"', block)[1] for block in blocks if '"learner"' not in block}
+
+    def begin_witnesses(self):
+        self.availability.set_voters(self.voters_in_file())
+        self.probe.start()
+        self.truth.answered_at = time.monotonic()
+        self.servers = [Kvd(self, number, "--checkpoint-every", 2000).start() for number in range(2)]
+        self.clients = [Client(number, self.servers) for number in range(3)]
+        self.witnesses = [*(Reader(self, f"r{number}") for number in range(5)),
+                          *(Producer(self, f"p{number}") for number in range(6)),
+                          *(Job(self, str(number)) for number in range(2))]
+        for witness in self.witnesses + self.clients:
+            witness.start()
+
+    def diagnostics(self):
+        """What the cluster says of itself, for a failure."""
+        said = [self.run(*words, check=False) for words in (("status",), ("member", "list"), ("why",))]
+        return "\n".join(done.stdout + done.stderr for done in said)
+
+    def command(self, *words, on=None, wanted=TROUBLE):
+        """To its end; beside faults it may have to give up. True when it has done what it should."""
+        done = self.on(on, *words) if on else self.run(*words, check=False, timeout=2 * TIMEOUT)
+        if done.returncode not in wanted:
+            raise AssertionError(f"{' '.join(map(str, words))}: exit {done.returncode}\n{done.stdout}{done.stderr}")
+        return done.returncode == 0
+
+    # --- faults: each is there for its `with` block
+
+    def some(self, most=2):
+        return self.random.sample(self.names, self.random.randint(1, most))
+
+    @contextlib.contextmanager
+    def killed(self):
+        names = self.some() if self.random.random() < 0.85 else list(self.names)
+        for name in names:
+            self.kill_quietly(name)
+        yield
+
+    @contextlib.contextmanager
+    def paused(self):
+        for name in self.some():
+            self.availability.add_fault("paused", name)
+            with contextlib.suppress(OSError, ValueError):
+                self.signal(name, signal.SIGSTOP)
+        yield
+
+    @contextlib.contextmanager
+    def cut(self):
+        ways = [(one, other) for one in self.names for other in self.names if one != other]
+        for one, other in self.random.sample(ways, self.random.randint(1, 6)):
+            self.availability.add_fault("cut", one, other)
+            self.hosts.cut(one, other)
+        yield
+
+    @contextlib.contextmanager
+    def unplugged(self):
+        for name in self.some(1):
+            self.availability.add_fault("unplugged", name)
+            self.hosts.unplug(name)
+        yield
+
+    @contextlib.contextmanager
+    def bad_links(self):
+        for name in self.some(3):
+            for words in (("drop", name, self.random.randint(1, 20)), ("duplicate", name, 20),
+                          ("delay", name, f"{self.random.randint(1, 60)}ms")):
+                self.availability.note(" ".join(map(str, words)))
+                # Exit code 9 means that the member is not up yet. Waiting for more timeouts of an unresponsive member
+                # would prolong the other faults of this step.
+                if not self.command("fault", *words, "--for", "10s", *BRIEFLY, wanted=TROUBLE | {9}):
+                    break
+        yield
+
+    @contextlib.contextmanager
+    def full_disk(self):
+        name = self.random.choice(sorted(SMALL))
+        self.availability.add_fault("full_disk", name)
+        with open(self.dir / name / "data/filler", "wb", buffering=0) as filler:
+            with contextlib.suppress(OSError):
+                while filler.write(bytes(MIB)):
+                    pass
+        yield
+
+    @contextlib.contextmanager
+    def hung_disk(self):
+        with contextlib.ExitStack() as stack:
+            for name in self.some():
+                self.availability.add_fault("hung_disk", name)
+                with contextlib.suppress(OSError, ValueError, AssertionError):  # it runs no more
+                    stack.enter_context(stopped_thread.held(self.pid(name), "raftd-disk"))
+            yield
+        self.availability.end_faults("hung_disk")
+
+    @contextlib.contextmanager
+    def clock(self):
+        """It stays wrong, by less than an hour."""
+        for name in self.some():
+            ahead = self.random.randint(-50 * 60, 50 * 60) * 10**9
+            self.availability.note(f"clock of {name} is off by {ahead // 10**9} s")
+            # The shim maps this file, so truncating it would kill the member with SIGBUS.
+            with open(self.work / f"clock-{name}", "r+b") as file:
+                file.write(struct.pack("<q", ahead))
+        yield
+
+    @contextlib.contextmanager
+    def clients_killed(self):
+        for witness in self.random.sample(self.witnesses, 4):
+            witness.kill_process()
+        server = self.random.choice(self.servers)
+        server.kill()
+        yield
+        self.restart_later.append(server)
+
+    # --- what operators do, beside whatever else happens
+
+    @contextlib.contextmanager
+    def transfer(self):
+        name = self.random.choice(self.names)
+        self.command("transfer-leader", name, *BRIEFLY, wanted=TROUBLE | {2})  # 2: it has no vote
+        yield
+
+    @contextlib.contextmanager
+    def certificates(self):
+        self.command("tls", "renew")
+        for name in self.names:
+            with contextlib.suppress(OSError, ValueError):
+                self.signal(name, signal.SIGHUP)
+        yield
+
+    @contextlib.contextmanager
+    def backup(self):
+        yield
+        self.restore_later = True
+
+    @contextlib.contextmanager
+    def change(self):
+        """Of the members, once the other faults are over: what it meets is trouble enough."""
+        yield
+        self.change_later = True
+
+    KINDS = ("killed", "paused", "cut", "unplugged", "bad_links", "full_disk", "hung_disk", "clock", "clients_killed",
+             "transfer", "certificates", "backup", "change")
+
+    def step(self, kinds):
+        """These at a time, for a moment; then all heals, and everybody has to get on."""
+        self.restart_later, self.restore_later, self.change_later = [], False, False
+        self.availability.note("step: " + ", ".join(kinds))
+        with contextlib.ExitStack() as stack:
+            for kind in kinds:
+                self.counts[kind] += 1
+                stack.enter_context(getattr(self, kind)())
+            time.sleep(self.random.random() * 3)
+            # Most faults are shorter than the stall limit, so healing them now would hide a failover that never ends.
+            if self.availability.has_healthy_majority():
+                self.wait_for_producers()
+        self.heal()
+        if self.change_later:
+            self.change_members()
+        if self.restore_later:
+            check_backup(self)
+        self.progress()
+        self.check_run(older_than=60)
+
+    def wait_for_producers(self):
+        """Waits until each producer has an acknowledgment for a record that it sent after this call began."""
+        marks = [(witness, witness.sent) for witness in self.witnesses if isinstance(witness, Producer)]
+        until(lambda: self.failure() or all(producer.newest_acknowledged > mark for producer, mark in marks),
+              "a new acknowledgment for each producer")
+        self.check()
+
+    def heal(self):
+        self.hosts.repair_all()
+        self.availability.end_faults("cut", "unplugged")
+        for name in SMALL:
+            with contextlib.suppress(FileNotFoundError):
+                (self.dir / name / "data/filler").unlink()
+        self.availability.end_faults("full_disk")
+        for name in self.names:
+            with contextlib.suppress(OSError, ValueError):
+                self.signal(name, signal.SIGCONT)
+            self.restart_if_killed(name)
+            self.availability.end_faults("paused", "killed", member=name)
+        while self.restart_later:
+            self.restart_later.pop().start()
+        if not self.command("wait", "healthy", "--timeout", f"{TIMEOUT}s"):
+            raise AssertionError(f"it doesn't heal\n{self.diagnostics()}")
+
+    def progress(self):
+        marks = [(witness, witness.done) for witness in self.witnesses if not isinstance(witness, Job)]
+        answers = [(client, client.counts["done"]) for client in self.clients]
+
+        def all_got_on():
+            return self.failure() or (all(witness.done > mark for witness, mark in marks)
+                                      and all(client.counts["done"] > mark for client, mark in answers))
+
+        try:
+            until(all_got_on, "something new for each witness")
+        except AssertionError as error:
+            stuck = [witness.name_ for witness, mark in marks if witness.done <= mark]
+            stuck += [f"client {client.number}" for client, mark in answers if client.counts["done"] <= mark]
+            raise AssertionError(f"{error}: not for {', '.join(stuck)}\n{self.diagnostics()}") from None
+        self.check()
+
+    def failure(self):
+        return next((source.failure for source in (self.truth, *self.clients, self.availability) if source.failure),
+                    None)
+
+    def check(self):
+        if failure := self.failure():
+            raise AssertionError(f"{failure}\n{self.diagnostics()}")
+
+    def change_members(self):
+        """One comes, goes or both; or loses its vote, or gets it back; or its disk is lost."""
+        movable, spare = ([name for name in names if name not in SMALL] for names in (
+            self.names, [name for name in HOSTS if name not in self.names]))
+        one, other = self.random.choice(movable), self.random.choice(spare) if spare else None
+        kinds = ["vote"] + ["comes"] * (2 if spare else 0) + ["goes", "lost"] * (len(self.names) > 4)
+        kind = self.random.choice(kinds + ["both"] * bool(spare))
+        self.counts[kind] += 1
+        self.availability.note(f"membership change: {kind}")
+        if kind == "lost":
+            self.lose_disk(one)
+        elif kind == "vote":
+            roles = {'"learner"': '"voter"', '"voter"': '"learner"'}
+            self.edit(lambda block: block if f'name = "{one}"' not in block else
+                      re.sub("|".join(roles), lambda role: roles[role[0]], block))
+            self.apply(self.names[0])
+        else:
+            leaves, comes = one if kind != "comes" else None, other if kind != "goes" else None
+            self.edit(lambda block: "" if f'name = "{leaves}"' in block else block, comes)
+            self.apply(comes or self.names[0], leaves)
+            self.names = sorted((set(self.names) - {leaves}) | ({comes} - {None}))
+            if comes:
+                self.prepare_member(comes)
+        self.availability.set_voters(self.voters_in_file())
+        self.availability.end_faults("joining")
+        self.heal()
+
+    def edit(self, change, comes=None):
+        """cluster.toml, block by block; then a new member."""
+        file, old_voters = self.dir / "cluster.toml", self.voters_in_file()
+        head, *blocks = file.read_text().split("[[member]]")
+        blocks = [block for block in map(change, blocks) if block]
+        if comes:
+            self.availability.add_fault("joining", comes)
+            shutil.rmtree(self.dir / comes, ignore_errors=True)  # it was a member before
+            blocks.append(f'\nname = "{comes}"\npeer = "{self.hosts.address[comes]}:7101"\n'
+                          f'client = "{self.hosts.address[comes]}:7201"\ndata = "{comes}"\n')
+        new = file.with_suffix(".new")
+        new.write_text("[[member]]".join([head, *blocks]))
+        new.replace(file)
+        self.availability.set_voters(old_voters, self.voters_in_file())
+
+    def apply(self, on, leaves=None):
+        """On the host where a new member is to start. One may die meanwhile; the same command then goes on."""
+        victim = threading.Timer(self.random.random(), self.kill_quietly, [self.random.choice(self.names)])
+        victim.start()
+        self.repeat(on, "member", "apply", "--yes", leaves=leaves)
+        victim.join()
+
+    def lose_disk(self, name):
+        self.availability.add_fault("joining", name)
+        self.kill(name)
+        shutil.rmtree(self.dir / name / "data")
+        self.repeat(name, "member", "replace", name, "--local", "--yes", leaves=name)
+
+    def repeat(self, on, *words, leaves):
+        """Until it's done. All but `leaves` are kept running."""
+        said = [""]
+
+        def done():
+            ended = self.on(on, *words)
+            said[0] = f"exit {ended.returncode}: {ended.stdout}{ended.stderr}"
+            if ended.returncode not in TROUBLE:
+                raise AssertionError(f"{' '.join(words)}: {said[0]}")
+            for name in self.names:
+                if name != leaves:
+                    self.restart_if_killed(name)
+            return ended.returncode == 0
+
+        try:
+            until(done, " ".join(words))
+        except AssertionError as error:
+            raise AssertionError(f"{error}\n{said[0]}\n{self.diagnostics()}") from None
+
+    def kill_quietly(self, name):
+        self.availability.add_fault("killed", name)
+        with contextlib.suppress(OSError, ValueError):  # the member is already dead
+            os.kill(self.pid(name), signal.SIGKILL)
+
+    def check_run(self, older_than):
+        """The history of each key that no client uses any more, and forgets it."""
+        now, histories = time.monotonic(), {}
+        for client in self.clients:
+            for key in [key for key in list(client.history) if now - float(key.split(".")[1]) > older_than]:
+                histories.setdefault(key, []).extend(client.history.pop(key))
+        for key, history in histories.items():
+            if not linearizable(history):
+                raise AssertionError(f"key {key} isn't linearizable:\n{first_contradiction(history)}")
+            self.judged += len(history)
+
+    def finish(self):
+        """No more work; then every reader and every member has everything."""
+        for witness in self.witnesses:
+            if not isinstance(witness, Reader):
+                witness.finish()
+        for client in self.clients:
+            client.stopping.set()
+            client.join(TIMEOUT)
+        self.check()
+        self.check_run(older_than=0)
+        readers = [witness for witness in self.witnesses if isinstance(witness, Reader)]
+        until(lambda: self.truth.failure or (
+            not self.truth.told and all(reader.next > self.truth.newest_told for reader in readers)),
+            "all acknowledged records at each reader")
+        for reader in readers:
+            reader.stopping.set()
+            reader.process.send_signal(signal.SIGINT)
+            reader.finish()
+        self.check()
+        for name, count in self.jobs.items():
+            if self.truth.last[name] != count:
+                raise AssertionError(f"{name} is through, and has {self.truth.last[name]} of {count} records")
+        self.run("wait", "healthy")
+        for name in self.names:
+            self.run("wait", "caught-up", name)
+            stream = self.records(name)
+            if [lsn for lsn, _ in stream] != list(range(stream[0][0], stream[-1][0] + 1)):
+                raise AssertionError(f"{name} has a gap or a repeat")
+            for lsn, text in stream:
+                if self.truth.records.get(lsn, text) != text:
+                    raise AssertionError(f"{name} has {text} at {lsn}, readers had {self.truth.records[lsn]}")
+            if stream[-1][0] < self.truth.newest_told:
+                raise AssertionError(f"{name} ends with {stream[-1][0]}, {self.truth.newest_told} was acknowledged")
+
+    def summary(self):
+        """One line of name=number pairs, to be added up."""
+        numbers = {"appends": self.truth.acknowledged, "commands": self.judged, "jobs": len(self.jobs), **self.counts}
+        counts = " ".join(f"{name}={count}" for name, count in numbers.items())
+        return f"{counts} silence_s={self.truth.silence:.1f} {self.availability.summary()}"
+
+
+def skip_reason():
+    """Why this machine can't have such a world; None when it can."""
+    return namespaces.skip_reason() or stopped_thread.skip_reason() or None
+
+
+def run(seconds, seed, say, keep=None, enough=None):
+    """Its summary. Each kind of fault comes once before any comes again. The event `enough` ends it early."""
+    with World(seed, keep) as world:
+        end = time.monotonic() + seconds
+        deck = []
+        while time.monotonic() < end and not (enough and enough.is_set()):
+            if len(deck) < 2:
+                deck += world.random.sample(World.KINDS, len(World.KINDS))
+            kinds = [deck.pop() for _ in range(world.random.randint(1, 2))]
+            world.step(dict.fromkeys(kinds))
+            say(f"{', '.join(dict.fromkeys(kinds))}: {world.truth.acknowledged} appends, members "
+                f"{' '.join(world.names)}, longest silence {world.truth.silence:.1f} s, "
+                f"longest stall {world.availability.longest_stall:.2f} s")
+        world.finish()
+        return world.summary()

@@ -1,0 +1,234 @@
+"""Programs that use a cluster while everything fails, and what they know together: chaos.py has them at work. Each
+raftctl may end at any time, and is followed by another."""
+
+import collections
+import contextlib
+import json
+import random
+import shutil
+import signal
+import subprocess
+import threading
+import time
+
+from cluster import ENVIRONMENT, TIMEOUT, raftctl
+
+
+class Oracle:
+    """What is in the log, by all who read it and all who were told. It keeps the newest records only, since a run may
+    take hours."""
+
+    WINDOW = 200_000
+
+    def __init__(self):
+        self.lock = threading.Lock()
+        self.records = {}  # LSN -> text
+        self.newest = 0  # that anybody has read
+        self.told = {}  # LSN -> text: acknowledged, and read by nobody yet
+        self.floors = {}  # text -> the highest LSN acknowledged before it was sent: it must stand behind that
+        self.last = collections.Counter()  # producer -> number of its newest record in the log
+        self.acknowledged = self.newest_told = 0
+        self.answered_at, self.silence = time.monotonic(), 0.0  # seconds without any answer, at most
+        self.failure = None
+
+    def fail(self, what):
+        self.failure = self.failure or what
+
+    def sends(self, text):
+        with self.lock:
+            self.floors[text] = self.newest_told
+
+    def acknowledge(self, text, lsn):
+        with self.lock:
+            now = time.monotonic()
+            self.silence, self.answered_at = max(self.silence, now - self.answered_at), now
+            self.acknowledged += 1
+            self.newest_told = max(self.newest_told, lsn)
+            if lsn > self.newest:
+                if self.told.setdefault(lsn, text) != text:
+                    self.fail(f"LSN {lsn} was given to {text} and to {self.told[lsn]}")
+            elif self.records.get(lsn) != text:
+                self.fail(f"{text} was acknowledged at {lsn}, where {self.records.get(lsn)} stands")
+
+    def read(self, lsn, text):
+        with self.lock:
+            if lsn <= self.newest:
+                if self.records.get(lsn, text) != text:
+                    self.fail(f"two readers differ at {lsn}: {text} and {self.records[lsn]}")
+                return
+            if lsn != self.newest + 1:
+                self.fail(f"{lsn} comes after {self.newest}")
+            self.newest = lsn
+            self.records[lsn] = text
+            self.records.pop(lsn - self.WINDOW, None)
+            if self.told.pop(lsn, text) != text:
+                self.fail(f"{lsn} holds {text}, and was acknowledged to another")
+            producer, _, number = text.rpartition("-")
+            if not producer or text.startswith("{"):
+                return  # of the key-value server, which has a judge of its own
+            if lsn <= self.floors.pop(text, 0):
+                self.fail(f"{text} is at {lsn}, before what was acknowledged before it was sent")
+            if int(number) <= self.last[producer] or (producer[0] == "j" and int(number) != self.last[producer] + 1):
+                self.fail(f"{producer}: {number} comes after {self.last[producer]}")
+            self.last[producer] = int(number)
+
+
+class Worker(threading.Thread):
+    """Runs one raftctl after the other until it is stopped; a fault may end each of them at any time."""
+
+    REST = 0.05  # seconds between two of them
+
+    def __init__(self, world, name):
+        super().__init__(daemon=True)
+        self.world, self.truth, self.name_ = world, world.truth, name
+        self.process, self.done = None, 0
+        self.stopping = threading.Event()
+
+    def run(self):
+        try:
+            while not self.stopping.is_set() and not self.truth.failure:
+                self.session()
+                self.stopping.wait(self.REST)
+        except Exception as error:  # shown by the test, in its own thread
+            self.truth.fail(f"{self.name_}: {error!r}")
+
+    def open(self, *words):
+        self.process = subprocess.Popen(["raftctl", *words], cwd=self.world.dir, env=ENVIRONMENT, text=True,
+                                        stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
+        return self.process
+
+    def close(self, allowed, said=""):
+        with contextlib.suppress(BrokenPipeError):
+            self.process.stdin.close()
+        said += self.process.stderr.read()
+        self.process.stdout.close()
+        self.process.stderr.close()
+        code = self.process.wait(TIMEOUT)
+        if code not in allowed | {-signal.SIGKILL, -signal.SIGINT}:
+            self.truth.fail(f"{self.name_} ended with {code}: {said[-500:]}")
+        return code
+
+    def kill_process(self):
+        with contextlib.suppress(ProcessLookupError, AttributeError):
+            self.process.kill()
+
+    def finish(self):
+        self.stopping.set()
+        self.join(2 * TIMEOUT)
+        if self.is_alive():
+            raise AssertionError(f"{self.name_} doesn't end")
+
+
+class Producer(Worker):
+    """Appends `NAME-1`, `NAME-2` …; what has an unknown outcome is never sent again."""
+
+    IN_FLIGHT_MAX = 4
+    PAUSE = 0.1  # seconds per record, so that several worlds fit on one machine
+    sent = newest_acknowledged = 0  # record numbers
+
+    def run(self):
+        super().run()
+        self.world.availability.end_wait(self.name_)
+
+    def session(self):
+        process, unanswered = self.open("append", "-q"), collections.deque()
+        with contextlib.suppress(BrokenPipeError):
+            while not self.stopping.is_set():
+                count = random.randint(1, self.IN_FLIGHT_MAX)
+                self.world.availability.begin_wait(self.name_)
+                for _ in range(count):
+                    self.sent += 1
+                    unanswered.append(f"{self.name_}-{self.sent}")
+                    self.truth.sends(unanswered[-1])
+                    process.stdin.write(unanswered[-1] + "\n")
+                process.stdin.flush()
+                while unanswered and (line := process.stdout.readline()):
+                    self.take(unanswered.popleft(), line)
+                if unanswered:
+                    break
+                self.world.availability.end_wait(self.name_)
+                self.stopping.wait(count * self.PAUSE)
+        with contextlib.suppress(BrokenPipeError):
+            process.stdin.close()
+        for line in process.stdout:
+            self.take(unanswered.popleft(), line)
+        self.close({0, 3, 4, 5})
+
+    def take(self, text, line):
+        if line.endswith("\n"):  # else it was killed while it wrote
+            self.truth.acknowledge(text, int(line))
+            self.newest_acknowledged = int(text.rpartition("-")[2])
+            self.done += 1
+
+
+class Job(Worker):
+    """The same input again and again, with `--producer NAME --resume`, until it is through: all of it stands once."""
+
+    RECORDS = 200
+    REST = 1
+
+    def session(self):
+        self.number = getattr(self, "number", 0) + 1
+        name = f"j{self.name_}.{self.number}"
+        lines = "".join(f"{name}-{number}\n" for number in range(1, self.RECORDS + 1))
+        code = None
+        while code != 0 and not self.truth.failure:
+            self.open("append", "-q", "--producer", name, "--resume", "--batch", "7")
+            with contextlib.suppress(BrokenPipeError):
+                self.process.stdin.write(lines)
+                self.process.stdin.close()
+            self.process.stdout.read()
+            code = self.close({0, 3, 4, 5})
+        self.done += 1
+        self.world.jobs[name] = self.RECORDS
+
+
+class Reader(Worker):
+    """Follows the log with a cursor, and goes on from there after each end."""
+
+    def __init__(self, world, name):
+        super().__init__(world, name)
+        self.next = 1
+        world.run("cursor", "set", name, 1, "--hold")
+
+    def session(self):
+        process, first, said = self.open("tail", "-f", "--cursor", self.name_, "--commit", "-o", "jsonl"), True, ""
+        for line in process.stdout:
+            if not line.endswith("\n"):
+                break
+            record = json.loads(line)
+            if "error" in record:
+                said = line  # its end, with an exit code
+                continue
+            if "lsn" not in record:
+                self.truth.fail(f"{self.name_} reads {line}")
+                break
+            lsn = record["lsn"]
+            if lsn > self.next or (lsn < self.next and not first and lsn != before + 1):
+                self.truth.fail(f"{self.name_} reads {lsn}, not {self.next}")
+            first, before = False, lsn
+            self.next = max(self.next, lsn + 1)
+            self.truth.read(lsn, record["data"])
+            self.done += 1
+        self.close({0, 3, 4}, said)
+
+
+def check_backup(world):
+    """Saves a backup, restores it as a new cluster, and checks that it has every record acknowledged so far."""
+    told = world.truth.newest_told
+    backup, copy = world.work / "backup.tar", world.work / "copy"
+    world.run("snapshot", "save", backup, "--force", timeout=2 * TIMEOUT)
+    world.run("snapshot", "verify", backup)
+    raftctl("snapshot", "restore", backup, copy, "--nodes", 1, "--base-port", 7301, "--yes", timeout=2 * TIMEOUT)
+    try:
+        raftctl("tls", "init", cwd=copy)
+        raftctl("start", "--wait", "leader", cwd=copy, timeout=2 * TIMEOUT)
+        shown = raftctl("tail", "-n", 1000, "-o", "jsonl", cwd=copy).stdout.splitlines()
+        for record in map(json.loads, shown):
+            if world.truth.records.get(record["lsn"], record["data"]) != record["data"]:
+                raise AssertionError(f"the backup differs at {record['lsn']}")
+        if not shown or json.loads(shown[-1])["lsn"] < told:
+            raise AssertionError(f"the backup ends with {shown[-1:]}, and {told} was acknowledged before")
+    finally:
+        raftctl("stop", cwd=copy, check=False)
+        shutil.rmtree(copy, ignore_errors=True)
