@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "base/check.h"
+#include "client/append_response.h"
 
 namespace raftd::client {
 namespace {
@@ -21,49 +22,22 @@ const char* describe_deferral(AppendCode code, NodeId leader) {
     }
 }
 
-/// Whether a member that gives this answer takes no later append of the same run, see kAppendResume. A code
-/// that is newer than this program may mean either.
-bool ends_run(AppendCode code, bool is_sequenced) {
-    switch (code) {
-        case AppendCode::not_leader:
-        case AppendCode::busy:
-        case AppendCode::disk_full:
-        case AppendCode::retry:
-        case AppendCode::fenced:
-        case AppendCode::expired:
-        case AppendCode::out_of_order:
-        case AppendCode::sequence_reused:
-        case AppendCode::condition_failed:
-        case AppendCode::denied: return true;
-        case AppendCode::bad_batch:
-        case AppendCode::too_large: return is_sequenced;
-        case AppendCode::committed:
-        case AppendCode::unknown:
-        case AppendCode::refused:
-        case AppendCode::repeated:
-        case AppendCode::repeated_forgotten: break;
-    }
-    return false;
-}
-
 std::shared_ptr<const Error> make_refusal_error(const proto::AppendResponseItem& item, Lsn expected) {
+    const Errc errc = classify_append_code(item.code).errc;
     switch (item.code) {
         case AppendCode::too_large:
-            return make_shared_error(Errc::bad_input, "the batch is larger than the member allows");
+            return make_shared_error(errc, "the batch is larger than the member allows");
         case AppendCode::condition_failed:
-            return make_shared_error(Errc::conflict, "the next LSN is " + std::to_string(item.lsn_first) +
-                                                         ", not " + std::to_string(raw(expected)));
+            return make_shared_error(errc, "the next LSN is " + std::to_string(item.lsn_first) + ", not " +
+                                               std::to_string(raw(expected)));
         case AppendCode::sequence_reused:
-            return make_shared_error(Errc::conflict,
-                                     "the producer has appended something else under this sequence");
+            return make_shared_error(errc, "the producer has appended something else under this sequence");
         case AppendCode::denied:
-            return make_shared_error(Errc::denied,
-                                     "this client may not append: its certificate lacks that right",
+            return make_shared_error(errc, "this client may not append: its certificate lacks that right",
                                      "show a certificate with the right append");
         case AppendCode::refused:
-            return make_shared_error(Errc::unavailable,
-                                     "the leader stepped down, and another entry took its place");
-        default: return make_shared_error(Errc::bad_input, "the member found the batch malformed");
+            return make_shared_error(errc, "the leader stepped down, and another entry took its place");
+        default: return make_shared_error(errc, "the member found the batch malformed");
     }
 }
 
@@ -185,68 +159,56 @@ void Appender::on_connection_lost(std::shared_ptr<const Error> cause, Instant no
 }
 
 void Appender::on_append_done(io::ConnId conn, ByteView payload, Instant now) {
-    proto::AppendResponse done;
-    bool is_valid =
-        proto::read_fixed(payload, done) &&
-        proto::fixed_size(payload) >= sizeof done + uint64_t{done.count} * sizeof(proto::AppendResponseItem);
-    if (!is_valid) {
+    AppendResponseView response;
+    if (!response.decode(payload)) {
         if (ConnectionPool::Link* link = pool_.find_ready(conn))
             pool_.fail(*link, now, Errc::failed, "sent a malformed answer");
         return;
     }
     if (conn != conn_) return;  // given up already
-    for (uint32_t i = 0; i < done.count; ++i) {
-        proto::AppendResponseItem item;
-        std::memcpy(&item, payload.data() + sizeof done + i * sizeof item, sizeof item);
+    for (uint32_t i = 0; i < response.header.count; ++i) {
+        const proto::AppendResponseItem item = response.item(i);
         Pending* pending = find_pending(item.stream);
         if (pending == nullptr || pending->state != State::sent) continue;
         if (i == 0)
             pending->result.leader_latency =
-                Duration{static_cast<int64_t>(done.commit_latency_ns & INT64_MAX)};
-        on_result(*pending, item, NodeId{done.leader}, now);
+                Duration{static_cast<int64_t>(response.header.commit_latency_ns & INT64_MAX)};
+        on_result(*pending, item, NodeId{response.header.leader}, now);
     }
 }
 
 void Appender::on_result(Pending& pending, const proto::AppendResponseItem& item, NodeId leader,
                          Instant now) {
-    if (ends_run(item.code, pending.sequence() != 0))
+    const AppendCodeInfo info = classify_append_code(item.code);
+    const bool is_sequenced = pending.sequence() != 0;
+    if (info.ends_run == EndsRun::always || (info.ends_run == EndsRun::if_sequenced && is_sequenced))
         first_refused_ticket_ = std::min(first_refused_ticket_, pending.result.ticket);
-    switch (item.code) {
-        case AppendCode::committed: return on_committed(pending, item, now);
-        case AppendCode::not_leader:
-        case AppendCode::busy:
-        case AppendCode::disk_full:
-        case AppendCode::retry: return defer(pending, item.code, leader, now);
-        default: break;
-    }
-    if (pending.sequence() != 0) return on_sequenced_result(pending, item, leader, now);
-    switch (item.code) {
-        case AppendCode::bad_batch:
-        case AppendCode::too_large:
-        case AppendCode::refused:
-        case AppendCode::condition_failed:
-        case AppendCode::denied: return refuse_permanently(pending, item, now);
-        default:  // `unknown`; a code newer than this program says nothing about the log either
-            pending.result.error =
-                make_shared_error(Errc::unknown, "the leader stepped down before it was committed");
-            return finish(pending, Outcome::unknown, now);
-    }
-}
-
-void Appender::on_sequenced_result(Pending& pending, const proto::AppendResponseItem& item, NodeId leader,
-                                   Instant now) {
-    switch (item.code) {
-        case AppendCode::repeated:
-        case AppendCode::repeated_forgotten:
-            if (pending.is_in_doubt) return on_committed(pending, item, now);
+    switch (info.is_sequenced_only && !is_sequenced ? AttemptOutcome::unknown : info.outcome) {
+        case AttemptOutcome::committed:
+            if (item.code == AppendCode::committed || pending.is_in_doubt)
+                return on_committed(pending, item, now);
             // No earlier attempt can be in a log, so the committed batch belongs to another sender.
             return refuse_permanently(pending, {item.stream, AppendCode::sequence_reused, 0, 0, 0}, now);
-        case AppendCode::bad_batch:
-        case AppendCode::too_large:
-        case AppendCode::sequence_reused:
-        case AppendCode::condition_failed:
-        case AppendCode::denied: return refuse_permanently(pending, item, now);
-        case AppendCode::refused: return defer(pending, item.code, leader, now);
+        case AttemptOutcome::deferred:
+            if (item.code == AppendCode::refused && !is_sequenced)
+                return refuse_permanently(pending, item, now);
+            return defer(pending, item.code, leader, now);
+        case AttemptOutcome::refused: return on_refusal(pending, item, now);
+        case AttemptOutcome::unknown: break;
+    }
+    if (!is_sequenced) {
+        pending.result.error =
+            make_shared_error(Errc::unknown, "the leader stepped down before it was committed");
+        return finish(pending, Outcome::unknown, now);
+    }
+    // The batch may be in a log, but its sequence number makes it safe to send again.
+    pending.is_in_doubt = true;
+    producer_.mark_in_doubt(pending.sequence());
+    defer(pending, AppendCode::unknown, leader, now);
+}
+
+void Appender::on_refusal(Pending& pending, const proto::AppendResponseItem& item, Instant now) {
+    switch (item.code) {
         case AppendCode::fenced:
             producer_.on_fenced(item.lsn_first, now);
             stall(pending);
@@ -256,10 +218,7 @@ void Appender::on_sequenced_result(Pending& pending, const proto::AppendResponse
             producer_.require_reopen();
             stall(pending);
             return back_off(now, {});
-        default:  // `unknown`, or a code newer than this program: it may be in a log, and is sent again
-            pending.is_in_doubt = true;
-            producer_.mark_in_doubt(pending.sequence());
-            return defer(pending, AppendCode::unknown, leader, now);
+        default: return refuse_permanently(pending, item, now);
     }
 }
 
@@ -320,9 +279,7 @@ void Appender::defer(Pending& pending, AppendCode code, NodeId leader, Instant n
     ConnectionPool::Link* link = pool_.find_ready(conn_);
     std::string name = link == nullptr ? "the member" : link->name.empty() ? link->address : link->name;
     defer_error_ = make_shared_error(Errc::unavailable, name + " " + describe_deferral(code, leader));
-    defer_refusal_ = code == AppendCode::busy        ? Refusal::busy
-                     : code == AppendCode::disk_full ? Refusal::disk_full
-                                                     : Refusal::other;
+    defer_refusal_ = classify_append_code(code).refusal;
     bool lost_leadership = code == AppendCode::unknown || code == AppendCode::refused;
     must_switch_conn_ = code == AppendCode::not_leader || lost_leadership;
     if (!must_switch_conn_)

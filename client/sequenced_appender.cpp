@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "client/append_response.h"
 #include "client/producer.h"
 
 namespace raftd::client {
@@ -11,6 +12,24 @@ namespace {
 using proto::AppendCode;
 
 constexpr uint32_t kStreamMask = 0x7fffffff;
+
+std::string describe_response(const proto::AppendResponseItem& item, uint64_t producer) {
+    const std::string label = "producer " + std::to_string(producer), value = std::to_string(item.lsn_first);
+    switch (item.code) {
+        case AppendCode::not_leader: return "no leader took it";
+        case AppendCode::busy: return "the leader is busy";
+        case AppendCode::disk_full: return "too little disk space is left at the leader, or on most members";
+        case AppendCode::bad_batch: return "the member found the batch malformed";
+        case AppendCode::too_large: return "it is larger than the cluster allows";
+        case AppendCode::denied: return "this program may not append";
+        case AppendCode::condition_failed: return "the next LSN is " + value;
+        case AppendCode::fenced: return label + " was opened again: its epoch is " + value;
+        case AppendCode::expired: return "there is no " + label + ", or not any more";
+        case AppendCode::out_of_order: return "the last sequence of " + label + " is " + value;
+        case AppendCode::sequence_reused: return label + " has appended something else under this sequence";
+        default: return "the leader took no appends for the moment";
+    }
+}
 
 }  // namespace
 
@@ -78,72 +97,33 @@ void SequencedAppender::on_result(const proto::AppendResponseItem& item, NodeId 
     if (it == pending_.end() || !it->second.sent) return;
     Pending& pending = it->second;
     AppendResult& result = pending.result;
-    switch (item.code) {
-        case AppendCode::repeated:
-        case AppendCode::repeated_forgotten: result.is_duplicate = !pending.is_in_doubt; [[fallthrough]];
-        case AppendCode::committed:
+    const AppendCodeInfo info = classify_append_code(item.code);
+    switch (info.outcome) {
+        case AttemptOutcome::committed:
+            if (item.code != AppendCode::committed) result.is_duplicate = !pending.is_in_doubt;
             result.first_lsn = Lsn{item.code == AppendCode::repeated_forgotten ? 0 : item.lsn_first};
             result.term = Term{item.term};
             result.timestamp_ms = item.timestamp_ms;
             return finish(it, Outcome::committed);
-        case AppendCode::not_leader:
-            pool_.suggest_leader(leader);
-            return defer(pending, "no leader took it", now);
-        case AppendCode::busy:
-            result.refusal = Refusal::busy;
-            return defer(pending, "the leader is busy", now);
-        case AppendCode::disk_full:
-            result.refusal = Refusal::disk_full;
-            return defer(pending, "too little disk space is left at the leader, or on most members", now);
-        case AppendCode::retry:
-        case AppendCode::refused: return defer(pending, "the leader took no appends for the moment", now);
-        case AppendCode::bad_batch:
-        case AppendCode::too_large:
-        case AppendCode::denied:
-        case AppendCode::condition_failed:
-        case AppendCode::fenced:
-        case AppendCode::expired:
-        case AppendCode::out_of_order:
-        case AppendCode::sequence_reused: return on_refusal(it, item, now);
-        case AppendCode::unknown: break;
+        case AttemptOutcome::deferred:
+            if (item.code == AppendCode::not_leader) pool_.suggest_leader(leader);
+            if (info.refusal != Refusal::other) result.refusal = info.refusal;
+            return defer(pending, describe_response(item, pending.id.producer), now);
+        case AttemptOutcome::unknown:
+            pending.is_in_doubt = true;
+            return defer(pending, "the leader stepped down before it was committed", now);
+        case AttemptOutcome::refused: break;
     }
-    pending.is_in_doubt = true;  // a code that is newer than this program says nothing about the log either
-    defer(pending, "the leader stepped down before it was committed", now);
-}
-
-/// It won't land unless somebody changes something.
-void SequencedAppender::on_refusal(PendingIterator it, const proto::AppendResponseItem& item, Instant now) {
-    Pending& pending = it->second;
-    const std::string label = "producer " + std::to_string(pending.id.producer);
-    pending.result.observed = Lsn{item.lsn_first};
-    switch (item.code) {
-        case AppendCode::bad_batch:
-            return refuse(it, Refusal::other, Errc::bad_input, "the member found the batch malformed");
-        case AppendCode::too_large:
-            return refuse(it, Refusal::too_large, Errc::bad_input, "it is larger than the cluster allows");
-        case AppendCode::denied:
-            return refuse(it, Refusal::other, Errc::denied, "this program may not append");
-        case AppendCode::condition_failed:
-            return refuse(it, Refusal::condition, Errc::conflict,
-                          "the next LSN is " + std::to_string(item.lsn_first));
-        case AppendCode::fenced:
-            return refuse(it, Refusal::fenced, Errc::conflict,
-                          label + " was opened again: its epoch is " + std::to_string(item.lsn_first));
-        case AppendCode::expired:
-            return refuse(it, Refusal::expired, Errc::conflict, "there is no " + label + ", or not any more");
-        case AppendCode::out_of_order:
-            // A refusal may come late, and speak of when the one before hadn't landed: the next one counts.
-            if (!std::exchange(pending.had_no_predecessor, !has_pending_predecessor(pending)) ||
-                !pending.had_no_predecessor)
-                return defer(pending, "the batch before it didn't land", now);
-            return refuse(it, Refusal::out_of_order, Errc::conflict,
-                          "the last sequence of " + label + " is " + std::to_string(item.lsn_first));
-        case AppendCode::sequence_reused:
-            pending.is_in_doubt = false;  // whatever came of an attempt, these bytes aren't there
-            return refuse(it, Refusal::sequence_reused, Errc::conflict,
-                          label + " has appended something else under this sequence");
-        default: return;
+    result.observed = Lsn{item.lsn_first};
+    if (item.code == AppendCode::out_of_order) {
+        // A refusal may come late, and speak of when the one before hadn't landed: the next one counts.
+        if (!std::exchange(pending.had_no_predecessor, !has_pending_predecessor(pending)) ||
+            !pending.had_no_predecessor)
+            return defer(pending, "the batch before it didn't land", now);
     }
+    // The sequence number belongs to other bytes, so no earlier attempt can have been committed.
+    if (item.code == AppendCode::sequence_reused) pending.is_in_doubt = false;
+    refuse(it, info.refusal, info.errc, describe_response(item, pending.id.producer));
 }
 
 void SequencedAppender::handle(io::Event& event) {
@@ -151,20 +131,13 @@ void SequencedAppender::handle(io::Event& event) {
     const auto& frame = std::get<io::Frame>(event.payload);
     if (static_cast<proto::FrameType>(frame.type) != proto::FrameType::append_response || frame.conn != conn_)
         return;
-    const ByteView payload = frame.bytes.view();
-    proto::AppendResponse done;
-    const bool is_valid =
-        proto::read_fixed(payload, done) &&
-        proto::fixed_size(payload) >= sizeof done + uint64_t{done.count} * sizeof(proto::AppendResponseItem);
-    if (!is_valid) {
+    AppendResponseView response;
+    if (!response.decode(frame.bytes.view())) {
         pool_.fail(*pool_.find_ready(conn_), event.now, Errc::failed, "sent a malformed answer");
         return;
     }
-    for (uint32_t i = 0; i < done.count; ++i) {
-        proto::AppendResponseItem item;
-        std::memcpy(&item, payload.data() + sizeof done + i * sizeof item, sizeof item);
-        on_result(item, NodeId{done.leader}, event.now);
-    }
+    for (uint32_t i = 0; i < response.header.count; ++i)
+        on_result(response.item(i), NodeId{response.header.leader}, event.now);
 }
 
 /// The connection is gone; what was on it may have reached the log.

@@ -56,7 +56,6 @@ private:
     using PendingIterator = std::map<uint64_t, Pending>::iterator;
 
     void on_result(const proto::AppendResponseItem& item, NodeId leader, Instant now);
-    void on_refusal(PendingIterator it, const proto::AppendResponseItem& item, Instant now);
     void defer(Pending& pending, std::string message, Instant now);
     void refuse(PendingIterator it, Refusal refusal, Errc code, std::string message);
     void finish(PendingIterator it, Outcome outcome);

@@ -1,0 +1,72 @@
+// Decodes append responses and classifies their codes, for Appender and SequencedAppender.
+#pragma once
+
+#include <cstring>
+
+#include "client/types.h"
+#include "proto/client.h"
+#include "proto/frame.h"
+
+namespace raftd::client {
+
+/// A view of the payload of an append_response frame. The payload must outlive the view.
+struct AppendResponseView {
+    proto::AppendResponse header;
+    const void* items = nullptr;
+
+    /// Returns false if `payload` is malformed.
+    bool decode(ByteView payload) {
+        if (!proto::read_fixed(payload, header)) return false;
+        items = payload.data() + sizeof header;
+        return proto::fixed_size(payload) >=
+               sizeof header + uint64_t{header.count} * sizeof(proto::AppendResponseItem);
+    }
+    /// Returns the item at `index`, which must be less than header.count.
+    proto::AppendResponseItem item(uint32_t index) const {
+        proto::AppendResponseItem result;
+        std::memcpy(&result, static_cast<const char*>(items) + index * sizeof result, sizeof result);
+        return result;
+    }
+};
+
+/// The outcome of one attempt. A `deferred` attempt had no effect, and the batch can be sent again.
+enum class AttemptOutcome : uint8_t { committed, deferred, refused, unknown };
+/// Whether the member also rejects the later appends of the same run (see proto::kAppendResume).
+enum class EndsRun : uint8_t { never, if_sequenced, always };
+
+struct AppendCodeInfo {
+    AttemptOutcome outcome;
+    EndsRun ends_run;
+    Errc errc = Errc::unavailable;  // the error to report if the batch is refused
+    Refusal refusal = Refusal::other;
+    bool is_sequenced_only = false;  // the code is valid only for a batch with a sequence number
+};
+
+/// Returns the meaning of `code`. The outcome is unknown if the code is newer than this program.
+constexpr AppendCodeInfo classify_append_code(proto::AppendCode code) {
+    using Code = proto::AppendCode;
+    using enum AttemptOutcome;
+    using enum EndsRun;
+    switch (code) {
+        case Code::committed: return {committed, never};
+        case Code::repeated:
+        case Code::repeated_forgotten: return {committed, never, Errc::ok, Refusal::other, true};
+        case Code::not_leader:
+        case Code::retry: return {deferred, always};
+        case Code::busy: return {deferred, always, Errc::unavailable, Refusal::busy};
+        case Code::disk_full: return {deferred, always, Errc::unavailable, Refusal::disk_full};
+        case Code::refused: return {deferred, never};
+        case Code::bad_batch: return {refused, if_sequenced, Errc::bad_input};
+        case Code::too_large: return {refused, if_sequenced, Errc::bad_input, Refusal::too_large};
+        case Code::denied: return {refused, always, Errc::denied};
+        case Code::condition_failed: return {refused, always, Errc::conflict, Refusal::condition};
+        case Code::fenced: return {refused, always, Errc::conflict, Refusal::fenced, true};
+        case Code::expired: return {refused, always, Errc::conflict, Refusal::expired, true};
+        case Code::out_of_order: return {refused, always, Errc::conflict, Refusal::out_of_order, true};
+        case Code::sequence_reused: return {refused, always, Errc::conflict, Refusal::sequence_reused, true};
+        case Code::unknown: break;
+    }
+    return {unknown, never};
+}
+
+}  // namespace raftd::client
