@@ -13,8 +13,8 @@
 #include "cli/local/launch.h"
 #include "cli/local/preflight.h"
 #include "cli/local/stop_members.h"
-#include "cli/membership/readdress.h"
 #include "conf/http_address.h"
+#include "conf/load.h"
 #include "conf/units.h"
 #include "io/asio/health_probe.h"
 #include "io/asio/resolver.h"
@@ -184,14 +184,6 @@ std::vector<LocalMember> local_members_named(const LocatedCluster& cluster,
 
 }  // namespace
 
-LocalMember gateway_process_of(const LocalMember& member) {
-    LocalMember gateway = member;
-    gateway.program = "raftgate";
-    gateway.data_dir = member.dir;
-    gateway.spec.name = "the gateway of " + member.spec.name;
-    return gateway;
-}
-
 GatewayUrls start_gateways(const Context& context, const LocatedCluster& cluster,
                            const std::vector<std::string>& names, const std::vector<std::string>& running) {
     GatewayUrls urls;
@@ -247,29 +239,6 @@ Result<std::vector<std::string>> stop_gateways(const Context& context,
     std::vector<LocalMember> processes;
     for (const LocalMember& member : members) processes.push_back(gateway_process_of(member));
     return stop_members(context, processes, kill);
-}
-
-Result<void> stop_former_gateways(const Context& context, const LocatedCluster& cluster,
-                                  const pb::MemberList& list) {
-    const auto spec = conf::load_cluster_spec(cluster.file);  // the change has updated the file
-    std::error_code ignored;
-    for (const auto& entry : fs::directory_iterator(cluster.dir, ignored)) {
-        LocalMember member{{}, entry.path().string(), {}};
-        const auto settings = conf::load_node_settings(member.config_file());
-        if (!spec || !settings || !can_redirect_to(cluster.dir, member.dir) ||
-            !fs::equivalent(conf::resolve_relative_to_file(member.config_file(), settings->cluster),
-                            cluster.file, ignored))
-            continue;
-        member.spec.name = settings->name;
-        const conf::MemberSpec* listed = conf::find_member(*spec, settings->name);
-        const bool is_current =
-            listed == nullptr ? find_by_name(list, settings->name) != nullptr
-                              : fs::equivalent(conf::resolve_relative_to_file(cluster.file, listed->data),
-                                               member.dir, ignored);
-        if (!is_current && running_pid(gateway_process_of(member)) > 0)
-            TRY_VOID(stop_gateways(context, {member}));
-    }
-    return {};
 }
 
 bool is_gateway_serving(const LocatedCluster& cluster, const LocalMember& member) {

@@ -13,9 +13,6 @@ using GatewayUrls = std::vector<std::string>;
 
 inline constexpr Duration kGatewayCheckTimeout = seconds(2);
 
-/// Returns a description of the member's gateway for the functions that manage processes and logs.
-LocalMember gateway_process_of(const LocalMember& member);
-
 /// Starts the gateways of the named local members (of all, if `names` is empty), and restarts those that do
 /// not serve as configured. Returns the gateways that serve. A failure only prints a warning. Prints a note
 /// for each gateway that is started for one of the `running` members.
@@ -33,10 +30,6 @@ void reconcile_gateways(const Context& context, LocatedCluster cluster,
 /// Stops the gateways of `members` and returns the names of those that ran. Fails like stop_members().
 Result<std::vector<std::string>> stop_gateways(const Context& context,
                                                const std::vector<LocalMember>& members, bool kill = false);
-/// Stops the gateways in the directories of members that were removed or replaced, even if their data is
-/// lost.
-Result<void> stop_former_gateways(const Context& context, const LocatedCluster& cluster,
-                                  const pb::MemberList& list);
 
 /// Returns true if the local member's gateway runs and passes a health check at its configured address.
 bool is_gateway_serving(const LocatedCluster& cluster, const LocalMember& member);

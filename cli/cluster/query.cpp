@@ -4,6 +4,7 @@
 #include <map>
 
 #include "cli/cluster/member_call.h"
+#include "cli/cluster/observe.h"
 #include "cli/framework/command.h"
 #include "cli/framework/deadline.h"
 #include "cli/local/credentials.h"
@@ -155,6 +156,48 @@ Result<std::string> find_responsive_endpoint(const std::vector<std::string>& end
             if (is_interrupted()) return *first_error;
         }
     return *first_error;
+}
+
+std::optional<ClusterId> known_cluster_id(const LocatedCluster& cluster) {
+    if (!cluster.spec) return std::nullopt;
+    return cluster.spec->id;
+}
+
+Error change_interrupted_error() {
+    return error(Errc::failed, "interrupted; a change that has begun continues without raftctl");
+}
+
+Result<pb::Response> query_leader(const Context& context, const LocatedCluster& cluster,
+                                  const pb::Request& request) {
+    return query_leader(
+        cluster.endpoints,
+        [&](const std::vector<std::string>& endpoints) {
+            return send_to_leader(endpoints, request, context.timeout, known_cluster_id(cluster),
+                                  [&] { return is_election_impossible(cluster); });
+        },
+        [&] { return observe(cluster, kChangeQueryTimeout); });
+}
+
+Result<pb::Response> query_leader(const std::vector<std::string>& endpoints, const LeaderQuery& query,
+                                  const std::function<ClusterView()>& observe_cluster) {
+    auto response = query(endpoints);
+    if (response) return response;
+    if (is_interrupted()) return change_interrupted_error();
+    const ClusterView view = observe_cluster();
+    if (cluster_error_code(view) == Errc::conflict)
+        return error(Errc::conflict, format_summary(view), kWrongClusterHint);
+    if (view.state == ClusterState::unknown && view.reported_leader.empty())
+        return denial_or(wrap_error(response.error(), Errc::unreachable,
+                                    "no member of the cluster answered: " + response.error().message,
+                                    "raftctl start"));
+    if (view.leader == nullptr)
+        return error(Errc::unavailable, error_reason(view), format_summary(view), "raftctl why");
+    // The one that was asked hangs, and this one was elected meanwhile.
+    response = query({view.leader->client});
+    if (response) return response;
+    if (is_interrupted()) return change_interrupted_error();
+    return wrap_error(response.error(), response.error().code,
+                      view.leader->name + ": " + response.error().message, "raftctl status");
 }
 
 }  // namespace raftd::cli

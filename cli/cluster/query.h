@@ -10,11 +10,16 @@
 #include "base/instant.h"
 #include "base/result.h"
 #include "base/types.h"
+#include "cli/framework/command.h"
+#include "cli/local/discover.h"
 #include "view/cluster.h"
 
 namespace raftd::cli {
 
 using view::MemberResponse;
+
+/// The timeout of the status queries that a command sends while it waits for a change.
+inline constexpr Duration kChangeQueryTimeout = seconds(3);
 
 /// For a command that got no useful answer: the denial, if a member denied this client in this run, else
 /// `otherwise`.
@@ -29,5 +34,19 @@ std::vector<MemberResponse> query_each(const std::vector<std::string>& endpoints
 Result<pb::Response> send_to_leader(const std::vector<std::string>& endpoints, const pb::Request& request,
                                     Duration timeout, std::optional<ClusterId> cluster_id,
                                     const std::function<bool()>& should_give_up);
+
+/// Asks the leader; waits until there is one, at most the global time-out. Errors: unavailable, unreachable,
+/// and what the leader answers.
+Result<pb::Response> query_leader(const Context& context, const LocatedCluster& cluster,
+                                  const pb::Request& request);
+/// The same with any way to ask the leader by these endpoints, and to look at all members.
+using LeaderQuery = std::function<Result<pb::Response>(const std::vector<std::string>& endpoints)>;
+Result<pb::Response> query_leader(const std::vector<std::string>& endpoints, const LeaderQuery& query,
+                                  const std::function<view::ClusterView()>& observe_cluster);
+
+/// Returns the cluster ID from cluster.toml, or std::nullopt if the cluster was located without that file.
+std::optional<ClusterId> known_cluster_id(const LocatedCluster& cluster);
+/// Returns the error for a command that was interrupted while the leader may be carrying out its request.
+Error change_interrupted_error();
 
 }  // namespace raftd::cli

@@ -2,7 +2,6 @@
 
 #include "cli/cluster/observe.h"
 #include "cli/framework/deadline.h"
-#include "cli/membership/membership.h"
 #include "proto/errors.h"
 
 namespace raftd::cli {

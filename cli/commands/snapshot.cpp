@@ -237,8 +237,7 @@ ExitCode snapshot_list(const Context& context, const SnapshotListOptions& option
         if (!address) return fail(context, address.error());
         endpoints = {*address};
     }
-    const std::optional<ClusterId> cluster_id =
-        cluster->spec ? std::optional(cluster->spec->id) : std::nullopt;
+    const std::optional<ClusterId> cluster_id = known_cluster_id(*cluster);
     if (auto first = find_responsive_endpoint(endpoints, cluster_id, context.timeout)) endpoints = {*first};
     std::vector<EndpointAttempt> tried;
     for (MemberResponse& reply : query_snapshots(endpoints, 0, context.timeout)) {

@@ -67,7 +67,7 @@ struct BackupSession {
 Result<BackupSession> begin_backup_on_any(const Context& context, const LocatedCluster& cluster,
                                           uint64_t index, const std::string& node) {
     TRY(endpoints, backup_endpoints(context, cluster, node));
-    const std::optional<ClusterId> cluster_id = cluster.spec ? std::optional(cluster.spec->id) : std::nullopt;
+    const std::optional<ClusterId> cluster_id = known_cluster_id(cluster);
     Error last_error;
     for (const Duration timeout : {std::min(context.timeout, kFirstBackupTimeout), context.timeout})
         for (const std::string& endpoint : endpoints) {
@@ -173,8 +173,7 @@ ExitCode snapshot_save(const Context& context, const SaveOptions& options) {
     // the snapshot.
     auto endpoints = backup_endpoints(context, *cluster, options.node);
     if (!endpoints) return fail_backup(context, endpoints.error());
-    const std::optional<ClusterId> cluster_id =
-        cluster->spec ? std::optional(cluster->spec->id) : std::nullopt;
+    const std::optional<ClusterId> cluster_id = known_cluster_id(*cluster);
     if (auto reachable = find_responsive_endpoint(*endpoints, cluster_id, context.timeout); !reachable)
         return fail_backup(context, reachable.error());
     auto index = begin_snapshot(context, *cluster);

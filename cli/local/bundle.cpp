@@ -4,7 +4,6 @@
 #include <filesystem>
 #include <fstream>
 
-#include "cli/cluster/gateways.h"
 #include "cli/files/owner.h"
 #include "cli/local/systemd.h"
 

@@ -343,4 +343,18 @@ std::vector<std::string> read_last_lines(const std::string& path, size_t count) 
     return {lines.begin(), lines.end()};
 }
 
+std::optional<LocalMember> find_local_member(const LocatedCluster& cluster, const std::string& name) {
+    if (!cluster.spec || conf::find_member(*cluster.spec, name) == nullptr) return std::nullopt;
+    auto local = local_members(cluster, {name});
+    return local ? std::optional(std::move(local->front())) : std::nullopt;
+}
+
+LocalMember gateway_process_of(const LocalMember& member) {
+    LocalMember gateway = member;
+    gateway.program = "raftgate";
+    gateway.data_dir = member.dir;
+    gateway.spec.name = "the gateway of " + member.spec.name;
+    return gateway;
+}
+
 }  // namespace raftd::cli

@@ -4,6 +4,7 @@
 
 #include <sys/types.h>
 
+#include <optional>
 #include <string>
 #include <vector>
 
@@ -19,7 +20,7 @@ struct LocalMember {
     std::string log_file() const { return dir + "/" + program + ".log"; }
     std::string pid_file() const { return dir + "/" + program + ".pid"; }
     std::string data_dir;           // as its raftd.toml says; data/ when that can't be read
-    std::string program = "raftd";  // whose files those are: a gate beside it has its own (gateways.h)
+    std::string program = "raftd";  // whose files those are: a gate beside it has its own
 };
 
 /// Members whose folder is on this machine; all, or those named, in the order of cluster.toml. Errors:
@@ -74,5 +75,11 @@ std::vector<std::string> list_black_boxes(const LocalMember& member);
 
 /// Last lines of a file, at most so many.
 std::vector<std::string> read_last_lines(const std::string& path, size_t count);
+
+/// The member's folder is on this machine.
+std::optional<LocalMember> find_local_member(const LocatedCluster& cluster, const std::string& name);
+
+/// Returns a description of the member's gateway for the functions that manage processes and logs.
+LocalMember gateway_process_of(const LocalMember& member);
 
 }  // namespace raftd::cli

@@ -10,12 +10,7 @@
 namespace raftd::cli {
 namespace {
 
-constexpr Duration kChangeQueryTimeout = seconds(3), kChangePollInterval = milliseconds(50);
-
-std::optional<ClusterId> known_cluster_id(const LocatedCluster& cluster) {
-    if (!cluster.spec) return std::nullopt;
-    return cluster.spec->id;
-}
+constexpr Duration kChangePollInterval = milliseconds(50);
 
 /// What moves while a change goes on: the configuration, or a member's progress.
 uint64_t change_progress(const ClusterView& view) {
@@ -41,10 +36,6 @@ private:
     std::unique_ptr<Deadline> deadline_;
     uint64_t last_progress_ = 0;
 };
-
-Error change_interrupted_error() {
-    return error(Errc::failed, "interrupted; a change that has begun continues without raftctl");
-}
 
 /// Returns the error for a change that has timed out, and names any learner that cannot be promoted.
 Error change_timeout_error(const ClusterView& view, const TargetMembers& target) {
@@ -75,39 +66,6 @@ void print_catch_up_progress(const Context& context, const ClusterView& view, co
 }
 
 }  // namespace
-
-Result<pb::Response> query_leader(const Context& context, const LocatedCluster& cluster,
-                                  const pb::Request& request) {
-    return query_leader(
-        cluster.endpoints,
-        [&](const std::vector<std::string>& endpoints) {
-            return send_to_leader(endpoints, request, context.timeout, known_cluster_id(cluster),
-                                  [&] { return is_election_impossible(cluster); });
-        },
-        [&] { return observe(cluster, kChangeQueryTimeout); });
-}
-
-Result<pb::Response> query_leader(const std::vector<std::string>& endpoints, const LeaderQuery& query,
-                                  const std::function<ClusterView()>& observe_cluster) {
-    auto response = query(endpoints);
-    if (response) return response;
-    if (is_interrupted()) return change_interrupted_error();
-    const ClusterView view = observe_cluster();
-    if (cluster_error_code(view) == Errc::conflict)
-        return error(Errc::conflict, format_summary(view), kWrongClusterHint);
-    if (view.state == ClusterState::unknown && view.reported_leader.empty())
-        return denial_or(wrap_error(response.error(), Errc::unreachable,
-                                    "no member of the cluster answered: " + response.error().message,
-                                    "raftctl start"));
-    if (view.leader == nullptr)
-        return error(Errc::unavailable, error_reason(view), format_summary(view), "raftctl why");
-    // The one that was asked hangs, and this one was elected meanwhile.
-    response = query({view.leader->client});
-    if (response) return response;
-    if (is_interrupted()) return change_interrupted_error();
-    return wrap_error(response.error(), response.error().code,
-                      view.leader->name + ": " + response.error().message, "raftctl status");
-}
 
 ClusterAccess make_cluster_access(const Context& context, const LocatedCluster& cluster) {
     return {[&](const pb::Request& request) { return query_leader(context, cluster, request); },

@@ -14,15 +14,7 @@
 
 namespace raftd::cli {
 
-/// Asks the leader; waits until there is one, at most the global time-out. Errors: unavailable, unreachable,
-/// and what the leader answers.
-Result<pb::Response> query_leader(const Context& context, const LocatedCluster& cluster,
-                                  const pb::Request& request);
-/// The same with any way to ask the leader by these endpoints, and to look at all members.
-using LeaderQuery = std::function<Result<pb::Response>(const std::vector<std::string>& endpoints)>;
-Result<pb::Response> query_leader(const std::vector<std::string>& endpoints, const LeaderQuery& query,
-                                  const std::function<ClusterView()>& observe_cluster);
-/// Once no change is under way. Errors as above.
+/// Once no change is under way. Returns the errors of query_leader().
 Result<pb::MemberList> wait_for_stable_members(const Context& context, const LocatedCluster& cluster);
 
 /// Changes the members to what `target_of` makes of the present list. `target_of` is called again if the list

@@ -2,11 +2,14 @@
 #include "cli/membership/membership.h"
 
 #include <algorithm>
+#include <filesystem>
 
 #include "cli/cluster/gateways.h"
 #include "cli/cluster/observe.h"
+#include "cli/files/owner.h"
 #include "cli/local/stop_members.h"
 #include "cli/local/systemd.h"
+#include "conf/load.h"
 #include "conf/units.h"
 
 namespace raftd::cli {
@@ -71,6 +74,33 @@ Error no_such_member_error(const pb::MemberList& list, const std::string& name) 
 }
 
 namespace {
+
+/// Stops the gateways in the directories of members that were removed or replaced, even if their data is
+/// lost.
+Result<void> stop_former_gateways(const Context& context, const LocatedCluster& cluster,
+                                  const pb::MemberList& list) {
+    const auto spec = conf::load_cluster_spec(cluster.file);  // the change has updated the file
+    std::error_code ignored;
+    for (const auto& entry : std::filesystem::directory_iterator(cluster.dir, ignored)) {
+        LocalMember member{{}, entry.path().string(), {}};
+        const auto settings = conf::load_node_settings(member.config_file());
+        if (!spec || !settings || !can_redirect_to(cluster.dir, member.dir) ||
+            !std::filesystem::equivalent(
+                conf::resolve_relative_to_file(member.config_file(), settings->cluster), cluster.file,
+                ignored))
+            continue;
+        member.spec.name = settings->name;
+        const conf::MemberSpec* listed = conf::find_member(*spec, settings->name);
+        const bool is_current =
+            listed == nullptr
+                ? find_by_name(list, settings->name) != nullptr
+                : std::filesystem::equivalent(conf::resolve_relative_to_file(cluster.file, listed->data),
+                                              member.dir, ignored);
+        if (!is_current && running_pid(gateway_process_of(member)) > 0)
+            TRY_VOID(stop_gateways(context, {member}));
+    }
+    return {};
+}
 
 /// Daemons here that are no members any more have nothing left to do, and cluster.toml doesn't lead to them.
 /// An id that no member had yet is of one that is about to join.

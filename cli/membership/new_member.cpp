@@ -303,7 +303,7 @@ Result<void> create_remote_member_dir(const Context& context, const LocatedClust
 
 Result<NodeId> probe_identity(const conf::MemberSpec& member, const LocatedCluster& cluster,
                               Duration timeout) {
-    const std::optional<ClusterId> cluster_id = cluster.spec ? std::optional(cluster.spec->id) : std::nullopt;
+    const std::optional<ClusterId> cluster_id = known_cluster_id(cluster);
     pb::Request request;
     request.mutable_status();
     Deadline deadline(timeout);

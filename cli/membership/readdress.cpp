@@ -54,18 +54,12 @@ Result<void> check_new_address(const LocatedCluster& cluster, const LocalMember*
 
 }  // namespace
 
-std::optional<LocalMember> find_local_member(const LocatedCluster& cluster, const std::string& name) {
-    if (!cluster.spec || conf::find_member(*cluster.spec, name) == nullptr) return std::nullopt;
-    auto local = local_members(cluster, {name});
-    return local ? std::optional(std::move(local->front())) : std::nullopt;
-}
-
 bool is_at_new_address(const LocatedCluster& cluster, const conf::MemberSpec& member) {
     pb::Request request;
     request.mutable_status();
     const std::optional<LocalMember> local = find_local_member(cluster, member.name);
     const std::string endpoint = local ? "unix:" + local->data_dir + "/admin.sock" : member.client;
-    const std::optional<ClusterId> cluster_id = cluster.spec ? std::optional(cluster.spec->id) : std::nullopt;
+    const std::optional<ClusterId> cluster_id = known_cluster_id(cluster);
     const MemberResponse reply = query_each({endpoint}, request, kReaddressQueryTimeout, cluster_id).front();
     if (!reply.has_status() || reply.response->status().node_id() != raw(member.id)) return false;
     return reply.response->status().peer() == member.peer &&

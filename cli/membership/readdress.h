@@ -24,7 +24,4 @@ Result<bool> restart_at_new_address(const Context& context, const LocatedCluster
                                     const pb::MemberList& list, const conf::MemberSpec& member,
                                     bool is_last_attempt);
 
-/// The member's folder is on this machine.
-std::optional<LocalMember> find_local_member(const LocatedCluster& cluster, const std::string& name);
-
 }  // namespace raftd::cli
