@@ -17,10 +17,14 @@ class Response;
 class Request;
 }  // namespace raftd::pb
 
+namespace raftd::proto {
+struct Reply;
+}
+
 namespace raftd::client {
 
 class MemberCall;
-struct Reply;
+using proto::Reply;
 class Runner;
 class Tail;
 

@@ -3,26 +3,14 @@
 #pragma once
 
 #include <deque>
-#include <optional>
 #include <string>
 
 #include "client/connection_pool.h"
-#include "proto/control.pb.h"
+#include "proto/reply.h"
 
 namespace raftd::client {
 
-struct Reply {
-    std::optional<pb::Response> response;
-    std::string failure;  // why there is none: "connection refused", "no answer", ...
-    /// Of the failure: conflict (the member is of another cluster), denied (one end doesn't take the other's
-    /// certificate), else unavailable.
-    Errc code = Errc::ok;
-    Reason reason = Reason::none;  // of the failure
-    bool timed_out = false;        // the failure is that it took too long
-    NodeId member{};               // this and the name are of the handshake
-    std::string cluster_name;
-    Duration rtt{};  // of the request alone
-};
+using proto::Reply;
 
 class MemberCall {
 public:
@@ -37,6 +25,8 @@ public:
     bool has_reply() const { return !responses_.empty() || has_ended(); }
     bool is_connected() const { return link().state == ConnectionPool::State::ready; }
     bool has_ended() const;
+    const std::string& endpoint() const { return options_.endpoints.front(); }
+    Duration timeout() const { return options_.timeout; }
 
     void handle(io::Event& event);
     /// Once a turn; returns when it needs the next one.

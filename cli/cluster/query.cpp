@@ -3,12 +3,12 @@
 #include <algorithm>
 #include <map>
 
-#include "cli/cluster/member_call.h"
 #include "cli/cluster/observe.h"
 #include "cli/framework/command.h"
 #include "cli/framework/deadline.h"
 #include "cli/local/credentials.h"
 #include "client/asio_runner.h"
+#include "client/member_call.h"
 #include "io/asio/resolver.h"
 #include "io/network.h"
 #include "proto/errors.h"
@@ -58,21 +58,15 @@ Error timeout_error(const std::string& endpoint, const std::string& failure, Dur
                  failure + " within " + format_duration(timeout));
 }
 
-MemberResponse convert_reply(const std::string& endpoint, client::Reply reply, Duration timeout) {
-    MemberResponse result;
-    result.endpoint = endpoint;
-    result.response = std::move(reply.response);
-    result.failure = std::move(reply.failure);
-    result.cluster_name = std::move(reply.cluster_name);
-    result.node_id = raw(reply.member);
-    result.rtt_ms = static_cast<double>(reply.rtt.ns) / 1e6;
-    result.is_wrong_cluster = reply.code == Errc::conflict;
-    result.is_denied = reply.code == Errc::denied;
-    if (!reply.timed_out) {
+/// Converts `reply`, and remembers a timeout or a denial for the later requests of this command.
+MemberResponse record_reply(const std::string& endpoint, client::Reply reply, Duration timeout) {
+    const bool timed_out = reply.timed_out;
+    MemberResponse result = view::to_member_response(endpoint, std::move(reply));
+    if (!timed_out) {
         hung_endpoints.erase(endpoint);
-        result.reason = reply.reason;
     } else if (is_interrupted()) {
         result.failure = "interrupted";
+        result.reason = Reason::none;
     } else {
         const Error& first_error =
             hung_endpoints.try_emplace(endpoint, timeout_error(endpoint, result.failure, timeout))
@@ -82,7 +76,7 @@ MemberResponse convert_reply(const std::string& endpoint, client::Reply reply, D
     }
     record_endpoint_result(endpoint, result.response ? "ok" : result.failure);
     if (result.response) remember_denial(*result.response);
-    if (reply.code == Errc::denied)
+    if (result.is_denied)
         last_denial = error(Errc::denied, result.reason, endpoint + " " + result.failure,
                             access_denied_hint(result.reason));
     return result;
@@ -106,7 +100,7 @@ std::vector<MemberResponse> query_each(const std::vector<std::string>& endpoints
         std::vector<client::Reply> replies =
             make_client(subset, cluster_id, attempt_timeout).call_each(request, is_interrupted);
         for (size_t i = 0; i < indexes.size(); ++i)
-            results[indexes[i]] = convert_reply(subset[i], std::move(replies[i]), attempt_timeout);
+            results[indexes[i]] = record_reply(subset[i], std::move(replies[i]), attempt_timeout);
     }
     return results;
 }
@@ -124,25 +118,33 @@ Result<pb::Response> send_to_leader(const std::vector<std::string>& endpoints, c
     return response;
 }
 
-Result<MemberCall> MemberCall::open(const std::string& endpoint, std::optional<ClusterId> cluster_id,
-                                    Duration timeout) {
-    MemberCall call(make_client({endpoint}, cluster_id, timeout), endpoint, timeout);
+Result<MemberConnection> connect_to_member(const std::string& endpoint, std::optional<ClusterId> cluster_id,
+                                           Duration timeout) {
+    MemberConnection connection{make_client({endpoint}, cluster_id, timeout), nullptr};
+    connection.call = &connection.client.open_call(endpoint);
     pb::Request request;
     request.mutable_status();
-    auto status = call.query(request);
-    if (status) return call;
+    auto status = query_member(connection, request);
+    if (status) return connection;
     if (status.error().code != Errc::unavailable) return status.error();
     return wrap_error(status.error(), Errc::unreachable, status.error().message, "raftctl status");
 }
 
-Result<pb::Response> MemberCall::receive() {
-    client::Reply reply = client_.wait(*call_, is_interrupted);
+Result<pb::Response> query_member(MemberConnection& connection, const pb::Request& request) {
+    connection.call->send(request);
+    return receive_response(connection);
+}
+
+Result<pb::Response> receive_response(MemberConnection& connection) {
+    client::Reply reply = connection.client.wait(*connection.call, is_interrupted);
     const Errc code = reply.timed_out && is_interrupted() ? Errc::failed : reply.code;
-    MemberResponse result = convert_reply(endpoint_, std::move(reply), timeout_);
+    MemberResponse result =
+        record_reply(connection.call->endpoint(), std::move(reply), connection.call->timeout());
     if (result.response) return std::move(*result.response);
     if (code == Errc::denied) return *last_denial;
-    return error(code, result.reason,
-                 endpoint_ + (result.is_wrong_cluster ? " is of another cluster: " : ": ") + result.failure);
+    return error(
+        code, result.reason,
+        result.endpoint + (result.is_wrong_cluster ? " is of another cluster: " : ": ") + result.failure);
 }
 
 Result<std::string> find_responsive_endpoint(const std::vector<std::string>& endpoints,
@@ -150,9 +152,9 @@ Result<std::string> find_responsive_endpoint(const std::vector<std::string>& end
     std::optional<Error> first_error;
     for (const Duration attempt_timeout : {std::min(timeout, kFirstConnectTimeout), timeout})
         for (const std::string& endpoint : endpoints) {
-            auto call = MemberCall::open(endpoint, cluster_id, attempt_timeout);
-            if (call) return endpoint;
-            if (!first_error) first_error = call.error();
+            auto connection = connect_to_member(endpoint, cluster_id, attempt_timeout);
+            if (connection) return endpoint;
+            if (!first_error) first_error = connection.error();
             if (is_interrupted()) return *first_error;
         }
     return *first_error;

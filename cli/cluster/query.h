@@ -12,6 +12,7 @@
 #include "base/types.h"
 #include "cli/framework/command.h"
 #include "cli/local/discover.h"
+#include "client/client.h"
 #include "view/cluster.h"
 
 namespace raftd::cli {
@@ -48,5 +49,24 @@ Result<pb::Response> query_leader(const std::vector<std::string>& endpoints, con
 std::optional<ClusterId> known_cluster_id(const LocatedCluster& cluster);
 /// Returns the error for a command that was interrupted while the leader may be carrying out its request.
 Error change_interrupted_error();
+
+/// An open client::MemberCall together with the client that owns and drives the call.
+struct MemberConnection {
+    client::Client client;
+    client::MemberCall* call;
+};
+/// Connects to one member and waits until it responds. `timeout` limits each later wait without progress as
+/// well. Errors: unreachable, conflict (a member of another cluster), denied, failed (interrupted).
+Result<MemberConnection> connect_to_member(const std::string& endpoint, std::optional<ClusterId> cluster_id,
+                                           Duration timeout);
+/// Waits for the next response, in the order of the requests. Errors: unavailable (the connection closed or
+/// timed out), failed (interrupted).
+Result<pb::Response> receive_response(MemberConnection& connection);
+/// Sends `request` and returns the result of receive_response().
+Result<pb::Response> query_member(MemberConnection& connection, const pb::Request& request);
+/// The first of these endpoints at which a member answers. One that hangs gets the whole time-out only if no
+/// other answers. Errors: those of connect_to_member().
+Result<std::string> find_responsive_endpoint(const std::vector<std::string>& endpoints,
+                                             std::optional<ClusterId> cluster_id, Duration timeout);
 
 }  // namespace raftd::cli

@@ -1,7 +1,6 @@
 // `raftctl snapshot`: takes one on all members and compares them, and lists what a member has.
 #include <algorithm>
 
-#include "cli/cluster/member_call.h"
 #include "cli/cluster/observe.h"
 #include "cli/cluster/query.h"
 #include "cli/cluster/snapshots.h"

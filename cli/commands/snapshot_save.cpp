@@ -4,7 +4,6 @@
 #include <filesystem>
 
 #include "base/uuid.h"
-#include "cli/cluster/member_call.h"
 #include "cli/cluster/observe.h"
 #include "cli/cluster/snapshots.h"
 #include "cli/files/backup_file.h"
@@ -14,6 +13,7 @@
 #include "cli/framework/deadline.h"
 #include "cli/framework/flags.h"
 #include "cli/local/discover.h"
+#include "client/member_call.h"
 #include "proto/errors.h"
 #include "snapshot/archive.h"
 #include "snapshot/backup/backup_reader.h"
@@ -38,13 +38,13 @@ Result<std::vector<std::string>> backup_endpoints(const Context& context, const 
 }
 
 /// Pins the member's snapshot, once that has all that was committed when `index` was asked for.
-Result<pb::BackupStarted> begin_backup(const LocatedCluster& cluster, MemberCall& call, uint64_t index,
-                                       const std::string& node, Duration timeout) {
+Result<pb::BackupStarted> begin_backup(const LocatedCluster& cluster, MemberConnection& connection,
+                                       uint64_t index, const std::string& node, Duration timeout) {
     pb::Request request;
     request.mutable_begin_backup()->set_index_min(index);
     const Deadline deadline(timeout);
     for (;;) {
-        TRY(response, call.query(request));
+        TRY(response, query_member(connection, request));
         if (response.has_backup_started()) return std::move(*response.mutable_backup_started());
         if (!response.has_error()) return error(Errc::too_new, "the member doesn't support backups");
         const bool is_retryable = static_cast<Errc>(response.error().code()) == Errc::unavailable;
@@ -59,7 +59,7 @@ Result<pb::BackupStarted> begin_backup(const LocatedCluster& cluster, MemberCall
 }
 
 struct BackupSession {
-    MemberCall call;
+    MemberConnection connection;
     pb::BackupStarted info;
 };
 
@@ -71,9 +71,10 @@ Result<BackupSession> begin_backup_on_any(const Context& context, const LocatedC
     Error last_error;
     for (const Duration timeout : {std::min(context.timeout, kFirstBackupTimeout), context.timeout})
         for (const std::string& endpoint : endpoints) {
-            auto call = MemberCall::open(endpoint, cluster_id, timeout);
-            auto info = call ? begin_backup(cluster, *call, index, node, timeout) : call.error();
-            if (info) return BackupSession{std::move(*call), std::move(*info)};
+            auto connection = connect_to_member(endpoint, cluster_id, timeout);
+            auto info =
+                connection ? begin_backup(cluster, *connection, index, node, timeout) : connection.error();
+            if (info) return BackupSession{std::move(*connection), std::move(*info)};
             last_error = info.error();
             const bool is_retryable =
                 last_error.code == Errc::unavailable || last_error.code == Errc::unreachable;
@@ -84,21 +85,21 @@ Result<BackupSession> begin_backup_on_any(const Context& context, const LocatedC
 
 /// Records whether the cluster uses TLS. Queries the member, because a client on the admin socket needs no
 /// certificate even with TLS.
-Result<void> record_tls_usage(MemberCall& call, BackupFile& file) {
+Result<void> record_tls_usage(MemberConnection& connection, BackupFile& file) {
     pb::Request request;
     request.mutable_status();
-    TRY(response, call.query(request));
+    TRY(response, query_member(connection, request));
     if (response.has_status()) file.record_tls(response.status().certificates_end_s() != 0);
     return {};
 }
 
-Result<void> download_backup(const Context& context, MemberCall& call, client::BackupFetcher& fetch,
-                             uint64_t total_bytes) {
+Result<void> download_backup(const Context& context, MemberConnection& connection,
+                             client::BackupFetcher& fetch, uint64_t total_bytes) {
     TRY_VOID(fetch.start());
     uint64_t reported_bytes = 0;
     while (!fetch.is_done()) {
-        while (auto request = fetch.next_request()) call.send(*request);
-        TRY(response, call.receive());
+        while (auto request = fetch.next_request()) connection.call->send(*request);
+        TRY(response, receive_response(connection));
         TRY_VOID(fetch.on_response(response));
         if (is_progress_enabled(context) && fetch.bytes_received() - reported_bytes > total_bytes / 100) {
             reported_bytes = fetch.bytes_received();
@@ -107,7 +108,7 @@ Result<void> download_backup(const Context& context, MemberCall& call, client::B
     }
     pb::Request end;
     end.mutable_end_backup()->set_id(fetch.info().id());
-    (void)call.query(end);  // all of it is here
+    (void)query_member(connection, end);  // all of it is here
     return {};
 }
 
@@ -196,8 +197,8 @@ ExitCode snapshot_save(const Context& context, const SaveOptions& options) {
     client::BackupFetcher fetcher(info, *file);
     auto result = file->open(options.force);
     if (result && !to_stdout) result = check_writable_dir(parent_dir(path->string()), info.bytes());
-    if (result) result = record_tls_usage(session->call, *file);
-    if (result) result = download_backup(context, session->call, fetcher, info.bytes());
+    if (result) result = record_tls_usage(session->connection, *file);
+    if (result) result = download_backup(context, session->connection, fetcher, info.bytes());
     if (result) result = file->finish();
     if (!result) {
         file->discard();

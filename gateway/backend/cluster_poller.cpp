@@ -76,17 +76,9 @@ void ClusterPoller::receive_responses(const std::string& endpoint, Member& membe
             --member.responses_due;
             continue;
         }
-        view::MemberResponse result;
-        result.endpoint = endpoint;
-        result.failure = reply.timed_out ? reply.failure + " within 2 s" : reply.failure;
-        result.reason = reply.reason;
-        result.cluster_name = reply.cluster_name;
-        result.node_id = raw(reply.member);
-        result.rtt_ms = static_cast<double>(reply.rtt.ns) / 1e6;
-        result.is_wrong_cluster = reply.code == Errc::conflict;
-        result.is_denied = reply.code == Errc::denied;
-        const bool has_response = reply.response.has_value();
-        result.response = std::move(reply.response);
+        if (reply.timed_out) reply.failure += " within 2 s";
+        view::MemberResponse result = view::to_member_response(endpoint, std::move(reply));
+        const bool has_response = result.response.has_value();
         if (has_response && member.responses_due == 1) {  // events refused: the status stays
             --member.responses_due;
             continue;

@@ -501,4 +501,18 @@ Json to_json(const ClusterView& view) {
     return json;
 }
 
+MemberResponse to_member_response(const std::string& endpoint, proto::Reply reply) {
+    MemberResponse result;
+    result.endpoint = endpoint;
+    result.response = std::move(reply.response);
+    result.failure = std::move(reply.failure);
+    result.cluster_name = std::move(reply.cluster_name);
+    result.node_id = raw(reply.member);
+    result.rtt_ms = static_cast<double>(reply.rtt.ns) / 1e6;
+    result.is_wrong_cluster = reply.code == Errc::conflict;
+    result.is_denied = reply.code == Errc::denied;
+    result.reason = reply.reason;
+    return result;
+}
+
 }  // namespace raftd::view

@@ -9,7 +9,7 @@
 
 #include "base/types.h"
 #include "conf/settings.h"
-#include "proto/control.pb.h"
+#include "proto/reply.h"
 #include "view/alarms.h"
 #include "view/errors.h"
 #include "view/gateways.h"
@@ -31,6 +31,9 @@ struct MemberResponse {
     Reason reason = Reason::none;   // of `failure`
     bool has_status() const { return response && response->has_status(); }
 };
+/// Converts the reply of the member at `endpoint`. If the request timed out, the caller adds the timeout to
+/// `failure`.
+MemberResponse to_member_response(const std::string& endpoint, proto::Reply reply);
 
 enum class ClusterState : uint8_t {
     healthy,      // appends are taken, and every member is connected to the leader, can write, and is whole
