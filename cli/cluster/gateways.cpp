@@ -87,8 +87,7 @@ bool wait_for_systemd_gateway(const LocatedCluster& cluster, const LocalMember& 
     const LocalMember gateway = gateway_process_of(member);
     const auto unit = find_unit(gateway);
     if (!unit || !*unit) return false;
-    for (const Deadline deadline(kGatewayStartTimeout);
-         !deadline.has_expired() && sleep_interruptibly(kGatewayPollInterval);)
+    for (const Deadline deadline(kGatewayStartTimeout); deadline.wait_to_poll(kGatewayPollInterval);)
         if (is_gateway_listening(member)) return is_gateway_serving(cluster, member);
     return false;
 }
@@ -121,8 +120,7 @@ void wait_for_orphan(const LocalMember& gateway) {
     if (probe_listen_errno(gateway.spec.http) != EADDRINUSE) return;
     const pid_t pid = find_listener(list_processes(), gateway.spec.http);
     if (pid == 0 || process_config_file(pid) != gateway.config_file()) return;
-    for (const Deadline deadline(kGatewayStartTimeout);
-         !deadline.has_expired() && sleep_interruptibly(kGatewayPollInterval);)
+    for (const Deadline deadline(kGatewayStartTimeout); deadline.wait_to_poll(kGatewayPollInterval);)
         if (probe_listen_errno(gateway.spec.http) != EADDRINUSE) return;
 }
 

@@ -52,8 +52,7 @@ ClusterView observe(const LocatedCluster& cluster, const StatusQuery& query) {
     ClusterView view = build_cluster_view(replies, cluster.spec);
     // A leader that was elected just now knows in a moment how far the log is committed.
     Deadline deadline(kNewTermTimeout);
-    while (view.refusal() == Reason::new_term && !deadline.has_expired() &&
-           sleep_interruptibly(kNewTermPollInterval)) {
+    while (view.refusal() == Reason::new_term && deadline.wait_to_poll(kNewTermPollInterval)) {
         std::vector<std::string> endpoints;
         for (const MemberResponse& reply : replies) endpoints.push_back(reply.endpoint);
         replies = query(endpoints);
@@ -82,8 +81,7 @@ bool poll_briefly_until(const LocatedCluster& cluster,
     const DownPredicate is_down = [&](const MemberView& member) {
         return is_stopped(member) && !running.contains(member.name);
     };
-    for (const Deadline deadline(kRestartGracePeriod);
-         !deadline.has_expired() && sleep_interruptibly(kGracePollInterval);)
+    for (const Deadline deadline(kRestartGracePeriod); deadline.wait_to_poll(kGracePollInterval);)
         if (condition(observe(cluster, kVoterTimeout), is_down)) return true;
     return is_interrupted();
 }

@@ -64,7 +64,7 @@ Result<void> wait_until_safe_to_stop(const Context& context, const LocatedCluste
         const std::string obstacle =
             restart_obstacle(observe(cluster, kRestartQueryTimeout), raw(member.spec.id), true);
         if (obstacle.empty()) return {};
-        if (deadline.has_expired() || !sleep_interruptibly(kRestartPollInterval))
+        if (!deadline.wait_to_poll(kRestartPollInterval))
             return error(Errc::degraded,
                          "not restarting " + member.spec.name + " because appends would stop: " + obstacle,
                          "raftctl status shows the progress; run the same command again when all voters have "

@@ -200,16 +200,14 @@ ExitCode snapshot_take(const Context& context, const SnapshotTakeOptions& option
     const auto is_pending = [&](const MemberSnapshots& member) {
         return member.snapshots && member.snapshots->index() < *index;
     };
-    uint64_t progress = 0;
-    auto deadline = std::make_unique<Deadline>(context.timeout);
+    Deadline deadline(context.timeout);
     while (!poll_snapshots(*members, *index, *index, query_timeout)) {
-        if (const uint64_t latest = snapshot_progress(*members); latest != progress)
-            progress = latest, deadline = std::make_unique<Deadline>(context.timeout);
-        if (is_interrupted() || !sleep_interruptibly(kSnapshotPollInterval)) return ExitCode::interrupted;
+        deadline.restart_on_progress(snapshot_progress(*members));
+        if (!sleep_interruptibly(kSnapshotPollInterval)) return ExitCode::interrupted;
         const bool is_blocked = std::ranges::all_of(*members, [&](const MemberSnapshots& member) {
             return !is_pending(member) || unwritable.contains(member.name);
         });
-        if (!is_blocked && !deadline->has_expired()) continue;
+        if (!is_blocked && !deadline.has_expired()) continue;
         std::string names, reasons;
         for (const MemberSnapshots& member : *members) {
             if (!is_pending(member)) continue;

@@ -91,15 +91,13 @@ public:
         pb::Request request;
         request.mutable_verify()->set_run(random_number() | 1);
         request.mutable_verify()->set_from_lsn(options_.from);
-        auto deadline = std::make_unique<Deadline>(context_.timeout);
-        uint64_t last_progress = 0;
+        Deadline deadline(context_.timeout);
         while (true) {
             const uint64_t progress = poll_read_back(request);
             if (progress == kAllDone) break;
-            if (progress != last_progress)
-                last_progress = progress, deadline = std::make_unique<Deadline>(context_.timeout);
-            if (is_interrupted() || !sleep_interruptibly(kVerifyPollInterval)) return false;
-            if (deadline->has_expired()) break;
+            deadline.restart_on_progress(progress);
+            if (!sleep_interruptibly(kVerifyPollInterval)) return false;
+            if (deadline.has_expired()) break;
         }
         for (const MemberReport& member : members_)
             if (member.chain && (!member.read_back || !member.read_back->done()))
@@ -116,8 +114,7 @@ private:
     void wait_for_commit_indexes() {
         pb::Request request;
         request.mutable_chain();
-        uint64_t last_progress = 0;
-        for (auto deadline = std::make_unique<Deadline>(kLagStallTimeout);;) {
+        for (Deadline deadline(kLagStallTimeout);;) {
             query_all(request, [](MemberReport& member, const pb::Response& response) {
                 if (response.has_chain()) member.chain = response.chain();
                 return response.has_chain();
@@ -128,9 +125,8 @@ private:
                 progress += member.chain->commit_index();
                 lagging += member.chain->commit_index() < comparison_.target_index;
             }
-            if (progress != last_progress)
-                last_progress = progress, deadline = std::make_unique<Deadline>(kLagStallTimeout);
-            if (lagging == 0 || deadline->has_expired() || !sleep_interruptibly(kVerifyPollInterval)) return;
+            deadline.restart_on_progress(progress);
+            if (lagging == 0 || !deadline.wait_to_poll(kVerifyPollInterval)) return;
         }
     }
 

@@ -40,7 +40,7 @@ Result<void> wait_for_members(const Context& context, const LocatedCluster& clus
         return !settled &&
                (settled.error().code == Errc::unavailable || settled.error().code == Errc::unreachable);
     };
-    while (is_retryable() && !deadline.has_expired() && sleep_interruptibly(kWaitPollInterval))
+    while (is_retryable() && deadline.wait_to_poll(kWaitPollInterval))
         settled = wait_for_stable_members(context, cluster);
     TRY(list, std::move(settled));
     if (options.condition == WaitCondition::members_stable) return {};

@@ -35,10 +35,6 @@ struct stat stat_fd(int fd) {
     return st;
 }
 
-bool is_same_time(const timespec& a, const timespec& b) {
-    return a.tv_sec == b.tv_sec && a.tv_nsec == b.tv_nsec;
-}
-
 }  // namespace
 
 Result<PinnedDirectory> PinnedDirectory::open(const fs::path& parent, const char* name, bool create) {
@@ -96,18 +92,16 @@ Result<ClusterDirLock> ClusterDirLock::acquire(const fs::path& dir, Duration tim
         ::close(fd);
         return ClusterDirLock(-1);
     }
-    timespec last_mtime = stat_fd(fd).st_mtim;
-    auto deadline = std::make_unique<Deadline>(timeout);
+    Deadline deadline(timeout);
     // Where folders can't be locked (NFS), nothing protects two calls from each other.
     while (::flock(fd, LOCK_EX | LOCK_NB) != 0 && errno == EWOULDBLOCK) {
-        if (const timespec mtime = stat_fd(fd).st_mtim; !is_same_time(mtime, last_mtime)) {
-            last_mtime = mtime;  // the other one makes progress
-            deadline = std::make_unique<Deadline>(timeout);
-        }
-        const bool timed_out = deadline->has_expired();
-        if (!timed_out && sleep_interruptibly(kLockPollInterval)) continue;
+        // The directory changes for as long as the holder of the lock makes progress.
+        const timespec mtime = stat_fd(fd).st_mtim;
+        deadline.restart_on_progress(static_cast<uint64_t>(mtime.tv_sec) * 1'000'000'000 +
+                                     static_cast<uint64_t>(mtime.tv_nsec));
+        if (deadline.wait_to_poll(kLockPollInterval)) continue;
         ::close(fd);
-        if (!timed_out) return error(Errc::failed, "interrupted; nothing was changed");
+        if (is_interrupted()) return error(Errc::failed, "interrupted; nothing was changed");
         return error(Errc::conflict, "another raftctl is changing " + dir.string(),
                      "run the command again once that one has finished");
     }

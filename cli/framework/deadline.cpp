@@ -4,6 +4,8 @@
 #include <sys/timerfd.h>
 #include <unistd.h>
 
+#include <utility>
+
 #include "base/check.h"
 #include "cli/framework/command.h"
 
@@ -12,8 +14,12 @@ namespace raftd::cli {
 Deadline::Deadline(Duration duration)
     : duration_(duration), timer_fd_(::timerfd_create(CLOCK_MONOTONIC, TFD_CLOEXEC)) {
     CHECK(timer_fd_ >= 0);
-    itimerspec timer_spec{};
     if (duration.ns <= 0) duration_.ns = 1;  // 0 would disarm it
+    start();
+}
+
+void Deadline::start() {
+    itimerspec timer_spec{};
     timer_spec.it_value.tv_sec = duration_.ns / 1'000'000'000;
     timer_spec.it_value.tv_nsec = duration_.ns % 1'000'000'000;
     CHECK_EQ(::timerfd_settime(timer_fd_, 0, &timer_spec, nullptr), 0);
@@ -30,6 +36,14 @@ Duration Deadline::remaining() const {
 int Deadline::remaining_ms() const {
     int64_t ms = (remaining().ns + 999'999) / 1'000'000;
     return ms > 3'600'000 ? 3'600'000 : static_cast<int>(ms);
+}
+
+bool Deadline::wait_to_poll(Duration interval) const {
+    return !has_expired() && sleep_interruptibly(interval);
+}
+
+void Deadline::restart_on_progress(uint64_t progress) {
+    if (std::exchange(progress_, progress) != progress) start();
 }
 
 static bool sleep_and_watch(Duration duration, int output_fd) {

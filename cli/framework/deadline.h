@@ -17,9 +17,18 @@ public:
     bool has_expired() const { return remaining().ns == 0; }
     int remaining_ms() const;  // rounded up, for poll()
 
+    /// Sleeps for `interval` between two iterations of a polling loop. Returns false if the loop must stop
+    /// because the deadline had already expired or the command was interrupted.
+    bool wait_to_poll(Duration interval) const;
+    /// Restarts the timer if `progress` differs from its value in the previous call (initially 0).
+    void restart_on_progress(uint64_t progress);
+
 private:
+    void start();
+
     Duration duration_;
     int timer_fd_;
+    uint64_t progress_ = 0;
 };
 
 /// Waits that long, or until an interrupt; false when interrupted.

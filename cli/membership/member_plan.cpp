@@ -44,9 +44,7 @@ Result<MemberPlan> request_plan(const Context& context, const LocatedCluster& cl
     for (Deadline deadline(std::min(context.timeout, kPlanRetryTimeout));;) {
         TRY(steps, query_plan(context, cluster, list, target));
         plan.steps = std::move(steps);
-        if (plan.steps.missing_size() == 0 || deadline.has_expired() ||
-            !sleep_interruptibly(kPlanPollInterval))
-            return plan;
+        if (plan.steps.missing_size() == 0 || !deadline.wait_to_poll(kPlanPollInterval)) return plan;
     }
 }
 

@@ -20,23 +20,6 @@ uint64_t change_progress(const ClusterView& view) {
     return sum;
 }
 
-class StallTimer {
-public:
-    explicit StallTimer(const Context& context)
-        : context_(context), deadline_(std::make_unique<Deadline>(context.timeout)) {}
-    void update(uint64_t progress) {
-        if (progress == last_progress_) return;
-        last_progress_ = progress;
-        deadline_ = std::make_unique<Deadline>(context_.timeout);
-    }
-    bool has_expired() const { return deadline_->has_expired(); }
-
-private:
-    const Context& context_;
-    std::unique_ptr<Deadline> deadline_;
-    uint64_t last_progress_ = 0;
-};
-
 /// Returns the error for a change that has timed out, and names any learner that cannot be promoted.
 Error change_timeout_error(const ClusterView& view, const TargetMembers& target) {
     const std::string message = "the change has begun and isn't done yet";
@@ -86,11 +69,11 @@ Result<pb::MemberList> query_member_list(const ClusterAccess& access) {
 }
 
 Result<pb::MemberList> poll_until_stable(const Context& context, const ClusterAccess& access) {
-    StallTimer stall(context);
+    Deadline stall(context.timeout);
     for (;;) {
         TRY(list, query_member_list(access));
         if (list.settled()) return list;
-        stall.update(change_progress(access.observe()));
+        stall.restart_on_progress(change_progress(access.observe()));
         if (stall.has_expired())
             return error(
                 Errc::unavailable, "a membership change is in progress and doesn't finish",
@@ -122,7 +105,7 @@ Result<pb::MemberList> change_members(
 Result<pb::MemberList> change_members(
     const Context& context, const ClusterAccess& access,
     const std::function<Result<TargetMembers>(const pb::MemberList&)>& make_target) {
-    StallTimer stall(context);
+    Deadline stall(context.timeout);
     std::string last_line;
     std::optional<std::pair<uint64_t, Error>> conflict;  // with the configuration that it was about
     for (;;) {
@@ -143,7 +126,7 @@ Result<pb::MemberList> change_members(
             }
         }
         ClusterView view = access.observe();
-        stall.update(change_progress(view));
+        stall.restart_on_progress(change_progress(view));
         print_catch_up_progress(context, view, target, last_line);
         if (stall.has_expired() && !conflict) return change_timeout_error(view, target);
         if (!sleep_interruptibly(kChangePollInterval)) return change_interrupted_error();
@@ -152,7 +135,7 @@ Result<pb::MemberList> change_members(
 
 Result<void> wait_caught_up(const Context& context, const LocatedCluster& cluster, uint64_t id,
                             const std::string& name) {
-    StallTimer stall(context);
+    Deadline stall(context.timeout);
     std::optional<uint64_t>
         target_index;  // the log grows on meanwhile: what was committed at first is enough
     for (;;) {
@@ -165,7 +148,7 @@ Result<void> wait_caught_up(const Context& context, const LocatedCluster& cluste
                     follower.match_index() >= *target_index)
                     return {};
         }
-        stall.update(change_progress(view));
+        stall.restart_on_progress(change_progress(view));
         if (stall.has_expired())
             return error(Errc::unavailable, name + " doesn't catch up",
                          "raftctl status; raftctl logs " + name);
