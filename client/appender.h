@@ -138,7 +138,7 @@ private:
     bool halted_ = false;            // stop_on_failure
     uint64_t renumber_from_ = 0;     // this number is free again; 0: none is
     Instant progress_at_{};          // since when nothing was decided
-    Instant retry_at_{INT64_MIN};
+    Instant retry_at_ = kDistantPast;
     Duration backoff_{};
     uint32_t redirects_ = 0;  // in a row
     uint64_t resent_count_ = 0;

@@ -219,7 +219,7 @@ void Appender::send(ConnectionPool::Link& link, Instant now) {
 void Appender::follow_leader(Instant now) {
     if (pool_.leader_term() > seen_term_) {
         seen_term_ = pool_.leader_term();
-        retry_at_ = Instant{INT64_MIN};
+        retry_at_ = kDistantPast;
         backoff_ = {};
         redirects_ = 0;
     }
@@ -252,7 +252,7 @@ void Appender::run(Instant now) {
         refuse_unsent(std::make_shared<const Error>(*cause), now);
     if ((has_unsent() || in_flight_ > 0) && now >= progress_at_ + options_.timeout) return on_timeout(now);
     if (halted_) refuse_unsent(halt_error_, now);
-    if (now >= retry_at_) retry_at_ = Instant{INT64_MIN};
+    if (now >= retry_at_) retry_at_ = kDistantPast;
     bool has_work = has_unsent() || registering;
     if (has_work && !stalled_ && retry_at_ <= now && select_connection() && ensure_producer(now) &&
         has_unsent())
@@ -280,7 +280,7 @@ Instant Appender::deadline() const {
     if (!has_unsent() && in_flight_ == 0) return call_deadline;
     Instant earliest = std::min(progress_at_ + options_.timeout, call_deadline);
     if (has_unsent()) earliest = std::min(earliest, producer_.next_open_at());
-    bool is_backing_off = has_unsent() && !stalled_ && retry_at_ != Instant{INT64_MIN};
+    bool is_backing_off = has_unsent() && !stalled_ && retry_at_ != kDistantPast;
     return is_backing_off ? std::min(earliest, retry_at_) : earliest;
 }
 

@@ -43,7 +43,7 @@ public:
         std::string name;
         State state = State::idle;
         io::ConnId conn = io::kNoConn;
-        Instant deadline{INT64_MIN};
+        Instant deadline = kDistantPast;
         Instant last_active_at{};      // ready: when the last frame came, or bytes were seen to go over
         uint64_t unacked_bytes = 0;    // silent: bytes on their way at the end of the last turn
         bool watch_requested = false;  // needed this turn: a part waits for an answer
@@ -152,7 +152,7 @@ private:
     Duration election_timeout_{};  // as told; 0: not told
     bool has_connected_ = false;
     size_t next_ready_index_ = 0, next_idle_index_ = 0;
-    Instant next_dial_at_{INT64_MIN};
+    Instant next_dial_at_ = kDistantPast;
     Instant deadline_ = kNever;
 };
 

@@ -92,7 +92,7 @@ void LeaderCall::start(std::string request, bool accept_any) {
     has_precondition_ = is_in_doubt_ = false;
     accept_any_ = accept_any;
     last_error_ = nullptr;
-    retry_at_ = Instant{INT64_MIN};
+    retry_at_ = kDistantPast;
     backoff_ = {};
     redirects_ = 0;
 }
@@ -209,7 +209,7 @@ void LeaderCall::run(Instant now) {
     }
     if (conn_ != io::kNoConn) return pool_.watch(*pool_.find_ready(conn_), pool_.silence_timeout());
     if (now < retry_at_) return;
-    retry_at_ = Instant{INT64_MIN};
+    retry_at_ = kDistantPast;
     ConnectionPool::Link* link = pool_.ready_leader();
     if (link == nullptr && pool_.is_leader_pending()) return;
     if (link == nullptr) link = pool_.next_ready();
@@ -225,7 +225,7 @@ void LeaderCall::run(Instant now) {
 Instant LeaderCall::deadline() const {
     if (!is_active() || response_) return kNever;
     if (conn_ != io::kNoConn) return sent_at_ + options_.timeout / 2;
-    return retry_at_ == Instant{INT64_MIN} ? kNever : retry_at_;
+    return retry_at_ == kDistantPast ? kNever : retry_at_;
 }
 
 }  // namespace raftd::client

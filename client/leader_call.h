@@ -89,7 +89,7 @@ private:
     io::ConnId conn_ = io::kNoConn;  // where an attempt is under way
     uint32_t stream_ = 0, lost_attempts_ = 0;
     Instant sent_at_{};
-    Instant retry_at_{INT64_MIN};
+    Instant retry_at_ = kDistantPast;
     Duration backoff_{};
     uint32_t redirects_ = 0;
     std::shared_ptr<const Error> last_error_;

@@ -10,7 +10,7 @@ std::shared_ptr<const Error> make_shared_error(Errc code, std::string message, s
 void Producer::request_open(Instant now) {
     if (state_ != State::unopened || now < retry_at_) return;
     state_ = State::opening;
-    retry_at_ = Instant{INT64_MIN};
+    retry_at_ = kDistantPast;
     terminal_error_ = nullptr;
     call_.start(open_producer_request(options_.producer, info_.id, info_.epoch));
 }

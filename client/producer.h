@@ -71,7 +71,7 @@ public:
     Instant deadline() const { return call_.deadline(); }
     /// want() does nothing before that; kNever: it may at any time.
     Instant next_open_at() const {
-        bool is_backing_off = state_ == State::unopened && retry_at_ != Instant{INT64_MIN};
+        bool is_backing_off = state_ == State::unopened && retry_at_ != kDistantPast;
         return is_backing_off ? retry_at_ : kNever;
     }
     /// Why it isn't open yet; nullptr when no attempt has failed.
@@ -91,7 +91,7 @@ private:
     Instant unacknowledged_until_{};     // from then on they are somebody else's
     bool is_contested_ = false;
     bool just_opened_ = false;
-    Instant retry_at_{INT64_MIN};  // after an answer that makes no sense
+    Instant retry_at_ = kDistantPast;  // after an answer that makes no sense
     std::shared_ptr<const Error> terminal_error_;
 };
 

@@ -50,7 +50,7 @@ private:
         bool sent = false;                // on conn_
         bool had_no_predecessor = false;  // sent with none before it on its way, since a refusal
         bool is_in_doubt = false;         // an attempt may be in a log, or come into one
-        Instant retry_at{INT64_MIN};
+        Instant retry_at = kDistantPast;
         std::shared_ptr<const Error> last_error;
     };
     using PendingIterator = std::map<uint64_t, Pending>::iterator;

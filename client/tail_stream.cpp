@@ -67,7 +67,7 @@ ConnectionPool::Link* TailStream::select_link() {
         ConnectionPool::Link* link = pool_.next_ready();
         if (link != nullptr && link->conn == avoid_conn_) link = pool_.next_ready();
         bool is_other_member = link != nullptr && link->conn != avoid_conn_;
-        return is_other_member || avoid_until_ == Instant{INT64_MIN} ? link : nullptr;
+        return is_other_member || avoid_until_ == kDistantPast ? link : nullptr;
     }
     if (ConnectionPool::Link* link = pool_.find_ready_by_name(tail_options_.member)) return link;
     if (pool_.has_connected() && !pool_.has_member(tail_options_.member))
@@ -217,7 +217,7 @@ void TailStream::on_data(Slice payload, Instant now) {
     if ((data.flags & proto::kTailWaiting) != 0) {
         commit_lsn_ = data.commit_lsn;
         caught_up_ = true;
-        corrupt_since_ = Instant{INT64_MIN};
+        corrupt_since_ = kDistantPast;
         return;
     }
     if (const char* violation = check_position(data)) return on_invalid_data(violation, now);
@@ -238,7 +238,7 @@ void TailStream::on_data(Slice payload, Instant now) {
         return on_invalid_data(violation, now);
     }
     resume_lsn_ = {};
-    corrupt_since_ = Instant{INT64_MIN};
+    corrupt_since_ = kDistantPast;
     commit_lsn_ = data.commit_lsn;
     caught_up_ = (data.flags & proto::kTailCaughtUp) != 0;
     if (entries.empty()) return;
@@ -288,7 +288,7 @@ void TailStream::on_end(ByteView payload, Instant now) {
                                 "show a certificate with the right read"));
         case TailCode::damaged:
             // It repairs that from the others. One of them may have it now.
-            if (corrupt_since_ == Instant{INT64_MIN}) corrupt_since_ = now;
+            if (corrupt_since_ == kDistantPast) corrupt_since_ = now;
             return retry(now, Errc::damaged, name + " found its own log damaged there");
     }
     on_invalid_data("it ended the tail for no known reason", now);
@@ -303,7 +303,7 @@ void TailStream::grant_credit(ConnectionPool::Link& link) {
 
 /// A follower waits for what may come, but not for what no member has.
 Instant TailStream::timeout_at() const {
-    if (corrupt_since_ != Instant{INT64_MIN}) return corrupt_since_ + options_.timeout;
+    if (corrupt_since_ != kDistantPast) return corrupt_since_ + options_.timeout;
     return tail_options_.follow && was_open_ ? kNever : progress_at_ + options_.timeout;
 }
 
@@ -323,15 +323,15 @@ bool TailStream::check_timeout(Instant now) {
 
 void TailStream::run(Instant now) {
     if (finished_) return;
-    if (progress_at_ == Instant{INT64_MIN} || !queue_.empty() || std::exchange(has_delivered_, false))
+    if (progress_at_ == kDistantPast || !queue_.empty() || std::exchange(has_delivered_, false))
         progress_at_ = now;
     if (is_open_ && pool_.find_ready(conn_) == nullptr) {
         is_open_ = false;
         conn_ = io::kNoConn;
     }
     if (check_timeout(now)) return;
-    if (now >= retry_at_) retry_at_ = Instant{INT64_MIN};
-    if (now >= avoid_until_) avoid_until_ = Instant{INT64_MIN};
+    if (now >= retry_at_) retry_at_ = kDistantPast;
+    if (now >= avoid_until_) avoid_until_ = kDistantPast;
     if (!is_open_ && retry_at_ <= now) {
         if (ConnectionPool::Link* link = select_link()) open(*link);
     }
@@ -353,7 +353,7 @@ Instant TailStream::deadline() const {
     Instant earliest = timeout_at();
     if (is_open_) return earliest;
     for (Instant timer : {retry_at_, avoid_until_})
-        if (timer != Instant{INT64_MIN}) earliest = std::min(earliest, timer);
+        if (timer != kDistantPast) earliest = std::min(earliest, timer);
     return earliest;
 }
 

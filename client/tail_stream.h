@@ -94,10 +94,11 @@ private:
     Lsn nearest_lsn_{};
     std::optional<Error> failure_, last_error_;
     uint32_t invalid_frames_ = 0;
-    Instant progress_at_{INT64_MIN};
-    Instant retry_at_{INT64_MIN};
-    Instant avoid_until_{INT64_MIN};  // from here on the member of avoid_conn_ will do, if there is no other
-    Instant corrupt_since_{INT64_MIN};  // each member that was asked since then has found damage there
+    Instant progress_at_ = kDistantPast;
+    Instant retry_at_ = kDistantPast;
+    Instant avoid_until_ =
+        kDistantPast;  // from here on the member of avoid_conn_ will do, if there is no other
+    Instant corrupt_since_ = kDistantPast;  // each member that was asked since then has found damage there
     Duration backoff_{};
     // Walk over the records of the entry that next() is in.
     EntryHeader header_{};

@@ -90,9 +90,9 @@ private:
     WriteId durable_{};
     std::deque<DeferredMessage> deferred_;  // by write id
     std::vector<FetchedRun> fetched_;
-    std::set<NodeId> awaiting_disk_read_;   // followers whose next message waits for a read from files
-    std::vector<Slice> slices_;             // scratch
-    Instant committed_read_at_{INT64_MIN};  // not before; kNever: that read is under way
+    std::set<NodeId> awaiting_disk_read_;       // followers whose next message waits for a read from files
+    std::vector<Slice> slices_;                 // scratch
+    Instant committed_read_at_ = kDistantPast;  // not before; kNever: that read is under way
     struct WaitingAppend {
         NodeId from;
         PeerMessage message;

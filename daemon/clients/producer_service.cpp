@@ -191,7 +191,7 @@ void ProducerService::forget_owner(uint64_t id) {
 }
 
 void ProducerService::add_alarms(std::vector<std::string>& alarms) const {
-    if (refused_at_ != Instant{INT64_MIN} && context_.now < refused_at_ + kAlarmDuration)
+    if (refused_at_ != kDistantPast && context_.now < refused_at_ + kAlarmDuration)
         alarms.push_back(format_alarm(AlarmKind::producers_full));
 }
 

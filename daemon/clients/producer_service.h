@@ -70,9 +70,9 @@ private:
     Term term_{};                             // that the table was begun for
     std::map<uint64_t, std::string> owners_;  // clients, by the producers that they registered in this term
     std::map<std::string, uint64_t> owned_counts_;  // how many of those each client has
-    std::vector<uint64_t> idle_;     // were so at the last look at all producers; the longest at the end
-    uint64_t earliest_idle_ms_ = 0;  // before this log time no producer may be forgotten
-    Instant refused_at_{INT64_MIN};  // for lack of room
+    std::vector<uint64_t> idle_;         // were so at the last look at all producers; the longest at the end
+    uint64_t earliest_idle_ms_ = 0;      // before this log time no producer may be forgotten
+    Instant refused_at_ = kDistantPast;  // for lack of room
 };
 
 }  // namespace raftd::daemon

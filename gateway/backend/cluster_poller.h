@@ -54,7 +54,7 @@ private:
     std::deque<view::EventEntry> events_;
     std::map<std::string, std::pair<uint64_t, uint64_t>> last_events_;  // by member: boot and number
     uint64_t poll_count_ = 0, events_seen_ = 0;
-    Instant requested_at_{INT64_MIN}, poll_started_at_{INT64_MIN}, poll_finished_at_{INT64_MIN};
+    Instant requested_at_ = kDistantPast, poll_started_at_ = kDistantPast, poll_finished_at_ = kDistantPast;
     bool is_polling_ = false;
 };
 

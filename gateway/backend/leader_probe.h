@@ -29,7 +29,7 @@ public:
         client::TailStream& tail = session_.tail(*tail_);
         client::Record unused[1];
         if (tail.next(unused) == 0 && !tail.has_ended()) return;
-        failed_probe_at_ = tail.failure() ? started_at_ : Instant{INT64_MIN};
+        failed_probe_at_ = tail.failure() ? started_at_ : kDistantPast;
         session_.close_tail(*tail_);
         tail_.reset();
     }
@@ -39,7 +39,7 @@ public:
 private:
     client::Session& session_;
     std::optional<client::TailId> tail_;
-    Instant started_at_{INT64_MIN}, failed_probe_at_{INT64_MIN};
+    Instant started_at_ = kDistantPast, failed_probe_at_ = kDistantPast;
 };
 
 }  // namespace raftd::gateway

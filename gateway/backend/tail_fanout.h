@@ -54,7 +54,7 @@ private:
     std::vector<std::weak_ptr<Channel>> channels_;  // one for each form that somebody reads
     std::optional<client::TailId> tail_;            // while there are any
     uint32_t batch_delay_ms_ = 0;                   // its member gathers records for so long
-    Instant next_read_at_{INT64_MIN};
+    Instant next_read_at_ = kDistantPast;
 };
 
 /// The newest records in one form.

@@ -22,7 +22,7 @@ public:
         uint64_t total = 0;
         uint64_t suppressed = 0;  // since the last log line
         uint32_t lines = 0;       // in the current interval
-        Instant interval_end{INT64_MIN};
+        Instant interval_end = kDistantPast;
     };
 
     /// `log` may be null.

@@ -18,6 +18,9 @@ struct Instant {
 };
 
 inline constexpr Instant kNever{INT64_MAX};
+/// Earlier than every other instant. Marks a timer that is not set or an event that has not happened yet.
+/// Subtracting it from another instant overflows.
+inline constexpr Instant kDistantPast{INT64_MIN};
 
 constexpr Duration microseconds(int64_t n) { return {n * 1'000}; }
 constexpr Duration milliseconds(int64_t n) { return {n * 1'000'000}; }
