@@ -6,12 +6,12 @@
 #include <unistd.h>
 
 #include <algorithm>
-#include <boost/asio/detail/epoll_reactor.hpp>
 #include <boost/asio/executor_work_guard.hpp>
 #include <boost/asio/io_context.hpp>
 #include <boost/asio/post.hpp>
 #include <boost/asio/signal_set.hpp>
 #include <boost/asio/steady_timer.hpp>
+#include <cerrno>
 #include <chrono>
 
 #include "base/check.h"
@@ -68,14 +68,21 @@ private:
     int64_t wall_ms_ = 0;
 };
 
-// Asio doesn't say which descriptor it waits on. Naming a private member in an explicit instantiation is
-// allowed, so this reads it; a release of Boost that renames it fails to compile here, and nowhere else.
-template <auto Member>
-struct PrivateAccess {
-    friend int epoll_descriptor(const boost::asio::detail::epoll_reactor& reactor) { return reactor.*Member; }
-};
-int epoll_descriptor(const boost::asio::detail::epoll_reactor& reactor);
-template struct PrivateAccess<&boost::asio::detail::epoll_reactor::epoll_fd_>;
+/// Returns the epoll instance that watches the eventfd `watched`. Asio has no accessor for its epoll
+/// descriptor, so this asks the kernel: adding a descriptor fails with EEXIST only on an instance that
+/// already watches it (epoll_ctl(2)). Another instance accepts the probe, which requests no events and is
+/// removed immediately.
+int find_epoll_descriptor(int watched) {
+    const long limit = ::sysconf(_SC_OPEN_MAX);
+    for (int fd = 0;; ++fd) {
+        CHECK(fd < limit);
+        epoll_event no_events{};
+        if (::epoll_ctl(fd, EPOLL_CTL_ADD, watched, &no_events) == 0)
+            ::epoll_ctl(fd, EPOLL_CTL_DEL, watched, nullptr);
+        else if (errno == EEXIST)
+            return fd;
+    }
+}
 
 uint64_t random_seed() {
     uint64_t seed = 0;
@@ -129,6 +136,7 @@ struct Loop::Impl {
     std::deque<Completed> completed;
     std::deque<Event> signal_events;  // Stop, Reload
     bool is_waiting_for_completions = false;
+    int epoll_fd = -1;  // set by the first call to wait_descriptor()
     const bool trims_heap;
     HeapTrimmer heap_trimmer;
 };
@@ -219,7 +227,8 @@ bool Loop::turn(Handler& handler, Instant until) {
 }
 
 int Loop::wait_descriptor() const {
-    return epoll_descriptor(boost::asio::use_service<boost::asio::detail::epoll_reactor>(impl_->context));
+    if (impl_->epoll_fd < 0) impl_->epoll_fd = find_epoll_descriptor(impl_->disk.descriptor());
+    return impl_->epoll_fd;
 }
 
 std::vector<std::string> Loop::listen_addresses() const { return impl_->network.listen_addresses(); }
