@@ -2,11 +2,116 @@
 
 #include <algorithm>
 #include <charconv>
+#include <cstring>
 #include <utility>
 
 #include "client/client_impl.h"
+#include "proto/control.pb.h"
 
 namespace raftd::client {
+namespace {
+constexpr size_t kConcurrentCallsMax = 64;  // connections
+constexpr Duration kCancelPollInterval = milliseconds(50);
+
+Cursor decode_cursor(const pb::CursorInfo& source) {
+    return {source.name(),           Lsn{source.lsn()}, source.hold(),
+            source.hold_bytes_max(), source.set_ms(),   source.hold_over()};
+}
+
+RetentionInfo decode_retention(const pb::RetentionInfo& source) {
+    return {{source.bytes(), source.age_ms(), source.records()},
+            Lsn{source.first_lsn()},
+            Lsn{source.last_lsn()},
+            source.kept_bytes(),
+            source.below_bytes(),
+            Lsn{source.keep_lsn()},
+            source.time_ms()};
+}
+
+std::string cursor_change_request(pb::CursorChange::Op op, std::string_view name, Lsn lsn) {
+    pb::Request request;
+    pb::CursorChange& change = *request.mutable_change_cursor();
+    change.set_op(op);
+    change.set_name(std::string(name));
+    change.set_lsn(raw(lsn));
+    return request.SerializeAsString();
+}
+
+constexpr uint64_t kPartBytesMax = 256u << 10;
+constexpr uint64_t kPartOverheadBytes = 128;  // what stands beside the data, at most
+
+Checkpoint decode_checkpoint(const pb::CheckpointInfo& info) {
+    Checkpoint checkpoint;
+    checkpoint.upto = Lsn{info.upto()};
+    checkpoint.size = info.size();
+    if (info.sha256().size() == checkpoint.sha256.size())
+        std::memcpy(checkpoint.sha256.data(), info.sha256().data(), checkpoint.sha256.size());
+    checkpoint.id = info.id();
+    checkpoint.received_bytes = info.received();
+    checkpoint.is_complete = info.committed_index() != 0;
+    checkpoint.time_ms = info.time_ms();
+    return checkpoint;
+}
+
+/// The one that an answer is about.
+Result<Checkpoint> extract_checkpoint(const LeaderResponse& response) {
+    if (!response.retention || response.retention->checkpoints_size() != 1)
+        return error(Errc::failed, "a member gave another answer than asked for",
+                     "compare the versions: raftctl version");
+    return decode_checkpoint(response.retention->checkpoints(0));
+}
+
+/// Passes the stored parts of a checkpoint or an unfinished upload to `write`, up to the part that ends at
+/// byte `length`.
+Result<void> download(Client& client, const Checkpoint& checkpoint, uint64_t length,
+                      const std::function<Result<void>(ByteView)>& write) {
+    TailOptions options;
+    options.from = StartPosition::command_index;
+    options.value = checkpoint.id;
+    Tail stream = client.tail(options);
+    uint64_t offset = 0;
+    while (offset < length) {
+        Record records[32];
+        const size_t count = stream.next(records, milliseconds(100));
+        for (size_t i = 0; i < count && offset < length; ++i) {
+            pb::Command command;
+            if (!command.ParseFromArray(records[i].data.data(), static_cast<int>(records[i].data.size())))
+                continue;
+            // Other commands lie between. The parts are taken as the members took them.
+            const pb::CheckpointChunk& part = command.request().put_checkpoint();
+            const uint64_t end = part.offset() + part.data().size();
+            if (part.upto() != raw(checkpoint.upto) || part.size() != checkpoint.size ||
+                part.sha256() != as_text(ByteView(checkpoint.sha256)) || part.offset() > offset ||
+                end <= offset || end > checkpoint.size)
+                continue;
+            const ByteView data = as_bytes(part.data()).subspan(offset - part.offset());
+            TRY_VOID(write(data));
+            offset += data.size();
+        }
+        if (count != 0 || !stream.has_ended()) continue;
+        if (auto cause = stream.failure()) return *cause;
+        return error(Errc::damaged, "the log ends before the checkpoint does");
+    }
+    return {};
+}
+
+/// Compares the stored bytes of an upload with the next bytes from `read`. The members never check the
+/// SHA-256, so another client may have uploaded different bytes under the same one.
+Result<void> compare_stored(Client& client, const Checkpoint& upload,
+                            const std::function<Result<void>(MutableBytes)>& read) {
+    std::vector<std::byte> expected;
+    return download(client, upload, upload.received_bytes, [&](ByteView stored) -> Result<void> {
+        expected.resize(stored.size());
+        TRY_VOID(read(expected));
+        if (std::ranges::equal(stored, expected)) return {};
+        return error(Errc::damaged,
+                     "cannot store the checkpoint for LSN " + std::to_string(raw(upload.upto)) +
+                         ": an earlier upload has the same SHA-256 but different bytes",
+                     "store a checkpoint for a later LSN");
+    });
+}
+
+}  // namespace
 
 void Client::Impl::pump() {
     if (now() > pumped_at + seconds(1)) runner->turn(session, Instant{});
@@ -304,6 +409,219 @@ bool Tail::is_caught_up() const {
 uint64_t Tail::commit_lsn() const {
     const auto scope = impl_->use_check.enter();
     return impl_->session.tail(TailId{id_}).commit_lsn();
+}
+
+// Client: control requests to the leader, to one member, or to all of them at once.
+
+Result<LeaderResponse> Client::Impl::call_leader(std::string request,
+                                                 const std::function<bool()>& should_cancel,
+                                                 bool accept_any) {
+    const auto scope = use_check.enter();
+    LeaderCall& call = session.leader_call();
+    call.take_lost_attempts();
+    call.start(std::move(request), accept_any);
+    std::optional<LeaderResponse> response;
+    const std::function<bool()>& session_cancel = session.options().should_cancel;
+    auto is_canceled = [&] {
+        return (should_cancel && should_cancel()) || (session_cancel && session_cancel());
+    };
+    Instant deadline = now() + session.options().timeout;
+    while (!response && !session.pool().fatal_error() && now() < deadline && !is_canceled())
+        pump_until(kCancelPollInterval, [&] { return (response = call.take_response()).has_value(); });
+    if (response && response->error && !accept_any) return *response->error;
+    if (response) return std::move(*response);
+    std::shared_ptr<const Error> cause = call.last_error();
+    call.cancel();
+    if (call.is_in_doubt())
+        return error(Errc::unknown, "the change may have taken effect: " +
+                                        (cause ? cause->message : std::string("the leader did not respond")));
+    if (auto fatal = session.pool().fatal_error()) return *fatal;
+    if (!session.pool().has_ready()) return session.pool().make_connect_error(Errc::unreachable);
+    return cause ? *cause : error(Errc::unavailable, "no leader answered");
+}
+
+Result<pb::Response> Client::call_leader(const pb::Request& request,
+                                         const std::function<bool()>& should_cancel) {
+    TRY(response, impl_->call_leader(request.SerializeAsString(), should_cancel, true));
+    return *response.message;
+}
+
+MemberCall& Client::open_call(const std::string& endpoint) {
+    const auto scope = impl_->use_check.enter();
+    return impl_->session.open_member_call(endpoint);
+}
+
+Reply Client::wait(MemberCall& call, const std::function<bool()>& should_cancel) {
+    const auto scope = impl_->use_check.enter();
+    const Instant deadline = now() + impl_->session.options().timeout;
+    while (!call.has_reply() && now() < deadline && !(should_cancel && should_cancel()))
+        impl_->pump_until(std::min(kCancelPollInterval, deadline - now()), [&] { return call.has_reply(); });
+    return call.take_reply();
+}
+
+std::vector<Reply> Client::call_each(const pb::Request& request, const std::function<bool()>& should_cancel) {
+    const auto scope = impl_->use_check.enter();
+    struct PendingCall {
+        MemberCall* call;
+        Reply* reply;
+        Instant deadline;
+    };
+    Session& session = impl_->session;
+    const ClientOptions& options = session.options();
+    std::vector<Reply> replies(options.endpoints.size());
+    std::vector<PendingCall> pending;
+    for (size_t next = 0; next < replies.size() || !pending.empty();) {
+        for (; next < replies.size() && pending.size() < kConcurrentCallsMax; ++next) {
+            pending.push_back({&session.open_member_call(options.endpoints[next]), &replies[next],
+                               now() + options.timeout});
+            pending.back().call->send(request);
+        }
+        const bool is_canceled = should_cancel && should_cancel();
+        const Duration remaining = is_canceled ? Duration{} : pending.front().deadline - now();
+        impl_->pump_until(std::min(remaining, kCancelPollInterval), [&] {
+            return std::any_of(pending.begin(), pending.end(),
+                               [](const PendingCall& entry) { return entry.call->has_reply(); });
+        });
+        std::erase_if(pending, [&](const PendingCall& entry) {
+            if (!is_canceled && !entry.call->has_reply() && now() < entry.deadline) return false;
+            *entry.reply = entry.call->take_reply();
+            session.close(*entry.call);
+            return true;
+        });
+    }
+    return replies;
+}
+
+// Client: trim, policy, cursors.
+
+Result<std::shared_ptr<const pb::RetentionInfo>> Client::Impl::call_retention(std::string request) {
+    TRY(response, call_leader(std::move(request), {}));
+    if (response.retention) return response.retention;
+    return error(Errc::failed, "a member gave another answer than asked for",
+                 "compare the versions: raftctl version");
+}
+
+Result<TrimResult> Client::trim(Lsn before) {
+    pb::Request request;
+    request.mutable_trim()->set_before(raw(before));
+    TRY(state, impl_->call_retention(request.SerializeAsString()));
+    TrimResult trimmed{Lsn{state->first_lsn()}, {}, state->held_by()};
+    if (state->held_at() != 0) trimmed.held_at = Lsn{state->held_at()};
+    return trimmed;
+}
+
+Result<RetentionInfo> Client::retention(Lsn before, uint64_t keep_bytes) {
+    pb::Request request;
+    request.mutable_retention()->set_before(raw(before));
+    request.mutable_retention()->set_keep_bytes(keep_bytes);
+    TRY(state, impl_->call_retention(request.SerializeAsString()));
+    return decode_retention(*state);
+}
+
+Result<RetentionInfo> Client::set_retention(const RetentionChange& change) {
+    pb::Request request;
+    pb::RetentionChange& update = *request.mutable_change_retention();
+    if (change.bytes) update.set_bytes(*change.bytes);
+    if (change.age_ms) update.set_age_ms(*change.age_ms);
+    if (change.records) update.set_records(*change.records);
+    TRY(state, impl_->call_retention(request.SerializeAsString()));
+    return decode_retention(*state);
+}
+
+Result<Cursor> Client::cursor(std::string_view name) {
+    pb::Request request;
+    request.mutable_cursors()->set_name(std::string(name));
+    TRY(state, impl_->call_retention(request.SerializeAsString()));
+    if (state->cursors().empty())
+        return error(Errc::not_found, "there is no cursor " + std::string(name), "raftctl cursor list");
+    return decode_cursor(state->cursors(0));
+}
+
+Result<std::vector<Cursor>> Client::cursors() {
+    pb::Request request;
+    request.mutable_cursors();
+    TRY(state, impl_->call_retention(request.SerializeAsString()));
+    std::vector<Cursor> cursors;
+    for (const pb::CursorInfo& info : state->cursors()) cursors.push_back(decode_cursor(info));
+    return cursors;
+}
+
+Result<void> Client::change_cursor(std::string request) {
+    TRY_VOID(impl_->call_retention(std::move(request)));
+    return {};
+}
+
+Result<void> Client::set_cursor(const Cursor& cursor) {
+    pb::Request request;
+    pb::CursorChange& change = *request.mutable_change_cursor();
+    change.set_op(pb::CursorChange::SET);
+    change.set_name(cursor.name);
+    change.set_lsn(raw(cursor.lsn));
+    change.set_hold(cursor.hold);
+    change.set_hold_bytes_max(cursor.hold_bytes_max);
+    return change_cursor(request.SerializeAsString());
+}
+
+Result<void> Client::advance_cursor(std::string_view name, Lsn lsn) {
+    return change_cursor(cursor_change_request(pb::CursorChange::ADVANCE, name, lsn));
+}
+
+Result<void> Client::delete_cursor(std::string_view name) {
+    auto result = change_cursor(cursor_change_request(pb::CursorChange::REMOVE, name, Lsn{}));
+    const auto scope = impl_->use_check.enter();
+    // An attempt whose answer was lost may have removed it.
+    const bool lost = impl_->session.leader_call().take_lost_attempts() != 0;
+    if (!result && result.error().code == Errc::not_found && lost) return {};
+    return result;
+}
+
+// Client: checkpoints up and down. An upload is one part at a time, each acknowledged when it is committed,
+// so appends of others find their place between; what was lost with an answer is sent again.
+
+Result<Checkpoint> Client::put_checkpoint(Lsn upto, uint64_t size, const std::array<std::byte, 32>& sha256,
+                                          const std::function<Result<void>(MutableBytes)>& read) {
+    TRY_VOID(connect(impl_->session.options().timeout));
+    pb::Request request;
+    pb::CheckpointChunk& part = *request.mutable_put_checkpoint();
+    part.set_upto(raw(upto));
+    part.set_size(size);
+    part.set_sha256(std::string(as_text(ByteView(sha256))));
+    const uint64_t part_bytes_max =
+        std::min(kPartBytesMax, cluster().limits.batch_bytes_max - kPartOverheadBytes);
+    Checkpoint progress;
+    TRY(stored, checkpoints());
+    for (const Checkpoint& entry : stored)
+        if (entry.upto == upto && entry.size == size && entry.sha256 == sha256) progress = entry;
+    if (progress.received_bytes > 0) TRY_VOID(compare_stored(*this, progress, read));
+    for (uint64_t offset = progress.received_bytes; offset < size || progress.id == 0;) {
+        std::string& data = *part.mutable_data();
+        data.resize(std::min(part_bytes_max, size - offset));
+        if (!data.empty()) TRY_VOID(read({reinterpret_cast<std::byte*>(data.data()), data.size()}));
+        part.set_offset(offset);
+        offset += data.size();
+        if (progress.id != 0 && offset <= progress.received_bytes)
+            continue;  // a concurrent upload is further along
+        TRY(response, impl_->call_leader(request.SerializeAsString(), {}));
+        TRY(updated, extract_checkpoint(response));
+        progress = updated;
+    }
+    return progress;
+}
+
+Result<std::vector<Checkpoint>> Client::checkpoints() {
+    pb::Request request;
+    request.mutable_checkpoints();
+    TRY(response, impl_->call_leader(request.SerializeAsString(), {}));
+    std::vector<Checkpoint> result;
+    if (!response.retention) return result;
+    for (const pb::CheckpointInfo& entry : response.retention->checkpoints())
+        result.push_back(decode_checkpoint(entry));
+    return result;
+}
+
+Result<void> Client::get_checkpoint(const Checkpoint& checkpoint,
+                                    const std::function<Result<void>(ByteView)>& write) {
+    return download(*this, checkpoint, checkpoint.size, write);
 }
 
 }  // namespace raftd::client

@@ -105,7 +105,7 @@ public:
     Result<Resolution> resolve(std::string_view producer, uint64_t sequence,
                                const std::function<bool()>& should_cancel = {});
 
-    // What stays of the log (client/retention.cpp). Each waits at most the time-out. Errors of all:
+    // What stays of the log. Each waits at most the time-out. Errors of all:
     // unavailable, unreachable. A change fails with unknown if it may have taken effect.
     /// Removes records below `before`, as far as holds let it. Errors besides: not_found (beyond the end).
     Result<TrimResult> trim(Lsn before);
@@ -123,7 +123,7 @@ public:
     /// Errors besides: not_found.
     Result<void> delete_cursor(std::string_view name);
 
-    // Checkpoints (client/checkpoint.cpp).
+    // Checkpoints.
     /// Uploads a checkpoint of `size` bytes, which becomes visible when it is complete. Each call to `read`
     /// must fill its argument with the next bytes of the data that has the given SHA-256.
     ///
@@ -142,7 +142,7 @@ public:
     Result<void> get_checkpoint(const Checkpoint& checkpoint,
                                 const std::function<Result<void>(ByteView)>& write);
 
-    // Any control request (lib/proto/control.proto), client/control.cpp. Each ends early when `give_up` says
+    // Any control request (lib/proto/control.proto). Each ends early when `give_up` says
     // so, which is asked every 50 ms. What members answer them is in client/member_call.h.
     /// Asks the leader, for at most the time-out: its answer, which may be an error. Errors: unavailable,
     /// unreachable.

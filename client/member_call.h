@@ -1,5 +1,5 @@
 // Requests to one member, leader or not, over a connection of its own: what it answers, or why it doesn't.
-// Nothing is tried again. Single-threaded, sans-io. Read next: client/control.cpp, which asks many at once.
+// Nothing is tried again. Single-threaded, sans-io. Read next: Client::call_each(), which asks many at once.
 #pragma once
 
 #include <deque>

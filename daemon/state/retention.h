@@ -136,7 +136,7 @@ public:
     uint64_t memory_bytes() const;  // of memory, estimated
     static uint64_t memory_bytes_max(const RetentionLimits& limits);
 
-    // Its part of the store: daemon/state/retention_codec.cpp.
+    // Its part of the store.
     void encode_into(snapshot::StoreBatch& content) const;
     static bool owns_key(std::string_view key);
     /// Loads one key of a store; false: it can't be right.

@@ -4,11 +4,63 @@
 #include <set>
 #include <utility>
 
+#include "base/features.h"
 #include "io/lookups.h"
+#include "sim/actors/backup.h"
 #include "snapshot/backup/restore.h"
+#include "snapshot/incoming.h"
+#include "wal/offline.h"
 #include "wal/wal.h"
 
 namespace raftd::sim {
+namespace {
+
+/// Members `behind` + 1 and so on, of a cluster with this id.
+std::vector<snapshot::GenesisMember> make_members(const ClusterOptions& options, const ClusterId& id,
+                                                  uint32_t id_offset) {
+    std::vector<snapshot::GenesisMember> members;
+    for (uint32_t i = 0; i < options.members; ++i) {
+        const NodeId node{id_offset + i + 1};
+        const std::string name = Cluster::name_of(id_offset + i + 1);
+        members.push_back({node, name, name + ":7001", name + ":7002",
+                           snapshot::genesis_incarnation(id, node), false,
+                           i < options.priorities.size() ? options.priorities[i] : uint8_t{0}});
+    }
+    return members;
+}
+
+snapshot::Genesis make_genesis(const ClusterOptions& options) {
+    snapshot::Genesis genesis;
+    genesis.cluster_id = {0x5eed, options.members};
+    genesis.cluster_name = "simulated";
+    genesis.feature_level = feature_level_max();
+    genesis.members = make_members(options, genesis.cluster_id, 0);
+    return genesis;
+}
+
+snapshot::RestorePlan make_restore_plan(const ClusterOptions& options, uint32_t source_members) {
+    snapshot::RestorePlan plan;
+    plan.cluster_id = {0x4e57, options.members};
+    plan.cluster_name = "restored";
+    plan.members = make_members(options, plan.cluster_id, source_members);
+    return plan;
+}
+
+/// The same on every machine, so it may be made on one that has no member.
+snapshot::Genesis restored_genesis(const ClusterOptions& options, const std::string& backup,
+                                   uint32_t source_members) {
+    SimStorage storage;
+    SimFiles files(storage);
+    const snapshot::BackupReader reader = write_and_open_backup(files, "/save", backup);
+    auto restored = snapshot::restore_data_dir(
+        files, "/data", reader, make_restore_plan(options, source_members), NodeId{source_members + 1});
+    CHECK(restored.has_value());
+    return restored->genesis;
+}
+
+constexpr uint64_t kRecordBytesMax = 32u << 10;  // no client here makes larger ones
+
+}  // namespace
 
 void Trace::print(Instant at, std::string_view source, std::string_view text) {
     if (!enabled) return;
@@ -462,6 +514,145 @@ void Cluster::fire(uint32_t kind, uint64_t data) {
         if (kind == retry_listen) process.machine.run([&] { start_node(number, process); });
         if (process.start_error || process.machine.exit_status()) on_process_exit(number);
     }
+}
+
+// How a cluster begins: with nothing, as init makes it, or with the backup of another one.
+
+Cluster::Cluster(SimContext& context, const ClusterOptions& options)
+    : Cluster(context, options, make_genesis(options), 0) {
+    for (const snapshot::GenesisMember& member : genesis_.members) {
+        add_machine(member.name, member.incarnation);
+        create_data_dir(count(), genesis_, member.incarnation);
+    }
+}
+
+Cluster::Cluster(SimContext& context, const ClusterOptions& options, const std::string& backup,
+                 uint32_t source_members, const std::string& other_backup)
+    : Cluster(context, options, restored_genesis(options, backup, source_members), source_members) {
+    for (uint32_t i = 1; i <= source_members; ++i) {
+        add_machine(name_of(i), {});
+        members_.back()->retired = true;
+    }
+    for (const snapshot::GenesisMember& member : genesis_.members) {
+        add_machine(member.name, member.incarnation);
+        const bool uses_other_backup = !other_backup.empty() && member.id == genesis_.members.back().id;
+        const snapshot::Genesis restored =
+            restore_data_dir(count(), uses_other_backup ? other_backup : backup);
+        CHECK_EQ(snapshot::genesis_hash(restored) == snapshot::genesis_hash(genesis_), !uses_other_backup);
+        if (!uses_other_backup) continue;
+        members_.back()->stale = members_.back()->has_other_backup = true;
+        checker_.mark_stale(count());
+        coverage_.hit(CoveragePoint::restored_otherwise);
+    }
+}
+
+/// As init and `member add` do.
+void Cluster::create_data_dir(uint32_t number, const snapshot::Genesis& genesis, Incarnation incarnation) {
+    Member& member = *members_[number];
+    SimFiles files(member.storage);
+    snapshot::Identity identity{genesis.cluster_id, genesis.cluster_name, NodeId{number}, member.name,
+                                incarnation};
+    CHECK(snapshot::create_data_dir(files, kDataDir, genesis, identity).has_value());
+    CHECK(wal::create_first_segment(files, wal_options(number)).has_value());
+    CHECK(!member.storage.has_unsynced());  // it ends with everything synced
+}
+
+/// As `snapshot restore` does.
+snapshot::Genesis Cluster::restore_data_dir(uint32_t number, const std::string& backup) {
+    Member& member = *members_[number];
+    SimFiles files(member.storage);
+    snapshot::Genesis genesis;
+    {
+        const snapshot::BackupReader reader = write_and_open_backup(files, "/save", backup);
+        auto restored = snapshot::restore_data_dir(
+            files, kDataDir, reader, make_restore_plan(options_, source_members_), NodeId{number});
+        CHECK(restored.has_value());
+        genesis = restored->genesis;
+        wal::Options log = wal_options(number);
+        log.base = restored->snapshot.at;
+        wal::OfflineWriter writer(files, log, {restored->snapshot.at.term, NodeId{}});
+        CHECK(writer.finish().has_value());
+    }
+    CHECK_EQ(files.remove("/save").error, 0);
+    CHECK_EQ(files.sync_dir("/").error, 0);
+    CHECK(!member.storage.has_unsynced());
+    return genesis;
+}
+
+// Checks of a single member: its resource use, and what it would recover after a power loss.
+
+/// What grows with load stays within its setting and one batch.
+void Cluster::check_resource_use(uint32_t number, const daemon::Node& node) const {
+    const daemon::Node::MemoryUsage usage = node.memory_usage();
+    auto check_bound = [&](const char* resource, uint64_t bytes, uint64_t bound) {
+        if (bytes > bound)
+            throw Violation(FailureKind::correctness, name_of(number) + " holds " + std::to_string(bytes) +
+                                                          " bytes of " + resource + ", over its bound of " +
+                                                          std::to_string(bound));
+    };
+    const uint64_t batch = options_.batch_bytes_max + kRecordBytesMax;
+    check_bound("admitted appends", usage.admitted, options_.append_queue_bytes_max + batch);
+    check_bound("the log buffer", usage.buffer,
+                options_.buffer_bytes + usage.not_durable + usage.run_max + batch);
+    check_bound("entries in flight", usage.in_flight, options_.in_flight_bytes_max + batch);
+    const uint64_t free = members_[number]->storage.free_bytes();
+    if (has_sized_disks() && free < options_.segment_bytes * options_.disk_free_reserve)
+        throw Violation(FailureKind::correctness, name_of(number) + " has only " + std::to_string(free) +
+                                                      " bytes free on a disk of the documented size");
+    // A false alarm would stop compaction for an hour.
+    if (node.has_divergent_member())
+        throw Violation(FailureKind::correctness,
+                        name_of(number) + " says that members differ: " + node.dump());
+}
+
+void Cluster::maybe_check_recovery(uint32_t number, double chance) {
+    const auto names = static_cast<double>(members_[number]->storage.name_count());
+    if (random_.chance(chance * 16 / (16 + names))) check_recovery(number);
+}
+
+/// The snapshot in force can be read, and says whether it lacks archives that its own state counts on.
+void Cluster::check_snapshot(uint32_t number, io::Files& files) const {
+    auto reader = snapshot::BackupReader::open_directory(files, std::string(kDataDir) + "/snapshot");
+    auto file = reader ? reader->open_state() : reader.error();
+    auto state = file ? daemon::State::load(options_.state, *file) : file.error();
+    if (!state)
+        throw Violation(FailureKind::correctness,
+                        name_of(number) + "'s snapshot can't be read: " + state.error().message);
+    const snapshot::SnapshotManifest& manifest = reader->snapshot();
+    const bool restored = manifest.at.index == snapshot::genesis_point(reader->genesis()).index;
+    if ((manifest.log_start().index + 1 > state->first_index()) != manifest.has_trimmed_archives(restored))
+        throw Violation(FailureKind::correctness,
+                        name_of(number) + "'s snapshot is wrong about what it lacks");
+}
+
+void Cluster::check_recovery(uint32_t number) {
+    if (is_corrupt_or_stale(number)) return;  // what it may lose and what it refuses is judged at its start
+    SimStorage image = members_[number]->storage;
+    Random random(random_.next());
+    image.crash(random, CrashPolicy::lose_all());
+    SimWorld world(image, random.next());
+    world.machine().run([&] {
+        wal::Options options = wal_options(number);
+        io::Files& files = world.machine().files();
+        auto dir = snapshot::inspect_data_dir(files, kDataDir);
+        if (!dir)
+            throw Violation(FailureKind::correctness,
+                            name_of(number) + " wouldn't start after a power cut: " + dir.error().message);
+        options.base = dir->base;
+        options.durable_end = dir->boots.durable_end;
+        options.was_installing = snapshot::is_installing(files, dir->path);
+        if (dir->current.snapshot) check_snapshot(number, files);
+        auto recovered = wal::open(world.io(), options);
+        if (!recovered)
+            throw Violation(
+                FailureKind::correctness,
+                name_of(number) + " wouldn't start after a power cut: " + recovered.error().message);
+        if (recovered->stats.segments > 1) coverage_.hit(CoveragePoint::segment_rolled);
+        checker_.check_promises(number, recovered->hard_state, recovered->last);
+    });
+    if (world.exit_status())
+        throw Violation(FailureKind::check_failed,
+                        name_of(number) + ", recovery: " + world.exit_status()->message);
 }
 
 }  // namespace raftd::sim

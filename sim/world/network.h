@@ -154,7 +154,7 @@ private:
         return std::string(address.substr(0, address.rfind(':')));
     }
     Conn* find(uint64_t id);
-    // network.cpp: connections begin and end
+    // Connections begin and end
     uint64_t dial(Endpoint& dialer, io::ConnClass kind, std::string_view address);
     void finish_query(uint64_t id);
     void connect_resolved(Conn& conn);
@@ -169,7 +169,7 @@ private:
     void run_notified_machines();
     bool is_host_up(uint32_t host) const { return !down_hosts_.contains(host); }
     std::optional<Principal> principal_of(uint32_t host) const;
-    // network_delivery.cpp: frames on their way
+    // Frames on their way
     Duration random_delay(uint32_t from, uint32_t to);
     void enqueue(Conn& conn, size_t end, std::span<const Slice> frames);
     void enqueue_close(Conn& conn, size_t end, io::CloseReason reason);

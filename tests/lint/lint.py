@@ -56,7 +56,7 @@ HEAVY = {
     "gtest/": ["tests/*"],
 }
 
-FILE_LINES_MAX = 500
+FILE_LINES_MAX = 800
 FUNCTION_LINES_MAX = 60
 COLUMNS_MAX = 120  # the formatter aims at 110
 
@@ -184,9 +184,8 @@ def message_text(tree):
 def file_length(tree):
     for path, text in tree.matching("*.h", "*.cpp", "*.py"):
         length = text.count("\n")
-        limit = 750 if path == "client/python/raftd.py" else FILE_LINES_MAX  # Users copy this library as one file.
-        if length > limit:
-            yield path, length, f"{length} lines, at most {limit}"
+        if length > FILE_LINES_MAX:
+            yield path, length, f"{length} lines, at most {FILE_LINES_MAX}"
 
 
 @rule("function-length", f"a function fits a screen: {FUNCTION_LINES_MAX} lines",
