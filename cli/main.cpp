@@ -88,6 +88,8 @@ static void add_commands(Command& raftctl) {
     ADD(help);
 }
 
+ExitCode run_complete(const Context& context, std::vector<std::string> words);  // commands/completion.cpp
+
 static ExitCode run_raftctl(std::vector<std::string> args) {
     Command raftctl("raftctl");
     Context context;
@@ -98,6 +100,9 @@ static ExitCode run_raftctl(std::vector<std::string> args) {
     for (const std::string& arg : args) context.command_line += " " + shell_quote(arg);
     add_global_flags(raftctl, context);
     add_commands(raftctl);
+    // This hidden command bypasses the parser, because its arguments are an unfinished command line.
+    if (!args.empty() && args.front() == "__complete")
+        return run_complete(context, {args.begin() + 1, args.end()});
     const ExitCode exit = raftctl.run(context, args);
     if (exit == ExitCode::interrupted) finish_interrupted(context);
     return exit;

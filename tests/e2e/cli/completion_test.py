@@ -1,5 +1,5 @@
 """Completion scripts: bash really completes with them; zsh and fish check the syntax where they are installed, and each
-script names every command and flag that the help names."""
+shell offers every command and flag that the help names."""
 
 import os
 import pathlib
@@ -19,12 +19,17 @@ from cluster import ENVIRONMENT, TIMEOUT, long_tier, main, raftctl
 CLUSTER = """format = 1
 [cluster]
 name = "demo"
+id = "0123456789abcdef0123456789abcdef"
 [[member]]
 id = 1
 name = "north"
+peer = "127.0.0.1:7101"
+client = "127.0.0.1:7201"
 [[member]]
 id = 2
 name = "south"
+peer = "127.0.0.1:7102"
+client = "127.0.0.1:7202"
 """
 
 
@@ -127,13 +132,29 @@ class EveryShell(unittest.TestCase):
 
     def test_each_names_every_command_and_flag(self):
         commands, flags = self.names()
-        for shell in ("bash", "zsh", "fish"):
-            text = script(shell)
-            for command in commands:
-                self.assertRegex(text, rf"\b{command}\b", f"{shell}: {command}")
-                for flag in flags[command] - {"--help"}:
-                    wanted = f"-l {flag[2:]}" if shell == "fish" else flag
-                    self.assertIn(wanted, text, f"{shell}: {command} {flag}")
+
+        def offered(*words):
+            done = subprocess.run(["raftctl", "__complete", *words], env=ENVIRONMENT, text=True, check=True,
+                                  capture_output=True, timeout=PATIENCE)
+            return {line.split("\t")[0] for line in done.stdout.splitlines()}
+
+        self.assertLessEqual(set(commands), offered(""))
+        for command in commands:
+            # The help of a command also mentions flags of its subcommands and of other commands.
+            declared = re.findall(r"^  (?:-\w,)?(--[a-z-]+)", raftctl(command, "--help").stdout, re.M)
+            self.assertLessEqual(set(declared), offered(command, "-"), command)
+        everywhere = set().union(*(offered(command, word, "-") for command in commands
+                                   for word in offered(command, "") | {"x"}))
+        self.assertLessEqual(set().union(*flags.values()), everywhere)
+
+    @long_tier
+    def test_fish_completes(self):
+        if shutil.which("fish") is None:
+            self.skipTest("NOT TESTED: completion in fish (there is no fish)")
+        for line, expected in (("tail --with-l", "--with-lsn"), ("status --output=t", "--output=text")):
+            done = subprocess.run(["fish", "--no-config", "-c", f"{script('fish')}complete -C 'raftctl {line}'"],
+                                  env=ENVIRONMENT, text=True, check=True, capture_output=True, timeout=PATIENCE)
+            self.assertEqual([offer.split("\t")[0] for offer in done.stdout.splitlines()], [expected])
 
     @long_tier
     def test_zsh_finds_it_in_its_path(self):
