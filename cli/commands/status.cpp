@@ -9,6 +9,7 @@
 #include "cli/framework/flags.h"
 #include "cli/framework/terminal.h"
 #include "cli/membership/cluster_file.h"
+#include "view/top.h"
 
 namespace raftd::cli {
 namespace {
@@ -53,23 +54,6 @@ StatusRow member_status_row(const MemberView& member) {
             {notes, tone}};
 }
 
-/// Returns one line for all gateways that are up, and one line for each other gateway whose member is up.
-std::string format_gateways(const ClusterView& view, bool color) {
-    std::string up, others;
-    for (const GatewayView& gateway : view.gateways) {
-        if (gateway.state != GatewayView::State::up && !view.find(gateway.member)->status) continue;
-        const std::string subject = escape_unprintable("gateway of " + gateway.member + " at " + gateway.url);
-        if (gateway.state == GatewayView::State::up)
-            up += " " + escape_unprintable(gateway.url);
-        else if (gateway.state == GatewayView::State::down)
-            others += subject + ": " + colorize("down", color ? Highlight::error : Highlight::none) + ", " +
-                      escape_unprintable(gateway.failure) + "\n";
-        else
-            others += subject + ": can be checked only on its own machine\n";
-    }
-    return (up.empty() ? "" : "gateways up:" + up + "\n") + others;
-}
-
 /// Lines for people. Where they are too long for the terminal, the notes come below the table.
 std::string format_status(const ClusterView& view, bool color, size_t width) {
     std::vector<StatusRow> rows = {{"MEMBER", "ROLE", "STATE", "TERM", "COMMIT", "LAG", "WAL", "ADDRESS"}};
@@ -84,13 +68,8 @@ std::string format_status(const ClusterView& view, bool color, size_t width) {
                              colorize(escape_unprintable(notes), color ? tone : Highlight::none) + "\n";
             row.pop_back();
         }
-    text = format_table(rows, "lllrrrll", color) + footnotes;
-    for (const MemberView& other : view.non_members) {
-        const std::string name = escape_unprintable(other.name);
-        text += name + (was_removed(other) ? " was removed, and still runs: raftctl stop " + name + "\n"
-                                           : " runs, and hasn't joined yet\n");
-    }
-    return text + format_gateways(view, color) + format_colored_summary(view, color) + "\n";
+    return format_table(rows, "lllrrrll", color) + footnotes + format_other_processes(view, color) +
+           format_colored_summary(view, color) + "\n";
 }
 
 /// Without --check only what keeps appends from being taken is a failure.
@@ -119,7 +98,6 @@ ExitCode print_status(const Context& context, const LocatedCluster& cluster, con
                                                       next_step_hint(view, cluster)));
     }
     const size_t width = terminal_columns();
-    if (options.watch && width != 0) write_stdout("\x1b[H\x1b[2J");
     write_stdout(
         format_status(view, is_color_enabled(context, STDOUT_FILENO), width == 0 ? SIZE_MAX : width));
     if (std::string hint = next_step_hint(view, cluster); !hint.empty() && !options.watch)
@@ -130,6 +108,8 @@ ExitCode print_status(const Context& context, const LocatedCluster& cluster, con
 }
 
 ExitCode run_status(const Context& context, const StatusOptions& options) {
+    if (options.watch && context.output == Output::text && terminal_columns() != 0)
+        return context.raftctl->run(context, {"top"});
     auto cluster = find_cluster(context);
     if (!cluster) return fail(context, cluster.error());
     ExitCode exit = print_status(context, *cluster, options);
@@ -151,7 +131,8 @@ void add_status(Command& raftctl) {
                                 .examples = "raftctl status\n"
                                             "raftctl status --check && echo all members are up"});
     StatusOptions& options = command.set_handler(run_status);
-    command.add_flag("--watch", options.watch, "refresh every second");
+    command.add_flag("--watch", options.watch,
+                     "repeat every second; on a terminal, show the live view of `top`");
     command.add_flag("--check", options.check,
                      "exit with 10 also if a member or gateway is down; with -q, print only trouble");
 }

@@ -99,14 +99,36 @@ std::string format_sparkline(const std::deque<double>& values) {
     return text;
 }
 
+std::string format_other_processes(const ClusterView& view, bool color) {
+    std::string text, up, others;
+    for (const MemberView& other : view.non_members) {
+        const std::string name = escape_unprintable(other.name);
+        text += name + (was_removed(other) ? " was removed, and still runs: raftctl stop " + name + "\n"
+                                           : " runs, and hasn't joined yet\n");
+    }
+    for (const GatewayView& gateway : view.gateways) {
+        if (gateway.state != GatewayView::State::up && !view.find(gateway.member)->status) continue;
+        const std::string subject = escape_unprintable("gateway of " + gateway.member + " at " + gateway.url);
+        if (gateway.state == GatewayView::State::up)
+            up += " " + escape_unprintable(gateway.url);
+        else if (gateway.state == GatewayView::State::down)
+            others += subject + ": " + colorize("down", color ? Highlight::error : Highlight::none) + ", " +
+                      escape_unprintable(gateway.failure) + "\n";
+        else
+            others += subject + ": can be checked only on its own machine\n";
+    }
+    return text + (up.empty() ? "" : "gateways up:" + up + "\n") + others;
+}
+
 std::string format_top(const ClusterView& view, const RateHistory& rates, size_t width, bool color) {
     std::vector<std::vector<Cell>> rows = {
         {"MEMBER", "ROLE", "STATE", "COMMIT", "LAG", "ANSWERS IN", "SYNC P99", "DISK FREE", ""}};
     for (const MemberView& member : view.members) rows.push_back(make_member_row(member));
-    return clip_lines(
-        format_colored_summary(view, color) + "\n\n" + format_rate_row("records  ", rates.records(), false) +
-            format_rate_row("bytes    ", rates.bytes(), true) + "\n" + format_table(rows, "lllrrrrrl", color),
-        width);
+    return clip_lines(format_colored_summary(view, color) + "\n\n" +
+                          format_rate_row("records  ", rates.records(), false) +
+                          format_rate_row("bytes    ", rates.bytes(), true) + "\n" +
+                          format_table(rows, "lllrrrrrl", color) + format_other_processes(view, color),
+                      width);
 }
 
 }  // namespace raftd::view

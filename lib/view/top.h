@@ -25,6 +25,9 @@ private:
 
 /// Eight heights from 0 to the largest value: " ▁▂▃▄▅▆▇█".
 std::string format_sparkline(const std::deque<double>& values);
+/// Returns the lines below a table of members: one for each running non-member, one for all gateways that are
+/// up, and one for each other gateway whose member is up.
+std::string format_other_processes(const ClusterView& view, bool color);
 /// All of the picture but for what is beyond `width` columns; printable.
 std::string format_top(const ClusterView& view, const RateHistory& rates, size_t width, bool color);
 
