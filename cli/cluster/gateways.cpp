@@ -5,6 +5,7 @@
 #include <cerrno>
 #include <filesystem>
 
+#include "base/log.h"
 #include "cli/files/initial_members.h"
 #include "cli/files/owner.h"
 #include "cli/files/ports.h"
@@ -18,7 +19,6 @@
 #include "conf/units.h"
 #include "io/asio/health_probe.h"
 #include "io/asio/resolver.h"
-#include "view/events.h"
 
 namespace raftd::cli {
 namespace fs = std::filesystem;
@@ -147,7 +147,7 @@ Result<void> start_gateway(const Context& context, const LocatedCluster& cluster
         const std::vector<std::string> lines = read_log_since_launch(launched, kGatewayLogLines);
         const auto has_logged = [&](std::string_view name) {
             return std::ranges::any_of(
-                lines, [&](const std::string& line) { return event_name(parse_log_event(line)) == name; });
+                lines, [&](const std::string& line) { return LogRecord::parse(line).event == name; });
         };
         if ((launched.unit ? is_gateway_listening(member) : has_logged("started")) && !launched.exit_code)
             return {};

@@ -7,6 +7,7 @@
 #include <cstring>
 #include <fstream>
 
+#include "base/log.h"
 #include "cli/framework/deadline.h"
 #include "cli/framework/flags.h"
 #include "cli/local/systemd.h"
@@ -25,19 +26,6 @@ constexpr Duration kLogPollInterval = milliseconds(100);
 struct MemberLogLine {
     std::string time, member, line;
 };
-
-/// `2026-01-02T03:04:05.678Z event ...` begins with its time; a JSON line has it as "time"; others have none
-/// and stay with the line before.
-std::string parse_log_time(const std::string& line) {
-    auto is_time = [](std::string_view text) {
-        return text.size() >= 20 && text[4] == '-' && text[10] == 'T';
-    };
-    if (is_time(line)) return line.substr(0, line.find(' '));
-    size_t pos = line.find("\"time\":\"");
-    if (pos == std::string::npos) return "";
-    std::string time = line.substr(pos + 8, line.find('"', pos + 8) - pos - 8);
-    return is_time(time) ? time : "";
-}
 
 /// Reads on from where it stopped; starts at the beginning of a new file after a rotation.
 class MemberLogReader {
@@ -84,7 +72,9 @@ private:
     }
 
     void add_line(const std::string& line, std::vector<MemberLogLine>& out) {
-        if (std::string time = parse_log_time(line); !time.empty()) last_time_ = time;
+        // A line without a timestamp stays with the preceding line.
+        const std::string time = LogRecord::parse(line).time;
+        if (time.size() >= 20 && time[4] == '-' && time[10] == 'T') last_time_ = time;
         out.push_back({last_time_, name_, line});
     }
 

@@ -1,22 +1,17 @@
 #include "cli/local/exit_reason.h"
 
+#include "base/log.h"
 #include "cli/framework/command.h"
-#include "view/events.h"
 
 namespace raftd::cli {
 namespace {
 
 /// `... start_failed why="no data directory" hint="..." exit=23`.
-ExitReason parse_exit_event(const std::string& event) {
-    ExitReason exit_reason;
-    std::string exit;
-    for (const auto& [key, value] : parse_event_fields(event)) {
-        if (key == "why") exit_reason.message = escape_unprintable(value);
-        if (key == "hint") exit_reason.hint = escape_unprintable(value);
-        if (key == "exit") exit = value;
-    }
+ExitReason to_exit_reason(const LogRecord& record) {
+    ExitReason exit_reason{escape_unprintable(record.field("why")), escape_unprintable(record.field("hint"))};
     if (exit_reason.message.empty())
-        return {escape_unprintable(event), ""};  // a failed check has other fields, all useful
+        return {escape_unprintable(record.event_text()), ""};  // a failed check has other fields, all useful
+    const std::string exit = escape_unprintable(record.field("exit"));
     if (!exit.empty()) exit_reason.message += " (exit code " + exit + ")";
     return exit_reason;
 }
@@ -25,10 +20,10 @@ ExitReason parse_exit_event(const std::string& event) {
 
 ExitReason find_exit_reason(const std::vector<std::string>& lines) {
     for (auto line = lines.rbegin(); line != lines.rend(); ++line) {
-        const std::string event = parse_log_event(*line);
-        const std::string_view name = event_name(event);
+        const LogRecord record = LogRecord::parse(*line);
+        const std::string_view name = record.event;
         if (name == "fatal" || name == "start_failed" || name == "check_failed")
-            return parse_exit_event(event);
+            return to_exit_reason(record);
         // Either the member stopped on request, or the preceding lines belong to an earlier run.
         if (name == "stopped" || name == "recovered") return {};
     }
@@ -37,10 +32,10 @@ ExitReason find_exit_reason(const std::vector<std::string>& lines) {
 
 ExitReason find_peer_refusal(const std::vector<std::string>& lines) {
     for (auto line = lines.rbegin(); line != lines.rend(); ++line) {
-        const std::string event = parse_log_event(*line);
-        const std::string_view name = event_name(event);
+        const LogRecord record = LogRecord::parse(*line);
+        const std::string_view name = record.event;
         if (name == "peer_linked") return {};
-        if (name == "refused_by_peer" || name == "peer_refused") return parse_exit_event(event);
+        if (name == "refused_by_peer" || name == "peer_refused") return to_exit_reason(record);
     }
     return {};
 }

@@ -5,6 +5,8 @@
 #include <cstdint>
 #include <string>
 #include <string_view>
+#include <utility>
+#include <vector>
 
 #include "base/printable.h"
 
@@ -18,6 +20,27 @@ public:
     virtual bool is_enabled(LogLevel level) const = 0;
     /// One line without time or newline, e.g. `became_leader term=7`.
     virtual void write(LogLevel level, std::string_view line) = 0;
+};
+
+/// A parsed log line. Code that interprets log lines must use this type, because the operator chooses whether
+/// they are written as text or as JSON.
+struct LogRecord {
+    std::string time{}, level{}, event{};
+    std::vector<std::pair<std::string, std::string>> fields{};
+
+    /// Parses a line of a log file, without its newline, in either format. If `line` is not a log line,
+    /// `event` is empty or arbitrary text.
+    static LogRecord parse(std::string_view line);
+    /// Parses `event key=value ...` as LogLine builds it. If `text` is truncated, returns the part that
+    /// exists.
+    static LogRecord parse_event(std::string_view text);
+
+    /// Returns the value of the first field called `key`, or an empty string if there is none.
+    std::string field(std::string_view key) const;
+    /// Returns `event key=value ...`.
+    std::string event_text() const;
+    /// Returns the record as one JSON object, without a newline.
+    std::string to_json() const;
 };
 
 /// Builds one line and hands it over when destroyed: `LogLine(sink, LogLevel::info, "started")("pid", 7);`
@@ -43,7 +66,6 @@ public:
 
 private:
     void append_field(std::string_view key, const Printable& value);
-    void append_quoted(std::string_view text);  // quotes and escapes only when a reader would need it
 
     LogSink* sink_;
     LogLevel level_;

@@ -29,60 +29,6 @@ std::string format_timestamp(int64_t wall_ms) {
     return text;
 }
 
-void append_json_string(std::string& into, std::string_view text) {
-    static constexpr char kHex[] = "0123456789abcdef";
-    into += '"';
-    for (char c : text) {
-        auto byte = static_cast<unsigned char>(c);
-        if (c == '"' || c == '\\') {
-            into += '\\';
-            into += c;
-        } else if (byte < ' ' || byte >= 0x7f) {  // no claim about the encoding of what was logged
-            into += "\\u00";
-            into += kHex[byte >> 4];
-            into += kHex[byte & 15];
-        } else {
-            into += c;
-        }
-    }
-    into += '"';
-}
-
-int hex_digit(char c) { return c <= '9' ? c - '0' : c - 'a' + 10; }
-
-/// Takes one `word`, or one quoted text as LogLine makes it, from the front.
-std::string take_value(std::string_view& rest, bool& quoted) {
-    std::string value;
-    quoted = !rest.empty() && rest.front() == '"';
-    if (!quoted) {
-        size_t end = std::min(rest.find(' '), rest.size());
-        value = rest.substr(0, end);
-        rest.remove_prefix(end);
-        return value;
-    }
-    size_t i = 1;
-    for (; i < rest.size() && rest[i] != '"'; ++i) {
-        if (rest[i] == '\\' && i + 3 < rest.size() && rest[i + 1] == 'x') {
-            value += static_cast<char>(hex_digit(rest[i + 2]) * 16 + hex_digit(rest[i + 3]));
-            i += 3;
-        } else if (rest[i] == '\\' && i + 1 < rest.size()) {
-            value += rest[++i];
-        } else {
-            value += rest[i];
-        }
-    }
-    rest.remove_prefix(std::min(i + 1, rest.size()));
-    return value;
-}
-
-/// True for what JSON writes without quotes and reads back as the same.
-bool is_json_literal(std::string_view value) {
-    if (value == "true" || value == "false") return true;
-    std::string_view digits = value.starts_with('-') ? value.substr(1) : value;
-    if (digits.empty() || digits.size() > 15 || (digits.size() > 1 && digits.front() == '0')) return false;
-    return digits.find_first_not_of("0123456789") == std::string_view::npos;
-}
-
 bool is_same_file(int a, int b) {
     struct stat first {
     }, second{};
@@ -107,40 +53,10 @@ bool parse_log_level(std::string_view name, LogLevel& level) {
 }
 
 std::string format_log_line(bool json, int64_t wall_ms, LogLevel level, std::string_view line) {
-    std::string_view level_name = kLevelNames[static_cast<size_t>(level)];
-    std::string text;
-    text.reserve(line.size() + 48);
-    if (!json) {
-        text.append(format_timestamp(wall_ms))
-            .append(" ")
-            .append(level_name)
-            .append(" ")
-            .append(line)
-            .append("\n");
-        return text;
-    }
-    text.append("{\"time\":\"")
-        .append(format_timestamp(wall_ms))
-        .append("\",\"level\":\"")
-        .append(level_name);
-    text += "\",\"event\":";
-    bool quoted = false;
-    append_json_string(text, take_value(line, quoted));
-    while (line.size() > 1) {
-        line.remove_prefix(1);
-        size_t equals = line.find('=');
-        if (equals == std::string_view::npos) break;
-        text += ',';
-        append_json_string(text, line.substr(0, equals));
-        text += ':';
-        line.remove_prefix(equals + 1);
-        std::string value = take_value(line, quoted);
-        if (!quoted && is_json_literal(value))
-            text += value;
-        else
-            append_json_string(text, value);
-    }
-    return text.append("}\n");
+    const std::string_view level_name = kLevelNames[static_cast<size_t>(level)];
+    const std::string text =
+        format_timestamp(wall_ms).append(" ").append(level_name).append(" ").append(line);
+    return (json ? LogRecord::parse(text).to_json() : text) + "\n";
 }
 
 LogFile::LogFile(LogFileOptions options) : options_(std::move(options)), level_(options_.level) {}

@@ -17,7 +17,7 @@ std::vector<LogEvent> parse_events(const std::vector<EventEntry>& entries, std::
     std::map<uint32_t, uint64_t> terms;
     for (const EventEntry& entry : entries) {
         LogEvent event{entry.time_ms, intern_node(entry.member, names), 0, entry.line,
-                       parse_event_fields(entry.line)};
+                       LogRecord::parse_event(entry.line)};
         uint64_t& term = terms[event.node];
         event.term = term = std::max(term, event.number_field("term"));
         if (event.name() == "following" && event.field("leader") != "none")
@@ -107,7 +107,7 @@ void add_silence_events(std::vector<LogEvent>& events, const ClusterView& view, 
                                 node,
                                 state.term,
                                 "",
-                                {{"event", std::string(kSilenceEvent)}}});
+                                {.event = std::string(kSilenceEvent)}});
     };
     for (const LogEvent& event : events) {
         const bool starts = event.name() == "recovered";
@@ -127,12 +127,6 @@ void add_silence_events(std::vector<LogEvent>& events, const ClusterView& view, 
 }
 
 }  // namespace
-
-std::string LogEvent::field(std::string_view name) const {
-    for (const auto& [key, value] : fields)
-        if (key == name) return value;
-    return "";
-}
 
 uint64_t LogEvent::number_field(std::string_view name) const {
     const std::string text = field(name);

@@ -18,11 +18,11 @@ struct LogEvent {
     uint32_t node = 0;    // 1 is the first one in the list of names
     uint64_t term = 0;    // that the member was in
     std::string line{};
-    std::vector<std::pair<std::string, std::string>> fields{};
+    LogRecord record{};
 
-    std::string_view name() const { return fields.front().second; }
+    std::string_view name() const { return record.event; }
     /// Empty: there is none.
-    std::string field(std::string_view name) const;
+    std::string field(std::string_view name) const { return record.field(name); }
     uint64_t number_field(std::string_view name) const;
 };
 

@@ -368,7 +368,7 @@ void TimelineBuilder::add_messages(std::vector<ReceivedMessage> messages) {
 }  // namespace
 
 bool is_timeline_event(const EventEntry& event) {
-    const std::string kind = event.line.substr(0, event.line.find(' '));
+    const std::string kind = LogRecord::parse_event(event.line).event;
     return find_description(kind) != nullptr || is_exit_event(kind) ||
            std::find(std::begin(kStateChangeEvents), std::end(kStateChangeEvents), kind) !=
                std::end(kStateChangeEvents);

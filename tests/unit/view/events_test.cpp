@@ -7,6 +7,22 @@ namespace {
 
 using Fields = std::vector<std::pair<std::string, std::string>>;
 
+Fields parse_event_fields(std::string_view text) {
+    LogRecord record = LogRecord::parse_event(text);
+    record.fields.emplace(record.fields.begin(), "event", record.event);
+    return record.fields;
+}
+
+TEST(LogRecord, PreservesEveryByteInBothFormats) {
+    LogRecord record{"2027-01-15T08:00:00.250Z", "warn", "x", {{"level", "3"}, {"why", "\\x41\\u0041"}}};
+    for (int byte = 0; byte < 256; ++byte) record.fields.back().second += static_cast<char>(byte);
+    for (const std::string& line : {record.time + " warn " + record.event_text(), record.to_json()}) {
+        const LogRecord parsed = LogRecord::parse(line);
+        EXPECT_EQ(parsed.time + " " + parsed.level + " " + parsed.event, record.time + " warn x");
+        EXPECT_EQ(parsed.fields, record.fields);
+    }
+}
+
 TEST(EventFields, ComeApartAtSpacesOutsideQuotes) {
     EXPECT_EQ(parse_event_fields("stopping"), (Fields{{"event", "stopping"}}));
     EXPECT_EQ(parse_event_fields("became_leader term=7 leader=n1"),
