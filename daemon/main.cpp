@@ -12,6 +12,7 @@
 
 #include "base/check.h"
 #include "base/printable.h"
+#include "conf/argument_parser.h"
 #include "conf/load.h"
 #include "conf/settings_table.h"
 #include "conf/units.h"
@@ -27,22 +28,6 @@
 
 namespace raftd {
 namespace {
-
-constexpr const char* kUsage =
-    "usage: raftd --config FILE [--log-file FILE] [--log-format text|json]\n"
-    "\n"
-    "Runs one member of a cluster in the foreground. `raftctl start` does so for all members on this "
-    "machine.\n"
-    "\n"
-    "  --config FILE       the member's settings (raftd.toml)\n"
-    "  --log-file FILE     where log lines go; default: standard error\n"
-    "  --log-format F      text or json; default: as in the settings\n"
-    "  --peer HOST:PORT, --client HOST:PORT\n"
-    "                      where it listens while the cluster doesn't have it yet (`raftctl member "
-    "replace`)\n"
-    "  --version, --help\n"
-    "\n"
-    "SIGTERM stops gracefully, a second one at once; SIGHUP reloads settings and reopens the log file.\n";
 
 /// Connections above the limit that still reach the node, so that it can tell them why it refuses them.
 constexpr uint32_t kOverflowConnections = 64;
@@ -64,48 +49,35 @@ int print_error(const std::string& message, const std::string& hint, ExitCode co
     return static_cast<int>(code);
 }
 
-/// Sets `exit` when there is nothing to run.
-Arguments parse_arguments(int argc, char** argv, std::optional<int>& exit) {
-    Arguments arguments;
-    for (int i = 1; i < argc && !exit; ++i) {
-        std::string name = argv[i], value;
-        if (size_t equals = name.find('='); equals != std::string::npos) {
-            value = name.substr(equals + 1);
-            name.resize(equals);
-        }
-        if (name == "--help" || name == "-h") {
-            std::fputs(kUsage, stdout);
-            exit = 0;
-        } else if (name == "--version" || name == "-V") {
-            std::puts("raftd " RAFTD_VERSION);
-            exit = 0;
-        } else {
-            std::string* target = name == "--config"       ? &arguments.config
-                                  : name == "--log-file"   ? &arguments.log_file
-                                  : name == "--log-format" ? &arguments.log_format
-                                  : name == "--peer"       ? &arguments.peer
-                                  : name == "--client"     ? &arguments.client
-                                                           : nullptr;
-            bool separate = std::string_view(argv[i]).find('=') == std::string_view::npos;
-            if (target == nullptr)
-                exit = print_error("unknown argument " + name, "raftd --help", ExitCode::usage);
-            else if (separate && i + 1 == argc)
-                exit = print_error(name + " needs a value", "raftd --help", ExitCode::usage);
-            else
-                *target = separate ? argv[++i] : value;
-        }
-    }
-    if (!exit && arguments.config.empty())
-        exit = print_error("--config FILE is missing", "raftd --config NODE/raftd.toml", ExitCode::usage);
-    if (!exit && !arguments.log_format.empty() && arguments.log_format != "text" &&
-        arguments.log_format != "json")
-        exit = print_error("--log-format is text or json, not " + arguments.log_format, {}, ExitCode::usage);
+/// Returns false if there is nothing to run because the help or the version was printed.
+Result<bool> parse_arguments(int argc, char** argv, Arguments& arguments) {
+    conf::ArgumentParser parser(
+        "raftd", RAFTD_VERSION,
+        "usage: raftd --config FILE [--log-file FILE] [--log-format text|json]\n\n"
+        "Runs one cluster member in the foreground. To start all local members, use `raftctl start`.\n",
+        "SIGTERM shuts down gracefully, and a second SIGTERM exits immediately.\n"
+        "SIGHUP reloads the settings and reopens the log file.\n");
+    parser.add_string("--config FILE", arguments.config, "the member's settings file (raftd.toml)");
+    parser.add_string("--log-file FILE", arguments.log_file,
+                      "write the log to FILE (default: standard error)");
+    parser.add_string("--log-format FORMAT", arguments.log_format,
+                      "text or json (default: from the settings)");
+    parser.add_string("--peer HOST:PORT", arguments.peer,
+                      "peer address to listen on until the member joins (`raftctl member replace`)");
+    parser.add_string("--client HOST:PORT", arguments.client,
+                      "client address to listen on until the member joins");
+    TRY(should_run, parser.parse(argc, argv));
+    if (!should_run) return false;
+    if (arguments.config.empty())
+        return error(Errc::bad_input, "--config FILE is missing", "raftd --config NODE/raftd.toml");
+    if (!arguments.log_format.empty() && arguments.log_format != "text" && arguments.log_format != "json")
+        return error(Errc::bad_input, "--log-format is text or json, not " + arguments.log_format);
     for (const std::string* address : {&arguments.peer, &arguments.client})
-        if (!exit && !address->empty() && !conf::parse_host_port(*address))
-            exit = print_error(*address + " is not HOST:PORT", "raftd --help", ExitCode::usage);
-    if (!exit && arguments.peer.empty() != arguments.client.empty())
-        exit = print_error("--peer and --client go together", "raftd --help", ExitCode::usage);
-    return arguments;
+        if (!address->empty() && !conf::parse_host_port(*address))
+            return error(Errc::bad_input, *address + " is not HOST:PORT", "raftd --help");
+    if (arguments.peer.empty() != arguments.client.empty())
+        return error(Errc::bad_input, "--peer and --client go together", "raftd --help");
+    return true;
 }
 
 ExitCode exit_code_of(Errc code) {
@@ -419,9 +391,12 @@ int run(const Arguments& arguments) {
 }  // namespace raftd
 
 int main(int argc, char** argv) {
-    std::optional<int> exit;
-    raftd::Arguments arguments = raftd::parse_arguments(argc, argv, exit);
-    int code = exit ? *exit : raftd::run(arguments);
+    raftd::Arguments arguments;
+    const auto should_run = raftd::parse_arguments(argc, argv, arguments);
+    if (!should_run)
+        return raftd::print_error(should_run.error().message, should_run.error().hint,
+                                  raftd::ExitCode::usage);
+    const int code = *should_run ? raftd::run(arguments) : 0;
     raftd::crash_context.log = nullptr;
     return code;
 }

@@ -1,16 +1,17 @@
 // raftgate: the gate in the foreground, over the real network. Beyond loopback it listens only with TLS,
 // where it can tell who asks.
-#include <sys/stat.h>
 #include <unistd.h>
 
 #include <cstdio>
 #include <filesystem>
 #include <optional>
 
+#include "conf/argument_parser.h"
 #include "conf/gateway.h"
 #include "conf/http_address.h"
 #include "conf/load.h"
 #include "conf/units.h"
+#include "gateway/credential_reloader.h"
 #include "gateway/gateway.h"
 #include "gateway/member_files.h"
 #include "io/asio/health_probe.h"
@@ -25,30 +26,7 @@
 namespace raftd::gateway {
 namespace {
 
-constexpr const char* kUsage =
-    "usage: raftgate --config FILE\n"
-    "       raftgate --cluster PATH --listen HOST:PORT\n"
-    "       raftgate --endpoint HOST:PORT[,HOST:PORT...] --listen HOST:PORT\n"
-    "\n"
-    "Serves the log over HTTP. `raftctl start` runs it for members with `http` in cluster.toml.\n"
-    "\n"
-    "  --config FILE        settings (raftd.toml) of the member beside which it runs, as `http` in "
-    "cluster.toml says;\n"
-    "                       its log is there, too, and it ends once that folder is gone\n"
-    "  --cluster PATH       a cluster.toml, or its folder\n"
-    "  --endpoint ADDRESS   members to ask, by their client addresses\n"
-    "  --listen HOST:PORT   a loopback address, or with gate.pem any; port 0: any free one\n"
-    "  --settings FILE      limits, allowed hosts and origins, and a certificate (docs/gateway.md);\n"
-    "                       with --config, the default is gateway.toml next to that file, if it exists\n"
-    "  --host NAME          also accept requests with this Host header; may be repeated\n"
-    "  --credentials DIR    for a cluster with TLS: a directory that `raftctl tls gate` created. The\n"
-    "                       gateway then serves HTTPS and requires a certificate or a token\n"
-    "  --share-files        with --config: let the member's group read the gateway's files, and exit\n"
-    "  --version, --help\n"
-    "\n"
-    "SIGTERM stops once appends under way are answered, a second one at once.\n";
-
-constexpr Duration kDrainTimeout = seconds(1), kFilePollInterval = seconds(2);
+constexpr Duration kDrainTimeout = seconds(1);
 
 int report_fatal(const Error& cause) {
     std::fprintf(stderr, "raftgate: %s\n", cause.message.c_str());
@@ -63,7 +41,8 @@ struct Arguments {
     std::string tls_dir;               // where its own certificate is, if it has one
     std::vector<std::string> hosts;
     std::string settings;
-    bool help = false, version = false, shares_files = false;
+    bool shares_files = false;
+    bool is_done = false;      // the help or the version was printed
     bool is_disabled = false;  // the member isn't to have a gate
 };
 
@@ -91,32 +70,40 @@ Result<Arguments> apply_member_config(Arguments arguments) {
     return arguments;
 }
 
-Result<Arguments> parse_arguments(std::vector<std::string> args) {
+Result<Arguments> parse_arguments(int argc, char** argv) {
     Arguments arguments;
-    for (size_t i = 0; i < args.size(); ++i) {
-        std::string name = args[i], value;
-        const size_t equals = name.find('=');
-        if (equals != std::string::npos) value = name.substr(equals + 1), name.resize(equals);
-        if (name == "--help" || name == "-h") arguments.help = true;
-        if (name == "--version" || name == "-V") arguments.version = true;
-        if (arguments.help || arguments.version) return arguments;
-        arguments.shares_files |= name == "--share-files";
-        if (name == "--share-files") continue;
-        std::string host;
-        std::string* target = name == "--cluster"       ? &arguments.cluster
-                              : name == "--endpoint"    ? &arguments.endpoints
-                              : name == "--listen"      ? &arguments.listen
-                              : name == "--settings"    ? &arguments.settings
-                              : name == "--host"        ? &host
-                              : name == "--credentials" ? &arguments.credentials
-                              : name == "--config"      ? &arguments.config
-                                                        : nullptr;
-        if (target == nullptr) return error(Errc::bad_input, "unknown argument " + name, "raftgate --help");
-        if (equals == std::string::npos && i + 1 == args.size())
-            return error(Errc::bad_input, name + " needs a value", "raftgate --help");
-        *target = equals == std::string::npos ? args[++i] : value;
-        if (target == &host) arguments.hosts.push_back(host);
-    }
+    conf::ArgumentParser parser(
+        "raftgate", RAFTD_VERSION,
+        "usage: raftgate --config FILE\n"
+        "       raftgate --cluster PATH --listen HOST:PORT\n"
+        "       raftgate --endpoint HOST:PORT[,HOST:PORT...] --listen HOST:PORT\n\n"
+        "Serves the log over HTTP. `raftctl start` runs it for members with `http` in cluster.toml.\n",
+        "SIGTERM shuts down after the appends in flight complete. A second SIGTERM exits immediately.\n");
+    parser.add_string("--config FILE", arguments.config,
+                      "run beside the member with this raftd.toml: listen on its `http` address,\n"
+                      "log to its directory, and exit if that directory is removed");
+    parser.add_string("--cluster PATH", arguments.cluster, "a cluster.toml file or its directory");
+    parser.add_string("--endpoint ADDRESS", arguments.endpoints,
+                      "comma-separated client addresses of members");
+    parser.add_string("--listen HOST:PORT", arguments.listen,
+                      "address to listen on, which must be a loopback address unless the gateway\n"
+                      "has a certificate (gate.pem); port 0 selects a free port");
+    parser.add_string("--settings FILE", arguments.settings,
+                      "limits, allowed hosts and origins, and a certificate (docs/gateway.md);\n"
+                      "with --config, the default is gateway.toml next to that file, if it exists");
+    parser.add_option("--host NAME", "also accept requests with this Host header; may be repeated",
+                      [&](const std::string& host) {
+                          arguments.hosts.push_back(host);
+                          return true;
+                      });
+    parser.add_string("--credentials DIR", arguments.credentials,
+                      "for a cluster with TLS: a directory that `raftctl tls gate` created. The\n"
+                      "gateway then serves HTTPS and requires a certificate or a token");
+    parser.add_flag("--share-files", arguments.shares_files,
+                    "with --config: let the member's group read the gateway's files, and exit");
+    TRY(should_run, parser.parse(argc, argv));
+    arguments.is_done = !should_run;
+    if (arguments.is_done) return arguments;
     const int source_count =
         !arguments.config.empty() + !arguments.cluster.empty() + !arguments.endpoints.empty();
     if (source_count != 1)
@@ -247,160 +234,6 @@ Result<GatewayOptions> make_gateway_options(const Arguments& arguments) {
     return options;
 }
 
-/// Files that others replace while this process runs.
-class FileWatcher {
-public:
-    explicit FileWatcher(std::vector<std::string> paths) : paths_(std::move(paths)) { poll_changed(); }
-    /// Since the last call.
-    bool poll_changed() {
-        std::vector<int64_t> fingerprint;
-        for (const std::string& path : paths_) {
-            struct stat status {};
-            if (::stat(path.c_str(), &status) != 0) status = {};
-            for (const int64_t value :
-                 {static_cast<int64_t>(status.st_ino), static_cast<int64_t>(status.st_size),
-                  static_cast<int64_t>(status.st_ctim.tv_sec), static_cast<int64_t>(status.st_ctim.tv_nsec)})
-                fingerprint.push_back(value);
-        }
-        return std::exchange(fingerprint_, fingerprint) != fingerprint;
-    }
-
-private:
-    std::vector<std::string> paths_;
-    std::vector<int64_t> fingerprint_;
-};
-
-/// Presents the certificate that gateway.toml names, and reloads the certificate when its files change.
-class CertificateReloader {
-public:
-    CertificateReloader(io::asio::HttpServer& http, const conf::GatewaySettings& settings, LogSink& log)
-        : http_(http), log_(log), chain_(settings.certificate), key_(settings.key), files_({chain_, key_}) {}
-
-    Result<void> start(bool has_authentication) {
-        if (chain_.empty()) return {};
-        if (has_authentication) return load();
-        return error(Errc::bad_input,
-                     "cannot present " + chain_ + ": HTTPS needs a cluster with TLS to authenticate callers",
-                     "raftctl tls init");
-    }
-
-    /// Keeps the previous certificate if the new files are invalid. Logs only the second failure in a row,
-    /// because the two files do not match for a moment while they are replaced.
-    void poll(Instant now) {
-        if (chain_.empty() || now < poll_at_) return;
-        poll_at_ = now + kFilePollInterval;
-        if (files_.poll_changed())
-            failures_ = 0;
-        else if (failures_ == 0)
-            return;
-        const auto loaded = load();
-        failures_ = loaded ? 0 : failures_ + 1;
-        if (loaded) LogLine(log_, LogLevel::info, "reloaded")("taken", chain_);
-        if (failures_ == 2)
-            LogLine(log_, LogLevel::error, "reload_failed")("why", loaded.error().message)(
-                "hint", loaded.error().hint);
-    }
-
-private:
-    Result<void> load() {
-        TRY(certificate, io::asio::ServerCertificate::load(chain_, key_));
-        http_.set_certificate(std::move(certificate));
-        return {};
-    }
-
-    io::asio::HttpServer& http_;
-    LogSink& log_;
-    const std::string chain_, key_;
-    FileWatcher files_;
-    uint32_t failures_ = 0;
-    Instant poll_at_{};
-};
-
-/// The gate, and before each of its turns a look at who may come in by now.
-class CredentialReloader final : public io::Handler {
-public:
-    CredentialReloader(io::asio::Loop& loop, io::asio::HttpServer& http, Gateway& gateway,
-                       io::asio::LogFile& log, const Arguments& arguments, bool requires_auth)
-        : loop_(loop),
-          http_(http),
-          gateway_(gateway),
-          log_(log),
-          files_(io::asio::gateway_tls_files(arguments.tls_dir)),
-          tokens_file_(tokens_file(arguments)),
-          reissue_command_("raftctl tls gate " + arguments.member_name +
-                           (arguments.config.empty() ? " --host HOST" : "")),
-          certificate_watcher_(arguments.tls_dir.empty() ? std::vector<std::string>()
-                                                         : std::vector{files_.certificate, files_.key,
-                                                                       files_.members_ca, files_.clients_ca}),
-          tokens_watcher_({tokens_file_}),
-          requires_auth_(requires_auth) {
-        if (!requires_auth_) return;
-        reload_tokens();
-        gateway_.set_signing_secret(load_signing_secret(files_.key, reissue_command_, log_));
-    }
-    void handle(io::Event& event) override { gateway_.handle(event); }
-    void end_turn(Instant now) override {
-        poll(now);
-        gateway_.end_turn(now);
-    }
-    /// Also when nothing happens: a revoked token ends what is read by it.
-    void poll(Instant now) {
-        if (now >= poll_at_) {
-            poll_at_ = now + kFilePollInterval;
-            if (certificate_watcher_.poll_changed())
-                failures_ = 0, reload_certificate();
-            else if (failures_ > 0)
-                reload_certificate();
-            if (tokens_unreadable_) reload_tokens();
-        }
-        if (requires_auth_ && tokens_watcher_.poll_changed()) tokens_unreadable_ = false, reload_tokens();
-    }
-
-private:
-    /// What can't be used changes nothing, and is tried again. While files are replaced one by one they don't
-    /// fit each other, so it is said only if that is still so at the next look.
-    void reload_certificate() {
-        auto keys = io::asio::TlsKeys::load(files_);
-        if (!keys) {
-            if (++failures_ == 2)
-                LogLine(log_, LogLevel::error, "reload_failed")("why", keys.error().message)(
-                    "hint", keys.error().hint);
-            return;
-        }
-        failures_ = 0;
-        gateway_.set_principal((*keys)->principal());
-        gateway_.set_signing_secret(load_signing_secret(files_.key, reissue_command_, log_));
-        http_.set_tls_keys(*keys);
-        loop_.set_tls_keys(std::move(*keys));
-        LogLine(log_, LogLevel::info, "reloaded")("taken", "certificate");
-    }
-
-    void reload_tokens() {
-        auto text = conf::read_text_file(tokens_file_);
-        const bool is_missing = !text && text.error().code == Errc::not_found;
-        Result<conf::Tokens> tokens = is_missing ? conf::Tokens()
-                                      : text     ? conf::parse_tokens(*text)
-                                                 : Result<conf::Tokens>(text.error());
-        if (!std::exchange(tokens_unreadable_, !tokens) && !tokens)
-            LogLine(log_, LogLevel::error, "reload_failed")(
-                "why", (text ? tokens_file_ + ": " : "") + tokens.error().message)(
-                "hint", "until then nobody new gets in by a token");
-        gateway_.set_tokens(std::move(tokens));
-    }
-
-    io::asio::Loop& loop_;
-    io::asio::HttpServer& http_;
-    Gateway& gateway_;
-    io::asio::LogFile& log_;
-    const io::asio::TlsFiles files_;
-    const std::string tokens_file_, reissue_command_;
-    FileWatcher certificate_watcher_, tokens_watcher_;
-    const bool requires_auth_;        // visitors have to say who they are
-    uint32_t failures_ = 0;           // in a row, to use the certificate
-    bool tokens_unreadable_ = false;  // the tokens couldn't be read at the last look
-    Instant poll_at_{};
-};
-
 /// Serves requests until the gateway is stopped or its member's directory is removed.
 void serve(io::asio::Loop& loop, io::asio::HttpServer& http, Gateway& gateway,
            CredentialReloader& credentials, CertificateReloader& certificate,
@@ -469,7 +302,9 @@ int run(const Arguments& arguments) {
     options->session.seed = loop.world().seed;
     options->log = &log;
     Gateway gateway(loop.world().network, loop.world().clock, http, *options);
-    CredentialReloader credentials(loop, http, gateway, log, arguments, requires_auth);
+    CredentialReloader credentials(
+        loop, http, gateway, log, arguments.tls_dir, tokens_file(arguments),
+        "raftctl tls gate " + arguments.member_name + (arguments.config.empty() ? " --host HOST" : ""));
     LogLine(log, LogLevel::info, "started")("version", RAFTD_VERSION)(
         "url", (requires_auth ? "https://" : "http://") + http.address())("pid", ::getpid());
     io::asio::notify_service_manager("READY=1");
@@ -488,11 +323,9 @@ int run(const Arguments& arguments) {
 
 int main(int count, char** args) {
     using namespace raftd;
-    auto arguments = gateway::parse_arguments({args + 1, args + count});
+    auto arguments = gateway::parse_arguments(count, args);
     if (!arguments) return gateway::report_fatal(arguments.error());
-    if (arguments->help) return std::fputs(gateway::kUsage, stdout) < 0;
-    if (arguments->version) return std::puts("raftgate " RAFTD_VERSION) < 0;
-    if (arguments->is_disabled) return 0;
+    if (arguments->is_done || arguments->is_disabled) return 0;
     if (arguments->shares_files) {
         const auto shared = gateway::share_files(arguments->config);
         return shared ? 0 : gateway::report_fatal(shared.error());

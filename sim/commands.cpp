@@ -1,6 +1,5 @@
 #include "sim/commands.h"
 
-#include <charconv>
 #include <cstdio>
 #include <fstream>
 #include <iterator>
@@ -13,106 +12,10 @@
 #include "view/timeline/page.h"
 
 namespace raftd::sim {
-extern const char *const kRevision, *const kVersion;  // sim/revision.cpp
 namespace {
 
-constexpr const char* kHelp =
-    "usage: raftsim [--seed N] [--seeds COUNT] [--profile P] [--nodes N] [--time SECONDS]\n"
-    "               [--html FILE] [--explain [--index N]] [--trace] [--shrink]\n"
-    "       raftsim --scenario FILE [--seeds COUNT] [--html FILE] [--explain] [--trace] [--shrink]\n"
-    "       raftsim --replay FILE\n"
-    "\n"
-    "Runs whole clusters, real daemon and client code, in virtual time, under the faults drawn from each "
-    "seed.\n"
-    "\n"
-    "  --seed N          first seed, decimal or 0x...  (default 1)\n"
-    "  --seeds COUNT     how many, one after the other  (default 1)\n"
-    "  --profile P       swarm, quiet, crash, disk, network, damage, churn, install, bounded, restored or "
-    "speed\n"
-    "                    (default swarm)\n"
-    "  --nodes N         members, 1 to 9  (default: drawn)\n"
-    "  --time SECONDS    virtual time of the phase with faults  (default: drawn, 10 to 170)\n"
-    "  --twice           runs each seed twice and compares  (1 % are, anyway)\n"
-    "  --changes-min N   fails when fewer changes of the members were completed\n"
-    "  --ledger FILE     adds the changes of the members to those of earlier runs\n"
-    "  --html FILE       draws the run, as a page to be opened in a browser; of many, the last or the failed "
-    "one\n"
-    "  --explain         says what happened, a line an event; of a failed run, what led to it\n"
-    "  --index N         with --explain: what became of this entry of the log, on each member\n"
-    "  --trace           prints every event of a run\n"
-    "  --shrink          makes the run that fails as small as it can, and prints nothing but that scenario\n"
-    "  --scenario FILE   runs such a scenario; with --seeds, with so many timings\n"
-    "  --replay FILE     runs the black box of a raftd whose internal check failed, to the same failure\n"
-    "  --version, --help\n"
-    "\n"
-    "The lines of a scenario:\n"
-    "  seed N, profile P, nodes N, time SECONDS\n"
-    "                    as the options of the run that it was cut from: they decide settings and load\n"
-    "  clients N         at most so many of those, 1 to 4\n"
-    "  timing N          decides delays and time-outs\n"
-    "  without WHAT...   network (late and lost frames), drift (of clocks), strikes (crashes in changes),\n"
-    "                    restore (the start from a backup)\n"
-    "  at SECONDS GROUP SEED\n"
-    "                    an event of topology, process, disk, clock, client, damage, change or retention\n"
-    "  end SECONDS       from here on, the cluster heals\n"
-    "\n"
-    "A batch of 200 seeds or more, with nothing else drawn by hand, must also have met each situation that "
-    "its\n"
-    "profile is there for.\n"
-    "\n"
-    "Exit codes: 0 pass, 1 too slow or too few changes, 2 correctness, 3 liveness, 4 a seed that didn't\n"
-    "repeat itself, 5 something that must be reached wasn't, 134 a failed check, 64 wrong usage.\n";
-
-constexpr int kExitUsage = 64;
 constexpr int kExitNotReached = 5;
 constexpr int kExitWriteFailed = 1;
-
-struct CommandLine {
-    SimulationOptions simulation;
-    uint64_t seeds = 1;
-    bool twice = false, help = false, version = false;
-    uint64_t changes_min = 0;
-    std::string replay, ledger, html, scenario;
-    bool explain = false, shrink = false;
-    bool has_run_options = false;   // an option says what to draw
-    std::optional<uint64_t> index;  // to be explained
-};
-
-std::optional<uint64_t> parse_number(std::string_view text) {
-    int base = 10;
-    if (text.starts_with("0x")) base = 16, text.remove_prefix(2);
-    uint64_t value = 0;
-    auto [end, status] = std::from_chars(text.data(), text.data() + text.size(), value, base);
-    if (status != std::errc() || end != text.data() + text.size() || text.empty()) return std::nullopt;
-    return value;
-}
-
-/// The value of one option; false when it can't be.
-bool set_option(CommandLine& command, std::string_view name, std::string_view value) {
-    if (name == "--ledger") return command.ledger = value, !value.empty();
-    if (name == "--html") return command.html = value, !value.empty();
-    if (name == "--replay") return command.replay = value, !value.empty();
-    if (name == "--scenario") return command.scenario = value, !value.empty();
-    command.has_run_options |=
-        name == "--seed" || name == "--profile" || name == "--nodes" || name == "--time";
-    if (name == "--profile") {
-        auto profile = parse_profile(value);
-        if (profile) command.simulation.profile = *profile;
-        return profile.has_value();
-    }
-    auto parsed = parse_number(value);
-    if (!parsed) return false;
-    if (name == "--seed") return command.simulation.seed = *parsed, true;
-    if (name == "--seeds") return command.seeds = *parsed, *parsed > 0;
-    if (name == "--nodes")
-        return command.simulation.members = static_cast<uint32_t>(*parsed), *parsed >= 1 && *parsed <= 9;
-    if (name == "--time")
-        return command.simulation.length = seconds(static_cast<int64_t>(*parsed)),
-               *parsed >= 1 && *parsed <= 1'000'000;
-    if (name == "--changes-min") return command.changes_min = *parsed, true;
-    if (name == "--index") return command.index = *parsed, *parsed > 0;
-    return false;
-}
 
 bool usage_error(const std::string& message) {
     std::fprintf(stderr, "raftsim: %s; see raftsim --help\n", message.c_str());
@@ -131,24 +34,8 @@ bool read_scenario(CommandLine& command) {
     return true;
 }
 
-bool parse_command_line(int argc, char** argv, CommandLine& command) {
-    for (int i = 1; i < argc; ++i) {
-        std::string_view name = argv[i];
-        if (name == "--help" || name == "-h")
-            command.help = true;
-        else if (name == "--version" || name == "-V")
-            command.version = true;
-        else if (name == "--trace")
-            command.simulation.trace = true;
-        else if (name == "--twice")
-            command.twice = true;
-        else if (name == "--shrink")
-            command.shrink = true;
-        else if (name == "--explain")
-            command.explain = true;
-        else if (i + 1 >= argc || !set_option(command, name, argv[++i]))
-            return usage_error(std::string("don't understand ") + argv[i]);
-    }
+/// Checks that the flags are compatible and loads the scenario. Returns false after printing an error.
+bool prepare_command(CommandLine& command) {
     if (command.index && !command.explain) return usage_error("--index belongs to --explain");
     if (!command.scenario.empty() && !read_scenario(command)) return false;
     command.simulation.history = command.explain || !command.html.empty();
@@ -365,11 +252,8 @@ int replay_black_box(const std::string& path) {
 
 }  // namespace
 
-int run_command(int argc, char** argv, double (*real_seconds)()) {
-    CommandLine command;
-    if (!parse_command_line(argc, argv, command)) return kExitUsage;
-    if (command.help) return std::fputs(kHelp, stdout), 0;
-    if (command.version) return std::printf("raftsim %s, revision %s\n", kVersion, kRevision), 0;
+int run_command(CommandLine command, double (*real_seconds)()) {
+    if (!prepare_command(command)) return kExitUsage;
     if (!command.replay.empty()) return replay_black_box(command.replay);
     if (command.shrink) return shrink_first_failure(command);
     std::printf("seed=%llu revision=%s profile=%s\n",

@@ -41,13 +41,14 @@ ROOMS = {"daemon": ("state peers log files clients", "context events log_clock p
          "cli": ("text files cluster commands", ""),
          "sim": ("history world checks actors", "")}
 # The places where a world is chosen.
-LAYER_EXCEPTIONS = {"daemon/main.cpp": ["lib/io/asio"], "gateway/main.cpp": ["lib/io/asio"], "client/asio_runner*": ["lib/io/asio"]}
+LAYER_EXCEPTIONS = {"daemon/main.cpp": ["lib/io/asio"], "gateway/main.cpp": ["lib/io/asio"],
+                    "gateway/credential_reloader.h": ["lib/io/asio"], "client/asio_runner*": ["lib/io/asio"]}
 
 # Headers that cost seconds a file: where they may be, and never two of them in one file.
 HEAVY = {
     "boost/beast": ["lib/io/asio/http_parser.cpp"],
     "boost/asio": ["lib/io/asio/*", "client/asio_runner*"],
-    "CLI/": ["cli/framework/flags.cpp", "sim/*main.cpp", "daemon/main.cpp", "examples/kv/*main.cpp"],
+    "CLI/": ["cli/framework/flags.cpp", "conf/argument_parser.h", "examples/kv/*main.cpp"],
     "toml++/": ["conf/*", "examples/kv/cluster_file.cpp"],
     "nlohmann/": ["snapshot/*", "daemon/*", "cli/*", "examples/kv/*"],
     "openssl/": ["snapshot/*", "lib/base/*", "lib/io/asio/tls*", "cli/files/authority.cpp", "conf/tokens.cpp",

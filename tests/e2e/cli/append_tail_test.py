@@ -169,6 +169,9 @@ class Errors(unittest.TestCase):
 
     def refused(self, *arguments, code, says, stdin=""):
         done = self.cluster.run(*arguments, check=code, stdin=stdin)
+                ("raftd --log-file= --config", 2, "--config needs a value"),
+                ("raftsim --scenario x --seed=1", 64, "has its own seed"),
+                ("raftsim --nodes 10", 64, "--nodes: invalid value `10`"),
         self.assertTrue(done.stderr.startswith("raftctl: "), done.stderr)
         for text in (says, "hint: "):
             self.assertIn(text, done.stderr)

@@ -1,0 +1,174 @@
+// Reloads the gateway's certificates and tokens when their files change. Only raftgate uses these classes;
+// the simulator has no such files.
+#pragma once
+
+#include <sys/stat.h>
+
+#include "conf/gateway.h"
+#include "conf/load.h"
+#include "gateway/gateway.h"
+#include "gateway/member_files.h"
+#include "io/asio/http_server.h"
+#include "io/asio/log_file.h"
+#include "io/asio/loop.h"
+#include "io/asio/tls.h"
+
+namespace raftd::gateway {
+
+inline constexpr Duration kFilePollInterval = seconds(2);
+
+/// Files that others replace while this process runs.
+class FileWatcher {
+public:
+    explicit FileWatcher(std::vector<std::string> paths) : paths_(std::move(paths)) { poll_changed(); }
+    /// Since the last call.
+    bool poll_changed() {
+        std::vector<int64_t> fingerprint;
+        for (const std::string& path : paths_) {
+            struct stat status {};
+            if (::stat(path.c_str(), &status) != 0) status = {};
+            for (const int64_t value :
+                 {static_cast<int64_t>(status.st_ino), static_cast<int64_t>(status.st_size),
+                  static_cast<int64_t>(status.st_ctim.tv_sec), static_cast<int64_t>(status.st_ctim.tv_nsec)})
+                fingerprint.push_back(value);
+        }
+        return std::exchange(fingerprint_, fingerprint) != fingerprint;
+    }
+
+private:
+    std::vector<std::string> paths_;
+    std::vector<int64_t> fingerprint_;
+};
+
+/// Presents the certificate that gateway.toml names, and reloads the certificate when its files change.
+class CertificateReloader {
+public:
+    CertificateReloader(io::asio::HttpServer& http, const conf::GatewaySettings& settings, LogSink& log)
+        : http_(http), log_(log), chain_(settings.certificate), key_(settings.key), files_({chain_, key_}) {}
+
+    Result<void> start(bool has_authentication) {
+        if (chain_.empty()) return {};
+        if (has_authentication) return load();
+        return error(Errc::bad_input,
+                     "cannot present " + chain_ + ": HTTPS needs a cluster with TLS to authenticate callers",
+                     "raftctl tls init");
+    }
+
+    /// Keeps the previous certificate if the new files are invalid. Logs only the second failure in a row,
+    /// because the two files do not match for a moment while they are replaced.
+    void poll(Instant now) {
+        if (chain_.empty() || now < poll_at_) return;
+        poll_at_ = now + kFilePollInterval;
+        if (files_.poll_changed())
+            failures_ = 0;
+        else if (failures_ == 0)
+            return;
+        const auto loaded = load();
+        failures_ = loaded ? 0 : failures_ + 1;
+        if (loaded) LogLine(log_, LogLevel::info, "reloaded")("taken", chain_);
+        if (failures_ == 2)
+            LogLine(log_, LogLevel::error, "reload_failed")("why", loaded.error().message)(
+                "hint", loaded.error().hint);
+    }
+
+private:
+    Result<void> load() {
+        TRY(certificate, io::asio::ServerCertificate::load(chain_, key_));
+        http_.set_certificate(std::move(certificate));
+        return {};
+    }
+
+    io::asio::HttpServer& http_;
+    LogSink& log_;
+    const std::string chain_, key_;
+    FileWatcher files_;
+    uint32_t failures_ = 0;
+    Instant poll_at_{};
+};
+
+/// The gate, and before each of its turns a look at who may come in by now.
+class CredentialReloader final : public io::Handler {
+public:
+    CredentialReloader(io::asio::Loop& loop, io::asio::HttpServer& http, Gateway& gateway,
+                       io::asio::LogFile& log, const std::string& tls_dir, std::string tokens_file,
+                       std::string reissue_command)
+        : loop_(loop),
+          http_(http),
+          gateway_(gateway),
+          log_(log),
+          files_(io::asio::gateway_tls_files(tls_dir)),
+          tokens_file_(std::move(tokens_file)),
+          reissue_command_(std::move(reissue_command)),
+          certificate_watcher_(tls_dir.empty() ? std::vector<std::string>()
+                                               : std::vector{files_.certificate, files_.key,
+                                                             files_.members_ca, files_.clients_ca}),
+          tokens_watcher_({tokens_file_}),
+          requires_auth_(!tls_dir.empty()) {
+        if (!requires_auth_) return;
+        reload_tokens();
+        gateway_.set_signing_secret(load_signing_secret(files_.key, reissue_command_, log_));
+    }
+    void handle(io::Event& event) override { gateway_.handle(event); }
+    void end_turn(Instant now) override {
+        poll(now);
+        gateway_.end_turn(now);
+    }
+    /// Also when nothing happens: a revoked token ends what is read by it.
+    void poll(Instant now) {
+        if (now >= poll_at_) {
+            poll_at_ = now + kFilePollInterval;
+            if (certificate_watcher_.poll_changed())
+                failures_ = 0, reload_certificate();
+            else if (failures_ > 0)
+                reload_certificate();
+            if (tokens_unreadable_) reload_tokens();
+        }
+        if (requires_auth_ && tokens_watcher_.poll_changed()) tokens_unreadable_ = false, reload_tokens();
+    }
+
+private:
+    /// What can't be used changes nothing, and is tried again. While files are replaced one by one they don't
+    /// fit each other, so it is said only if that is still so at the next look.
+    void reload_certificate() {
+        auto keys = io::asio::TlsKeys::load(files_);
+        if (!keys) {
+            if (++failures_ == 2)
+                LogLine(log_, LogLevel::error, "reload_failed")("why", keys.error().message)(
+                    "hint", keys.error().hint);
+            return;
+        }
+        failures_ = 0;
+        gateway_.set_principal((*keys)->principal());
+        gateway_.set_signing_secret(load_signing_secret(files_.key, reissue_command_, log_));
+        http_.set_tls_keys(*keys);
+        loop_.set_tls_keys(std::move(*keys));
+        LogLine(log_, LogLevel::info, "reloaded")("taken", "certificate");
+    }
+
+    void reload_tokens() {
+        auto text = conf::read_text_file(tokens_file_);
+        const bool is_missing = !text && text.error().code == Errc::not_found;
+        Result<conf::Tokens> tokens = is_missing ? conf::Tokens()
+                                      : text     ? conf::parse_tokens(*text)
+                                                 : Result<conf::Tokens>(text.error());
+        if (!std::exchange(tokens_unreadable_, !tokens) && !tokens)
+            LogLine(log_, LogLevel::error, "reload_failed")(
+                "why", (text ? tokens_file_ + ": " : "") + tokens.error().message)(
+                "hint", "until then nobody new gets in by a token");
+        gateway_.set_tokens(std::move(tokens));
+    }
+
+    io::asio::Loop& loop_;
+    io::asio::HttpServer& http_;
+    Gateway& gateway_;
+    io::asio::LogFile& log_;
+    const io::asio::TlsFiles files_;
+    const std::string tokens_file_, reissue_command_;
+    FileWatcher certificate_watcher_, tokens_watcher_;
+    const bool requires_auth_;        // visitors have to say who they are
+    uint32_t failures_ = 0;           // in a row, to use the certificate
+    bool tokens_unreadable_ = false;  // the tokens couldn't be read at the last look
+    Instant poll_at_{};
+};
+
+}  // namespace raftd::gateway
