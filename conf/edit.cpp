@@ -1,10 +1,11 @@
-// The parser says where each key is; only whole lines, or the value within a line, are replaced.
+// Edits use the source positions from the TOML parser, and replace only whole lines or a value within a line.
 #include "conf/edit.h"
 
 #include <toml++/toml.h>
 #include <algorithm>
 #include <set>
 
+#include "base/format.h"
 #include "conf/load.h"
 #include "conf/units.h"
 
@@ -40,7 +41,8 @@ public:
             set(*cluster, "config_index", std::to_string(index));
     }
 
-    /// A block without an id is of a new member: it gets all that was left out.
+    /// Rewrites the keys that differ. A block without an ID describes a new member, so its omitted keys are
+    /// filled in as well.
     void set_member(const toml::table& block, const MemberSpec& before, const MemberSpec& desired) {
         const std::string id = std::to_string(raw(desired.id)), priority = std::to_string(desired.priority);
         const std::string role = desired.learner ? "\"learner\"" : "\"voter\"";
@@ -59,7 +61,7 @@ public:
         if (before.http != desired.http) set(block, "http", toml_quote(desired.http));
     }
 
-    /// Removes the block's lines, and the blank lines before it; comments before the next block stay.
+    /// Removes the block and the blank lines before it. Keeps the comments that precede the next block.
     void remove_member(const toml::table& block) {
         size_t first = line_of(block.source()), end = first + 1;
         while (end < lines_.size() && !is_table_header(lines_[end])) ++end;
@@ -80,7 +82,7 @@ public:
         if (const toml::table* section = root_[setting.section].as_table())
             set(*section, setting.key, value);
         else
-            appended_ += "\n[" + setting.section + "]\n" + setting.key + " = " + value + "\n";
+            appended_ += fmt::format("\n[{}]\n{} = {}\n", setting.section, setting.key, value);
     }
 
     std::string text() const {
@@ -94,7 +96,8 @@ public:
 private:
     static size_t line_of(const toml::source_region& region) { return region.begin.line - 1; }
 
-    /// Of a key that is missing: a member's stand in the order in which `init` writes them.
+    /// Returns the line after which to insert a missing key. Member keys keep the order in which `raftctl
+    /// init` writes them.
     static size_t find_insertion_line(const toml::table& table, std::string_view key) {
         static constexpr std::string_view kOrder[] = {"id",   "name", "peer",     "client",
                                                       "http", "role", "priority", "data"};
@@ -121,7 +124,7 @@ private:
         line.replace(begin, column_to_offset(line, region.end.column) - begin, value);
     }
 
-    /// Columns count characters, from 1.
+    /// Converts a column, which counts UTF-8 characters from 1, to a byte offset.
     static size_t column_to_offset(const std::string& line, size_t column) {
         size_t offset = 0;
         for (size_t current_column = 1; offset < line.size() && current_column < column; ++current_column)
@@ -135,7 +138,8 @@ private:
     std::string appended_;
 };
 
-/// Whom a block is of from now on: the member of its id, else a new one that takes over its name.
+/// Returns the member of `spec` that will occupy `block`: the member with the same ID, or else a new member
+/// with the same name. Returns nullptr if the block must be removed.
 const MemberSpec* find_member_for_block(const ClusterSpec& before, const MemberSpec& block,
                                         const ClusterSpec& spec) {
     auto has_member = [](const ClusterSpec& cluster, NodeId id) {
@@ -164,7 +168,7 @@ Result<std::string> edit_cluster_toml(const std::string& text, const ClusterSpec
     std::vector<Problem> problems;
     ClusterSpec before = parse_cluster_spec(text, "cluster.toml", problems);
     if (!problems.empty()) return problems_to_error(problems);
-    toml::table root = toml::parse(text);  // was parsed once without a problem: can't throw
+    toml::table root = toml::parse(text);  // cannot throw: the text was parsed above
     TomlEditor editor(text, root);
     if (before.config_index != spec.config_index) editor.set_config_index(spec.config_index);
     std::set<const MemberSpec*> written;
@@ -184,15 +188,15 @@ Result<std::string> edit_cluster_toml(const std::string& text, const ClusterSpec
     const ClusterSpec after = parse_cluster_spec(edited, "cluster.toml", problems);
     if (problems.empty() && after.config_index == spec.config_index && has_same_members(after, spec))
         return edited;
-    return error(Errc::bad_input, "cluster.toml is good, but in a form that can't be edited",
-                 "write each member as a [[member]] block with one setting a line, as raftctl init does");
+    return error(Errc::bad_input, "cluster.toml is valid, but its layout cannot be edited automatically",
+                 "write each member as a [[member]] block with one setting per line, as raftctl init does");
 }
 
 Result<std::string> edit_node_toml(const std::string& text, const StringSetting& setting) {
     std::vector<Problem> problems;
     parse_node_settings(text, "raftd.toml", problems);
     if (!problems.empty()) return problems_to_error(problems);
-    const toml::table root = toml::parse(text);  // as above
+    const toml::table root = toml::parse(text);  // cannot throw: the text was parsed above
     TomlEditor editor(text, root);
     editor.set_string(setting);
     std::string edited = editor.text();

@@ -1,5 +1,4 @@
-// Edits cluster.toml and raftd.toml as text, so that comments, order and spacing of all else stay byte for
-// byte.
+// Edits cluster.toml and raftd.toml as text, preserving the comments, order and spacing of all other lines.
 #pragma once
 
 #include <string>
@@ -9,16 +8,19 @@
 
 namespace raftd::conf {
 
-/// The text with `spec`'s members and config_index: blocks of removed members are deleted, new ones are
-/// appended, keys that differ are rewritten in place. A member that takes over a name takes over its block.
-/// Errors: bad_input (the text can't be parsed).
+/// Returns the cluster.toml `text`, updated to the members and config_index of `spec`. Deletes the blocks of
+/// removed members, appends blocks for new members and rewrites changed keys in place. A new member that
+/// reuses a name also reuses that name's block. Returns Errc::bad_input if `text` is invalid or its layout
+/// cannot be edited.
 Result<std::string> edit_cluster_toml(const std::string& text, const ClusterSpec& spec);
 
+/// A string-valued setting in raftd.toml: `key = "value"` under `[section]`.
 struct StringSetting {
     std::string section, key, value;
 };
-/// The text of a raftd.toml with this setting: rewritten in place, else put first into its section, which
-/// comes at the end when there is none. Errors: bad_input (the text can't be parsed).
+/// Returns the raftd.toml `text` with `setting` applied. Rewrites an existing key in place, inserts a missing
+/// key into its section, and appends the section if necessary. Returns Errc::bad_input if the text is invalid
+/// before or after the edit.
 Result<std::string> edit_node_toml(const std::string& text, const StringSetting& setting);
 
 }  // namespace raftd::conf

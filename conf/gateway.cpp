@@ -1,5 +1,6 @@
 #include "conf/gateway.h"
 
+#include "base/format.h"
 #include "conf/tokens.h"
 #include "conf/toml_reader.h"
 
@@ -26,8 +27,8 @@ std::vector<std::string> read_list(const toml::table& root, TableReader& reader,
     if (array != nullptr)
         for (const toml::node& node : *array) values.push_back(node.value_or(std::string()));
     if (root.contains(key) && (array == nullptr || !std::ranges::all_of(values, is_valid)))
-        reader.report_error(key,
-                            "needs a list like [" + toml_quote(example) + "], without paths or wildcards");
+        reader.report_error(
+            key, fmt::format("expected a list like [{}], without paths or wildcards", toml_quote(example)));
     return values;
 }
 
@@ -38,8 +39,8 @@ void read_limits(const toml::table& root, TableReader& reader, GatewaySettings& 
         if (bytes && *bytes >= minimum && *bytes <= uint64_t{1} << 40)
             out = *bytes;
         else
-            reader.report_error(
-                key, "needs a size in quotes, from " + toml_quote(format_bytes(minimum)) + " to \"1TiB\"");
+            reader.report_error(key, fmt::format("expected a size in quotes, from \"{}\" to \"1TiB\"",
+                                                 format_bytes(minimum)));
     };
     read_bytes("memory_bytes_max", kMemoryBytesMin, settings.memory_bytes_max);
     read_bytes("caller_buffer_bytes_max", 1u << 20, settings.caller_buffer_bytes_max);
@@ -49,9 +50,9 @@ void read_limits(const toml::table& root, TableReader& reader, GatewaySettings& 
     settings.connections_max =
         reader.read_number("connections_max", 16, kGatewayCountMax, affordable * 3 / 8);
     if (settings.connections_max > affordable / 2)
-        reader.report_error("connections_max",
-                            "needs a memory_bytes_max of at least " +
-                                format_bytes(2 * settings.connections_max * kGatewayConnectionBytes));
+        reader.report_error("connections_max", fmt::format("needs a memory_bytes_max of at least {}",
+                                                           format_bytes(2 * settings.connections_max *
+                                                                        kGatewayConnectionBytes)));
     settings.caller_connections_max =
         reader.read_number("caller_connections_max", 1, kGatewayCountMax, settings.connections_max * 3 / 4);
     settings.caller_streams_max =
@@ -63,7 +64,7 @@ void read_limits(const toml::table& root, TableReader& reader, GatewaySettings& 
     if (timeout && *timeout >= seconds(1) && *timeout <= seconds(86'400))
         settings.body_timeout = *timeout;
     else
-        reader.report_error("body_timeout", "needs a duration in quotes, from \"1s\" to \"1d\"");
+        reader.report_error("body_timeout", "expected a duration in quotes, from \"1s\" to \"1d\"");
 }
 
 }  // namespace

@@ -13,6 +13,7 @@ namespace raftd::conf {
 /// The memory that is set aside for each allowed connection, including its TLS state.
 inline constexpr uint64_t kGatewayConnectionBytes = 64u << 10;
 
+/// The contents of gateway.toml. The `caller_` limits apply to each caller separately.
 struct GatewaySettings {
     std::vector<std::string> hosts = {};     // accepted in the Host header, and as the host of a CORS origin
     std::vector<std::string> origins = {};   // further CORS origins, such as "https://app.example.org"

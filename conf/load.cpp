@@ -6,6 +6,7 @@
 #include <filesystem>
 #include <fstream>
 
+#include "base/format.h"
 #include "base/uuid.h"
 #include "conf/settings_table.h"
 #include "conf/toml_reader.h"
@@ -13,15 +14,16 @@
 
 namespace raftd::conf {
 
-// Daemons read some of these files again while they serve others: a huge one must not stall them.
+// Daemons reload some of these files while serving requests, so a huge file must not stall them.
 constexpr size_t kTextBytesMax = 16u << 20;
 
 Result<std::string> read_text_file(const std::string& path) {
     errno = 0;
     std::error_code ignored;
-    // In another user's folder a pipe may be in its place, and every reader would wait on it for ever.
+    // Another user who owns the directory could replace the file with a FIFO, which would block readers
+    // forever.
     if (std::filesystem::is_fifo(path, ignored) && !path.starts_with("/dev/"))
-        return error(Errc::io, "can't read " + path + ": it is a pipe");
+        return error(Errc::io, fmt::format("cannot read {}: the file is a pipe", path));
     std::ifstream file(path, std::ios::binary);
     std::string content;
     std::array<char, 64 << 10> buffer;
@@ -31,14 +33,14 @@ Result<std::string> read_text_file(const std::string& path) {
     }
     if (std::error_code ec; !file.is_open() || file.bad() || std::filesystem::is_directory(path, ec)) {
         int err = errno == 0 ? EISDIR : errno;
-        const std::string message = "can't read " + path + ": " + std::strerror(err);
+        const std::string message = fmt::format("cannot read {}: {}", path, std::strerror(err));
         if (err == EACCES)
             return error(Errc::denied, Reason::permission_denied, message,
-                         "run it as the file's owner, or as root");
+                         "run the command as the file's owner or as root");
         return error(err == ENOENT ? Errc::not_found : Errc::io, message);
     }
     if (content.size() > kTextBytesMax)
-        return error(Errc::bad_input, "can't read " + path + ": it has more than 16 MiB");
+        return error(Errc::bad_input, fmt::format("cannot read {}: the file is larger than 16 MiB", path));
     return content;
 }
 
@@ -46,10 +48,10 @@ Error problems_to_error(const std::vector<Problem>& problems) {
     const Problem& first = problems.front();
     std::string message = first.location + ": " + first.message, hint = first.hint;
     if (size_t more = problems.size() - 1; more != 0) {
-        message += " (and " + std::to_string(more) + " more)";
+        message += fmt::format(" (and {} more)", more);
         if (hint.empty())
-            hint =
-                "raftctl config check " + first.location.substr(0, first.location.find(':')) + " shows all";
+            hint = fmt::format("raftctl config check {} lists all errors",
+                               first.location.substr(0, first.location.find(':')));
     }
     return error(Errc::bad_input, std::move(message), std::move(hint));
 }
@@ -74,7 +76,7 @@ std::string resolve_relative_to_file(const std::string& file, const std::string&
 std::string render_node_toml(const NodeSettings& settings) {
     std::string text =
         "# Settings of one member of a raftd cluster. Commented lines show the defaults.\n"
-        "# `raftctl config check` names every error, `raftctl config show` every value.\n"
+        "# `raftctl config check` reports all errors, and `raftctl config show` prints all values.\n"
         "format = 1\n";
     std::string_view section;
     for (const Setting& setting : settings_table()) {
@@ -95,8 +97,8 @@ std::string render_node_toml(const NodeSettings& settings) {
 
 std::string render_cluster_toml(const ClusterSpec& spec) {
     std::string text =
-        "# The wanted members of a raftd cluster; the same file on every machine. Changing it changes "
-        "nothing by itself.\n"
+        "# The desired membership of a raftd cluster. Keep this file identical on every machine. Edits are "
+        "not applied automatically.\n"
         "format = 1\n\n[cluster]\n";
     text += "name = " + toml_quote(spec.name) + "\n";
     text += "id = " + toml_quote(to_hex(spec.id)) + "\n";

@@ -1,5 +1,5 @@
-// Reads and writes the two files: NODE/raftd.toml (one member's settings) and cluster.toml (the wanted
-// members). Every problem names file, line and column and the right form. Nothing here changes a file.
+// Parses and renders NODE/raftd.toml (the settings of one member) and cluster.toml (the desired membership).
+// Errors give the file, line, column and expected form. These functions never modify a file.
 #pragma once
 
 #include <string>
@@ -11,37 +11,47 @@
 
 namespace raftd::conf {
 
-/// One thing that is wrong, in the order of the file.
+/// One error found in a configuration file.
 struct Problem {
-    std::string location;  // "raftd.toml:12:3", or the file alone
+    std::string location;  // "raftd.toml:12:3", or only the path
     std::string message;   // "raft.heartbeat_interval: ..."
     std::string hint;      // may be empty
 };
 
-/// The settings in the file, with defaults for the rest; `path` gives the folder for relative paths. `given`,
-/// when not null, gets the paths of the settings that the file names.
+/// Parses the contents of a raftd.toml, using defaults for omitted settings, and adds each error to
+/// `problems` in line order. Relative directories are resolved against the directory of `path`. If
+/// `explicit_keys` is not null, it receives the names of the settings that appear in the file.
 NodeSettings parse_node_settings(std::string_view text, const std::string& path,
                                  std::vector<Problem>& problems,
                                  std::vector<std::string>* explicit_keys = nullptr);
+/// Parses the contents of a cluster.toml, and adds each error to `problems` in line order. `path` is used
+/// only in error locations.
 ClusterSpec parse_cluster_spec(std::string_view text, const std::string& path,
                                std::vector<Problem>& problems);
 
-/// Errors: not_found (no such file), bad_input (the first problem, and how many more there are).
+/// Reads and parses a raftd.toml. Returns the error of read_text_file() if the file cannot be read, and
+/// Errc::bad_input with the first problem if the file is invalid.
 Result<NodeSettings> load_node_settings(const std::string& path);
+/// Reads and parses a cluster.toml. Returns the error of read_text_file() if the file cannot be read, and
+/// Errc::bad_input with the first problem if the file is invalid.
 Result<ClusterSpec> load_cluster_spec(const std::string& path);
-/// The text of a file of 16 MiB at most: settings, certificates, tokens. Errors: not_found, denied, io,
-/// bad_input (a longer one).
+/// Returns the contents of a small file, such as settings, a certificate or tokens. Fails with
+/// Errc::not_found, Errc::denied or Errc::io if the file cannot be read, and with Errc::bad_input if it
+/// exceeds 16 MiB.
 Result<std::string> read_text_file(const std::string& path);
-/// The first problem as an error of code bad_input. Requires: there is one.
+/// Returns an Errc::bad_input error that describes the first problem and counts the rest. `problems` must not
+/// be empty.
 Error problems_to_error(const std::vector<Problem>& problems);
 
-/// A file named in another one: relative to that one's folder.
+/// Resolves `path` against the directory that contains `file`, and returns a normalized absolute path.
 std::string resolve_relative_to_file(const std::string& file, const std::string& path);
 
-/// Settings that aren't defaults, and all others as comments.
+/// Returns the text of a raftd.toml for `settings`. Settings that have their default value are commented out.
 std::string render_node_toml(const NodeSettings& settings);
+/// Returns the text of a cluster.toml for `spec`.
 std::string render_cluster_toml(const ClusterSpec& spec);
 
+/// Returns the member of `spec` called `name`, or nullptr if there is none.
 const MemberSpec* find_member(const ClusterSpec& spec, std::string_view name);
 
 }  // namespace raftd::conf

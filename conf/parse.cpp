@@ -1,9 +1,10 @@
-// Reads with the TOML library, whose exceptions stop here. Reads loosely, so that one pass finds
-// every problem, and keeps the position of each.
+// Parses the configuration files with toml++, whose exceptions are caught here. Parsing continues after an
+// invalid setting, so that one pass reports every problem with its position.
 #include <toml++/toml.h>
 #include <algorithm>
 #include <set>
 
+#include "base/format.h"
 #include "base/uuid.h"
 #include "conf/http_address.h"
 #include "conf/load.h"
@@ -15,9 +16,10 @@ namespace raftd::conf {
 namespace {
 
 constexpr size_t kVotersMax = 9, kMembersMax = 16;
-constexpr uint64_t kMemberIdMax = uint64_t{1} << 32;  // an id is never used again: there must be many above
+constexpr uint64_t kMemberIdMax = uint64_t{1} << 32;  // IDs are never reused, so leave room above
 
-/// The two slips that stop the parser most often, in words of the file. Empty: it is another one.
+/// Explains the two most common syntax errors: mixing [table] with [[table]], and an unquoted string. Returns
+/// an empty string for any other error.
 std::string explain_syntax_error(std::string_view text, const toml::parse_error& e) {
     const toml::source_position& position = e.source().begin;
     // lint: allow message-text. This is a message of toml++, which has no error codes.
@@ -26,16 +28,16 @@ std::string explain_syntax_error(std::string_view text, const toml::parse_error&
         text.remove_prefix(std::min(text.find('\n') + 1, text.size()));
     const std::string_view line = text.substr(0, text.find('\n'));
     if (is_redefinition && line.starts_with("[["))
-        return "an earlier table of this name has single brackets; write [[ ]] there, too";
+        return "an earlier table with this name uses single brackets; use [[ ]] for both";
     const size_t equals = line.find('=');
     if (is_redefinition || equals == line.npos) return {};
     std::string_view value = line.substr(equals + 1, line.find('#', equals) - equals - 1);
     const size_t begin = value.find_first_not_of(" \t"), end = value.find_last_not_of(" \t\r");
     if (begin == value.npos || value.find_first_of("\"'[{") != value.npos) return {};
-    return "a text needs quotes: \"" + std::string(value.substr(begin, end + 1 - begin)) + "\"";
+    return fmt::format("strings must be quoted: \"{}\"", value.substr(begin, end + 1 - begin));
 }
 
-/// Puts one value of the file into its field, or says what is wrong with it.
+/// A visitor that stores one TOML value in its field of NodeSettings, or reports why the value is invalid.
 class SettingReader {
 public:
     SettingReader(const Setting& setting, const toml::node& node, NodeSettings& settings,
@@ -47,8 +49,8 @@ public:
         if (!text) return;
         std::optional<Duration> value = parse_duration(*text);
         if (!value)
-            return report_error(toml_quote(*text) + " is not " + describe_syntax(setting_) +
-                                " (units: us ms s m h d)");
+            return report_error(fmt::format("{} is not {} (units: us ms s m h d)", toml_quote(*text),
+                                            describe_syntax(setting_)));
         if (check_range(static_cast<uint64_t>(value->ns))) field(settings_) = *value;
     }
     void operator()(BytesField field) const {
@@ -56,28 +58,26 @@ public:
         if (!text) return;
         std::optional<uint64_t> value = parse_bytes(*text);
         if (!value)
-            return report_error(toml_quote(*text) + " is not " + describe_syntax(setting_) +
-                                " (units: KiB MiB GiB TiB)");
+            return report_error(fmt::format("{} is not {} (units: KiB MiB GiB TiB)", toml_quote(*text),
+                                            describe_syntax(setting_)));
         if (check_range(*value)) field(settings_) = *value;
     }
     void operator()(CountField field) const {
         std::optional<int64_t> value = node_.is_integer() ? node_.value<int64_t>() : std::nullopt;
-        if (!value)
-            return report_error("needs " + describe_syntax(setting_) + ", not " + describe_type(node_));
+        if (!value) return report_error(describe_wrong_type());
         if (check_range(*value < 0 ? UINT64_MAX : static_cast<uint64_t>(*value)))
             field(settings_) = static_cast<uint32_t>(*value);
     }
     void operator()(BoolField field) const {
         std::optional<bool> value = node_.is_boolean() ? node_.value<bool>() : std::nullopt;
-        if (!value)
-            return report_error("needs " + describe_syntax(setting_) + ", not " + describe_type(node_));
+        if (!value) return report_error(describe_wrong_type());
         field(settings_) = *value;
     }
     void operator()(StringField field) const {
         std::optional<std::string> text = require_string();
         if (!text) return;
         if (!is_allowed_choice(*text))
-            return report_error(toml_quote(*text) + " must be " + describe_range(setting_));
+            return report_error(fmt::format("{} must be {}", toml_quote(*text), describe_range(setting_)));
         if (setting_.is_required && text->empty()) return report_error("must not be empty");
         if (setting_.section == "listen" && setting_.choices.empty() && !parse_host_port(*text))
             return report_error(toml_quote(*text) + " is not an address like \"0.0.0.0:7101\"");
@@ -88,15 +88,19 @@ private:
     void report_error(const std::string& message) const {
         report_.add_at(node_.source(), setting_path(setting_), message);
     }
+    std::string describe_wrong_type() const {
+        return fmt::format("expected {}, not {}", describe_syntax(setting_), describe_type(node_));
+    }
     std::optional<std::string> require_string() const {
         if (node_.is_string()) return node_.value<std::string>();
-        std::string message = "needs " + describe_syntax(setting_) + ", not " + describe_type(node_);
+        std::string message = describe_wrong_type();
         if (std::optional<int64_t> number = node_.is_integer() ? node_.value<int64_t>() : std::nullopt)
             message += suggest_unit(*number);
         report_error(message);
         return std::nullopt;
     }
-    /// A bare number was meant in some unit; the first that fits the range is shown.
+    /// Suggests the first unit that puts `number` within the allowed range. Returns an empty string if none
+    /// does.
     std::string suggest_unit(int64_t number) const {
         std::vector<std::string_view> units = {"", "KiB", "MiB", "GiB"};
         if (std::holds_alternative<DurationField>(setting_.field)) units = {"ms", "s", "m"};
@@ -106,7 +110,7 @@ private:
             auto bytes = parse_bytes(text);
             uint64_t value = duration ? static_cast<uint64_t>(duration->ns) : bytes.value_or(0);
             if (value >= setting_.min && value <= setting_.max && (duration || bytes))
-                return "; write " + std::string(setting_.key) + " = \"" + text + "\"";
+                return fmt::format("; write {} = \"{}\"", setting_.key, text);
         }
         return "";
     }
@@ -152,7 +156,7 @@ void check_unknown_keys(const toml::table& root, ProblemReport& report) {
         if (node == nullptr) continue;
         if (!node->is_table()) {
             report.add_at(node->source(), std::string(section),
-                          "must be a table, [" + std::string(section) + "]");
+                          fmt::format("must be a table, [{}]", section));
             continue;
         }
         std::vector<std::string_view> known;
@@ -162,7 +166,7 @@ void check_unknown_keys(const toml::table& root, ProblemReport& report) {
     }
 }
 
-/// Rules between settings. The position is that of the one that the file names.
+/// Checks the constraints between settings. Reports a conflict at whichever setting appears in the file.
 void check_consistency(const toml::table& root, const NodeSettings& settings, ProblemReport& report) {
     auto report_conflict = [&](std::string_view section, std::string_view key, std::string_view other,
                                const std::string& message) {
@@ -173,13 +177,13 @@ void check_consistency(const toml::table& root, const NodeSettings& settings, Pr
     };
     const RaftSettings& raft = settings.raft;
     if (raft.election_timeout < raft.heartbeat_interval * 3)
-        report_conflict("raft", "election_timeout", "heartbeat_interval",
-                        "is " + format_duration(raft.election_timeout) +
-                            ", less than 3 x raft.heartbeat_interval (" +
-                            format_duration(raft.heartbeat_interval) +
-                            "): one late heartbeat would depose a good leader; write at least \"" +
-                            format_duration(raft.heartbeat_interval * 3) + "\", better \"" +
-                            format_duration(raft.heartbeat_interval * 10) + "\"");
+        report_conflict(
+            "raft", "election_timeout", "heartbeat_interval",
+            fmt::format("is {}, less than 3 x raft.heartbeat_interval ({}): one late heartbeat could depose "
+                        "a healthy leader; use at least \"{}\", preferably \"{}\"",
+                        format_duration(raft.election_timeout), format_duration(raft.heartbeat_interval),
+                        format_duration(raft.heartbeat_interval * 3),
+                        format_duration(raft.heartbeat_interval * 10)));
     if (raft.in_flight_bytes_max < raft.batch_bytes_max)
         report_conflict("raft", "in_flight_bytes_max", "batch_bytes_max",
                         "is less than raft.batch_bytes_max");
@@ -187,10 +191,11 @@ void check_consistency(const toml::table& root, const NodeSettings& settings, Pr
         report_conflict("log", "disk_free_min", "disk_free_reserve", "is less than log.disk_free_reserve");
     if (settings.log.buffer_bytes < settings.log.record_bytes_max * 2)
         report_conflict("log", "buffer_bytes", "record_bytes_max",
-                        "must hold 2 records of log.record_bytes_max");
+                        "must be at least twice log.record_bytes_max");
     if (!settings.name.empty() && !is_valid_name(settings.name))
-        report.add_at(root["name"].node()->source(), "name",
-                      toml_quote(settings.name) + " is not a name of letters, digits, . _ -");
+        report.add_at(
+            root["name"].node()->source(), "name",
+            toml_quote(settings.name) + " is not a valid name; use letters, digits, '.', '_' and '-'");
 }
 
 MemberSpec read_member(TableReader& reader) {
@@ -198,14 +203,16 @@ MemberSpec read_member(TableReader& reader) {
     member.id = NodeId{reader.read_number("id", 1, kMemberIdMax, 0)};
     member.name = reader.read_string("name", true);
     if (!member.name.empty() && !is_valid_name(member.name))
-        reader.report_error("name", toml_quote(member.name) + " is not a name of letters, digits, . _ -");
+        reader.report_error(
+            "name", toml_quote(member.name) + " is not a valid name; use letters, digits, '.', '_' and '-'");
     member.peer = reader.read_address("peer", true);
     member.client = reader.read_address("client", false);
     if (auto peer = parse_host_port(member.peer); member.client.empty() && peer) {
         member.client = default_client_address(*peer);
         if (member.client.empty())
-            reader.report_error("client", "missing; the default is " + std::to_string(kClientPortOffset) +
-                                              " above peer, and there is no such port");
+            reader.report_error(
+                "client", fmt::format("missing, and the default (the peer port plus {}) is out of range",
+                                      kClientPortOffset));
     }
     std::string role = reader.read_string("role", false);
     if (!role.empty() && role != "voter" && role != "learner")
@@ -217,14 +224,15 @@ MemberSpec read_member(TableReader& reader) {
     return member;
 }
 
-/// Ids, names, folders and addresses each belong to one member.
+/// Checks that no two members share an ID, name, directory or address.
 class UniquenessChecker {
 public:
     void check(TableReader& reader, const char* key, const std::string& group, const std::string& value,
                const std::string& owner) {
         if (value.empty()) return;
         auto [it, inserted] = seen_.emplace(group + "=" + value, owner);
-        if (!inserted) reader.report_error(key, toml_quote(value) + " is already " + it->second);
+        if (!inserted)
+            reader.report_error(key, fmt::format("{} is already {}", toml_quote(value), it->second));
     }
 
 private:
@@ -242,7 +250,8 @@ std::string http_scope(const MemberSpec& member) {
 void read_members(const toml::table& root, ClusterSpec& spec, ProblemReport& report) {
     const toml::array* array = root["member"].as_array();
     if (array == nullptr || array->empty())
-        return report.add_at_end("has no [[member]]", "raftctl init DIR makes a cluster with its file");
+        return report.add_at_end("the file has no [[member]]",
+                                 "raftctl init DIR creates a cluster and its cluster.toml");
     UniquenessChecker uniqueness;
     size_t voters = 0;
     for (const toml::node& node : *array) {
@@ -259,7 +268,7 @@ void read_members(const toml::table& root, ClusterSpec& spec, ProblemReport& rep
         if (table->contains("id"))
             uniqueness.check(reader, "id", "id", std::to_string(raw(member.id)), "the id" + owner_suffix);
         uniqueness.check(reader, "name", "name", member.name, "another member's name");
-        uniqueness.check(reader, "data", "data", member.data, "the folder" + owner_suffix);
+        uniqueness.check(reader, "data", "data", member.data, "the directory" + owner_suffix);
         uniqueness.check(reader, "peer", "address", member.peer, "the peer address" + owner_suffix);
         uniqueness.check(reader, "client", "address", member.client, "the client address" + owner_suffix);
         if (has_gateway(member))
@@ -268,25 +277,29 @@ void read_members(const toml::table& root, ClusterSpec& spec, ProblemReport& rep
         voters += !member.learner;
         spec.members.push_back(std::move(member));
     }
-    if (voters == 0) report.add_at_end("has no voter", "give at least one member role = \"voter\"");
+    if (voters == 0)
+        report.add_at_end("the cluster has no voter", "set role = \"voter\" for at least one member");
     if (voters > kVotersMax || spec.members.size() > kMembersMax)
-        report.add_at_end("has " + std::to_string(voters) + " voters and " +
-                          std::to_string(spec.members.size()) + " members; at most 9 and 16 are allowed");
+        report.add_at_end(
+            fmt::format("the cluster has {} voters and {} members; the limits are {} voters and {} members",
+                        voters, spec.members.size(), kVotersMax, kMembersMax));
 }
 
 void read_cluster(const toml::table& root, ClusterSpec& spec, ProblemReport& report) {
     const toml::table* cluster = root["cluster"].as_table();
     if (cluster == nullptr)
-        return report.add_at_end("has no [cluster]", "raftctl init DIR makes a cluster with its file");
+        return report.add_at_end("the file has no [cluster]",
+                                 "raftctl init DIR creates a cluster and its cluster.toml");
     report.add_unknown_keys(*cluster, "cluster.", {"name", "id", "config_index"});
     TableReader reader(*cluster, "cluster.", report);
     spec.name = reader.read_string("name", true);
     if (!spec.name.empty() && !is_valid_name(spec.name))
-        reader.report_error("name", toml_quote(spec.name) + " is not a name of letters, digits, . _ -");
+        reader.report_error(
+            "name", toml_quote(spec.name) + " is not a valid name; use letters, digits, '.', '_' and '-'");
     std::string id = reader.read_string("id", true);
     std::optional<Uuid> parsed = parse_uuid(id);
     if (!parsed && !id.empty())
-        reader.report_error("id", "is not 32 lower-case hex digits, as raftctl init writes them");
+        reader.report_error("id", "expected 32 lowercase hex digits, as written by raftctl init");
     spec.id = parsed.value_or(Uuid{});
     spec.config_index = reader.read_number("config_index", 0, uint64_t{1} << 53, 1);
 }
@@ -294,9 +307,9 @@ void read_cluster(const toml::table& root, ClusterSpec& spec, ProblemReport& rep
 }  // namespace
 
 std::string describe_type(const toml::node& node) {
-    if (node.is_string()) return "a text";
-    if (node.is_integer()) return "a bare number";
-    if (node.is_floating_point()) return "a number with a fraction";
+    if (node.is_string()) return "a string";
+    if (node.is_integer()) return "an integer";
+    if (node.is_floating_point()) return "a floating-point number";
     if (node.is_boolean()) return "a boolean";
     if (node.is_table()) return "a table";
     if (node.is_array()) return "an array";
@@ -310,7 +323,7 @@ std::optional<toml::table> parse_toml(std::string_view text, const std::string& 
         const std::string explanation = explain_syntax_error(text, e);
         report.add_at(e.source(), "", explanation.empty() ? std::string(e.description()) : explanation);
     } catch (const std::exception& e) {
-        report.add_at_top(std::string("can't be read as TOML: ") + e.what());
+        report.add_at_top(fmt::format("cannot parse the file as TOML: {}", e.what()));
     }
     return std::nullopt;
 }
@@ -320,7 +333,7 @@ void check_format(const toml::table& root, ProblemReport& report) {
     if (node == nullptr) return report.add_at_top("format: missing; write `format = 1` on the first line");
     std::optional<int64_t> format = node->is_integer() ? node->value<int64_t>() : std::nullopt;
     if (!format || *format != 1)
-        report.add_at(node->source(), "format", "must be 1, the only format that this version knows");
+        report.add_at(node->source(), "format", "must be 1, the only format that this version supports");
 }
 
 NodeSettings parse_node_settings(std::string_view text, const std::string& path,
@@ -335,8 +348,8 @@ NodeSettings parse_node_settings(std::string_view text, const std::string& path,
         const toml::node* node = find_node(*root, setting);
         if (node == nullptr) {
             if (setting.is_required)
-                report.add_at_top(setting_path(setting) + ": missing; it is " +
-                                  std::string(setting.description));
+                report.add_at_top(
+                    fmt::format("{}: missing ({})", setting_path(setting), setting.description));
             continue;
         }
         if (explicit_keys != nullptr) explicit_keys->push_back(setting_path(setting));

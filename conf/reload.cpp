@@ -6,7 +6,7 @@ namespace raftd::conf {
 
 ReloadResult apply_reloadable(NodeSettings& running, const NodeSettings& updated) {
     ReloadResult result;
-    NodeSettings source = updated;  // the accessors serve the parser too, so they aren't const
+    NodeSettings source = updated;  // copied because the field accessors are not const
     for (const Setting& setting : settings_table()) {
         if (format_setting_value(setting, running) == format_setting_value(setting, updated)) continue;
         (setting.is_reloadable ? result.applied : result.needs_restart).push_back(setting_path(setting));

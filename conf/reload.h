@@ -1,4 +1,4 @@
-// What a running member takes over from a changed settings file (SIGHUP).
+// Applies a changed settings file to a running member (SIGHUP).
 #pragma once
 
 #include <string>
@@ -8,13 +8,14 @@
 
 namespace raftd::conf {
 
-/// Names of settings that differ, as in `logging.level`.
+/// The names of the settings that changed in a reload, such as `logging.level`.
 struct ReloadResult {
     std::vector<std::string> applied;
-    std::vector<std::string> needs_restart;  // differ, but only count at the next start
+    std::vector<std::string> needs_restart;  // take effect at the next start
 };
 
-/// Copies into `running` what differs in `fresh` and is reloadable by the table.
+/// Copies each reloadable setting from `updated` into `running`. Returns the names of all settings that
+/// differed, split into those that were applied and those that require a restart.
 ReloadResult apply_reloadable(NodeSettings& running, const NodeSettings& updated);
 
 }  // namespace raftd::conf

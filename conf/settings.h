@@ -1,6 +1,6 @@
-// Settings of one member (NODE/raftd.toml) and the wanted members of a cluster (cluster.toml), as plain
-// values. The table of all settings, with units, ranges and comments, is conf/settings_table.cpp. How to add
-// one: docs/howto.md.
+// The settings of one member (NODE/raftd.toml) and the desired membership of a cluster (cluster.toml).
+// conf/settings_table.cpp has the range and description of each setting. docs/howto.md explains how to add a
+// setting.
 #pragma once
 
 #include <cstdint>
@@ -12,6 +12,7 @@
 
 namespace raftd::conf {
 
+/// The `[raft]` section of raftd.toml: timing and replication limits.
 struct RaftSettings {
     Duration heartbeat_interval = milliseconds(100);
     Duration election_timeout = seconds(1);
@@ -19,44 +20,51 @@ struct RaftSettings {
     uint64_t in_flight_bytes_max = 16u << 20;
     Duration clock_skew_max = seconds(10);
 };
+/// The `[log]` section of raftd.toml: sizes and disk space limits of the write-ahead log.
 struct LogSettings {
     uint64_t record_bytes_max = 1u << 20;
     uint64_t segment_bytes = 64u << 20;
     uint64_t buffer_bytes = 32u << 20;
     uint64_t disk_free_min = 256u << 20;
     uint64_t disk_free_reserve = 128u << 20;
-    uint64_t scrub_rate = 8u << 20;  // bytes a second; 0: never
+    uint64_t scrub_rate = 8u << 20;  // bytes per second; 0 disables scrubbing
 };
+/// The `[snapshot]` section of raftd.toml: archiving and snapshot transfer.
 struct SnapshotSettings {
-    uint64_t wal_keep_bytes = 256u << 20;  // of segments, below the newest snapshot
+    uint64_t wal_keep_bytes = 256u << 20;  // segments retained below the newest snapshot
     uint32_t compression = 1;
-    uint64_t transfer_rate = uint64_t{1} << 30;        // bytes a second
-    uint64_t transfer_keep_bytes = uint64_t{1} << 30;  // of segments, while a member fetches a snapshot here
+    uint64_t transfer_rate = uint64_t{1} << 30;        // bytes per second
+    uint64_t transfer_keep_bytes = uint64_t{1} << 30;  // segments retained while serving a snapshot
 };
+/// The `[limits]` section of raftd.toml: limits on client load.
 struct LimitSettings {
     uint32_t connections_max = 4096;
     uint32_t tails_max = 1024;
-    uint64_t append_queue_bytes_max = 64u << 20;  // admitted and not yet committed, all clients together
+    uint64_t append_queue_bytes_max = 64u << 20;  // accepted but uncommitted, across all clients
 };
+/// The `[logging]` section of raftd.toml: the diagnostic log, raftd.log.
 struct LoggingSettings {
     std::string level = "info";
     std::string format = "text";  // or json
     uint64_t file_bytes_max = 16u << 20;
 };
 
+/// The `[tls]` section of raftd.toml.
 struct TlsSettings {
-    std::string folder;  // absolute once loaded; empty: no TLS
+    std::string folder;  // certificate directory, absolute after loading; empty disables TLS
 };
+/// The `[debug]` section of raftd.toml.
 struct DebugSettings {
-    bool faults = false;  // `raftctl fault` may worsen this member's links
+    bool faults = false;  // allows `raftctl fault` to inject network faults
 };
 
+/// The settings of one member, as read from its raftd.toml.
 struct NodeSettings {
-    std::string cluster;   // path of cluster.toml, as written (relative to the file's folder)
-    std::string name;      // this member
-    std::string data_dir;  // absolute once loaded
-    std::string listen_peer, listen_client;    // empty: the member's addresses
-    std::string listen_exposure = "loopback";  // or "unencrypted": other addresses too, in the clear
+    std::string cluster;                       // path of cluster.toml as written, relative to raftd.toml
+    std::string name;                          // the name of this member
+    std::string data_dir;                      // absolute after loading
+    std::string listen_peer, listen_client;    // if empty, the addresses in cluster.toml
+    std::string listen_exposure = "loopback";  // "unencrypted" allows remote access without TLS
     RaftSettings raft;
     LogSettings log;
     SnapshotSettings snapshot;
@@ -66,15 +74,17 @@ struct NodeSettings {
     DebugSettings debug;
 };
 
+/// One `[[member]]` block of cluster.toml.
 struct MemberSpec {
-    NodeId id{};  // 0: left out, since the member is yet to be added
+    NodeId id{};  // 0 if omitted because the member has not been added yet
     std::string name, peer, client;
     bool learner = false;
     uint8_t priority = 0;
-    std::string data;       // folder of a member on this machine, relative to cluster.toml; empty: elsewhere
-    std::string http = {};  // where raftgate serves the log beside it; empty: nowhere
+    std::string data;       // directory of a local member, relative to cluster.toml; empty if remote
+    std::string http = {};  // address of the member's gateway; see conf/http_address.h
     bool operator==(const MemberSpec&) const = default;
 };
+/// The contents of cluster.toml: the identity and desired membership of a cluster.
 struct ClusterSpec {
     std::string name;
     ClusterId id;

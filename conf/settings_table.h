@@ -1,5 +1,5 @@
-// The one table of a member's settings. The parser, its checks, the generated raftd.toml, `raftctl config
-// show` and the docs page are loops over it; a default is what conf/settings.h says.
+// The table of member settings. It drives parsing, validation, the generated raftd.toml, `raftctl config
+// show` and docs/settings.md. The defaults are defined in conf/settings.h.
 #pragma once
 
 #include <span>
@@ -12,39 +12,44 @@
 
 namespace raftd::conf {
 
+/// Accessors that return a reference to one field of NodeSettings. The accessor type determines how the value
+/// is parsed and formatted.
 using DurationField = Duration& (*)(NodeSettings&);
 using BytesField = uint64_t& (*)(NodeSettings&);
 using CountField = uint32_t& (*)(NodeSettings&);
 using BoolField = bool& (*)(NodeSettings&);
 using StringField = std::string& (*)(NodeSettings&);
 
+/// Describes one setting of raftd.toml: its name, field, allowed values and documentation.
 struct Setting {
-    std::string_view section;  // "" = top of the file
+    std::string_view section;  // empty for a top-level setting
     std::string_view key;
     std::variant<DurationField, BytesField, CountField, BoolField, StringField> field;
-    uint64_t min = 0, max = 0;  // in ns, bytes or units; both 0 for flags and texts
-    std::string_view choices;   // of a text: words split by '|'; "" = any
-    bool is_required = false;   // must be in the file
+    uint64_t min = 0, max = 0;  // nanoseconds, bytes or a count; both 0 for booleans and strings
+    std::string_view choices;   // allowed strings, separated by '|'; empty allows any string
+    bool is_required = false;
     std::string_view description;
-    bool is_reloadable = false;  // a running member takes it over on SIGHUP
+    bool is_reloadable = false;  // applied on SIGHUP, without a restart
 };
+/// Returns all settings of raftd.toml, grouped by section.
 std::span<const Setting> settings_table();
 
-/// `raft.election_timeout`, or the key alone at the top.
+/// Returns the full name of a setting, such as `raft.election_timeout`. A top-level setting has no prefix.
 std::string setting_path(const Setting& setting);
-/// The value as it would stand in the file: "150ms", "64MiB", 4096, "info".
+/// Returns the value of `setting` in `settings` as a TOML literal, such as "150ms", "64MiB" or 4096.
 std::string format_setting_value(const Setting& setting, const NodeSettings& settings);
-/// The default of a setting in that form.
+/// Returns the default value of `setting` as a TOML literal.
 std::string format_setting_default(const Setting& setting);
-/// What the range allows, for errors and docs: `10ms to 1m`, `error, warn, info or debug`.
+/// Describes the allowed values, such as `10ms to 1m` or `text or json`. Returns an empty string if the
+/// setting is unrestricted.
 std::string describe_range(const Setting& setting);
-/// What a right value looks like, for errors: `a duration like "100ms"`.
+/// Describes the expected form of a value for error messages, such as `a duration in quotes, like "100ms"`.
 std::string describe_syntax(const Setting& setting);
 
-/// Settings that are allowed and will fail when it matters: each in a sentence, for a warning.
+/// Returns a warning for each setting that is valid but likely to cause failures, for example on a full disk.
 std::vector<std::string> find_warnings(const NodeSettings& settings);
 
-/// docs/settings.md.
+/// Returns the Markdown contents of docs/settings.md.
 std::string render_settings_page();
 
 }  // namespace raftd::conf

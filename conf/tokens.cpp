@@ -7,19 +7,20 @@
 #include <array>
 
 #include "base/check.h"
+#include "base/format.h"
 
 namespace raftd::conf {
 namespace {
 
 constexpr size_t kHashDigits = 64;
 constexpr std::string_view kTokensFileHeader =
-    "# Who may use the gates by a token; raftctl tls token writes this file.\n";
+    "# Access tokens for the gateways. This file is written by raftctl tls token.\n";
 
 bool is_hash(std::string_view text) {
     return text.size() == kHashDigits && text.find_first_not_of("0123456789abcdef") == std::string_view::npos;
 }
 
-/// `alice append+read 9f86d0…`
+/// Parses a line such as `alice append+read 9f86d0…`. Returns std::nullopt if the line is malformed.
 std::optional<Token> parse_token_line(std::string_view line) {
     const size_t first = std::min(line.find(' '), line.size()), second = line.find(' ', first + 1);
     if (second == std::string_view::npos) return std::nullopt;
@@ -35,20 +36,21 @@ std::optional<Token> parse_token_line(std::string_view line) {
 }  // namespace
 
 Result<Tokens> parse_tokens(std::string_view text) {
-    // While a file is copied it is empty for a moment, and then nobody's token is revoked.
-    if (text.empty()) return error(Errc::bad_input, "it is empty; without tokens, remove it");
+    // A file that is being copied is briefly empty, which must not revoke every token.
+    if (text.empty()) return error(Errc::bad_input, "the file is empty; remove it if there are no tokens");
     Tokens tokens;
     for (size_t line_number = 1; !text.empty(); ++line_number) {
         const size_t end = text.find('\n');
         if (end == std::string_view::npos)
-            return error(Errc::bad_input, "line " + std::to_string(line_number) + " isn't whole");
+            return error(Errc::bad_input, fmt::format("line {} is incomplete", line_number));
         const std::string_view line = text.substr(0, end);
         text.remove_prefix(end + 1);
         if (line.empty() || line.front() == '#') continue;
         auto token = parse_token_line(line);
         if (!token)
             return error(Errc::bad_input,
-                         "line " + std::to_string(line_number) + " isn't: name, rights, SHA-256");
+                         fmt::format("line {} is invalid: expected a name, permissions and a SHA-256 hash",
+                                     line_number));
         tokens.push_back(std::move(*token));
     }
     return tokens;

@@ -1,5 +1,6 @@
-// Who may use a gate without a certificate: the file `tokens`, one line for each: name, rights, and the
-// SHA-256 of the token, which itself is kept nowhere. raftctl writes it, raftgate reads it. Pure.
+// The `tokens` file, which lets gateway clients authenticate without a certificate. Each line has a name,
+// permissions and the SHA-256 hash of a token. The token itself is never stored. raftctl writes the file and
+// raftgate reads it. These functions perform no I/O.
 #pragma once
 
 #include <string>
@@ -10,20 +11,25 @@
 
 namespace raftd::conf {
 
+/// One line of the `tokens` file: the identity and permissions that a bearer token grants.
 struct Token {
-    std::string name;  // as of a client's certificate
+    std::string name;  // follows the same rules as the name in a client certificate
     Permissions permissions;
-    std::string hash;  // in hex
+    std::string hash;  // SHA-256 of the token, in hex
     bool operator==(const Token&) const = default;
 };
 using Tokens = std::vector<Token>;
 
-/// Errors: bad_input, with the line; also where the last one isn't whole.
+/// Parses the contents of a `tokens` file. Returns Errc::bad_input if the text is empty, a line is malformed
+/// or the last line has no newline.
 Result<Tokens> parse_tokens(std::string_view text);
+/// Returns the contents of a `tokens` file that lists `tokens`.
 std::string render_tokens(const Tokens& tokens);
 
+/// Returns the SHA-256 hash of `token` in lowercase hex.
 std::string hash_token(std::string_view token);
-/// nullptr: it is none of these. Takes as long for a token that is nearly right as for any other.
+/// Returns the entry of `tokens` that matches the secret `token`, or nullptr if there is none. Compares the
+/// hashes in constant time.
 const Token* find_token(const Tokens& tokens, std::string_view token);
 
 }  // namespace raftd::conf

@@ -15,7 +15,7 @@ struct Unit {
     std::string_view name;
     uint64_t factor;
 };
-// Smallest first; the text form of a value uses the largest that divides it.
+// Ordered from smallest to largest. Formatting uses the largest unit that divides the value.
 constexpr Unit kDurationUnits[] = {
     {"us", 1'000},         {"ms", 1'000'000},        {"s", 1'000'000'000},
     {"m", 60'000'000'000}, {"h", 3'600'000'000'000}, {"d", 86'400'000'000'000}};
@@ -46,7 +46,7 @@ std::string format_with_unit(uint64_t value, std::span<const Unit> units) {
     return std::to_string(value / best->factor) + std::string(best->name);
 }
 
-/// Edits (insert, delete, replace, swap of neighbours) that make one word the other.
+/// Returns the number of insertions, deletions, substitutions and transpositions that turn `a` into `b`.
 size_t edit_distance(std::string_view a, std::string_view b) {
     std::vector<std::vector<size_t>> cost(a.size() + 1, std::vector<size_t>(b.size() + 1));
     for (size_t i = 0; i <= a.size(); ++i) cost[i][0] = i;
@@ -84,10 +84,10 @@ std::string format_duration(Duration duration) {
 }
 std::string format_bytes(uint64_t bytes) { return format_with_unit(bytes, kSizeUnits); }
 
-constexpr size_t kHostBytesMax =
-    253;  // of a name in the DNS; longer ones don't fit into a configuration's entry
+// The maximum length of a DNS name. A longer host would not fit into a configuration entry.
+constexpr size_t kHostBytesMax = 253;
 
-/// Also with a zone, as in fe80::1%eth0.
+/// Returns true if `host` is an IPv6 address, optionally with a zone, as in fe80::1%eth0.
 static bool is_ipv6(std::string_view host) {
     in6_addr address{};
     return ::inet_pton(AF_INET6, std::string(host.substr(0, host.find('%'))).c_str(), &address) == 1;
@@ -124,12 +124,15 @@ std::string default_client_address(HostPort peer) {
 std::optional<std::string_view> closest_match(std::string_view word,
                                               std::span<const std::string_view> candidates) {
     std::optional<std::string_view> best;
-    size_t best_distance = word.size() / 3 + 2;  // more edits than this make it another word
+    size_t best_distance = word.size() / 3 + 2;  // candidates at this distance or more are unrelated
     for (std::string_view candidate : candidates) {
         size_t distance = edit_distance(word, candidate);
-        // A typist who began a word meant that word ("stat" is "status", though "start" is as near).
+        // Prefer a prefix match: "stat" suggests "status", although "start" has a smaller edit distance.
         if (word.size() >= 3 && candidate.starts_with(word)) distance = 0;
-        if (distance < best_distance) best = candidate, best_distance = distance;
+        if (distance < best_distance) {
+            best = candidate;
+            best_distance = distance;
+        }
     }
     return best;
 }
@@ -159,7 +162,8 @@ bool is_valid_name(std::string_view name) {
 bool is_loopback(std::string_view address) {
     std::string_view host = address.substr(0, address.rfind(':'));
     if (host == "localhost" || host == "[::1]" || host == "::1") return true;
-    if (!host.starts_with("127.")) return false;  // a name like 127.example.org is no address
+    if (!host.starts_with("127.")) return false;
+    // Rejects host names such as 127.example.org.
     return host.find_first_not_of("0123456789.") == std::string_view::npos;
 }
 

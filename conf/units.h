@@ -1,5 +1,5 @@
-// Durations and sizes as people write them: `150ms 2s 5m 1h 7d` and `512 64KiB 1MiB 2GiB`; addresses
-// HOST:PORT; and the nearest word to a mistyped one.
+// Parsing and formatting of human-readable values: durations (`150ms`, `2s`), sizes (`512`, `64KiB`),
+// HOST:PORT addresses and names. Also suggests corrections for mistyped words.
 #pragma once
 
 #include <optional>
@@ -17,39 +17,46 @@ std::optional<Duration> parse_duration(std::string_view text);
 /// Parses an integer number of bytes, optionally with the unit B, a binary unit (KiB, MiB, GiB, TiB) or a
 /// decimal unit (kB or KB, MB, GB, TB). Returns std::nullopt for any other text.
 std::optional<uint64_t> parse_bytes(std::string_view text);
-/// The shortest exact form, which the functions above read back.
+/// Formats a duration with the largest unit that divides it, such as "150ms". parse_duration() accepts the
+/// result.
 std::string format_duration(Duration duration);
+/// Formats a size with the largest binary unit that divides it, such as "64KiB". parse_bytes() accepts the
+/// result.
 std::string format_bytes(uint64_t bytes);
 
-/// A member's client port is so far above its peer port, unless its file says something else.
+/// A member's client port defaults to its peer port plus this offset.
 inline constexpr uint16_t kClientPortOffset = 100;
 
+/// A network address: a host name or IP address, and a port.
 struct HostPort {
     std::string host;  // without brackets
     uint16_t port = 0;
 };
-/// `HOST:PORT`, `[V6]:PORT`; nothing when there is no host, or no port in 1..65535.
+/// Parses `HOST:PORT` or `[IPV6]:PORT`. Returns std::nullopt if the host is missing or malformed, or the port
+/// is not in 1..65535.
 std::optional<HostPort> parse_host_port(std::string_view text);
+/// Formats `address` as `HOST:PORT`, with brackets around an IPv6 host.
 std::string format_host_port(const HostPort& address);
-/// Where clients reach the member that has this peer address, unless its file says something else. Empty:
-/// there is no such port.
+/// Returns the default client address of a member: `peer` with kClientPortOffset added to the port. Returns
+/// an empty string if the port would exceed 65535.
 std::string default_client_address(HostPort peer);
 
-/// The candidate that a typist most likely meant, or nothing when none is near.
+/// Returns the candidate that is most similar to the mistyped `word`, or std::nullopt if no candidate is
+/// close.
 std::optional<std::string_view> closest_match(std::string_view word,
                                               std::span<const std::string_view> candidates);
 
-/// A TOML text: quotes, backslashes and control bytes escaped.
+/// Returns `text` as a quoted TOML string, with quotes, backslashes and control characters escaped.
 std::string toml_quote(std::string_view text);
 
-/// An item of a list in a document, in lines of at most 120 columns.
+/// Wraps a Markdown list item at 120 columns, indents the continuation lines and appends a newline.
 std::string wrap_list_item(std::string text);
 
-/// Names of clusters, members and producers: letters, digits, `.`, `_`, `-`; 1 to 63; begins with a letter or
-/// digit.
+/// Returns true if `name` is a valid cluster, member or producer name: 1 to 63 letters, digits, `.`, `_` or
+/// `-`, starting with a letter or digit.
 bool is_valid_name(std::string_view name);
 
-/// Whether an address `host:port` can be reached from this machine only: localhost, 127.x.x.x, [::1].
+/// Returns true if the host in the `HOST:PORT` address is localhost, 127.x.x.x or [::1].
 bool is_loopback(std::string_view address);
 
 }  // namespace raftd::conf

@@ -3,16 +3,17 @@
 #include <cerrno>
 #include <cstring>
 
+#include "base/format.h"
 #include "wal/scan.h"
 
 namespace raftd::wal {
 
 Error io_error(const std::string& path, const char* verb, int err) {
-    return os_error(Errc::io, std::string("can't ") + verb + " " + path, err);
+    return os_error(Errc::io, fmt::format("cannot {} {}", verb, path), err);
 }
 
 Error segment_create_error(const std::string& path, int err) {
-    Error result = io_error(path, "make", err);
+    Error result = io_error(path, "create", err);
     if (result.reason == Reason::none) result.reason = Reason::segment_create_failed;
     return result;
 }
@@ -69,11 +70,12 @@ GroupHeader make_empty_group(const Segment& segment, NumberedHardState hard) {
 
 Result<void> create_first_segment(io::Files& files, const Options& options) {
     int err = files.create_dir(options.dir).error;
-    if (err != 0 && err != EEXIST) return io_error(options.dir, "make", err);
+    if (err != 0 && err != EEXIST) return io_error(options.dir, "create", err);
     std::string path = segment_path(options.dir, 1);
     OpenFile file(files, path, io::OpenMode::create_new);
     if (!file) {
-        if (file.error() == EEXIST) return error(Errc::conflict, path + " exists: there is a log already");
+        if (file.error() == EEXIST)
+            return error(Errc::conflict, fmt::format("cannot create a new log: {} already exists", path));
         return segment_create_error(path, file.error());
     }
     uint64_t bytes = round_up_to_block(options.first_segment_bytes);

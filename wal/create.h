@@ -1,5 +1,5 @@
-// Makes headers and seals: for init, for a start that continues a log, and for the running log. Pure except
-// create_first_segment (wal/wal.h).
+// Builds segment headers, seals, group headers and I/O errors for initialization, recovery and the running
+// log. These functions perform no I/O.
 #pragma once
 
 #include "base/result.h"
@@ -8,18 +8,23 @@
 
 namespace raftd::wal {
 
-/// The header of a segment that follows `before` (nothing: the first of all).
+/// Returns the checksummed header of a segment that follows `previous`, which is null for the first segment.
+/// If `is_reset` is true, the segment makes all earlier segments obsolete.
 SegmentHeader make_segment_header(const Options& options, SegmentKey key, const LogPoint& base,
                                   const Segment* previous, NumberedHardState hard, uint64_t file_bytes,
                                   bool is_reset = false);
+/// Returns the checksummed seal for `segment`, which records the end of its groups, its footer and its
+/// successor.
 Seal make_seal(const Segment& segment, const FooterLocation& footer, uint64_t next_id,
                Index next_first_index);
-/// A group without entries after `segment`'s last one.
+/// Returns the checksummed header of a group without entries that follows the last group of `segment`.
 GroupHeader make_empty_group(const Segment& segment, NumberedHardState hard);
 
+/// Returns an Errc::io error with the message "cannot VERB PATH" and the description of the errno value
+/// `err`.
 Error io_error(const std::string& path, const char* verb, int err);
 /// Returns the error for a segment that could not be created. The reason is Reason::segment_create_failed
-/// unless the errno value `number` has a reason of its own.
+/// unless the errno value `err` has a reason of its own.
 Error segment_create_error(const std::string& path, int err);
 
 }  // namespace raftd::wal

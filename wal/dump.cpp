@@ -3,6 +3,7 @@
 #include <cerrno>
 #include <cstring>
 
+#include "base/format.h"
 #include "base/uuid.h"
 #include "wal/scan.h"
 
@@ -11,7 +12,7 @@ namespace {
 
 constexpr uint64_t kDumpReadAheadBytes = 1u << 20;
 
-/// One line: `kind at=8192 key=value`, or the same as a JSON object.
+/// Appends one line to the dump, as `kind at=8192 key=value` or as a JSON object.
 class DumpLine {
 public:
     DumpLine(std::string& out, DumpFormat format, const char* kind, uint64_t offset)
@@ -32,7 +33,8 @@ public:
     DumpLine& operator()(const char* key, E value) {
         return (*this)(key, raw(value));
     }
-    /// Texts are made here and hold nothing that would need an escape, but a path.
+    /// Adds a string field. Only quotes and backslashes are escaped, since values contain no other special
+    /// characters.
     DumpLine& operator()(const char* key, const std::string& value) { return add_field(key, value, true); }
     DumpLine& add_point(const LogPoint& point) {
         return (*this)("index", point.index)("term", point.term)("chain", to_hex(point.chain))(
@@ -66,7 +68,7 @@ public:
         SegmentHeader header;
         switch (parse_segment_header(window_.read(0, kBlockBytes), id_, header)) {
             case BlockStatus::zero:
-                if (window_.error() != 0) return finish();  // unread, not zero
+                if (window_.error() != 0) return finish();  // unreadable rather than zero
                 if (looks_like_group(window_.read(kFirstGroupOffset, kBlockBytes), id_, kFirstGroupOffset))
                     return dump_without_header();
                 result_.is_unused = true;
@@ -89,14 +91,14 @@ public:
 private:
     SegmentDump dump_without_header() {
         report_corruption(0, SegmentPart::header,
-                          "the segment's header is damaged: groups can't be checked without its salt");
+                          "the segment header is corrupt, so groups cannot be verified without its salt");
         dump_unverified_groups();
         return finish();
     }
     SegmentDump finish() {
         if (window_.error() != 0)
             report_corruption(window_.error_offset(), SegmentPart::file,
-                              std::string("can't be read: ") + std::strerror(window_.error()));
+                              fmt::format("read failed: {}", std::strerror(window_.error())));
         if (format_ == DumpFormat::none) result_.text.clear();
         return std::move(result_);
     }
@@ -119,7 +121,8 @@ private:
                                                                                  header.is_reset())
             .add_point(header.base);
         if (window_.file_bytes() < header.file_bytes)
-            report_corruption(window_.file_bytes(), SegmentPart::file, "the file is shorter than made");
+            report_corruption(window_.file_bytes(), SegmentPart::file,
+                              "the file is shorter than its original size");
     }
 
     void dump_seal() {
@@ -127,7 +130,7 @@ private:
         switch (parse_seal(window_.read(kSealOffset, kBlockBytes), key_, seal)) {
             case BlockStatus::zero: return;
             case BlockStatus::valid: break;
-            default: report_corruption(kSealOffset, SegmentPart::seal, "the seal is damaged or torn"); return;
+            default: report_corruption(kSealOffset, SegmentPart::seal, "the seal is corrupt or torn"); return;
         }
         known_end_ = seal.end_offset;
         footer_ = {seal.footer_offset, seal.footer_bytes, seal.footer_checksum};
@@ -168,41 +171,40 @@ private:
         if (scanned.status == GroupStatus::bad_entries) {
             dump_group(scanned.header);
             report_corruption(scanned.error_offset, SegmentPart::group,
-                              std::string("entry: ") + text_of(scanned.entry_error));
+                              fmt::format("corrupt entry: {}", text_of(scanned.entry_error)));
         } else if (scanned.status == GroupStatus::out_of_order) {
             dump_group(scanned.header);
             report_corruption(position_.offset, SegmentPart::group,
-                              "the group doesn't follow the one before it");
+                              "the group does not follow the previous group");
         } else {
             report_corruption(
                 position_.offset,
                 later && is_contiguous(*later, position_) ? SegmentPart::marker : SegmentPart::group,
-                scanned.status == GroupStatus::zero ? "a group is missing" : "the group's header is damaged");
+                scanned.status == GroupStatus::zero ? "a group is missing" : "the group header is corrupt");
         }
     }
 
     void dump_torn_group(const ScannedGroup& scanned) {
-        if (scanned.status != GroupStatus::bad_entries) return;  // else what an older segment left there
+        if (scanned.status != GroupStatus::bad_entries) return;  // stale data in a recycled file
         result_.torn_offset = position_.offset;
         add_line("torn", position_.offset)(
-            "what", std::string("the last group was being written, or is damaged and nothing "
-                                "witnesses it"));
+            "what",
+            std::string("the last group is torn or corrupt; no later group proves that it was synced"));
     }
 
     void dump_end() {
         add_line("end", position_.offset)("groups", position_.last_group).add_point(position_.log);
         if (footer_.offset == 0) return;
         const std::optional<Footer> footer = read_footer(window_, key_, footer_);
-        if (!footer) return report_corruption(footer_.offset, SegmentPart::footer, "the footer is damaged");
+        if (!footer) return report_corruption(footer_.offset, SegmentPart::footer, "the footer is corrupt");
         add_line("footer", footer_.offset)("marks", footer->index.seek_points.size())(
             "term_runs", footer->index.term_runs.size())("memberships", footer->index.configs.size());
-        // Marks may stand elsewhere: they were set as pieces came.
+        // Seek points are not compared, because their positions depend on how the entries were batched.
         const bool matches_groups = footer->end == position_.log &&
                                     footer->index.term_runs == index_.term_runs &&
                                     footer->index.configs == index_.configs;
         if (is_complete_ && !matches_groups)
-            report_corruption(footer_.offset, SegmentPart::footer,
-                              "the footer doesn't say what the groups hold");
+            report_corruption(footer_.offset, SegmentPart::footer, "the footer does not match the groups");
     }
 
     void dump_unverified_groups() {
@@ -222,8 +224,8 @@ private:
     uint64_t known_end_ = 0;
     FooterLocation footer_;
     ScanPosition position_;
-    SegmentIndex index_;       // of the groups seen
-    bool is_complete_ = true;  // no group was passed over
+    SegmentIndex index_;       // built from the groups scanned so far
+    bool is_complete_ = true;  // false if a corrupt group was skipped
     SegmentDump result_;
 };
 
@@ -232,10 +234,10 @@ private:
 Result<SegmentDump> dump_segment(io::Files& files, const std::string& path, DumpFormat format) {
     OpenFile file(files, path, io::OpenMode::read);
     if (!file)
-        return os_error(file.error() == ENOENT ? Errc::not_found : Errc::io, "can't open " + path,
+        return os_error(file.error() == ENOENT ? Errc::not_found : Errc::io, "cannot open " + path,
                         file.error());
     FileWindow window(files, file.id(), kDumpReadAheadBytes);
-    // The number is in the name; a copy under another name is taken at its header's word.
+    // The file name gives the segment ID. For a renamed copy, trust the ID in the header.
     const size_t slash = path.rfind('/');
     std::optional<uint64_t> id = parse_segment_name(path.substr(slash == std::string::npos ? 0 : slash + 1));
     SegmentHeader header{};

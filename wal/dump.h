@@ -1,6 +1,5 @@
-// A segment file in words, for `raftctl debug wal FILE`: header, seal, every group, footer; and what is wrong
-// where, also as values for `raftctl fsck`. Works on damaged files: after damage it continues at the next
-// good group. Blocking; changes nothing.
+// Describes the header, seal, groups and footer of a segment file for `raftctl debug wal FILE`, and lists its
+// corruption for `raftctl fsck`.
 #pragma once
 
 #include <optional>
@@ -13,33 +12,39 @@
 
 namespace raftd::wal {
 
+/// The output format of dump_segment(). With `none`, the file is checked but no text is produced.
 enum class DumpFormat : uint8_t { text, jsonl, none };
 
-/// Which part of a segment isn't as it was written.
+/// The part of a segment file that is corrupt.
 enum class SegmentPart : uint8_t {
-    file,    // shorter than made, or can't be read
-    header,  // of the segment
-    seal,    // damaged, or its write was torn
-    group,   // header or entries; or groups in the wrong order
-    marker,  // a lost group that held no entries and no news: the next one continues from the same point
-    footer,  // or not what the groups say
+    file,    // truncated or unreadable
+    header,  // the segment header
+    seal,    // corrupt or torn
+    group,   // a corrupt header or entry, or groups out of order
+    marker,  // a lost group without entries; the next group continues from the same position
+    footer,  // corrupt, or inconsistent with the groups
 };
+/// One corrupt location in a segment file.
 struct Corruption {
     uint64_t offset = 0;
     SegmentPart part = SegmentPart::file;
-    Index last_valid_index{};  // the last good entry before it; 0: not known
+    Index last_valid_index{};  // the last valid entry before the corruption; 0 if unknown
     std::string message;
 };
 
+/// The result of dump_segment(): the formatted dump and the corruption that was found.
 struct SegmentDump {
-    std::string text;                     // lines, each ended; empty: DumpFormat::none
-    uint32_t corruption_count = 0;        // 0: the file is as it was written (a torn end is no damage)
-    std::vector<Corruption> corruptions;  // as many as `damages`
-    bool is_unused = false;               // made ahead
-    std::optional<uint64_t>
-        torn_offset;  // where the last write was under way, or rotted with nothing after it
+    std::string text;                     // newline-terminated lines; empty for DumpFormat::none
+    uint32_t corruption_count = 0;        // a torn last group does not count
+    std::vector<Corruption> corruptions;  // has `corruption_count` elements
+    bool is_unused = false;               // the file is preallocated and has no header yet
+    /// The offset of a final group that is torn or corrupt. Without a later group, the two cases look the
+    /// same.
+    std::optional<uint64_t> torn_offset;
 };
-/// Errors: io, not_found. Damage is no error, it is in the text.
+/// Verifies the segment file at `path` and describes it in `format`. Corruption is reported in the result,
+/// and the scan resumes at the next valid group. Returns Errc::not_found or Errc::io if the file cannot be
+/// opened. Blocks, and does not modify the file.
 Result<SegmentDump> dump_segment(io::Files& files, const std::string& path, DumpFormat format);
 
 }  // namespace raftd::wal

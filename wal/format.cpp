@@ -12,14 +12,15 @@ namespace {
 
 constexpr uint64_t kVersionMask = 0xffull << 56;
 
-/// All fields but the last, which is the checksum.
+/// Returns the checksum of all fields except the last, which stores the checksum.
 template <class T>
 uint64_t compute_checksum(const T& value, uint64_t seed) {
     static_assert(offsetof(T, checksum) + 8 == sizeof(T));
     return checksum({reinterpret_cast<const std::byte*>(&value), sizeof(T) - 8}, seed);
 }
 
-/// Of a header that says it is newer: one wrong bit makes that of a version.
+/// Returns true if the checksum matches a known version. This distinguishes a flipped bit in the version byte
+/// from a header written by a newer version.
 bool matches_known_version(SegmentHeader header) {
     for (uint64_t magic : {kSegmentMagic, kSegmentResetMagic}) {
         header.magic_version = magic;
@@ -80,8 +81,7 @@ bool looks_like_group(ByteView bytes, uint64_t segment_id, uint64_t offset) {
 }
 
 bool is_all_zero(ByteView bytes) {
-    // The second half compares the bytes with themselves shifted by one: all equal to the first, which is
-    // zero.
+    // If the first byte is zero and each byte equals the next, all bytes are zero.
     return bytes.empty() ||
            (bytes[0] == std::byte{0} && std::memcmp(bytes.data(), bytes.data() + 1, bytes.size() - 1) == 0);
 }

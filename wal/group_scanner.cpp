@@ -3,13 +3,15 @@
 #include <cstring>
 
 #include "base/check.h"
+#include "base/format.h"
 
 namespace raftd::wal {
 
 Error corruption_error(const std::string& path, uint64_t offset, const std::string& message) {
-    return error_in_file(
-        Errc::damaged, {path, offset, message},
-        "raftctl member replace NAME --local; raftctl debug wal " + path + " shows the damage");
+    return error_in_file(Errc::damaged, {path, offset, message},
+                         fmt::format("raftctl member replace NAME --local rebuilds this member; raftctl "
+                                     "debug wal {} shows the corruption",
+                                     path));
 }
 
 GroupScanner::GroupScanner(std::string path, const SegmentHeader& header, const ScanBounds& bounds)
@@ -19,19 +21,20 @@ GroupScanner::GroupScanner(std::string path, const SegmentHeader& header, const 
 }
 
 std::string GroupScanner::describe_position() const {
-    return path_ + " at byte " + std::to_string(result_.end.offset);
+    return fmt::format("{} at byte {}", path_, result_.end.offset);
 }
 
 std::string GroupScanner::describe_group(const ScannedGroup& scanned) const {
-    std::string prefix = "group " + std::to_string(result_.end.last_group + 1) + " ";
+    const uint64_t number = result_.end.last_group + 1;
     switch (scanned.status) {
-        case GroupStatus::zero: return prefix + "is missing (zeros)";
-        case GroupStatus::bad_header: return prefix + "has a damaged header";
-        case GroupStatus::out_of_order: return prefix + "doesn't follow the group before it";
+        case GroupStatus::zero: return fmt::format("group {} is missing (zeros)", number);
+        case GroupStatus::bad_header: return fmt::format("group {} has a corrupt header", number);
+        case GroupStatus::out_of_order:
+            return fmt::format("group {} does not follow the previous group", number);
         case GroupStatus::bad_entries:
-            return prefix + "has a damaged entry at byte " + std::to_string(scanned.error_offset) + " (" +
-                   text_of(scanned.entry_error) + ")";
-        case GroupStatus::valid: return prefix + "stands behind the end of the segment";
+            return fmt::format("group {} has a corrupt entry at byte {} ({})", number, scanned.error_offset,
+                               text_of(scanned.entry_error));
+        case GroupStatus::valid: return fmt::format("group {} is past the end of the segment", number);
     }
     UNREACHABLE();
 }
@@ -44,15 +47,16 @@ void GroupScanner::accept_group(const ScannedGroup& scanned) {
     result_.end = {header.file_offset + header.group_bytes, header.group_number, scanned.after};
 }
 
-/// The successor begins here, or before: any entries that were lost had been cut off by it, and its header
-/// repeats the hard state.
+/// Returns true if the successor begins at or before the scan position. In that case any lost entries were
+/// already truncated, and the successor's header repeats the hard state.
 bool GroupScanner::is_truncated(const ScannedGroup& scanned) const {
     const bool is_in_order =
         scanned.status != GroupStatus::out_of_order && scanned.status != GroupStatus::valid;
     return is_in_order && bounds_.log_end && bounds_.log_end->index <= result_.end.log.index;
 }
 
-/// The damaged range at the walk's place, when the log is known on both sides of it.
+/// Returns the corrupt range at the scan position as a hole, provided that holes are allowed and the log
+/// position is known on both sides.
 std::optional<Hole> GroupScanner::find_hole(const ScannedGroup& scanned,
                                             const std::optional<GroupHeader>& later) const {
     const bool is_in_order =
@@ -63,7 +67,8 @@ std::optional<Hole> GroupScanner::find_hole(const ScannedGroup& scanned,
     hole.from = result_.end.log;
     hole.offset = result_.end.offset;
     if (later) {
-        // What a later group repeats, or contradicts, is no gap in numbers.
+        // The later group must leave a gap in the numbering. Otherwise it duplicates or contradicts earlier
+        // groups.
         if (later->group_number <= result_.end.last_group + 1 || later->hard.number <= result_.hard.number)
             return std::nullopt;
         hole.to = later->before;
@@ -86,9 +91,9 @@ std::optional<Hole> GroupScanner::find_hole(const ScannedGroup& scanned,
 
 void GroupScanner::skip_hole(Hole hole, const std::optional<GroupHeader>& later) {
     result_.end = {hole.end_offset, later ? later->group_number - 1 : hole.group_number, hole.to};
-    // The lost groups took numbers. If the next one is a hole too, its repair must not get this one's again.
+    // The lost groups consumed hard state numbers. If another hole follows, its repair must not reuse them.
     if (later) result_.hard.number = later->hard.number - 1;
-    result_.index.truncate_after(hole.from.index);  // entries before the first bad one of its group
+    result_.index.truncate_after(hole.from.index);  // drops the valid first entries of the corrupt group
     result_.index.add_hole(hole.from, hole.to);
     result_.holes.push_back(std::move(hole));
 }
@@ -106,8 +111,9 @@ Result<bool> GroupScanner::apply_outcome(GroupOutcome outcome, const ScannedGrou
     switch (outcome) {
         case GroupOutcome::accept: accept_group(scanned); return false;
         case GroupOutcome::skip:
-            skip_range(later->file_offset, describe_position() + ": " + describe_group(scanned) +
-                                               "; it held no entries and a later one repeats its vote");
+            skip_range(later->file_offset,
+                       fmt::format("{}: {}; the group had no entries, and a later group repeats its vote",
+                                   describe_position(), describe_group(scanned)));
             position.last_group = later->group_number - 1;
             return false;
         case GroupOutcome::torn:
@@ -125,7 +131,7 @@ Result<bool> GroupScanner::apply_outcome(GroupOutcome outcome, const ScannedGrou
     return corruption_error(path_, position.offset, describe_group(scanned));
 }
 
-/// One group, or one range of damage.
+/// Scans one group or one corrupt range. Returns true at the end of the groups.
 Result<bool> GroupScanner::scan_next(FileWindow& window) {
     const ScanPosition& position = result_.end;
     if (bounds_.is_active && position.offset >= bounds_.end_offset) return true;
@@ -146,8 +152,9 @@ Result<bool> GroupScanner::scan_next(FileWindow& window) {
     const GroupOutcome outcome = decide_group(scanned.status, later_group, end);
     const std::string error_suffix = read_error != 0 ? std::string(", ") + std::strerror(read_error) : "";
     if (outcome == GroupOutcome::corrupt && is_truncated(scanned)) {
-        skip_range(bounds_.end_offset, describe_position() + ": " + describe_group(scanned) + error_suffix +
-                                           "; the segment behind had cut it off");
+        skip_range(bounds_.end_offset,
+                   fmt::format("{}: {}{}; the next segment had already truncated these entries",
+                               describe_position(), describe_group(scanned), error_suffix));
         return true;
     }
     if (outcome == GroupOutcome::corrupt) {
@@ -158,10 +165,10 @@ Result<bool> GroupScanner::scan_next(FileWindow& window) {
             return false;
         }
     }
-    // What can't be read isn't judged, unless it makes no difference: after the end lies only the footer.
+    // An unreadable block cannot be classified, so fail unless it is skipped or lies past the last group.
     if (read_error != 0 && outcome != GroupOutcome::skip && end != KnownEnd::here)
         return corruption_error(path_, read_error_offset,
-                                std::string("can't be read: ") + std::strerror(read_error));
+                                fmt::format("read failed: {}", std::strerror(read_error)));
     return apply_outcome(outcome, scanned, later);
 }
 

@@ -1,5 +1,5 @@
-// Where a segment's groups end: walks them from the first on and asks the table (recovery.h) whenever one is
-// not good. Blocking: for starts, and for jobs, which walk some at a time.
+// Scans the groups of a segment to find where they end, using the decision table in wal/recovery.h to
+// classify invalid groups. Performs blocking I/O, so it runs during recovery or incrementally in worker jobs.
 #pragma once
 
 #include "base/result.h"
@@ -7,38 +7,41 @@
 
 namespace raftd::wal {
 
-/// A range of a file, in whole blocks.
+/// A block-aligned range [from, to) of byte offsets in a file.
 struct BlockRange {
     uint64_t from = 0, to = 0;
     bool contains(uint64_t offset) const { return offset >= from && offset < to; }
 };
 
+/// The state of a segment as reconstructed from its groups, including any corruption that was found.
 struct GroupScanResult {
-    ScanPosition end;  // after the last good group
+    ScanPosition end;  // the position after the last valid group
     NumberedHardState hard;
     SegmentIndex index;
-    bool is_hard_state_torn = false;  // the newest hard state is in a torn group only
-    bool has_closing_marker = true;   // the last group has no entries and no news
+    bool is_hard_state_torn = false;  // the newest hard state appears only in a torn group
+    bool has_closing_marker = true;   // the last group has no entries and no new hard state
     uint64_t entries = 0;
     std::vector<Hole> holes;
-    uint64_t torn_end = 0;  // of a group at `end` whose header is good, and its entries aren't
-    std::vector<BlockRange> skipped_ranges;  // damaged, but nothing that is in force was lost with them
-    std::vector<std::string> warnings;       // of these, one clause each
+    uint64_t torn_end = 0;                   // end offset of a torn group at `end` with a valid header, or 0
+    std::vector<BlockRange> skipped_ranges;  // corrupt ranges that contained no live data
+    std::vector<std::string> warnings;       // one message per skipped range
 };
-/// What is known of a segment's end from elsewhere.
+/// Information from outside a segment's groups that tells a scan where they must end.
 struct ScanBounds {
-    uint64_t end_offset = 0;            // of the groups, by a seal or the successor; 0: not known
-    std::optional<LogPoint> log_end{};  // the log after it
-    bool allow_holes = false;           // damage with a known end is a hole; else an error
-    bool is_active = false;             // groups may have been written after `end` since
+    uint64_t end_offset = 0;            // from the seal or the successor; 0 if unknown
+    std::optional<LogPoint> log_end{};  // the log position after the segment
+    bool allow_holes = false;           // report bounded corruption as a hole instead of an error
+    bool is_active = false;             // more groups may have been written after `end_offset`
 };
 
+/// Incrementally verifies the groups of one segment and builds a GroupScanResult.
 class GroupScanner {
 public:
-    /// `path`: what messages say.
+    /// Creates a scanner positioned at the first group. `path` is used only in messages.
     GroupScanner(std::string path, const SegmentHeader& header, const ScanBounds& bounds);
-    /// Walks on through at least `bytes` of the file; damage is passed over at once. True: this is the end.
-    /// Errors: damaged.
+    /// Scans at least `bytes` further bytes of the file, skipping a corrupt range in a single step. Returns
+    /// true if the scan reached the end of the groups. Fails with Errc::damaged on corruption that can be
+    /// neither skipped nor recorded as a hole.
     Result<bool> scan(FileWindow& window, uint64_t bytes);
     GroupScanResult& result() { return result_; }
 
@@ -60,10 +63,12 @@ private:
     GroupScanResult result_;
 };
 
-/// All of it at once. `notes` gets those of what was passed over. Errors: damaged.
+/// Scans all groups of a segment, and appends a message to `warnings` for each harmless corrupt range. Fails
+/// with Errc::damaged on corruption that can be neither skipped nor recorded as a hole.
 Result<GroupScanResult> scan_groups(FileWindow& window, const std::string& path, const SegmentHeader& header,
                                     const ScanBounds& bounds, std::vector<std::string>& warnings);
 
+/// Returns an Errc::damaged error for byte `offset` of the segment at `path`, with a hint on how to recover.
 Error corruption_error(const std::string& path, uint64_t offset, const std::string& message);
 
 }  // namespace raftd::wal

@@ -4,6 +4,7 @@
 #include <cstring>
 
 #include "base/checksum.h"
+#include "base/format.h"
 #include "wal/create.h"
 #include "wal/group_scanner.h"
 #include "wal/read_job.h"
@@ -64,11 +65,10 @@ Result<Slice> OfflineReader::next(uint64_t bytes_max) {
         job.read(*files_);
     }
     if (job.code != ReadCode::ok || job.first != next_)
-        return error(job.code == ReadCode::failed ? Errc::io : Errc::damaged,
-                     job.message.empty()
-                         ? options_.dir + ": entry " + std::to_string(raw(next_)) + " is missing"
-                         : job.message,
-                     "this member's log is damaged there; another survivor may have it whole");
+        return error(
+            job.code == ReadCode::failed ? Errc::io : Errc::damaged,
+            job.message.empty() ? fmt::format("{}: entry {} is missing", options_.dir, next_) : job.message,
+            "this member's log is corrupt; another surviving member may have an intact copy");
     next_ = job.last + 1;
     return job.buffer.subslice(0, job.bytes);
 }
@@ -77,7 +77,7 @@ Result<Slice> OfflineReader::next(uint64_t bytes_max) {
 
 OfflineWriter::OfflineWriter(io::Files& files, const Options& options, HardState hard_state)
     : files_(files), options_(options), hard_{0, hard_state}, end_(options.base) {
-    segment_.key.salt = options.salt_seed;  // from which all salts follow
+    segment_.key.salt = options.salt_seed;  // all segment salts are derived from this seed
 }
 
 OfflineWriter::~OfflineWriter() {
@@ -93,13 +93,13 @@ Result<void> OfflineWriter::write_at(uint64_t offset, ByteView bytes) {
 
 Result<void> OfflineWriter::append(ByteView entries) {
     EntryCursor cursor(entries);
-    uint64_t group_start = 0;  // of the group
+    uint64_t group_start = 0;  // offset in `entries`
     LogPoint position = end_;
     while (const EntryHeader* header = cursor.next()) {
         EntryError entry_error = check_continuity(position, *header);
         if (entry_error != EntryError::none)
-            return error(Errc::bad_input, "entry " + std::to_string(raw(position.index) + 1) +
-                                              " for the new log: " + text_of(entry_error));
+            return error(Errc::bad_input, fmt::format("cannot append entry {} to the new log: {}",
+                                                      position.index + 1, text_of(entry_error)));
         position = point_after(*header);
         uint64_t entry_offset = cursor.offset() - encoded_bytes(*header);
         if (entry_offset == group_start || cursor.offset() - group_start <= options_.group_bytes_max)
@@ -107,12 +107,13 @@ Result<void> OfflineWriter::append(ByteView entries) {
         TRY_VOID(write_group(entries.subspan(group_start, entry_offset - group_start)));
         group_start = entry_offset;
     }
-    if (cursor.remaining() != 0) return error(Errc::bad_input, "an entry for the new log isn't whole");
+    if (cursor.remaining() != 0)
+        return error(Errc::bad_input, "cannot append an incomplete entry to the new log");
     return group_start < entries.size() ? write_group(entries.subspan(group_start)) : Result<void>();
 }
 
 bool OfflineWriter::has_space_for(uint64_t group_bytes) const {
-    // A block stays free for the closing marker, as in the running log.
+    // Reserve a block for the closing marker, as the running log does.
     uint64_t reserved = round_up_to_block(footer_bytes(index_)) + 2 * kBlockBytes;
     return segment_.end_offset + group_bytes + reserved <= segment_.file_bytes;
 }
@@ -141,13 +142,13 @@ Result<void> OfflineWriter::write_group(ByteView entries) {
     return {};
 }
 
-/// The first segment, or the next one after a full one, which is then sealed.
+/// Seals the current segment, if any, and creates a segment with space for at least `group_bytes`.
 Result<void> OfflineWriter::begin_segment(uint64_t group_bytes) {
     const Segment previous = segment_;
     const bool is_first = previous.key.id == 0;
     if (is_first) {
         int err = files_.create_dir(options_.dir).error;
-        if (err != 0 && err != EEXIST) return io_error(options_.dir, "make", err);
+        if (err != 0 && err != EEXIST) return io_error(options_.dir, "create", err);
     } else {
         TRY_VOID(seal_segment());
     }
@@ -160,9 +161,9 @@ Result<void> OfflineWriter::begin_segment(uint64_t group_bytes) {
     index_ = {};
     int err = 0;
     file_ = files_.open(path(), io::OpenMode::create_new, err);
-    if (file_ == io::kNoFile) return io_error(path(), "make", err);
+    if (file_ == io::kNoFile) return io_error(path(), "create", err);
     if (err = files_.fill_zeros(file_, 0, segment_.file_bytes).error; err != 0)
-        return io_error(path(), "fill", err);
+        return io_error(path(), "preallocate", err);
     return write_at(0, encode_block(make_segment_header(options_, segment_.key, segment_.base,
                                                         is_first ? nullptr : &previous, next_hard_state(),
                                                         segment_.file_bytes)));
@@ -188,7 +189,7 @@ Result<void> OfflineWriter::finish() {
     if (segment_.key.id == 0) TRY_VOID(begin_segment(0));
     if (segment_.last_group != 0) TRY_VOID(write_group({}));  // the closing marker
     TRY_VOID(sync_and_close());
-    // The directory's own name too, which is in the one above.
+    // Also sync the parent, which contains the entry for the log directory.
     for (const std::string& dir : {options_.dir, options_.dir.substr(0, options_.dir.rfind('/'))})
         if (int err = files_.sync_dir(dir).error; err != 0) return io_error(dir, "sync", err);
     return {};
@@ -203,15 +204,15 @@ Result<void> rebuild_footer(io::Files& files, const std::string& path) {
     const std::optional<uint64_t> id = parse_segment_name(path.substr(path.rfind('/') + 1));
     SegmentHeader header{};
     if (!id || parse_segment_header(window.read(0, kBlockBytes), *id, header) != BlockStatus::valid)
-        return corruption_error(path, 0, "the segment's header is damaged");
+        return corruption_error(path, 0, "the segment header is corrupt");
     const SegmentKey key{*id, header.salt};
     Seal seal{};
     if (parse_seal(window.read(kSealOffset, kBlockBytes), key, seal) != BlockStatus::valid)
-        return corruption_error(path, kSealOffset, "the segment isn't sealed");
+        return corruption_error(path, kSealOffset, "the segment is not sealed");
     std::vector<std::string> warnings;
     TRY(groups, scan_groups(window, path, header, {.end_offset = seal.end_offset}, warnings));
     if (groups.end.offset != seal.end_offset || raw(groups.end.log.index) != seal.last_index)
-        return corruption_error(path, groups.end.offset, "the groups don't end where the seal says");
+        return corruption_error(path, groups.end.offset, "the end of the groups does not match the seal");
     const std::vector<std::byte> footer = encode_footer(key.id, groups.end.log, groups.index);
     TRY_VOID(write_and_sync(files, file.id(), path, seal.end_offset, footer));
     seal.footer_offset = seal.end_offset;

@@ -1,5 +1,5 @@
-// A log that no daemon uses: read from end to end, or written from end to end. For commands on a stopped
-// member. Blocking; one thread.
+// Sequential reading and writing of a log that no daemon has open, for commands that operate on a stopped
+// member. All calls block and are not thread-safe.
 #pragma once
 
 #include <memory>
@@ -8,23 +8,26 @@
 
 namespace raftd::wal {
 
-/// Walks a log with every chain and body checked. Changes no file.
+/// Reads the log of a stopped member sequentially, verifying the hash chain and every checksum. Never
+/// modifies a file.
 class OfflineReader {
 public:
-    /// Errors: as open() of wal/wal.h, and conflict when a snapshot was being installed.
+    /// Recovers the log in read-only mode and returns a reader positioned at its first entry. Fails with
+    /// Errc::damaged, Errc::too_new or Errc::io, or with Errc::conflict if the files belong to another log or
+    /// a snapshot installation was interrupted.
     static Result<OfflineReader> open(io::Files& files, const Options& options);
 
     const RecoveryResult& recovery_result() const { return recovery_result_; }
-    /// Damage that lost nothing, one clause each.
+    /// Returns a message for each instance of corruption that caused no data loss.
     const std::vector<std::string>& warnings() const { return log_files_.warnings; }
-    /// The segments, and what a start would clear away.
+    /// Returns the recovered segments and the leftover files that a normal startup would remove.
     const RecoveredFiles& log_files() const { return log_files_; }
-    /// Continues after `index`. Requires: the log reaches back to there.
+    /// Makes the next read start after entry `index`, which must not precede the base of the log.
     void seek_after(Index index) { next_ = index + 1; }
-    /// Ends with `last`. Requires: the log reaches up to there.
+    /// Makes reading stop after entry `last`, which must not be past the end of the log.
     void set_last_index(Index last) { last_ = last; }
-    /// Whole entries of at most `bytes_max` (or one, however large), which the caller may write to; empty at
-    /// the end. Errors: damaged (file and offset), io.
+    /// Returns the next complete entries, up to `bytes_max` bytes but at least one entry. The caller may
+    /// modify the buffer. Returns an empty slice at the end of the log. Fails with Errc::damaged or Errc::io.
     Result<Slice> next(uint64_t bytes_max);
 
 private:
@@ -36,20 +39,22 @@ private:
     Index next_{}, last_{};
 };
 
-/// Makes the log of a new data directory; the caller makes that visible only after finish() has returned.
+/// Writes the log of a new data directory. The caller must not publish the directory until finish() succeeds.
 class OfflineWriter {
 public:
-    /// `hard` is what the log is to start with; options.base is where it begins. The directory is made, and
-    /// must hold no log yet.
+    /// Creates a writer for a log that begins at `options.base` with `hard_state`. The first write creates
+    /// `options.dir`, which must not already contain a log.
     OfflineWriter(io::Files& files, const Options& options, HardState hard_state);
     ~OfflineWriter();
     OfflineWriter(const OfflineWriter&) = delete;
     OfflineWriter& operator=(const OfflineWriter&) = delete;
 
+    /// Returns the position after the last appended entry.
     const LogPoint& end() const { return end_; }
-    /// Whole encoded entries that follow end(). Errors: io; bad_input (they don't follow).
+    /// Appends complete encoded entries. Returns Errc::bad_input if they are incomplete or do not follow
+    /// end(), and Errc::io if a write fails.
     Result<void> append(ByteView entries);
-    /// The end; everything is synced. Nothing was appended: a log without entries.
+    /// Completes the log and syncs its files and directory. Creates an empty log if no entries were appended.
     Result<void> finish();
 
 private:
@@ -67,13 +72,13 @@ private:
     NumberedHardState hard_;
     LogPoint end_;
     io::FileId file_ = io::kNoFile;
-    Segment segment_;  // the one being written; id 0: none yet
+    Segment segment_;  // the segment being written; its ID is 0 before the first write
     SegmentIndex index_;
 };
 
-/// Makes the footer of a sealed segment again from its groups, since it is only an index that saves a scan.
-/// The footer is synced, then the seal that names it: after a crash between them the segment has a damaged
-/// footer, as before. Errors: damaged (header, seal or a group: nothing was written), io.
+/// Rebuilds the footer of the sealed segment at `path` from its groups. Syncs the footer before the seal that
+/// refers to it, so a crash in between leaves at worst a corrupt footer, as before. Returns Errc::damaged
+/// without writing if the header, the seal or a group is corrupt, and Errc::io on I/O errors.
 Result<void> rebuild_footer(io::Files& files, const std::string& path);
 
 }  // namespace raftd::wal

@@ -5,7 +5,7 @@
 namespace raftd::wal {
 namespace {
 
-/// Headers lie unaligned in their chunk: a copy, with its length checked against what is left.
+/// Copies out the possibly unaligned header at `offset`. Returns false if the entry is incomplete.
 bool load_header(const Slice& entries, uint32_t offset, EntryHeader& header) {
     if (entries.size() - offset < kEntryHeaderBytes) return false;
     std::memcpy(&header, entries.data() + offset, sizeof header);

@@ -1,5 +1,5 @@
-// Entries that were given to the log and wait for their group, as pieces: runs of at most 64 KiB of one term,
-// so that neither a split of a group nor a mark needs a second walk over headers. Loop thread only.
+// Entries that are waiting to be written in a group. They are stored in runs of at most 64 KiB within one
+// term, so that forming groups and adding seek points need no second pass over the entry headers.
 #pragma once
 
 #include <deque>
@@ -8,16 +8,19 @@
 
 namespace raftd::wal {
 
-/// Entries end to end in one chunk. All but the last entry start within the first kSeekIntervalBytes.
+/// Consecutive encoded entries of one term in a single buffer. A run with several entries is at most
+/// kSeekIntervalBytes long.
 struct EntryRun {
     Slice bytes;
-    LogPoint before;  // of the first entry
-    LogPoint after;   // after the last
+    LogPoint before;  // the position before the first entry
+    LogPoint after;   // the position after the last entry
     Term term;
     uint32_t entry_count = 0;
-    bool starts_with_config = false;  // the first entry is one
+    bool starts_with_config = false;  // the first entry is a membership entry
 };
 
+/// A queue of the entries between the log positions begin() and end() that have not been submitted to the
+/// disk. Must be used only on the event loop thread.
 class PendingEntries {
 public:
     explicit PendingEntries(const LogPoint& begin) : begin_(begin), end_(begin) {}
@@ -27,13 +30,14 @@ public:
     uint64_t bytes() const;
     const EntryRun& front() const { return runs_.front(); }
 
-    /// Adds whole encoded entries that follow end(). Piece borders fall at changes of term, before membership
-    /// entries and so that no piece but one of a single entry exceeds `piece_bytes_max`.
+    /// Appends complete encoded entries, which must follow end(). Starts a new run at each term change, at
+    /// each membership entry, and wherever a run would exceed `run_bytes_max`.
     void append(const Slice& entries, uint64_t run_bytes_max);
-    /// Forgets the entries after `last`, which is at or after begin().
+    /// Removes the entries after `last`, which must not precede begin().
     void truncate_after(Index last);
-    /// Forgets everything; the log continues after `begin`.
+    /// Removes all entries and sets both begin() and end() to `begin`.
     void reset(const LogPoint& begin);
+    /// Removes and returns the first run, and advances begin(). The queue must not be empty.
     EntryRun pop();
 
 private:

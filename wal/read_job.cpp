@@ -5,6 +5,7 @@
 #include <cstring>
 
 #include "base/check.h"
+#include "base/format.h"
 
 namespace raftd::wal {
 namespace {
@@ -27,10 +28,10 @@ void ReadJob::read(io::Files& files) {
 }
 
 bool ReadJob::report_corruption(const std::string& path, uint64_t offset, const std::string& reason) {
-    if (bytes != 0) return false;  // what was read so far is good; the next read begins at the damage
+    if (bytes != 0) return false;  // return the valid entries; the next read reports the corruption
     code = ReadCode::corrupt;
     first = position_.index + 1;
-    message = path + " at byte " + std::to_string(offset) + ": " + reason;
+    message = fmt::format("{} at byte {}: {}", path, offset, reason);
     return false;
 }
 
@@ -38,16 +39,16 @@ uint64_t ReadJob::window_bytes() const {
     return std::clamp(request.bytes_max, 2 * kBlockBytes, kWindowBytesMax);
 }
 
-/// A read begins at a mark before its first entry, so a window of the request's size ends a little too early.
-/// The next window is smaller, or the file would be read twice. It stays whole in groups of one block: those
-/// are mostly padding, so a few entries take much of the file.
+/// Returns the read-ahead size within `group`. A read starts at a seek point before its first entry, so a
+/// window of the requested size ends slightly too early. The next window is smaller, to avoid reading twice
+/// the requested amount. Single-block groups keep the full window because they are mostly padding.
 uint64_t ReadJob::window_bytes_for(const GroupHeader& group) const {
     if (group.group_bytes == kBlockBytes) return window_bytes();
     const uint64_t remaining = request.bytes_max - std::min<uint64_t>(request.bytes_max, bytes);
     return std::min(window_bytes(), std::max(remaining, kSeekIntervalBytes));
 }
 
-/// True: go on in the next range.
+/// Reads entries from one segment. Returns true if the read should continue with the next range.
 bool ReadJob::read_range(io::Files& files, const EntryRange& range, bool is_first_range) {
     std::string path = segment_path(dir, range.key.id);
     OpenFile file(files, path, io::OpenMode::read);
@@ -55,17 +56,17 @@ bool ReadJob::read_range(io::Files& files, const EntryRange& range, bool is_firs
         if (bytes != 0) return false;
         code = file.error() == ENOENT ? ReadCode::discarded : ReadCode::failed;
         first = range.base.index + 1;
-        message = "can't open " + path + ": " + std::strerror(file.error());
+        message = fmt::format("cannot open {}: {}", path, std::strerror(file.error()));
         return false;
     }
     FileWindow window(files, file.id(), window_bytes());
     if (!is_first_range && position_ != range.base)
-        return report_corruption(path, 0, "the segment doesn't follow the one before it");
+        return report_corruption(path, 0, "the segment does not follow the previous segment");
     seek_to_start(window, range, is_first_range);
     bool has_more = read_entries(window, range, path);
     if (window.error() != 0 && code != ReadCode::ok) {
         report_corruption(path, window.error_offset(),
-                          std::string("can't be read: ") + std::strerror(window.error()));
+                          fmt::format("read failed: {}", std::strerror(window.error())));
         return false;
     }
     return has_more;
@@ -82,7 +83,7 @@ void ReadJob::seek_to_start(FileWindow& window, const EntryRange& range, bool is
             loaded_seek_points = std::make_shared<SparseIndex>(std::move(footer->index.seek_points));
             if (const SeekPoint* point = find_seek_point(*loaded_seek_points, request)) seek_point = *point;
         }
-        window.clear_error();  // a footer only saves time
+        window.clear_error();  // the footer is only an optimization
     }
     if (!seek_point) return;
     position_ = seek_point->before;
@@ -90,18 +91,18 @@ void ReadJob::seek_to_start(FileWindow& window, const EntryRange& range, bool is
     group_offset_ = seek_point->group_offset;
 }
 
-/// The header of the group that offset_ lies in, or of the next one.
+/// Returns the header of the group that contains or starts at offset_, or std::nullopt if it is corrupt.
 std::optional<GroupHeader> ReadJob::next_group(FileWindow& window, const EntryRange& range) {
     GroupHeader header;
     uint64_t group_offset = group_offset_ != 0 ? group_offset_ : offset_;
     if (offset_ - group_offset >= kSeekIntervalBytes)
-        window.set_read_ahead(kBlockBytes);  // only the header is wanted
+        window.set_read_ahead(kBlockBytes);  // only the header is needed
     if (parse_group_header(window.read(group_offset, kGroupHeaderBytes), range.key, group_offset, header)) {
         if (group_offset_ != 0 || header.before == position_) return header;
         return std::nullopt;
     }
     if (group_offset_ != 0) return std::nullopt;
-    // A lost group without entries is no gap (as in recovery): the later one continues from the same point.
+    // As in recovery, skip a lost group without entries: the later group continues from the same position.
     std::optional<GroupHeader> later = find_later_group(window, range.key, group_offset, range.end_offset);
     if (later && later->before == position_) return later;
     return std::nullopt;
@@ -110,7 +111,7 @@ std::optional<GroupHeader> ReadJob::next_group(FileWindow& window, const EntryRa
 bool ReadJob::read_entries(FileWindow& window, const EntryRange& range, const std::string& path) {
     while (position_.index < range.last && offset_ < range.end_offset) {
         std::optional<GroupHeader> group = next_group(window, range);
-        if (!group) return report_corruption(path, offset_, "the group here is damaged");
+        if (!group) return report_corruption(path, offset_, "the group is corrupt");
         const Index group_last = group->before.index + group->entry_count;
         const uint64_t group_end = group->file_offset + group->group_bytes;
         uint64_t offset = group_offset_ != 0 ? offset_ : group->file_offset + kGroupHeaderBytes;
@@ -120,7 +121,7 @@ bool ReadJob::read_entries(FileWindow& window, const EntryRange& range, const st
             ByteView entry;
             EntryError entry_error = EntryError::none;
             bool is_skipped = false;
-            if (bytes == 0) {  // until the first entry that is wanted, the headers are enough
+            if (bytes == 0) {  // entries before the start need only their headers checked
                 entry_error = read_entry(window, offset, group_end, position_, BodyCheck::skip, header);
                 is_skipped = entry_error == EntryError::none && is_before_start(header);
             }
@@ -128,7 +129,8 @@ bool ReadJob::read_entries(FileWindow& window, const EntryRange& range, const st
                 entry_error =
                     read_entry(window, offset, group_end, position_, BodyCheck::verify, header, &entry);
             if (entry_error != EntryError::none)
-                return report_corruption(path, offset, std::string("damaged entry: ") + text_of(entry_error));
+                return report_corruption(path, offset,
+                                         fmt::format("corrupt entry: {}", text_of(entry_error)));
             if (Index{header.index} > request.last_index) return false;
             if (!is_skipped && !append_entry(header, entry)) return false;
             position_ = point_after(header);
@@ -156,7 +158,7 @@ bool ReadJob::is_before_start(const EntryHeader& header) const {
     UNREACHABLE();
 }
 
-/// False: enough was read.
+/// Copies an entry into the buffer. Returns false if the entry does not fit.
 bool ReadJob::append_entry(const EntryHeader& header, ByteView entry) {
     if (bytes == 0) {
         before = position_;

@@ -1,6 +1,4 @@
-// One read of the logical log from segment files: a job for Lane::read. It owns all it looks at: the
-// ranges of files that are in force (H28) and the memory it fills. Every entry it returns was checked by
-// chain and body.
+// Reads entries from segment files on a worker thread (io::WorkQueue::read).
 #pragma once
 
 #include "wal/scan.h"
@@ -9,37 +7,41 @@
 
 namespace raftd::wal {
 
-/// The part of one segment that is in force.
+/// The live part of one segment: the entries that no later segment has truncated.
 struct EntryRange {
     SegmentKey key;
     LogPoint base;
-    Index last;           // logical end
-    uint64_t end_offset;  // of the groups
+    Index last;           // the last live entry
+    uint64_t end_offset;  // the file offset at which the groups end
     FooterLocation footer;
 };
 
+/// A worker job that performs one ReadRequest, verifying the chain and checksum of every entry it returns.
+/// The job owns its buffer and a copy of the live ranges (H28), so it shares no state with the Wal.
 class ReadJob {
 public:
+    /// Performs the read on a worker thread.
     void run(io::Files& files) noexcept { read(files); }
-    /// The same outside of a worker, where a process may end in the middle (as in the simulator).
+    /// Performs the read and sets the output fields. Unlike run(), lets exceptions propagate, so a simulated
+    /// crash can interrupt it.
     void read(io::Files& files);
 
-    // In:
+    // Inputs:
     std::string dir;
-    ReadRequest request;                  // upto: clipped to what is on disk
-    std::vector<EntryRange> ranges;       // the first one holds the first entry
-    std::optional<SeekPoint> seek_point;  // in the first one; nothing: look into its footer
+    ReadRequest request;                  // last_index is clamped to the entries on disk
+    std::vector<EntryRange> ranges;       // the first range contains the first entry
+    std::optional<SeekPoint> seek_point;  // in the first range; if unset, taken from the footer
     Slice buffer;
 
-    // Out:
+    // Outputs:
     ReadCode code = ReadCode::past_end;
     std::string message;
     LogPoint before, after;
-    uint32_t bytes = 0;  // filled of `into`
+    uint32_t bytes = 0;  // bytes of `buffer` that were filled
     Index first{}, last{};
     uint64_t file_bytes = 0;         // covered by the entries that were read, including padding
-    uint32_t bytes_needed = 0;       // the first entry alone needs more than `into` has
-    uint64_t loaded_segment_id = 0;  // segment whose marks were loaded
+    uint32_t bytes_needed = 0;       // the size of the first entry, if it exceeds `buffer`
+    uint64_t loaded_segment_id = 0;  // the segment to which `loaded_seek_points` belongs
     std::shared_ptr<const SparseIndex> loaded_seek_points;
 
 private:
@@ -53,12 +55,12 @@ private:
     bool append_entry(const EntryHeader& header, ByteView entry);
     bool report_corruption(const std::string& path, uint64_t offset, const std::string& reason);
 
-    LogPoint position_;          // after the last entry looked at
-    uint64_t offset_ = 0;        // where the next entry, or the next group, begins
-    uint64_t group_offset_ = 0;  // not 0: offset_ lies inside this group
+    LogPoint position_;          // the position after the last entry examined
+    uint64_t offset_ = 0;        // file offset of the next entry or group
+    uint64_t group_offset_ = 0;  // the group that contains offset_; 0 between groups
 };
 
-/// The mark to begin at.
+/// Returns the last seek point at or before the first entry of `request`, or nullptr if there is none.
 const SeekPoint* find_seek_point(const SparseIndex& seek_points, const ReadRequest& request);
 
 }  // namespace raftd::wal

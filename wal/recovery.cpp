@@ -5,6 +5,7 @@
 #include <cstring>
 
 #include "base/checksum.h"
+#include "base/format.h"
 #include "wal/create.h"
 #include "wal/group_scanner.h"
 #include "wal/segment_file.h"
@@ -32,10 +33,10 @@ public:
         TRY(lost_end, check_durable_end(options_, contains_base(), is_hard_state_torn_, log_files_));
         result_.lost_end = std::move(lost_end);
         log_files_.leftover_paths = paths_to_remove_;
-        // Nothing was changed so far: a refused directory stays as it was found.
+        // No file has been modified so far, so a rejected directory is left untouched.
         if (mode_ == RecoveryMode::repair) {
             TRY_VOID(finish_rolls());
-            TRY_VOID(remove_leftovers());  // before the void ones: a spare among them must never come first
+            TRY_VOID(remove_leftovers());  // first, so that a spare never becomes the oldest file
             TRY_VOID(remove_obsolete());
             TRY_VOID(repair_torn_end());
         }
@@ -76,13 +77,13 @@ private:
     const uint64_t first_id_;
     RecoveredFiles log_files_;
     std::vector<SegmentFile> all_files_;
-    std::vector<SegmentFile*> segment_files_;   // the segments, in order
-    std::vector<SegmentFile*> obsolete_files_;  // segments of a log that was replaced, oldest first
+    std::vector<SegmentFile*> segment_files_;   // the files that form the log, in order
+    std::vector<SegmentFile*> obsolete_files_;  // segments discarded by a reset, oldest first
     std::vector<std::string> paths_to_remove_;
-    std::vector<SegmentIndex> indexes_;  // of log_
-    bool is_hard_state_torn_ = false,
-         sealed_has_holes_ = false;  // scanned: the last sealed one looked at, which has holes
-    uint64_t torn_end_ = 0;          // in the last segment: of a group with a good header
+    std::vector<SegmentIndex> indexes_;  // parallel to segment_files_
+    bool is_hard_state_torn_ = false;
+    bool sealed_has_holes_ = false;  // the most recently read sealed segment has holes
+    uint64_t torn_end_ = 0;          // end offset of a torn final group with a valid header
 };
 
 Result<void> Recovery::read_file_headers() {
@@ -102,10 +103,9 @@ Result<void> Recovery::read_file_headers() {
     }
     if (all_files_.empty())
         return error_in_file(
-            Errc::damaged, {options_.dir, {}, "identity without a log: there is no segment"},
-            "if init was interrupted and this member never ran, remove its data directory and run "
-            "init again; "
-            "else put the directory back, or: raftctl member replace NAME --local");
+            Errc::damaged, {options_.dir, {}, "the data directory has an identity but no log segments"},
+            "if init was interrupted and this member never ran, remove its data directory and run init "
+            "again; otherwise restore the directory or run raftctl member replace NAME --local");
     std::sort(all_files_.begin(), all_files_.end(),
               [](const SegmentFile& a, const SegmentFile& b) { return a.id < b.id; });
     log_files_.next_segment_id = all_files_.back().id + 1;
@@ -145,7 +145,7 @@ NextFileState Recovery::next_file_state(const SegmentFile& file) const {
     return is_successor ? NextFileState::successor : NextFileState::not_successor;
 }
 
-/// Only where the header isn't good: else the groups are looked at later, and judged one by one.
+/// Searches a file without a valid header for groups. The groups of other files are verified later.
 Result<FileBody> Recovery::probe_file_body(SegmentFile& file) {
     if (segment_files_.empty() || file.header_status == BlockStatus::valid) return FileBody::no_groups;
     OpenFile opened(files_, file.path, io::OpenMode::read);
@@ -158,7 +158,7 @@ Result<FileBody> Recovery::probe_file_body(SegmentFile& file) {
         // A header that is readable but corrupt suggests that the file was used, and the unreadable part may
         // hold its groups.
         if (file.header_status == BlockStatus::corrupt && !file.read_error_offset)
-            return corruption_error(file.path, window.error_offset(), "can't be read");
+            return corruption_error(file.path, window.error_offset(), "read failed");
         file.read_error_offset = window.error_offset();
     }
     return group ? FileBody::has_groups : FileBody::no_groups;
@@ -169,7 +169,7 @@ Result<void> Recovery::classify_files() {
         TRY(body, probe_file_body(file));
         FileOutcome outcome = decide_file(previous_seal_state(&file), next_file_state(file), body);
         if (file.read_error_offset && outcome == FileOutcome::corrupt)
-            return corruption_error(file.path, *file.read_error_offset, "can't be read");
+            return corruption_error(file.path, *file.read_error_offset, "read failed");
         // No seal names this file, so no group was written to it. Its bad block must not be used later.
         if (file.read_error_offset && (outcome == FileOutcome::spare || outcome == FileOutcome::remove)) {
             log_files_.warnings.push_back(file.path + ": the unused segment cannot be read and is discarded");
@@ -194,7 +194,7 @@ Result<void> Recovery::apply_outcome(FileOutcome outcome, SegmentFile* file) {
         case FileOutcome::accept: segment_files_.push_back(file); break;
         case FileOutcome::spare:
             if (file->seal_status != BlockStatus::zero)
-                return apply_outcome(FileOutcome::remove, file);  // never made whole
+                return apply_outcome(FileOutcome::remove, file);  // its preallocation was interrupted
             if (log_files_.spare_id != 0)
                 paths_to_remove_.push_back(segment_path(options_.dir, log_files_.spare_id));
             log_files_.spare_id = file->id;
@@ -208,25 +208,26 @@ Result<void> Recovery::apply_outcome(FileOutcome outcome, SegmentFile* file) {
             if (file == nullptr)
                 return corruption_error(path, kSealOffset,
                                         "the segment is sealed and its successor is missing");
-            if (previous_seal_state(file) == SealState::torn)  // or the zeros of an open one are damaged
+            if (previous_seal_state(file) ==
+                SealState::torn)  // or an unsealed segment's seal block is corrupt
                 return corruption_error(segment_files_.back()->path, kSealOffset,
-                                        "the seal is damaged, and no successor fits");
+                                        "the seal is corrupt and the segment has no valid successor");
             return corruption_error(path, 0,
                                     segment_files_.empty()
-                                        ? "the first segment's header is damaged"
-                                        : "the segment isn't a successor of " + segment_files_.back()->path);
+                                        ? "the header of the first segment is corrupt"
+                                        : "the segment is not a successor of " + segment_files_.back()->path);
         case FileOutcome::foreign:
             return error(Errc::conflict,
                          path + " belongs to another cluster or another member's data directory",
-                         "put the right directory back");
+                         "restore the correct directory");
         case FileOutcome::too_new:
             return error(Errc::too_new, path + " was written by a newer version",
-                         "start that version of raftd");
+                         "upgrade raftd to that version or later");
     }
     return {};
 }
 
-/// A segment that begins the log again makes those before it void: they aren't even read.
+/// Sets aside the segments before the newest reset segment. They are obsolete and are not read.
 void Recovery::split_off_obsolete() {
     auto newest = std::find_if(segment_files_.rbegin(), segment_files_.rend(),
                                [](const SegmentFile* file) { return file->header.is_reset(); });
@@ -235,7 +236,7 @@ void Recovery::split_off_obsolete() {
     segment_files_.erase(segment_files_.begin(), std::prev(newest.base()));
 }
 
-/// Oldest first, each removal synced before the next, so that a crash never leaves a gap.
+/// Removes the obsolete segments oldest first, syncing each removal so that a crash never leaves a gap.
 Result<void> Recovery::remove_obsolete() {
     for (const SegmentFile* file : obsolete_files_) {
         if (int err = files_.remove(file->path).error; err != 0) return io_error(file->path, "remove", err);
@@ -245,12 +246,13 @@ Result<void> Recovery::remove_obsolete() {
     return {};
 }
 
-/// Whether the log has the entry that the newest snapshot ends with.
+/// Returns true if the log contains the last entry of the newest snapshot.
 bool Recovery::contains_base() const {
     const LogPoint& base = options_.base;
-    if (base.index == lowest_base(log_files_.segments).index) return true;  // check_base compared the rest
+    if (base.index == lowest_base(log_files_.segments).index) return true;  // check_base() compared the rest
     if (base.index > log_files_.segments.back().end.index) return false;
-    // A snapshot of entries that are damaged here: the log continues after them, if they are of its term.
+    // If the snapshot ends inside a hole, accept it provided that its term is within the hole's range of
+    // terms.
     for (const Hole& hole : log_files_.holes)
         if (base.index > hole.from.index && base.index < hole.to.index)
             return hole.from.term <= base.term && base.term <= hole.to.term;
@@ -259,14 +261,14 @@ bool Recovery::contains_base() const {
     return run != result_.term_runs.rend() && run->term == base.term;
 }
 
-/// The crash came after a snapshot was installed and before the log followed it: makes the segment that
-/// begins after the snapshot, and recovers once more from there (H11).
+/// Completes a reset after a crash between installing a snapshot and resetting the log. Creates a segment
+/// that begins after the snapshot, and then runs recovery again (H11).
 Result<RecoveredFiles> Recovery::finish_reset() {
     result_.stats.finished_reset = true;
     if (mode_ == RecoveryMode::read_only)
         return error_in_file(Errc::conflict,
-                             {options_.dir, {}, "a snapshot was being installed here when the member ended"},
-                             "start the member once: it finishes that by itself");
+                             {options_.dir, {}, "the member stopped while installing a snapshot"},
+                             "start the member once to complete the installation");
     const SegmentKey key{log_files_.next_segment_id,
                          derive_salt(log_files_.segments.back().key.salt, log_files_.next_segment_id)};
     const std::string path = segment_path(options_.dir, key.id);
@@ -281,7 +283,7 @@ Result<RecoveredFiles> Recovery::finish_reset() {
     if (!file) return segment_create_error(path, file.error());
     io::FileResult io_result = files_.fill_zeros(file.id(), 0, bytes);
     if (io_result.error == 0)
-        io_result = files_.sync(file.id());  // a good header vouches for the size and the seal
+        io_result = files_.sync(file.id());  // a valid header must imply a complete, zeroed file
     if (io_result.error == 0) io_result = files_.write(file.id(), 0, block);
     if (io_result.error == 0) io_result = files_.sync(file.id());
     if (io_result.error == 0) io_result = files_.sync_dir(options_.dir);
@@ -302,9 +304,8 @@ Result<Footer> Recovery::load_sealed_index(const SegmentFile& file, const Segmen
         return std::move(*footer);
     if (location.offset != 0)
         log_files_.warnings.push_back(
-            file.path + " at byte " + std::to_string(location.offset) +
-            (has_footer ? ": a membership entry is damaged" : ": the footer is damaged") +
-            "; the segment was scanned instead");
+            fmt::format("{} at byte {}: {} is corrupt; the segment was scanned instead", file.path,
+                        location.offset, has_footer ? "a membership entry" : "the footer"));
     window.clear_error();
     TRY(groups,
         scan_groups(window, file.path, file.header,
@@ -333,10 +334,10 @@ Result<void> Recovery::read_segment(size_t i) {
         segment.end_offset = file.seal.end_offset;
         segment.last_group = file.seal.last_group;
         segment.footer = {file.seal.footer_offset, file.seal.footer_bytes, file.seal.footer_checksum};
-        if (sealed_has_holes_) segment.footer = {};  // after a hole its marks would be of no use
+        if (sealed_has_holes_) segment.footer = {};  // its seek points are useless after a hole
         segment.is_sealed = true;
         index = std::move(footer.index);
-        index.seek_points = {};  // the reader loads them when it needs them
+        index.seek_points = {};  // loaded on demand by reads
     } else {
         ScanBounds bounds{next != nullptr ? next->header.prev_end_offset : 0, std::nullopt,
                           options_.allow_holes};
@@ -355,19 +356,20 @@ Result<void> Recovery::read_segment(size_t i) {
     }
     result_.stats.bytes_read += window.bytes_read();
     segment.logical_end = segment.end;
-    // Not always the next one: a segment that was repaired after two cuts ends where the second continues.
+    // Some later segment must continue this segment, but not necessarily the next: a segment that was
+    // repaired after two truncations ends at the second truncation point.
     size_t later = i + 1;
     while (later < segment_files_.size() && !segment.can_continue_from(segment_files_[later]->header.base))
         ++later;
     if (next != nullptr && later == segment_files_.size())
-        return corruption_error(next->path, 0, "the segment begins behind the end of the one before it");
+        return corruption_error(next->path, 0, "the segment begins after the end of the previous segment");
     truncate_segments(log_files_.segments, segment.base);
     log_files_.segments.push_back(segment);
     indexes_.push_back(std::move(index));
     return {};
 }
 
-/// What a later segment cut off is no loss.
+/// Removes from the holes any entries that a later segment truncated.
 void Recovery::clip_holes() {
     std::erase_if(log_files_.holes, [this](Hole& hole) {
         hole.found_at_startup = true;
@@ -381,22 +383,22 @@ Result<void> Recovery::check_base() const {
     const LogPoint first = lowest_base(log_files_.segments);
     const std::string& path = segment_files_.front()->path;
     if (first.index > options_.base.index)
-        return corruption_error(path, 0,
-                                "the log begins behind entry " + std::to_string(raw(first.index)) +
-                                    ", but what lies before ends at " +
-                                    std::to_string(raw(options_.base.index)));
+        return corruption_error(
+            path, 0,
+            fmt::format("the log begins after entry {}, but the snapshot or genesis ends at entry {}",
+                        first.index, options_.base.index));
     if (first.index == options_.base.index && first != options_.base)
         return error_in_file(Errc::conflict,
-                             {path, {}, "the log doesn't begin with this directory's genesis or snapshot"},
-                             "put the right directory back");
+                             {path, {}, "the log does not begin with this directory's genesis or snapshot"},
+                             "restore the correct directory");
     return {};
 }
 
-/// Term runs and membership entries of the logical log: not those that a later segment cut off.
+/// Collects the term runs and membership entries of the log, excluding truncated entries.
 Result<void> Recovery::collect_terms_and_configs() {
     for (size_t i = 0; i < segment_files_.size(); ++i) {
         const Segment& segment = log_files_.segments[i];
-        SegmentIndex live_index = indexes_[i];  // a copy: finish_rolls() makes the footer of the whole file
+        SegmentIndex live_index = indexes_[i];  // copied: finish_rolls() needs the full index
         live_index.truncate_to(segment.base, segment.logical_end);
         for (const TermRun& run : live_index.term_runs)
             if (result_.term_runs.empty() || result_.term_runs.back().term != run.term)
@@ -410,7 +412,7 @@ Result<void> Recovery::collect_terms_and_configs() {
             std::optional<ByteView> body = read_config(window, location, header);
             if (!body)
                 return corruption_error(segment_files_[i]->path, location.offset,
-                                        "the membership entry here is damaged");
+                                        "the membership entry is corrupt");
             result_.configs.push_back({location.index, {body->begin(), body->end()}});
         }
         result_.stats.bytes_read += window.bytes_read();
@@ -431,7 +433,7 @@ Result<void> Recovery::finish_rolls() {
             std::any_of(log_files_.holes.begin(), log_files_.holes.end(),
                         [&](const Hole& hole) { return hole.segment_id == segment.key.id; });
         if (!has_holes) io_result = files_.write(file.id(), location.offset, footer);
-        // No room, or not all is known of the entries: the file will be scanned.
+        // If the index is incomplete or cannot be written, seal without a footer. Readers then scan the file.
         if (has_holes || io_result.error != 0 || io_result.bytes != footer.size()) location = {};
         if (io_result = files_.sync(file.id()); io_result.error != 0)
             return io_error(segment_files_[i]->path, "sync", io_result.error);
@@ -449,7 +451,7 @@ Result<void> Recovery::finish_rolls() {
 }
 
 Result<void> Recovery::remove_leftovers() {
-    // A spare of another size, or not after the active segment, is of no use.
+    // A spare is usable only if it follows the active segment and has the configured size.
     if (log_files_.spare_id != 0 && (log_files_.spare_id < log_files_.segments.back().key.id ||
                                      log_files_.spare_bytes != round_up_to_block(options_.segment_bytes))) {
         paths_to_remove_.push_back(segment_path(options_.dir, log_files_.spare_id));
@@ -459,8 +461,7 @@ Result<void> Recovery::remove_leftovers() {
     for (const std::string& path : paths_to_remove_)
         if (int err = files_.remove(path).error; err != 0) {
             if (path.ends_with(kRepairSuffix) || path.ends_with(io::kUnfinishedSuffix))
-                log_files_.warnings.push_back(
-                    io_error(path, "remove", err).message);  // it only takes up space
+                log_files_.warnings.push_back(io_error(path, "remove", err).message);  // only wastes space
             else
                 return io_error(path, "remove", err);
         }
@@ -478,9 +479,9 @@ Result<void> Recovery::zero_range(io::FileId file, uint64_t from, uint64_t to) {
     return {};
 }
 
-/// The active segment continues after its last good group. A torn one whose header is good is zeroed; all
-/// else that stands there is as good as zeros, since no group of this segment is among it. A hard state that
-/// only the torn group had is written again.
+/// Prepares the active segment for appending after its last valid group. Zeroes a torn group that has a valid
+/// header. Other trailing data is harmless because it contains no group of this segment. If only the torn
+/// group had the newest hard state, writes that state again.
 Result<void> Recovery::repair_torn_end() {
     Segment& active = log_files_.segments.back();
     const std::string& path = segment_files_.back()->path;

@@ -1,6 +1,7 @@
 // Compares a recovered log with the recorded durable end (lib/base/durable_end.h).
 #include <algorithm>
 
+#include "base/format.h"
 #include "wal/group_scanner.h"
 #include "wal/recovery.h"
 
@@ -8,8 +9,7 @@ namespace raftd::wal {
 namespace {
 
 std::string describe_log_end(const LogPoint& last) {
-    return "entry " + std::to_string(raw(last.index)) + " (LSN " + std::to_string(raw(last.lsn_next) - 1) +
-           ")";
+    return fmt::format("entry {} (LSN {})", last.index, raw(last.lsn_next) - 1);
 }
 
 }  // namespace
@@ -29,14 +29,15 @@ Result<std::string> check_durable_end(const Options& options, bool has_base, boo
         log_files.hard.number = std::max(log_files.hard.number, synced.header_number);
         return std::string();
     }
-    const std::string expected = is_complete ? "the snapshot ends at " + describe_log_end(options.base)
-                                             : "it was synced up to " + describe_log_end(synced.last) +
-                                                   " in term " + std::to_string(raw(synced.hard.term));
+    const std::string expected = is_complete
+                                     ? fmt::format("the snapshot ends at {}", describe_log_end(options.base))
+                                     : fmt::format("it was synced up to {} in term {}",
+                                                   describe_log_end(synced.last), synced.hard.term);
     Error loss_error =
         corruption_error(segment_path(options.dir, active.key.id), active.end_offset,
-                         "the log ends at " + describe_log_end(active.end) + " in term " +
-                             std::to_string(raw(log_files.hard.state.term)) + ", but " + expected +
-                             "; the end of the log is corrupt, or an older copy was put back");
+                         fmt::format("the log ends at {} in term {}, but {}; the end of the log is corrupt, "
+                                     "or an older copy was restored",
+                                     describe_log_end(active.end), log_files.hard.state.term, expected));
     loss_error.hint = kLostEndHint;
     if (!options.allow_lost_end) return loss_error;
     if (!has_snapshot_end) return wrap_error(loss_error, Errc::not_found, loss_error.message);

@@ -1,4 +1,4 @@
-// The rules of the two tables of recovery.h, one line each, and how they are looked up. Pure.
+// The two decision tables declared in wal/recovery.h, and their lookup functions.
 #include <initializer_list>
 
 #include "base/check.h"
@@ -7,7 +7,7 @@
 namespace raftd::wal {
 namespace {
 
-/// A set of values of one condition.
+/// A set of enumerators that a rule matches.
 template <class E>
 struct EnumSet {
     uint32_t bits = 0;
@@ -34,15 +34,15 @@ using S = SealState;
 using N = NextFileState;
 using F = FileOutcome;
 
-/// A roll is: header of the new file, synced; seal of the old, synced; groups. So a successor whose header is
-/// not good is a torn creation only while the seal is zero and no group follows the header.
+/// A roll syncs the new header, then syncs the old seal, and only then writes groups. An invalid header
+/// therefore indicates an interrupted creation only if the previous seal is zero and the file has no groups.
 constexpr FileRule kFileRules[] = {
     {any<S>(), any_of({N::too_new}), any<FileBody>(), F::too_new},
     {any<S>(), any_of({N::foreign}), any<FileBody>(), F::foreign},
 
     {any_of({S::no_segment}), any_of({N::absent, N::zero, N::corrupt}), any<FileBody>(), F::corrupt},
     {any_of({S::no_segment}), any_of({N::successor, N::not_successor}), any<FileBody>(),
-     F::accept},  // older ones were dropped
+     F::accept},  // older segments were dropped
 
     {any_of({S::zero}), any_of({N::absent}), any<FileBody>(), F::end_of_log},
     {any_of({S::zero, S::torn}), any_of({N::successor}), any<FileBody>(), F::finish_roll},
@@ -74,7 +74,8 @@ using L = LaterGroup;
 using K = KnownEnd;
 using G = GroupOutcome;
 
-/// One group is in flight at a time, so only the last one can be torn, and every later group witnesses it.
+/// Only one group is in flight at a time, so only the last group can be torn. Any later group proves that the
+/// earlier groups were synced.
 constexpr GroupRule kGroupRules[] = {
     {any_of({GS::valid}), any<L>(), any_of({K::none, K::further}), G::accept},
     {any_of({GS::valid}), any<L>(), any_of({K::here}), G::corrupt},

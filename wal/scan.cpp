@@ -18,8 +18,8 @@ ByteView FileWindow::read(uint64_t offset, uint64_t bytes) {
         uint64_t read_bytes = std::min(std::max(bytes, read_ahead_bytes_), file_bytes_ - offset);
         window_.resize(read_bytes);
         io::FileResult result = files_.read(file_, offset, window_);
-        if (result.error != 0 &&
-            read_bytes > bytes) {  // what was read ahead may be the part that can't be read
+        // The error may be confined to the read-ahead, so retry with only the requested bytes.
+        if (result.error != 0 && read_bytes > bytes) {
             window_.resize(bytes);
             result = files_.read(file_, offset, window_);
         }
@@ -56,7 +56,7 @@ EntryError read_entry(FileWindow& window, uint64_t offset, uint64_t group_end, c
     if (body_check == BodyCheck::skip) return EntryError::none;
     bytes = window.read(offset, encoded_bytes(header));
     if (bytes.size() != encoded_bytes(header)) return EntryError::truncated;
-    // The file may have become another segment's between the two.
+    // The file may have been recycled between the two reads.
     if (std::memcmp(bytes.data(), &header, sizeof header) != 0) return EntryError::chain_mismatch;
     if (entry != nullptr) *entry = bytes;
     return check_body(header, bytes.subspan(kEntryHeaderBytes));
@@ -77,7 +77,7 @@ std::optional<ByteView> read_config(FileWindow& window, const ConfigLocation& lo
 bool can_read_configs(const SegmentIndex& index, FileWindow& window) {
     for (const ConfigLocation& location : index.configs) {
         EntryHeader header{};
-        FileWindow small_window = window.with_read_ahead(kConfigReadBytes);  // less read ahead
+        FileWindow small_window = window.with_read_ahead(kConfigReadBytes);
         if (!read_config(small_window, location, header)) return false;
     }
     return true;
@@ -91,7 +91,7 @@ ScannedGroup read_group(FileWindow& window, SegmentKey key, const ScanPosition& 
     scanned.status = GroupStatus::bad_header;
     if (!parse_group_header(block, key, position.offset, scanned.header)) return scanned;
     const GroupHeader& header = scanned.header;
-    // Numbers that are passed over: a hole of several groups was repaired with one.
+    // Group numbers can have gaps, because a repair replaces several groups with a single group.
     if (header.group_number <= position.last_group || header.before != position.log) {
         scanned.status = GroupStatus::out_of_order;
         return scanned;

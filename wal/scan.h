@@ -1,5 +1,5 @@
-// Reading the groups of one segment file, with every check: the one piece of code behind recovery, the reader
-// and the dump. Blocking; at start-up or in a job.
+// Reads and verifies the groups and entries of a segment file. Recovery, reads and dumps all use this code.
+// All calls block, so they run only at startup or in worker jobs.
 #pragma once
 
 #include <string>
@@ -9,22 +9,26 @@
 
 namespace raftd::wal {
 
-/// A file seen through a window of memory that moves forward.
+/// A buffered reader with read-ahead for scanning a file. Does not own the file.
 class FileWindow {
 public:
     FileWindow(io::Files& files, io::FileId file, uint64_t read_ahead_bytes);
-    /// The bytes [offset, offset + bytes) as far as the file has them. Valid until the next call.
+    /// Returns `bytes` bytes at `offset`, or fewer at the end of the file. On an I/O error, returns an empty
+    /// view and sets error(). The view is valid until the next call.
     ByteView read(uint64_t offset, uint64_t bytes);
     uint64_t file_bytes() const { return file_bytes_; }
+    /// Returns the total number of bytes read from the file, including read-ahead.
     uint64_t bytes_read() const { return bytes_read_; }
-    /// Sets how much later reads take from the file at least.
+    /// Sets the minimum number of bytes that each later file read fetches.
     void set_read_ahead(uint64_t bytes) { read_ahead_bytes_ = bytes; }
-    /// Of the same file.
+    /// Returns a new, empty window on the same file with a different read-ahead size.
     FileWindow with_read_ahead(uint64_t read_ahead_bytes) const { return {files_, file_, read_ahead_bytes}; }
-    /// Reading failed at this place (a bad sector, say): what at() gave since is not to be judged.
+    /// Returns the errno value of the last failed read, or 0. After an error, data from read() must not be
+    /// interpreted as missing or corrupt.
     int error() const { return error_; }
+    /// Returns the file offset of the last failed read.
     uint64_t error_offset() const { return error_offset_; }
-    /// From here on only later errors count.
+    /// Resets error() to 0.
     void clear_error() { error_ = 0; }
 
 private:
@@ -33,11 +37,11 @@ private:
     uint64_t read_ahead_bytes_;
     uint64_t file_bytes_ = 0, bytes_read_ = 0, error_offset_ = 0;
     int error_ = 0;
-    uint64_t start_ = 0;  // of the window
+    uint64_t start_ = 0;  // file offset of window_
     std::vector<std::byte> window_;
 };
 
-/// Opens a file for as long as this lives.
+/// Opens a file and closes it on destruction. Converts to false if the file could not be opened.
 class OpenFile {
 public:
     OpenFile(io::Files& files, const std::string& path, io::OpenMode mode);
@@ -46,6 +50,7 @@ public:
     OpenFile& operator=(const OpenFile&) = delete;
     explicit operator bool() const { return file_ != io::kNoFile; }
     io::FileId id() const { return file_; }
+    /// Returns the errno value of a failed open, or 0.
     int error() const { return error_; }
 
 private:
@@ -54,55 +59,64 @@ private:
     io::FileId file_;
 };
 
+/// Selects whether read_entry() reads and verifies the entry body, or only the header.
 enum class BodyCheck : uint8_t { verify, skip };
 
-/// The entry at `offset` of a group that ends at `group_end`, checked against `before`. `header` is filled
-/// unless truncated; `entry` (optional) gets header and body, valid until the window's next use.
+/// Reads the entry at `offset` in a group that ends at `group_end`, and verifies that it follows `before`.
+/// Returns EntryError::none if the entry is valid. Fills in `header` if it could be read. With
+/// BodyCheck::verify, a non-null `entry` receives the header and body, valid until the next read from
+/// `window`.
 EntryError read_entry(FileWindow& window, uint64_t offset, uint64_t group_end, const LogPoint& before,
                       BodyCheck body_check, EntryHeader& header, ByteView* entry = nullptr);
 
-/// The body of the membership entry at `place`, when it and its header are whole. Valid until the window's
-/// next use.
+/// Reads the membership entry at `location` and returns its body, or std::nullopt if the entry is corrupt.
+/// The view is valid until the next read from `window`.
 std::optional<ByteView> read_config(FileWindow& window, const ConfigLocation& location, EntryHeader& header);
-inline constexpr uint64_t kConfigReadBytes = 1024;  // most membership entries fit
-/// Whether all membership entries of the index can be read.
+inline constexpr uint64_t kConfigReadBytes = 1024;  // enough for most membership entries
+/// Returns true if every membership entry listed in `index` is readable and intact.
 bool can_read_configs(const SegmentIndex& index, FileWindow& window);
 
-/// Where the scan of a segment stands.
+/// The position of a scan in a segment: the offset of the next group, the number of the previous group, and
+/// the log position between them.
 struct ScanPosition {
     uint64_t offset = kFirstGroupOffset;
     uint64_t last_group = 0;
     LogPoint log;
 };
 
-/// What lies at a place where a group should begin.
+/// The result of verifying the data at an offset where a group should begin.
 enum class GroupStatus : uint8_t {
-    zero,          // nothing was written in this block
-    bad_header,    // something, not a group of this segment and place: an older segment's, or torn
-    bad_entries,   // a good header; what follows is not what it announces
-    out_of_order,  // a good header that doesn't follow the group before
+    zero,          // the block contains only zeros
+    bad_header,    // not a valid header for this segment and offset: stale, torn or corrupt
+    bad_entries,   // the header is valid, but the entries do not match it
+    out_of_order,  // the header is valid, but does not follow the previous group
     valid,
 };
 inline constexpr int kGroupStatusCount = 5;
 
+/// The result of read_group(). `header` is valid unless the status is `zero` or `bad_header`.
 struct ScannedGroup {
     GroupStatus status = GroupStatus::zero;
     GroupHeader header{};
-    LogPoint after;                             // after the group, when good
-    EntryError entry_error = EntryError::none;  // of the first bad entry
+    LogPoint after;                             // the position after a valid group
+    EntryError entry_error = EntryError::none;  // why the first invalid entry was rejected
     uint64_t error_offset = 0;
 };
-/// Checks the group at `at`. Its entries are noted in `index`, if there is one; so are those before the first
-/// bad one.
+/// Reads and verifies the group at `position`. If `index` is not null, adds the group's entries to it,
+/// stopping at the first invalid entry.
 ScannedGroup read_group(FileWindow& window, SegmentKey key, const ScanPosition& position,
                         SegmentIndex* index);
 
-/// The first good group header at a later block than `after` and before `end`; nothing: no witness.
+/// Returns the first valid group header in the blocks strictly between the offsets `after` and `end`, or
+/// std::nullopt if there is none.
 std::optional<GroupHeader> find_later_group(FileWindow& window, SegmentKey key, uint64_t after, uint64_t end);
 
-/// The later group continues exactly from where the log is: what was lost between held no entries.
+/// Returns true if `later` continues the log exactly at `position`, which means that the groups lost in
+/// between had no entries.
 bool is_contiguous(const GroupHeader& later, const ScanPosition& position);
 
+/// Reads and decodes the footer at `location`. Returns std::nullopt if the footer is absent, unreadable or
+/// corrupt.
 std::optional<Footer> read_footer(FileWindow& window, SegmentKey key, const FooterLocation& location);
 
 }  // namespace raftd::wal

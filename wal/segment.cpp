@@ -22,7 +22,7 @@ void SegmentIndex::add_hole(const LogPoint& from, const LogPoint& to) {
     };
     if (to.index > from.index + 1) add_run(from.term, from.index + 1);
     add_run(to.term, to.index);
-    needs_seek_point = true;  // so that the entries after it can be read without the damage
+    needs_seek_point = true;  // lets later reads start after the hole
 }
 
 void SegmentIndex::truncate_after(Index last) {
@@ -33,7 +33,7 @@ void SegmentIndex::truncate_after(Index last) {
 
 void SegmentIndex::truncate_to(const LogPoint& base, const LogPoint& last) {
     truncate_after(last.index);
-    // In a hole that a later segment cut, the entry that had told the last term is gone.
+    // If the truncation point is inside a hole, the run for the last term was removed above.
     if (last.index > base.index && (term_runs.empty() || term_runs.back().term != last.term))
         term_runs.push_back({last.term, last.index});
 }
@@ -79,7 +79,7 @@ std::optional<Footer> decode_footer(ByteView bytes, SegmentKey key, const Footer
 }
 
 namespace {
-/// The last mark for which `early` holds; marks are ordered so that it holds for a first part of them.
+/// Returns the last seek point that satisfies `is_before`, which must hold for a prefix of the vector.
 template <class Early>
 const SeekPoint* find_last_before(const std::vector<SeekPoint>& seek_points, Early is_before) {
     auto it = std::partition_point(seek_points.begin(), seek_points.end(), is_before);

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "base/format.h"
 #include "wal/create.h"
 #include "wal/group_scanner.h"
 
@@ -11,7 +12,8 @@ Result<void> sync_and_drop_cache(io::Files& files, const std::string& path) {
     OpenFile file(files, path, io::OpenMode::read_write);
     if (!file) return io_error(path, "open", file.error());
     if (int err = files.sync(file.id()).error; err != 0) return io_error(path, "sync", err);
-    if (int err = files.drop_cache(file.id()).error; err != 0) return io_error(path, "reread", err);
+    if (int err = files.drop_cache(file.id()).error; err != 0)
+        return io_error(path, "drop the page cache of", err);
     return {};
 }
 
@@ -28,10 +30,10 @@ Result<void> read_header_and_seal(io::Files& files, SegmentFile& file, uint64_t&
     if (has_valid_header && file.bytes < file.header.file_bytes)
         return corruption_error(
             file.path, file.bytes,
-            "the file is shorter than made (" + std::to_string(file.header.file_bytes) + " bytes)");
+            fmt::format("the file is shorter than its original size ({} bytes)", file.header.file_bytes));
     bytes_read += window.bytes_read();
     if (window.error() == 0) return {};
-    if (has_valid_header) return corruption_error(file.path, window.error_offset(), "can't be read");
+    if (has_valid_header) return corruption_error(file.path, window.error_offset(), "read failed");
     file.read_error_offset = window.error_offset();
     return {};
 }
@@ -44,7 +46,7 @@ uint64_t find_first_needed_segment(io::Files& files, const Options& options) {
     std::ranges::sort(all_files, {}, &SegmentFile::id);
 
     uint64_t first_needed = 0, bytes_read = 0;
-    const SegmentFile* previous = nullptr;  // the last file that had a good header
+    const SegmentFile* previous = nullptr;  // the last file that had a valid header
     for (SegmentFile& file : all_files) {
         file.path = segment_path(options.dir, file.id);
         const bool is_intact = read_header_and_seal(files, file, bytes_read).has_value();

@@ -1,5 +1,4 @@
-// The first step of recovery: what the header and seal of each segment file say, before the files are put
-// together into a log. Blocking.
+// The first step of recovery: reading the header and seal of each segment file. All calls block.
 #pragma once
 
 #include <optional>
@@ -9,7 +8,7 @@
 
 namespace raftd::wal {
 
-/// One file that has the name of a segment.
+/// The header and seal of a file that is named like a segment, as read during recovery.
 struct SegmentFile {
     uint64_t id = 0;
     std::string path;
@@ -18,8 +17,8 @@ struct SegmentFile {
     BlockStatus header_status = BlockStatus::zero;
     Seal seal{};
     BlockStatus seal_status = BlockStatus::zero;
-    bool needs_seal = false;
-    std::optional<uint64_t> read_error_offset;  // offset of a read error in a file without a good header
+    bool needs_seal = false;                    // a crash interrupted the roll to the next segment
+    std::optional<uint64_t> read_error_offset;  // offset of a read error in a file without a valid header
 };
 
 /// Syncs a file and drops it from the page cache, so that later reads show what is on the disk. After a
@@ -27,8 +26,8 @@ struct SegmentFile {
 Result<void> sync_and_drop_cache(io::Files& files, const std::string& path);
 
 /// Reads the header and seal of `file.path` into `file`, and adds to `bytes_read`. An unreadable header
-/// counts as Form::corrupt. Fails with Errc::damaged if the header is good but the file is truncated or its
-/// seal is unreadable.
+/// counts as BlockStatus::corrupt. Fails with Errc::damaged if the header is valid but the file is truncated
+/// or its seal is unreadable.
 Result<void> read_header_and_seal(io::Files& files, SegmentFile& file, uint64_t& bytes_read);
 
 /// Returns the ID of the newest segment that begins at or before the snapshot `options.base`. The snapshot

@@ -6,6 +6,7 @@
 
 #include "base/check.h"
 #include "base/checksum.h"
+#include "base/format.h"
 #include "wal/create.h"
 
 namespace raftd::wal {
@@ -28,7 +29,7 @@ bool clip_hole(Hole& hole, const Segment& segment) {
     if (hole.from.index >= segment.logical_end.index) return false;
     if (hole.to.index <= segment.logical_end.index) return true;
     hole.to = segment.logical_end;
-    hole.end_offset = segment.end_offset;  // the groups after it follow from what was cut off
+    hole.end_offset = segment.end_offset;  // the remaining groups contain only truncated entries
     return true;
 }
 
@@ -42,7 +43,7 @@ std::vector<Hole> subtract_known_holes(const std::vector<Hole>& known_holes, Hol
             parts.back().to = other.from;
             parts.back().end_offset = other.offset;
         }
-        // Numbers only have to rise, and the groups that were here took one each.
+        // The numbers only need to increase, and the known hole consumed at least one of each.
         hole.from = other.to;
         hole.offset = other.end_offset;
         hole.group_number = std::max(hole.group_number, other.group_number) + 1;
@@ -59,7 +60,7 @@ Result<SegmentScanner> SegmentScanner::create(io::Files& files, io::FileId file,
     SegmentHeader header{};
     if (parse_segment_header(window.read(0, kBlockBytes), segment.key.id, header) != BlockStatus::valid ||
         header.salt != segment.key.salt)
-        return corruption_error(path, 0, "the segment's header is damaged");
+        return corruption_error(path, 0, "the segment header is corrupt");
     ScanBounds bounds{segment.end_offset, segment.end, true, successor.id == 0};
     if (successor.id != 0 && successor.base.index < segment.end.index) bounds.log_end = successor.base;
     return SegmentScanner(std::move(window), GroupScanner(path, header, bounds), header);
@@ -80,8 +81,10 @@ Result<bool> CorruptionScanJob::step(io::Files& files) {
         scanner_.emplace(std::move(scanner));
     }
     TRY(at_end, scanner_->step());
-    if (at_end)
-        holes = std::move(scanner_->result().holes), warnings = std::move(scanner_->result().warnings);
+    if (at_end) {
+        holes = std::move(scanner_->result().holes);
+        warnings = std::move(scanner_->result().warnings);
+    }
     return at_end;
 }
 
@@ -102,7 +105,7 @@ void RepairJob::clean_up(io::Files& files) {
     const bool was_created = new_file_ != io::kNoFile;
     close_file(files, new_file_);
     if (was_created && !error_message.empty() && !is_in_doubt)
-        files.remove(temp_path());  // a full disk has no room for it
+        files.remove(temp_path());  // frees the space, since the disk may be full
 }
 
 Result<void> RepairJob::scan_old_file(io::Files& files) {
@@ -122,7 +125,7 @@ Result<void> RepairJob::scan_old_file(io::Files& files) {
     return {};
 }
 
-/// Damage that wasn't known is reported first, and repaired in its turn.
+/// Fails if the scan found new holes. They are reported to the caller and repaired separately.
 Result<void> RepairJob::check_for_new_holes() {
     GroupScanResult& scan = scanner_->result();
     corrupt_ranges_ = scan.skipped_ranges;
@@ -132,7 +135,7 @@ Result<void> RepairJob::check_for_new_holes() {
         Hole clipped = other;
         if (!clip_hole(clipped, segment) || subtract_known_holes(known_holes, clipped).empty()) continue;
         holes = std::move(scan.holes);
-        return corruption_error(path(), clipped.offset, "there is more damage than was known");
+        return corruption_error(path(), clipped.offset, "found additional corruption during the repair");
     }
     return {};
 }
@@ -142,7 +145,7 @@ bool RepairJob::is_corrupt(uint64_t offset) const {
                        [offset](const BlockRange& range) { return range.contains(offset); });
 }
 
-/// The next piece of the new file, in order of offset.
+/// Writes the next chunk of the new file, in offset order.
 Result<void> RepairJob::write_next_chunk(io::Files& files) {
     if (offset_ < kSealOffset) return copy_until(files, kSealOffset);
     if (offset_ < kFirstGroupOffset) return zero_until(files, kFirstGroupOffset);
@@ -152,7 +155,7 @@ Result<void> RepairJob::write_next_chunk(io::Files& files) {
     return zero_until(files, file_bytes);
 }
 
-/// Each piece goes to the disk by itself, so that a sync of the log never waits behind a whole segment.
+/// Writes and syncs one chunk, so that a sync of the log never waits for an entire segment to be flushed.
 Result<void> RepairJob::write_new_file(io::Files& files) {
     TRY_VOID(write_next_chunk(files));
     if (io::FileResult result = files.sync(new_file_); result.error != 0)
@@ -171,8 +174,9 @@ Result<void> RepairJob::write_at(io::Files& files, uint64_t offset, ByteView byt
     return {};
 }
 
-/// What can't be read may stay zero where it is known to be damaged: no reader believes it. Anywhere else the
-/// repair ends: there is no other copy of these bytes, and a later read may succeed.
+/// Copies the next chunk before `end` from the old file. Unreadable blocks in known corrupt ranges are
+/// written as zeros, which readers reject. Any other read error aborts the repair, because there is no other
+/// copy of the data and a later read may succeed.
 Result<void> RepairJob::copy_until(io::Files& files, uint64_t end) {
     const uint64_t bytes = std::min(kStepBytes, end - offset_);
     buffer_.assign(bytes, std::byte{0});
@@ -185,7 +189,7 @@ Result<void> RepairJob::copy_until(io::Files& files, uint64_t end) {
             if (!is_corrupt(offset_ + from))
                 return corruption_error(
                     path(), offset_ + from,
-                    std::string("can't be read: ") + std::strerror(result.error != 0 ? result.error : EIO));
+                    fmt::format("read failed: {}", std::strerror(result.error != 0 ? result.error : EIO)));
             std::fill(block.begin(), block.end(), std::byte{0});
         }
     }
@@ -202,14 +206,16 @@ Result<void> RepairJob::zero_until(io::Files& files, uint64_t end) {
     return {};
 }
 
-/// One group in place of all that were lost: they had room for these entries and a header each.
+/// Replaces all the lost groups with a single group. It fits because they held the same entries and at least
+/// one header.
 Result<void> RepairJob::fill_hole(io::Files& files) {
     if (offset_ == hole.offset) {
         const GroupHeader group = make_group();
         uint64_t bytes = sizeof group;
         for (const Slice& slice : entries) bytes += slice.size();
         if (bytes > group.group_bytes)
-            return error(Errc::io, temp_path() + ": the entries take more room than those that were lost");
+            return error(Errc::io,
+                         temp_path() + ": the replacement entries do not fit into the corrupt range");
         TRY_VOID(write_at(files, offset_, {reinterpret_cast<const std::byte*>(&group), sizeof group}));
         offset_ += sizeof group;
     }
@@ -229,7 +235,7 @@ GroupHeader RepairJob::make_group() const {
     group.group_number = hole.group_number;
     group.file_offset = hole.offset;
     group.durable_group = hole.group_number - 1;
-    // Which vote was here isn't known and doesn't matter: later groups have higher numbers.
+    // The lost vote is unknown but irrelevant, because later groups have higher numbers.
     group.hard = {hole.hard_number + 1, hole.hard_state};
     group.before = hole.from;
     group.chain_after = hole.to.chain;
@@ -242,7 +248,7 @@ GroupHeader RepairJob::make_group() const {
     return group;
 }
 
-/// The new file holds what the old one held, and the hole's entries.
+/// Verifies that the new file contains the entries of the old file and those of the hole.
 Result<void> RepairJob::verify_new_file() {
     TRY(at_end, scanner_->step());
     if (!at_end) return {};
@@ -255,7 +261,7 @@ Result<void> RepairJob::verify_new_file() {
             remaining.from.index >= hole.to.index || remaining.to.index <= hole.from.index;
         is_valid = is_valid && is_disjoint && is_corrupt(remaining.offset);
     }
-    if (!is_valid) return error(Errc::io, temp_path() + ": what was written isn't what was read back");
+    if (!is_valid) return error(Errc::io, temp_path() + ": the repaired segment failed verification");
     stage_ = Stage::finish;
     return {};
 }
@@ -278,8 +284,8 @@ Error RepairJob::fail_in_doubt(const std::string& target_path, const char* verb,
     return io_error(target_path, verb, err);
 }
 
-/// The footer is made again from the entries. While there is other damage there is none, so that a start
-/// scans the file and finds it.
+/// Rebuilds the footer and writes the seal. Omits the footer if other holes remain, so that recovery scans
+/// the file and finds them.
 Result<void> RepairJob::write_footer_and_seal(io::Files& files) {
     GroupScanResult& scan = scanner_->result();
     Segment repaired = segment;

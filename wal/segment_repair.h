@@ -1,6 +1,6 @@
-// Work on damaged segment files: finding out what is damaged, and rewriting a segment with its hole filled
-// (H3). Jobs in steps: one thread does them and the log's reads, and no read may wait for a whole file. Read
-// next: wal/wal_holes.cpp.
+// Worker jobs that scan a segment for corruption and rewrite a segment to fill a hole (H3). They run in small
+// steps because they share a thread with reads, which must not wait for an entire file. wal/wal_holes.cpp
+// schedules them.
 #pragma once
 
 #include <optional>
@@ -9,25 +9,28 @@
 
 namespace raftd::wal {
 
-/// What one step reads or writes, about.
+/// The approximate number of bytes that one step of a SegmentJob reads or writes.
 inline constexpr uint64_t kStepBytes = 1u << 20;
 
-/// Where a sealed segment's successor goes on; id 0: the segment is the active one.
+/// The ID and base of the segment that follows a sealed segment. `id` is 0 for the active segment, which has
+/// no successor.
 struct Successor {
     uint64_t id = 0;
     LogPoint base;
 };
 
-/// The parts of a hole that aren't in the known ones: all of it, or what lies below, between and after them.
+/// Returns the parts of `hole` that do not overlap any of `known_holes`, which must be in index order.
 std::vector<Hole> subtract_known_holes(const std::vector<Hole>& known_holes, Hole hole);
 
-/// A walk through the groups of a segment whose end is known, in steps.
+/// Scans the groups of a segment with a known end, in steps of about kStepBytes.
 class SegmentScanner {
 public:
-    /// Requires: `file` stays open. Errors: damaged (its header).
+    /// Creates a scanner for `file`, which must stay open during the scan. Returns Errc::damaged if the
+    /// segment header is corrupt.
     static Result<SegmentScanner> create(io::Files& files, io::FileId file, const std::string& path,
                                          const Segment& segment, const Successor& successor);
-    /// True: the end was reached. Errors: damaged.
+    /// Scans the next part of the file. Returns true at the end of the groups, and Errc::damaged on
+    /// corruption that can be neither skipped nor recorded as a hole.
     Result<bool> step() { return scanner_.scan(window_, kStepBytes); }
     GroupScanResult& result() { return scanner_.result(); }
     const SegmentHeader& header() const { return header_; }
@@ -40,33 +43,34 @@ private:
     SegmentHeader header_;
 };
 
-/// A job whose step didn't finish it is to be submitted again, so that others get their turn. Its files stay
-/// open between the steps.
+/// The base class of worker jobs that process a segment in steps. The caller resubmits the job until
+/// `is_finished` is set, which lets other jobs run in between. Files stay open between steps.
 class SegmentJob {
 public:
     virtual ~SegmentJob() = default;
+    /// Runs one step. If the job completes or fails, sets `is_finished` and closes the job's files.
     void run(io::Files& files) noexcept;
 
-    // In:
+    // Inputs:
     std::string dir;
     Segment segment;
     Successor successor;
-    // Out:
+    // Outputs:
     bool is_finished = false;
-    std::string error_message;  // why it couldn't be done; also damage that isn't a hole
-    std::vector<Hole> holes;    // found; those that a repair has left, or met before it wrote anything
+    std::string error_message;  // set on failure, including corruption that is not a hole
+    std::vector<Hole> holes;    // the holes found; after a successful repair, those that remain
 
 protected:
-    virtual Result<bool> step(io::Files& files) = 0;  // true: finished
-    virtual void clean_up(io::Files& files) = 0;      // closes its files
+    virtual Result<bool> step(io::Files& files) = 0;  // returns true when the job is complete
+    virtual void clean_up(io::Files& files) = 0;      // closes the job's files
     std::string path() const { return segment_path(dir, segment.key.id); }
 };
 
-/// Reads a segment from end to end.
+/// A worker job that verifies an entire segment and reports its holes.
 class CorruptionScanJob final : public SegmentJob {
 public:
-    // Out:
-    std::vector<std::string> warnings;  // damage that lost nothing in force, one clause each
+    // Outputs:
+    std::vector<std::string> warnings;  // corruption that affected no live data
 
 private:
     Result<bool> step(io::Files& files) override;
@@ -75,19 +79,19 @@ private:
     std::optional<SegmentScanner> scanner_;
 };
 
-/// Rewrites a sealed segment with one hole filled. First it reads the old file, since damage that isn't known
-/// yet must not be copied for good. Then it writes a new file beside it, checked from end to end, synced and
-/// renamed over the old one. If killed anywhere, either the old or the new one is there.
+/// A worker job that rewrites a sealed segment with one hole filled. The job first scans the old file, so
+/// that unknown corruption is not copied. It then writes a temporary file, verifies and syncs it, and renames
+/// it over the old file. A crash at any point leaves either the old file or the new file.
 class RepairJob final : public SegmentJob {
 public:
-    // In:
+    // Inputs:
     Hole hole;
-    std::vector<Hole> known_holes;  // of this segment, `hole` among them
+    std::vector<Hole> known_holes;  // all holes of this segment, including `hole`
     std::vector<Slice> entries;
-    // Out:
-    bool is_in_doubt = false;  // a sync or the rename failed: what the disk has isn't known
+    // Outputs:
+    bool is_in_doubt = false;  // a sync or the rename failed, so the on-disk state is unknown
     FooterLocation footer;
-    LogPoint log_end;  // after the last entry in the file
+    LogPoint log_end;  // the position after the last entry in the file
     uint64_t file_bytes = 0;
 
 private:
@@ -113,9 +117,9 @@ private:
     Stage stage_ = Stage::scan;
     io::FileId old_file_ = io::kNoFile, new_file_ = io::kNoFile;
     std::optional<SegmentScanner> scanner_;
-    std::vector<BlockRange> corrupt_ranges_;  // of the old file
-    uint64_t offset_ = 0;                     // written up to here
-    size_t next_slice_ = 0;                   // the next one of `entries`
+    std::vector<BlockRange> corrupt_ranges_;  // in the old file
+    uint64_t offset_ = 0;                     // the next offset to write in the new file
+    size_t next_slice_ = 0;                   // the next element of `entries` to write
     std::vector<std::byte> buffer_;
 };
 

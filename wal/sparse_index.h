@@ -1,4 +1,4 @@
-// Marks of sealed segments that were read lately, within a bound of bytes. Loop thread only.
+// A cache of the seek points of recently read sealed segments.
 #pragma once
 
 #include <list>
@@ -10,13 +10,18 @@
 
 namespace raftd::wal {
 
+/// The seek points of one segment, ordered by offset.
 using SparseIndex = std::vector<SeekPoint>;
 
+/// An LRU cache of sparse indexes by segment ID, limited to `bytes_max` bytes. Must be used only on the event
+/// loop thread.
 class SparseIndexCache {
 public:
     explicit SparseIndexCache(uint64_t bytes_max) : bytes_max_(bytes_max) {}
-    /// Nothing when they aren't here. Marks that are found move to the front.
+    /// Returns the cached index of a segment and marks it as recently used. Returns nullptr on a cache miss.
     std::shared_ptr<const SparseIndex> find(uint64_t segment_id);
+    /// Adds or replaces the index of a segment, and evicts the least recently used other indexes if the cache
+    /// is over its limit.
     void insert(uint64_t segment_id, std::shared_ptr<const SparseIndex> seek_points);
     void erase(uint64_t segment_id);
     uint64_t bytes() const { return bytes_; }
@@ -31,7 +36,7 @@ private:
     }
 
     uint64_t bytes_max_, bytes_ = 0;
-    std::list<CacheEntry> lru_;  // newest use first
+    std::list<CacheEntry> lru_;  // most recently used first
     std::unordered_map<uint64_t, std::list<CacheEntry>::iterator> by_segment_id_;
 };
 

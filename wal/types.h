@@ -1,4 +1,4 @@
-// What the log is asked for and what it answers, as plain values. The log itself: wal/wal.h.
+// The options, requests and results of the write-ahead log (wal/wal.h).
 #pragma once
 
 #include <memory>
@@ -16,26 +16,30 @@ namespace raftd::wal {
 
 class Wal;
 
-/// The next step for a member that has lost the end of its log.
+/// The error hint for a member that has lost the end of its log.
 inline constexpr const char* kLostEndHint =
     "raftctl member replace NAME --local rebuilds this member from the others; if there are no others, "
     "raftctl recover --force-new-cluster NAME creates a new cluster from the records that remain";
 
+/// Options for creating or opening a write-ahead log.
 struct Options {
-    std::string dir;  // .../wal
+    std::string dir;  // the directory that contains the segment files
     ClusterId cluster_id;
     Incarnation incarnation;
-    /// Genesis or newest snapshot. The log begins at or before it. A log that ends before it, or holds
-    /// another entry there, is what an interrupted reset() left: it is replaced by an empty one that begins
-    /// here.
+    /// The end of the newest snapshot, or the genesis. The log begins at or before this point. A log that
+    /// ends earlier or has a different entry there results from an interrupted Wal::reset(), and recovery
+    /// replaces it with an empty log that begins here.
     LogPoint base;
     uint64_t first_segment_bytes = 4u << 20;
     uint64_t segment_bytes = 64u << 20;
-    uint64_t group_bytes_max = 4u << 20;  // entries of one group (or one entry, if larger)
+    uint64_t group_bytes_max = 4u << 20;  // limit on a group's entries; one entry can exceed it
     uint64_t disk_free_reserve = 128u << 20;
+    /// How long the log must be idle before it writes a closing marker: an empty group that proves that the
+    /// previous group was synced.
     Duration closing_marker_delay = milliseconds(100);
-    uint64_t salt_seed = 0;  // of the segments' salts; from real randomness in production
-    /// Damage in the middle of the log, with its end known, is a hole to be repaired; else it is refused.
+    uint64_t salt_seed = 0;  // seeds the segment salts; must be random in production
+    /// If true, recovery reports corruption with known boundaries as a Hole to be repaired. Otherwise
+    /// recovery fails.
     bool allow_holes = false;
     /// How far the log is known to have been synced, if that was recorded. Recovery fails with Errc::damaged
     /// if entries or a vote up to this point are missing.
@@ -48,36 +52,37 @@ struct Options {
     bool allow_lost_end = false;
 };
 
-/// Entries whose bytes on this disk are damaged, with the log known before and after them (H3). Entries that
-/// fit both sides by chain are the ones that stood there.
+/// A range of entries that are corrupt on disk, where the log positions before and after the range are known
+/// (H3). Replacement entries are verified against the hash chain at both ends.
 struct Hole {
     uint64_t segment_id = 0;
-    LogPoint from, to;                    // the entries (from.index, to.index]
-    uint64_t offset = 0, end_offset = 0;  // of their groups in the file
-    uint64_t group_number = 0;            // of the first of these groups
-    uint64_t hard_number = 0;             // of the hard state before them
-    HardState hard_state;                 // that one
-    bool found_at_startup = false;        // found by open(): not all is known of the entries there
-    std::string message;                  // file, offset and what is wrong there
-    FileProblem problem{};                // the parts of `what`
-    /// Else only those of the first and the last one's neighbours are.
+    LogPoint from, to;                    // the range is (from.index, to.index]
+    uint64_t offset = 0, end_offset = 0;  // file range of the corrupt groups
+    uint64_t group_number = 0;            // number of the first corrupt group
+    uint64_t hard_number = 0;             // sequence number of `hard_state`
+    HardState hard_state;                 // the hard state before the corrupt groups
+    bool found_at_startup = false;        // found by open(), so the entries were never indexed
+    std::string message;                  // `problem` as text
+    FileProblem problem{};                // file, offset and description of the corruption
+    /// Returns true if the term of every entry in the hole can be inferred from `from` and `to`.
     bool has_known_terms() const { return from.term == to.term || to.index == from.index + 1; }
 };
 
-/// What a start found; all of it synced.
+/// The state recovered by open(), and the opened log. All of this state is synced to disk.
 struct RecoveryResult {
     HardState hard_state;
-    LogPoint base;  // before the log's first entry
-    LogPoint last;  // after its last
+    LogPoint base;  // the position before the first entry
+    LogPoint last;  // the position after the last entry
     std::vector<TermRun> term_runs;
+    /// A membership entry: its index and encoded body.
     struct Config {
         Index index;
         std::vector<std::byte> body;
     };
-    std::vector<Config> configs;  // membership entries, in order; not those in holes
+    std::vector<Config> configs;  // membership entries in order, except those in holes
     std::vector<Hole> holes;
     std::string lost_end;  // describes what is missing; see Options::allow_lost_end
-    struct Stats {         // for the log line and for tests
+    struct Stats {         // for logging and tests
         uint32_t segments = 0;
         uint64_t entries = 0, torn_bytes = 0, bytes_read = 0;
         bool finished_roll = false, removed_torn_segment = false, finished_reset = false;
@@ -85,19 +90,19 @@ struct RecoveryResult {
     std::unique_ptr<Wal> wal;
 };
 
-/// Make durable: `hard`, and `entries` after `before` in place of all that was written after it.
+/// A request to persist `hard_state` and `entries`. The entries replace any existing entries after `before`.
 struct WriteRequest {
     WriteId id;
     HardState hard_state;
-    LogPoint before;                 // the log after its last kept entry
-    Index last;                      // of the log after this write
-    std::span<const Slice> entries;  // (before.index, last], encoded, whole; held until synced
+    LogPoint before;                 // the position after the last entry to keep
+    Index last;                      // the last index of the log after this write
+    std::span<const Slice> entries;  // encoded entries (before.index, last]; retained until synced
 };
 
-/// A range of the logical log, read from files.
+/// A request to read a range of entries from the segment files.
 struct ReadRequest {
-    /// The first entry is the one with this index; the one that holds this LSN, or the next batch; the first
-    /// one stamped at or after this time.
+    /// Selects how `value` identifies the first entry: by its index, as the first batch that contains or
+    /// follows an LSN, or as the first entry with at least that timestamp.
     enum class By : uint8_t { index, lsn, time_ms };
     By by = By::index;
     uint64_t value = 0;
@@ -106,26 +111,35 @@ struct ReadRequest {
     /// blocks.
     uint64_t bytes_max = 1u << 20;
     Index last_index{};     // the last entry to read
-    uint64_t last_lsn = 0;  // no entry after the one that holds this LSN; 0: no such end
+    uint64_t last_lsn = 0;  // stop after the entry that contains this LSN; 0 means no limit
 };
-enum class ReadCode : uint8_t { ok, discarded, past_end, corrupt, failed };
+/// The outcome of a read.
+enum class ReadCode : uint8_t {
+    ok,
+    discarded,  // the entries were truncated or dropped from the log
+    past_end,   // the log has no entry at or after the requested start
+    corrupt,    // the first entry is corrupt or unreadable
+    failed,     // a segment file could not be opened
+};
+/// The result of a ReadRequest. The entries are set only if `code` is ReadCode::ok.
 struct ReadResult {
-    uint64_t cookie = 0;
+    uint64_t cookie = 0;  // the value passed to Wal::read()
     ReadCode code = ReadCode::failed;
-    LogPoint before;          // of the entry before the first
-    LogPoint after;           // after the last
-    Slice entries;            // whole entries, chain and bodies verified
-    Index first{}, last{};    // of these entries; damaged: `first` is the one that can't be read
-    std::string message;      // file and offset of damage
+    LogPoint before;          // the position before the first entry
+    LogPoint after;           // the position after the last entry
+    Slice entries;            // complete entries, with chain and checksums verified
+    Index first{}, last{};    // on corruption, `first` is the unreadable entry
+    std::string message;      // describes the error, with file and offset
     uint64_t file_bytes = 0;  // the size of these entries in segments, including padding; 0 for archives
 };
 
-/// A hole for which repair() was asked.
+/// The outcome of Wal::repair() for one hole.
 struct RepairResult {
     Hole hole;
-    std::string error_message;  // empty: it is repaired
+    std::string error_message;  // empty if the repair succeeded
 };
 
+/// Cumulative write statistics of a Wal since it was opened.
 struct Counters {
     uint64_t groups = 0, group_entries = 0, syncs = 0, bytes_written = 0, rolls = 0, truncations = 0,
              marker_groups = 0;

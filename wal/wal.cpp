@@ -51,7 +51,7 @@ void Wal::write(const WriteRequest& request) {
     const bool truncates = request.before.index < pending_.end().index;
     const bool is_noop =
         request.entries.empty() && !truncates && !truncation_ && request.hard_state == hard_state_;
-    if (is_noop && !unsynced_.empty()) {  // durable with what is under way
+    if (is_noop && !unsynced_.empty()) {  // becomes durable with the previous write
         if (group_.last_write_id == unsynced_.back().id) group_.last_write_id = request.id;
         unsynced_.back().id = request.id;
         return;
@@ -66,8 +66,8 @@ void Wal::write(const WriteRequest& request) {
     advance();
 }
 
-/// Entries after `before` are replaced. Those still waiting are dropped here; for those on disk a roll is
-/// due, since truncation never destroys bytes.
+/// Removes the entries after `before`. Pending entries are dropped immediately. Entries on disk require a
+/// roll, because truncation never overwrites data.
 void Wal::truncate_suffix(const LogPoint& before) {
     CHECK_GE(before.index, base().index);
     ++counters_.truncations;
@@ -92,7 +92,7 @@ void Wal::reset(const LogPoint& base) {
     record_truncation(base.index + 1);
 }
 
-/// Segments end where the cut says, including those that were written to since it was requested.
+/// Applies the pending truncation to all segments, including groups that completed after it was requested.
 void Wal::apply_truncation() {
     if (!truncation_) return;
     if (truncation_->is_reset)
@@ -108,7 +108,7 @@ LogPoint Wal::base() const {
     return lowest_base(segments_);
 }
 
-/// Starts what is to be done next, if nothing is under way.
+/// Starts the next roll, repair or group if the disk is idle.
 void Wal::advance() {
     if (!disk_write_.is_idle()) return;
     if (roll_) return continue_roll();
@@ -129,16 +129,16 @@ void Wal::advance() {
         schedule_closing_marker();
 }
 
-/// Bytes for groups before the segment is full; keeps a footer's place and one block of slack.
+/// Returns the space left for groups in the active segment, reserving the footer and one extra block.
 uint64_t Wal::segment_free_bytes() const {
     const uint64_t reserved = round_up_to_block(footer_bytes(active_index_)) + kBlockBytes;
     const uint64_t used = active().end_offset + reserved;
     return used < active().file_bytes ? active().file_bytes - used : 0;
 }
 
-/// A member whose disk alone is full is still sent the others' new entries. It has to stop accepting them in
-/// time: no vote can be written after an entry that waits for room, and then the others can't elect a leader
-/// without the third.
+// A member whose disk is full still receives new entries from the leader and must stop accepting them early.
+// A vote cannot be written after an entry that is waiting for space, and the other members may need that vote
+// to elect a leader.
 bool Wal::can_accept_entries() const {
     if (is_disk_full_) return false;
     if (spare_.state == SpareSegment::State::ready) return true;
@@ -146,10 +146,10 @@ bool Wal::can_accept_entries() const {
     return segment_free_bytes() > pending_.bytes() + active().file_bytes / 2;
 }
 
-/// Gathers the waiting entries that fit into the group and the segment. False: the segment is full.
+/// Moves as many pending entries as fit into the next group. Returns false if the segment is full.
 bool Wal::build_group() {
     CHECK(group_.runs.empty());
-    // A block stays free for the closing marker, so that an idle log never has to roll.
+    // Reserve a block for the closing marker, so that an idle log never has to roll.
     const uint64_t free_bytes = segment_free_bytes() < kBlockBytes ? 0 : segment_free_bytes() - kBlockBytes;
     if (free_bytes < kBlockBytes) return false;
     uint64_t bytes = kGroupHeaderBytes;
@@ -207,8 +207,8 @@ void Wal::submit_write(Op op, io::FileId file, uint64_t offset) {
 void Wal::on_write_done(io::Completed& completion) {
     disk_write_.is_in_flight = false;
     if (completion.error != 0 && disk_write_.op != Op::roll_footer) {
-        // No room, most likely. Try the same bytes again: even what no member was told of may not be
-        // replaced.
+        // The disk is probably full. Retry with identical bytes: even unacknowledged data must not be
+        // replaced, since part of it may have reached the disk.
         if (!is_disk_full_)
             LogLine(world_.log, LogLevel::warn, "wal_write_refused")("errno", completion.error);
         is_disk_full_ = true;
@@ -224,7 +224,7 @@ void Wal::on_write_done(io::Completed& completion) {
         case Op::group: on_group_done(); break;
         case Op::roll_header: write_footer(); break;
         case Op::roll_footer:
-            if (completion.error != 0) roll_->footer = {};  // sealed without: its readers will scan
+            if (completion.error != 0) roll_->footer = {};  // seal without a footer; readers will scan
             write_seal();
             break;
         case Op::roll_seal: finish_roll(); break;
@@ -232,7 +232,7 @@ void Wal::on_write_done(io::Completed& completion) {
     }
 }
 
-/// Durable: the group is synced, and with it its entries and the term and vote in its header.
+/// Handles a synced group. Its entries and the term and vote in its header are now durable.
 void Wal::on_group_done() {
     const GroupHeader& header = group_.header;
     uint64_t offset = header.file_offset + kGroupHeaderBytes;
@@ -246,7 +246,7 @@ void Wal::on_group_done() {
     segment.last_group = header.group_number;
     segment.logical_end = segment.end;
     durable_end_ = {header.hard.number, header.hard.state, segment.end};
-    apply_truncation();  // a cut that was requested while this group was in flight
+    apply_truncation();  // in case one was requested while this group was in flight
     group_.runs.clear();
     has_closing_marker_ = group_.is_closing_marker;
     ++counters_.groups;
@@ -302,7 +302,7 @@ void Wal::tick(Instant now) {
         drop_next_file();
     }
     if (closing_marker_at_ <= now) {
-        closing_marker_at_ = kNever;  // armed again when what is under way is done
+        closing_marker_at_ = kNever;  // rescheduled when the write in flight completes
         if (disk_write_.is_idle() && !roll_ && unsynced_.empty() && !has_closing_marker_) submit_group(true);
     }
 }

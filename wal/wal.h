@@ -1,16 +1,20 @@
-// The durable log of one member: files of groups (wal/format.h), one group written and synced at a time.
-// Knows entries, not Raft. After open() nothing blocks: all I/O goes through io::Disk and jobs of the worker.
-// Loop thread only.
-//   wal.cpp        writes: newer ones wait in `pending_` while a group is in flight, and merge into the next
-//   wal_roll.cpp   segments: the next one is made ahead, the old one is sealed, the oldest are removed
-//   wal_reads.cpp  reads        wal_holes.cpp  damage and its repair
-// What a start makes of the files: wal/recovery.h. What is on disk when: docs/durability.md.
+// The write-ahead log (WAL) of one member. It stores entries in segment files (wal/format.h) and uses group
+// commit: one group is written and synced at a time, and writes that arrive meanwhile are merged into the
+// next group. The WAL contains no Raft logic.
 //
-// The order of writes; at most one of them is in flight, and each is synced before the next:
-//   a group        Durable: its entries, and the term and vote in its header. take_durable() says so
-//   a roll, 1st    the header of the next segment; the file's name was synced when it was made
-//           2nd    the footer of the old segment
-//           3rd    the seal of the old segment. Durable: from here on the log goes on in the new one
+// The implementation is split by topic:
+//   wal.cpp        writes and truncation
+//   wal_roll.cpp   preallocating, sealing, recycling and removing segments
+//   wal_reads.cpp  reads
+//   wal_holes.cpp  detecting and repairing corruption
+//
+// At most one write is in flight, and each is synced before the next starts. Syncing a group makes its
+// entries and the term and vote in its header durable. A roll to a new segment takes three writes:
+//   1. the header of the new segment, whose directory entry was synced at creation
+//   2. the footer of the old segment
+//   3. the seal of the old segment, after which the log continues in the new segment
+//
+// See wal/recovery.h for recovery, and docs/durability.md for the crash analysis.
 #pragma once
 
 #include <cerrno>
@@ -28,95 +32,119 @@
 namespace raftd::wal {
 
 struct RecoveredFiles;  // wal/recovery.h
-struct Successor;       // these: wal/segment_repair.h
+struct Successor;       // wal/segment_repair.h, like the two jobs below
 class CorruptionScanJob;
 class RepairJob;
 class ReadJob;  // wal/read_job.h
 
+/// An open write-ahead log, created by open(). All I/O is asynchronous and goes through io::Disk or worker
+/// jobs, except in read_blocking(). Must be used only on the event loop thread.
 class Wal {
 public:
-    /// For open(). `active` and `spare` are open for the disk.
+    /// Constructs the log from recovered state. Use open() instead. `active` and `spare` are the active and
+    /// preallocated segment files, opened through `world.disk`.
     Wal(io::World& world, const Options& options, RecoveredFiles log_files, io::FileId active,
         io::FileId spare);
     Wal(const Wal&) = delete;
     Wal& operator=(const Wal&) = delete;
 
     // --- writes
-    /// Never waits: writes that come while a group is in flight merge into the next one.
+    /// Queues `request` and returns immediately. Writes that arrive while a group is in flight are merged
+    /// into the next group. take_durable() reports when the write is synced. Request IDs must increase.
     void write(const WriteRequest& request);
-    /// A request to the disk has ended. Each token is this log's: nothing else uses the disk.
+    /// Handles a completed io::Disk operation. The log must be the only user of the disk.
     void on_completion(io::Completed& completion);
-    /// The newest durable write, each time it moved; asked after completed().
+    /// Returns the ID of the newest durable write, or std::nullopt if it has not changed since the last call.
+    /// Call this after on_completion().
     std::optional<WriteId> take_durable();
-    /// When the oldest write that isn't durable yet was asked for; nothing: none waits (H20).
+    /// Returns the time at which the oldest unsynced write was requested, or std::nullopt if all writes are
+    /// durable (H20).
     std::optional<Instant> oldest_unsynced() const;
-    /// When tick() is to be called next: for the closing marker, or to try again what was refused.
+    /// Returns the time at which tick() must be called next, or kNever.
     Instant deadline() const;
+    /// Retries failed disk operations and writes the closing marker, if they are due at `now`.
     void tick(Instant now);
     /// Returns how far the log is synced. The `commit` field is not set.
     const DurableEnd& durable_end() const { return durable_end_; }
-    /// Asks for the closing marker at once (graceful stop).
+    /// Starts a graceful shutdown: writes the closing marker as soon as all pending writes are synced. Poll
+    /// is_closed() for completion.
     void begin_close();
-    /// Nothing is in flight, and a closing marker proves that the last group was synced.
+    /// Returns true if no write is pending and a closing marker or seal proves that the last group was
+    /// synced.
     bool is_closed() const;
 
     // --- reads
-    /// Begins to read entries that were written, durable or not yet; ends in take_read_result(). Ends as
-    /// `gone` when some of them were cut off meanwhile.
+    /// Starts an asynchronous read of entries from the segment files. take_read_result() returns the result,
+    /// tagged with `cookie`. The result is ReadCode::discarded if any of its entries were truncated during
+    /// the read.
     void read(const ReadRequest& request, uint64_t cookie);
+    /// Removes and returns the oldest completed read, or std::nullopt if there is none.
     std::optional<ReadResult> take_read_result();
-    /// The same at once. Blocking: at a start only.
+    /// Reads entries synchronously and returns the result. Blocks on file I/O, so use it only during startup.
     ReadResult read_blocking(const ReadRequest& request);
-    /// The lowest entry in files that was cut off since the log had done `seen` cuts, which is brought up to
-    /// now. Nothing: all that was read since then still stands.
+    /// Returns the lowest on-disk index that was truncated after the first `seen_count` truncations, or
+    /// std::nullopt if there were no further truncations. Updates `seen_count` to the current count.
     std::optional<Index> truncated_since(uint64_t& seen_count) const;
 
-    // --- where it begins
+    // --- the start of the log
+    /// Returns the position before the first entry of the log.
     LogPoint base() const;
-    /// A durable snapshot replaced the log: it begins, and ends, after `base`. All its entries go; reads
-    /// begun before end as `gone`. The new beginning is durable with the next write. After a crash, open()
-    /// with the same base does it again.
+    /// Discards all entries and restarts the log after `base`, the end of a durable snapshot. Reads in flight
+    /// complete with ReadCode::discarded. The reset becomes durable with the next write. After a crash,
+    /// open() with the same base repeats the reset.
     void reset(const LogPoint& base);
-    /// Segments wholly at or below `point`, the log after an entry, may go. Up to `old_bytes_max` of their
-    /// files stay, and at least two, to be used again.
+    /// Drops the sealed segments whose entries all lie at or below `point`. If the disk has enough free
+    /// space, keeps up to `recycled_bytes_max` of their files (but at least two files) for recycling, and
+    /// removes the rest in the background.
     void drop_below(const LogPoint& point, uint64_t recycled_bytes_max = 0);
-    /// The disk is nearly full: removes one of the files that are kept to be used again. Ask until there is
-    /// room.
+    /// Starts removing one of the files kept for recycling, to free disk space. Call repeatedly until enough
+    /// space is free.
     void release_recycled();
-    /// Where the log would begin if segments wholly at or below `upto` went, as long as those that stay have
-    /// `keep_bytes`; its present base when none can go.
+    /// Returns the base that the log would have after dropping the segments that end at or below
+    /// `last_index`, while retaining at least `keep_bytes` of segments. Returns the current base if no
+    /// segment can be dropped.
     LogPoint base_after_drop(Index last_index, uint64_t keep_bytes) const;
 
-    // --- damage
-    /// What is damaged, in order; without Options::allow_holes only what scan_damage() found.
+    // --- corruption
+    /// Returns the known ranges of corrupt entries, in index order. Without Options::allow_holes, these come
+    /// only from scans after startup.
     const std::vector<Hole>& holes() const { return holes_; }
-    /// Reads the segment that holds this entry again, from end to end: what is damaged in it becomes a hole.
+    /// Starts a background scan of the segment that contains entry `index`, and adds any corrupt ranges to
+    /// holes(). Has no effect if another scan is running or the segment is being repaired.
     void scan_for_corruption(Index index);
-    /// Fills a hole: `entries` follow hole.from and end at hole.to, chain and bodies checked. The segment is
-    /// written to a new file, which is renamed over the old one. Requires: !repairing(). Ends in
-    /// take_repair_result().
+    /// Starts filling `hole` with `entries`, which the caller must have verified to lead from hole.from to
+    /// hole.to. Rewrites the segment to a new file and renames it over the old file. take_repair_result()
+    /// returns the outcome. Must not be called while is_repairing().
     void repair(const Hole& hole, std::vector<Slice> entries);
     bool is_repairing() const { return repair_.has_value(); }
+    /// Returns the outcome of the last repair() once, or std::nullopt if no new outcome is available.
     std::optional<RepairResult> take_repair_result() { return std::exchange(repair_result_, std::nullopt); }
-    /// Whether the disk has room for the new file beside the reserve. Without it repair() fails at once.
+    /// Returns true if the disk has space to rewrite the segment of `hole` without using the reserve.
+    /// Otherwise repair() fails immediately.
     bool has_space_to_repair(const Hole& hole) const;
 
-    // --- room, and what is counted
-    /// Writes up to this one are synced, or being written now.
+    // --- disk space and statistics
+    /// Returns the ID of the newest write that is synced or completely submitted to the disk.
     WriteId last_submitted() const { return std::max(durable_, group_.last_write_id); }
-    /// Disk is full: the last write was refused by the system and is being tried again (H19).
+    /// Returns true if writes are stalled because a disk operation failed, usually for lack of space. The log
+    /// keeps retrying (H19).
     bool is_disk_full() const { return is_disk_full_; }
-    /// The next segment can't be made now, for want of space, inodes or quota: the present ones must do.
+    /// Returns true if the next segment cannot be created, for example for lack of space, inodes or quota.
     bool is_preallocation_failing() const { return is_preallocation_failing_; }
-    /// False: the room that is left, in files and of the reserve, is kept for votes.
+    /// Returns false if the remaining space must be saved for votes, so the caller must not append new
+    /// entries.
     bool can_accept_entries() const;
-    /// Its files were removed while it runs: what is written now is lost when the process ends.
+    /// Returns true if the log's files were deleted while it was open. Later writes are lost when the process
+    /// exits.
     bool is_removed() const { return (is_disk_full_ || is_preallocation_failing_) && last_errno_ == ENOENT; }
-    /// Path of the segment that holds the entry; empty: none does.
+    /// Returns the path of the segment that contains entry `index`, or an empty string if there is none.
     std::string path_of_entry(Index index) const;
-    uint64_t total_bytes() const;  // of all its files
-    uint64_t live_bytes() const;   // of those that hold the log: without what is there to be used again
-    /// Of the segments that hold entries after this one, and of the one that is being written.
+    /// Returns the size of all segment files, including the preallocated file and those kept for recycling.
+    uint64_t total_bytes() const;
+    /// Returns the size of the segment files that are part of the log.
+    uint64_t live_bytes() const;
+    /// Returns the file size of the active segment plus the sealed segments that contain entries after
+    /// `index`.
     uint64_t bytes_after(Index index) const;
     /// Returns the file bytes that the log has used up since entry `index`, including padding and the unused
     /// ends of sealed segments. The result may be too high by 64 KiB, or by one segment after a restart.
@@ -133,7 +161,7 @@ private:
     void submit_group(bool is_closing_marker);
     void on_group_done();
     enum class Op : uint8_t { group = 1, roll_header, roll_footer, roll_seal, create, discard, drop };
-    /// Its upper 8 bits say what a completion belongs to.
+    /// Returns a unique completion token with `op` in its upper 8 bits.
     io::Token make_token(Op op) { return io::Token{uint64_t(op) << kOpShift | ++token_count_}; }
     static constexpr int kOpShift = 56;
     void submit_write(Op op, io::FileId file, uint64_t offset);
@@ -163,7 +191,7 @@ private:
     struct InFlightRead {
         ReadRequest request;
         uint64_t cookie;
-        Index truncated_after{UINT64_MAX};  // entries after this one were cut off since it began
+        Index truncated_after{UINT64_MAX};  // later entries were truncated during the read
     };
     std::unique_ptr<ReadJob> make_read_job(const ReadRequest& request);
     void read(std::unique_ptr<ReadJob> job, InFlightRead read);
@@ -193,32 +221,32 @@ private:
     Counters counters_;
     uint64_t token_count_ = 0;
 
-    // --- what was asked for and isn't durable yet
+    // --- writes that are not yet durable
     struct UnsyncedWrite {
         WriteId id;
-        Index last;  // durable once the log up to here is, and the hard state
+        Index last;  // the write is durable once this entry and the hard state are synced
         Instant requested_at;
     };
     std::deque<UnsyncedWrite> unsynced_;
-    // Invariant: pending_.begin() is the end of what was given to the lane, or the point of `cut_`.
+    // Invariant: pending_.begin() is the end of the entries submitted to the disk, or truncation_->point.
     PendingEntries pending_;
-    struct Truncation {  // what is on disk after `point` must go, so a roll is due
+    struct Truncation {  // a truncation of on-disk entries after `point`, which requires a roll
         LogPoint point;
-        bool is_reset = false;  // and all before it
+        bool is_reset = false;  // also discards all entries before `point`
     };
     std::optional<Truncation> truncation_;
-    HardState hard_state_;              // newest asked for
-    NumberedHardState submitted_hard_;  // newest given to the lane
+    HardState hard_state_;              // most recently requested
+    NumberedHardState submitted_hard_;  // most recently submitted to the disk
     WriteId newest_id_{};
     WriteId durable_{}, durable_reported_{};
     DurableEnd durable_end_;
 
-    // --- what is being written: one thing at a time, with the same bytes for every try
-    static constexpr Duration kRetryDelay = milliseconds(100);  // of a write or removal that was refused
+    // --- the write in flight; a retry writes the same bytes
+    static constexpr Duration kRetryDelay = milliseconds(100);  // after a failed write or removal
 
     struct DiskWrite {
-        bool is_in_flight = false;  // given to the disk
-        Instant retry_at = kNever;  // it was refused and waits for its next try
+        bool is_in_flight = false;
+        Instant retry_at = kNever;  // set after a failure
         Op op{};
         io::FileId file = io::kNoFile;
         uint64_t offset = 0;
@@ -235,16 +263,16 @@ private:
     };
     Group group_;
     Slice header_buffer_, zeros_;  // reused by every group
-    bool has_closing_marker_;      // the last group needs no witness
+    bool has_closing_marker_;      // the last group needs no later group to prove it was synced
     bool is_closing_ = false;
     Instant closing_marker_at_ = kNever;
     bool is_disk_full_ = false, is_preallocation_failing_ = false;
-    int last_errno_ = 0;  // errno of the last write or new segment that was refused
+    int last_errno_ = 0;  // from the last failed write or segment creation
 
     // --- segments
     static constexpr uint64_t kSegmentBytesMin = 8 * kBlockBytes;
-    static constexpr Duration kSpareRetryDelay = milliseconds(500);  // of the next segment's creation
-    static constexpr uint64_t kRecycledCountMin = 2;  // dropped segments that wait to be used again
+    static constexpr Duration kSpareRetryDelay = milliseconds(500);  // between preallocation attempts
+    static constexpr uint64_t kRecycledCountMin = 2;                 // dropped segments kept for recycling
 
     std::vector<Segment> segments_;  // the last one is active
     SegmentIndex active_index_;
@@ -252,59 +280,62 @@ private:
     uint64_t next_segment_id_;
     struct Roll {
         enum class Stage : uint8_t { spare, header, footer, seal } stage = Stage::spare;
-        uint64_t file_bytes_min = 0;  // of the new segment
+        uint64_t file_bytes_min = 0;  // minimum size of the new segment
         Segment next;
         FooterLocation footer;
         bool is_reset = false;
     };
     std::optional<Roll> roll_;
-    struct SpareSegment {  // the next segment, made ahead
+    struct SpareSegment {  // the preallocated next segment
         uint64_t id = 0, bytes = 0;
         io::FileId file = io::kNoFile;
         enum class State : uint8_t { none, creating, ready, discarding } state = State::none;
-        uint64_t recycled_id = 0;  // of the segment whose file it is made of; 0: a fresh one
+        uint64_t recycled_id = 0;  // the segment whose file is being recycled; 0 for a new file
     };
     SpareSegment spare_;
     Instant spare_retry_at_ = kNever;
     LogPoint drop_point_;
-    struct RecycledSegment {  // a segment that was dropped, and whose file may become the next one
+    struct RecycledSegment {  // a dropped segment whose file is kept for recycling
         uint64_t id, bytes;
     };
     bool keeps_recycled_ = true;
     uint64_t recycled_bytes_max_ = 0;       // see drop_below()
     std::deque<RecycledSegment> recycled_;  // oldest first
-    std::deque<uint64_t> obsolete_ids_;     // segments of a log that was replaced, oldest first
-    uint64_t dropping_id_ = 0;              // file to be removed; tried again when that fails
-    bool is_dropping_ = false;              // its removal is under way
+    std::deque<uint64_t> obsolete_ids_;     // segments discarded by reset(), oldest first
+    uint64_t dropping_id_ = 0;              // the file to remove; retried on failure
+    bool is_dropping_ = false;              // the removal is in flight
     Instant drop_retry_at_ = kNever;
 
     // --- reads
-    std::map<uint64_t, InFlightRead> reads_;  // by their numbers
+    std::map<uint64_t, InFlightRead> reads_;  // by read ID
     uint64_t read_count_ = 0;
     std::deque<ReadResult> read_results_;
     SparseIndexCache index_cache_;
-    /// Number of each cut of entries in files (from 1), and the first entry cut; both rise. Of older ones
-    /// only the lowest is kept, under the number of a later one.
+    /// The sequence number (from 1) and first removed index of each on-disk truncation. Both increase along
+    /// the queue. When the queue is full, the two oldest elements are merged into the later number and the
+    /// lower index.
     std::deque<std::pair<uint64_t, Index>> truncation_history_;
     uint64_t truncation_count_ = 0;
 
-    // --- damage
-    std::vector<Hole> holes_;  // in force, in order
+    // --- corruption
+    std::vector<Hole> holes_;  // clipped to the logical log, in index order
     struct ActiveRepair {
         Hole hole;
         std::vector<Slice> entries;
-        bool is_started = false;  // the job is under way; before it the segment has to be sealed
+        bool is_started = false;  // the job is running; the segment must be sealed first
     };
     std::optional<ActiveRepair> repair_;
     std::optional<RepairResult> repair_result_;
-    uint64_t scanning_id_ = 0;  // segment that is being read again
+    uint64_t scanning_id_ = 0;  // the segment being scanned for corruption, or 0
 };
 
-/// Opens the log of `options.dir` (blocking, before the loop starts). Errors: damaged (with file and offset),
-/// io, too_new. Everything returned is synced.
+/// Recovers and opens the log in `options.dir`. Blocks, so call it before the event loop starts. All returned
+/// state is synced. Fails with Errc::damaged (naming the file and offset) on corruption, Errc::conflict if
+/// the files belong to another log, Errc::too_new if a newer version wrote them, or Errc::io.
 Result<RecoveryResult> open(io::World& world, const Options& options);
 
-/// Makes the first segment of a new data directory (blocking; for init). The directory `dir` is made too.
+/// Creates the directory `options.dir` and an empty first segment, and syncs both. Blocks. Returns
+/// Errc::conflict if the segment already exists.
 Result<void> create_first_segment(io::Files& files, const Options& options);
 
 }  // namespace raftd::wal

@@ -1,5 +1,6 @@
-// Damage of the running log: what is damaged, kept in step with cuts and removals, and how a segment gets its
-// entries back. Nothing else changes a sealed segment, and this does it by a rename (H3).
+// Tracks the holes of the running log across truncations and dropped segments, and schedules scans and
+// repairs. Repair is the only operation that changes a sealed segment, and it does so with an atomic rename
+// (H3).
 #include <algorithm>
 #include <iterator>
 
@@ -61,18 +62,19 @@ void Wal::on_corruption_scan_done(std::unique_ptr<CorruptionScanJob> returned_jo
     if (!returned_job->is_finished) return scan_for_corruption(std::move(returned_job));
     const CorruptionScanJob& job = *returned_job;
     scanning_id_ = 0;
-    const bool was_dropped = find_segment(job.segment.key.id) == nullptr;  // its file may have gone first
+    const bool was_dropped = find_segment(job.segment.key.id) == nullptr;  // the file may be gone
     if (!job.error_message.empty() && !was_dropped)
         LogLine(world_.log, LogLevel::error, "wal_scan_failed")("why", job.error_message);
     add_holes(job.holes);
     for (const std::string& warning : job.warnings)
         LogLine(world_.log, LogLevel::warn, "wal_damage_survived")("what", warning);
-    // It may have been the newest vote: one more group repeats it.
+    // The corrupt group may have held the newest vote, so write another group to repeat it.
     if (!job.warnings.empty() && job.segment.key.id == active().key.id) has_closing_marker_ = false;
-    advance();  // a repair may wait for it
+    advance();  // a repair may be waiting for this scan
 }
 
-/// A hole that is known already stays as it is: it may be about to be filled.
+/// Adds the parts of `new_holes` that are not yet known. Known holes stay unchanged because a repair may be
+/// about to fill them.
 void Wal::add_holes(const std::vector<Hole>& new_holes) {
     for (Hole hole : new_holes) {
         const Segment* segment = find_segment(hole.segment_id);
@@ -88,8 +90,8 @@ void Wal::add_holes(const std::vector<Hole>& new_holes) {
     }
 }
 
-/// Room for a whole new file, and for the next segment if the active one has to be sealed first: the segment
-/// made ahead is kept for votes and rolls while the disk is full.
+// A repair needs space for a copy of the segment. If the segment must be sealed first, it also needs space
+// for a new spare, because a spare must remain available for votes and rolls on a full disk.
 bool Wal::has_space_to_repair(const Hole& hole) const {
     const Segment* segment = find_segment(hole.segment_id);
     if (segment == nullptr) return true;
@@ -105,20 +107,23 @@ void Wal::repair(const Hole& hole, std::vector<Slice> entries) {
     advance();
 }
 
-/// The active segment is sealed first: a file that is being written to can't be replaced. Before that comes
-/// the roll that makes a cut durable: without it the log needs what was cut off, and the repair of a clipped
-/// hole drops that.
+/// Starts the repair job when possible. The active segment must be sealed first, because a file cannot be
+/// replaced while it is being written. A pending truncation must be durable before that: until then recovery
+/// needs the truncated entries, which the repair of a clipped hole discards.
 void Wal::advance_repair() {
     const Segment* segment = find_segment(repair_->hole.segment_id);
     const bool still_exists =
         std::any_of(holes_.begin(), holes_.end(), [&target = repair_->hole](const Hole& hole) {
             return hole.segment_id == target.segment_id && hole.from == target.from && hole.to == target.to;
         });
-    if (segment == nullptr || !still_exists) return finish_repair("it was cut off, or is no longer needed");
-    if (!has_space_to_repair(repair_->hole)) return finish_repair("there is no room for the new file");
+    if (segment == nullptr || !still_exists)
+        return finish_repair("the entries were truncated or are no longer needed");
+    if (!has_space_to_repair(repair_->hole))
+        return finish_repair("not enough disk space for the repaired segment");
     if (truncation_ || scanning_id_ == segment->key.id) return;
     if (!segment->is_sealed) {
-        if (spare_.state == SpareSegment::State::ready) begin_roll(0);  // writes go on until there is one
+        if (spare_.state == SpareSegment::State::ready)
+            begin_roll(0);  // writes continue until a spare is ready
         return;
     }
     auto job = std::make_unique<RepairJob>();
@@ -134,7 +139,8 @@ void Wal::advance_repair() {
 }
 
 void Wal::repair(std::unique_ptr<RepairJob> job) {
-    // In line with the reads: one that began before it ends before it, and keeps no marks of the old file.
+    // Repairs share the read queue, so earlier reads finish first and cannot cache seek points of the old
+    // file afterward.
     world_.worker.submit(
         io::WorkQueue::read, std::move(job),
         [this](std::unique_ptr<RepairJob> returned_job) { on_repair_done(std::move(returned_job)); });

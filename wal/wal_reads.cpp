@@ -1,4 +1,4 @@
-// Reads of the running log: chooses the ranges of files that are in force and gives them to a job
+// Reads from the running log: selects the live ranges of the segments and passes them to a ReadJob
 // (wal/read_job.h).
 #include <algorithm>
 
@@ -9,9 +9,9 @@
 namespace raftd::wal {
 namespace {
 
-/// Reads that span more segments than this end there; the next read goes on.
+/// The maximum number of segments that one read covers.
 constexpr size_t kRangesMax = 8;
-/// Memory for one read, however much is asked for; a single entry may be larger.
+/// The maximum buffer size of one read, unless a single entry is larger.
 constexpr uint64_t kReadBytesMax = 16u << 20;
 constexpr size_t kTruncationHistoryMax = 16;
 
@@ -79,7 +79,7 @@ std::unique_ptr<ReadJob> Wal::make_read_job(const ReadRequest& request) {
             bytes += it->end_offset - from;
         }
     }
-    // The job fills memory that was made here: chunks are counted on the loop thread only.
+    // Allocate the buffer here, because chunks are accounted for only on the event loop thread.
     if (!job->ranges.empty()) {
         const uint64_t buffer_bytes_max = std::clamp(request.bytes_max, kBlockBytes, kReadBytesMax);
         job->buffer =
@@ -136,11 +136,11 @@ void Wal::on_read_done(std::unique_ptr<ReadJob> job, uint64_t read_id) {
     InFlightRead read = it->second;
     reads_.erase(it);
     const bool was_truncated = read.truncated_after != Index{UINT64_MAX};
-    // Its file may hold a newer segment by now, which looks like damage.
+    // The file of a dropped segment may have been recycled, which looks like corruption.
     const bool was_dropped = std::ranges::any_of(
         job->ranges, [this](const EntryRange& range) { return find_segment(range.key.id) == nullptr; });
-    if (job->bytes_needed != 0 &&
-        !was_truncated) {  // one entry larger than asked for: again, with memory for it
+    // If the first entry did not fit, retry with a larger buffer.
+    if (job->bytes_needed != 0 && !was_truncated) {
         job->buffer = Chunk::allocate(job->bytes_needed);
         job->bytes_needed = 0;
         job->code = ReadCode::past_end;
@@ -153,7 +153,7 @@ void Wal::on_read_done(std::unique_ptr<ReadJob> job, uint64_t read_id) {
         (was_truncated && (job->code != ReadCode::ok || job->last > read.truncated_after))) {
         result.code = ReadCode::discarded;
     } else {
-        // Somebody has removed a file that is part of the log: another try would find none either.
+        // A live segment was deleted externally, so a retry would fail too.
         if (job->code == ReadCode::discarded && !job->ranges.empty()) result.code = ReadCode::failed;
         copy_result(*job, result);
     }

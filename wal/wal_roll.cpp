@@ -1,4 +1,4 @@
-// Segments of the running log: making the next one ahead, rolling into it, removing old ones.
+// Manages the segments of the running log: preallocation, rolling, recycling and removal.
 #include <algorithm>
 #include <cerrno>
 
@@ -12,7 +12,7 @@
 namespace raftd::wal {
 namespace {
 
-/// One block that begins with `value`.
+/// Returns a block that contains `value` followed by zeros.
 template <class T>
 Slice make_block(const T& value) {
     Slice block = Chunk::allocate(kBlockBytes);
@@ -23,7 +23,8 @@ Slice make_block(const T& value) {
 
 }  // namespace
 
-/// Requires: the lane is idle, so every group is synced.
+/// Starts a roll to a segment of at least `file_bytes_min` bytes. The disk must be idle, so that every group
+/// is synced.
 void Wal::begin_roll(uint64_t file_bytes_min) {
     roll_ = Roll{};
     roll_->file_bytes_min = file_bytes_min;
@@ -34,17 +35,18 @@ void Wal::continue_roll() {
     if (!disk_write_.is_idle() || roll_->stage != Roll::Stage::spare) return;
     if (spare_.state == SpareSegment::State::ready) {
         if (spare_.bytes >= roll_->file_bytes_min) return write_roll_header();
-        // Too small for the entry that waits: another takes its place, under its own number.
+        // The spare is too small for the pending entry. Replace it with a larger spare that has a new ID.
         world_.disk.close(spare_.file);
         return discard_spare();
     }
     preallocate_spare();
     if (spare_.state == SpareSegment::State::none) is_disk_full_ = true;
     if (spare_.state == SpareSegment::State::creating)
-        world_.disk.expedite();  // it should have been ready by now
+        world_.disk.expedite();  // writes are now waiting for the spare
 }
 
-/// It must be gone before the next one is made: a start would take it for the one that follows.
+/// Removes the spare. This must finish before another spare is created, or recovery could mistake the old
+/// spare for the next segment.
 void Wal::discard_spare() {
     spare_.state = SpareSegment::State::discarding;
     spare_retry_at_ = kNever;
@@ -58,7 +60,7 @@ void Wal::write_roll_header() {
     next.file_bytes = spare_.bytes;
     next.base = next.end = next.logical_end = pending_.begin();
     roll_->is_reset = truncation_ && truncation_->is_reset;
-    truncation_.reset();  // from here on a cut is one of the new segment's base
+    truncation_.reset();  // the new segment's base now records the truncation
     disk_write_.parts.assign(
         1, make_block(make_segment_header(options_, next.key, next.base, &active(), next_hard_state(),
                                           next.file_bytes, roll_->is_reset)));
@@ -67,7 +69,7 @@ void Wal::write_roll_header() {
 
 void Wal::write_footer() {
     roll_->stage = Roll::Stage::footer;
-    // With a hole not all is known of the entries: a start has to scan the file.
+    // The index of a segment with holes is incomplete. Omit the footer, so that recovery scans the file.
     if (has_holes(active())) return write_seal();
     std::vector<std::byte> footer = encode_footer(active().key.id, active().end, active_index_);
     roll_->footer = {active().end_offset, footer.size(), checksum(footer, active().key.salt)};
@@ -104,10 +106,10 @@ void Wal::finish_roll() {
     active_file_ = spare_.file;
     spare_ = {};
     roll_.reset();
-    has_closing_marker_ = true;  // the seal witnesses the last group of the old segment
+    has_closing_marker_ = true;  // the seal proves that the last group was synced
     closing_marker_at_ = kNever;
     ++counters_.rolls;
-    // The new header holds the newest hard state: a write that asked for no more is durable without a group.
+    // The new header contains the newest hard state, so writes without new entries are already durable.
     const bool is_header_current = !truncation_ && hard_state_ == submitted_hard_.state;
     while (is_header_current && !unsynced_.empty() && unsynced_.front().last <= active().base.index) {
         durable_ = unsynced_.front().id;
@@ -119,9 +121,9 @@ void Wal::finish_roll() {
     advance();
 }
 
-/// Makes the next segment ahead, in the background. Below the reserve none is made ahead, but a roll that
-/// waits still gets one from the reserve: votes, and entries that are in logs already, wait for that (H19).
-/// The less room is left, the smaller it is; it has to do until someone makes room.
+/// Preallocates the next segment in the background. If free space is below the reserve, only a waiting roll
+/// gets a segment, because votes and already accepted entries depend on it (H19). The segment shrinks with
+/// the free space, so that the reserve lasts until an operator frees space.
 void Wal::preallocate_spare() {
     if (spare_.state != SpareSegment::State::none) return;
     if (spare_retry_at_ != kNever && (is_preallocation_failing_ || !roll_)) return;
@@ -137,9 +139,10 @@ void Wal::preallocate_spare() {
     spare_.bytes =
         round_up_to_block(std::max({target_bytes, kSegmentBytesMin, roll_ ? roll_->file_bytes_min : 0}));
     const std::string path = segment_path(options_.dir, spare_.id);
-    // Syncs the name as well: it must be durable before the old segment's seal names it; a lost name is a
-    // lost log. Blocks that were written before, however fast the log grows: syncs of a merely allocated file
-    // were 10 x slower under load (ext4, 3 members, 250 KiB a group).
+    // Both calls sync the directory entry. It must be durable before the old segment's seal refers to it, or
+    // a crash could make the log unrecoverable. Both also provide blocks that were already written, however
+    // fast the log grows: syncs of a file that was only allocated were 10 times slower under load (ext4, 3
+    // members, 250 KiB per group).
     if (can_recycle(spare_.bytes)) {
         spare_.recycled_id = recycled_.front().id;
         recycled_.pop_front();
@@ -155,7 +158,7 @@ void Wal::on_spare_created(io::Completed& completion) {
     const uint64_t recycled_id = std::exchange(spare_.recycled_id, 0);
     if (completion.error != 0) {
         if (recycled_id != 0)
-            dropping_id_ = recycled_id;  // if it is still there, it has to go before younger ones
+            dropping_id_ = recycled_id;  // if the file still exists, remove it before newer files
         LogLine(world_.log, LogLevel::warn, "wal_segment_refused")("errno", completion.error)("bytes",
                                                                                               spare_.bytes);
         spare_ = {};
@@ -194,19 +197,19 @@ LogPoint Wal::base_after_drop(Index last_index, uint64_t keep_bytes) const {
     return lowest_base({segments_.begin() + static_cast<std::ptrdiff_t>(first_kept), segments_.end()});
 }
 
-/// Those that are no more part of the log. Their files stay for a while: to use one again costs no block that
-/// is freed, and none that is zeroed.
+/// Moves the segments below the drop point from the log to the recycling queue. Recycling a file avoids both
+/// freeing and zeroing blocks.
 void Wal::retire_segments() {
     while (segments_.size() >= 2 && drop_point_.index != Index{}) {
         const Segment& oldest = segments_.front();
         if (!oldest.is_sealed || oldest.logical_end.index > drop_point_.index ||
             is_repairing_segment(oldest.key.id))
             break;
-        // A cut that isn't on disk yet: after a crash its end may be needed.
+        // Until a truncation is durable, recovery may still need the truncated end of this segment.
         if ((truncation_ || roll_) && oldest.logical_end != oldest.end) break;
         index_cache_.erase(oldest.key.id);
-        recycled_.push_back(
-            {oldest.key.id, has_holes(oldest) ? 0 : oldest.file_bytes});  // its disk may be bad there
+        // A size of 0 prevents recycling a file with holes, which may have bad blocks.
+        recycled_.push_back({oldest.key.id, has_holes(oldest) ? 0 : oldest.file_bytes});
         segments_.erase(segments_.begin());
         clip_holes();
     }
@@ -227,18 +230,20 @@ uint64_t Wal::recycled_count_max() const {
                : 0;
 }
 
-/// Whether the oldest file may be written over: it goes before all younger ones.
+/// Returns true if the oldest dropped file can be recycled as a segment of `bytes` bytes. Files must leave
+/// the directory in ID order.
 bool Wal::can_recycle(uint64_t bytes) const {
     if (recycled_.empty() || is_dropping_ || dropping_id_ != 0 || !obsolete_ids_.empty()) return false;
     return recycled_.front().bytes == bytes && scanning_id_ != recycled_.front().id;
 }
 
-/// Oldest first, one at a time, each removal synced before the next: what is left never has a gap.
+/// Removes the oldest unneeded file. Each removal is synced before the next, so that the remaining files
+/// never have a gap.
 void Wal::drop_next_file() {
     retire_segments();
     if (is_dropping_ || spare_.recycled_id != 0) return;
     if (dropping_id_ == 0 && !obsolete_ids_.empty()) {
-        if (is_repairing_segment(obsolete_ids_.front())) return;  // its name would come back
+        if (is_repairing_segment(obsolete_ids_.front())) return;  // the repair would recreate the file
         dropping_id_ = obsolete_ids_.front();
         obsolete_ids_.pop_front();
         index_cache_.erase(dropping_id_);
