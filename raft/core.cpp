@@ -1,4 +1,4 @@
-// Entry point of the core: term rule, dispatch by event and role, and assembly of what is owed.
+// The entry point of the core: term checks, event dispatch and output assembly.
 #include "raft/core.h"
 
 #include "base/check.h"
@@ -9,14 +9,14 @@ namespace raftd::raft {
 
 namespace {
 constexpr Index kIndexMax{uint64_t{1} << 62};
-// Each election raises the term by one, so no member can have missed this many. Without the limit, a single
-// wrong message could bring all members to the last term there is, and no leader could be elected any more.
+// Each election increments the term by one, so no member can fall this far behind. Without this limit, one
+// corrupt message could move all members to the maximum term and prevent any further election.
 constexpr uint64_t kTermJumpMax = uint64_t{1} << 40;
 bool is_plausible_term(Term received, Term current) {
     return received != Term{} && received < kTermMax && received <= current + kTermJumpMax;
 }
 
-/// The term that a message speaks for; a pre-vote and its grant name a term that no member is in yet.
+/// The term in a message. `is_actual` is false for pre-vote requests and grants, which carry a future term.
 struct MessageTerm {
     Term term;
     bool is_actual;
@@ -47,7 +47,7 @@ Core::State::State(const Options& options_in, NodeId self_in, const RecoveredSta
       durable(recovered.last),
       written_upto(recovered.last),
       unchanged_upto(recovered.last) {
-    // A term found in the log is newer than the one stored: no vote was given in it.
+    // If the log has a newer term than the hard state, this member has not voted in that term.
     if (log.last_id().term > hard.term) {
         hard = {log.last_id().term, NodeId{}};
         hard_dirty = true;
@@ -103,17 +103,17 @@ void Core::State::on(const ev::Durable& event) {
     if (is_leader())
         advance_commit();
     else if (std::holds_alternative<Candidate>(role))
-        count_votes();  // my own vote may count now
+        count_votes();  // the vote for itself may have become durable
 }
 
 void Core::State::on(const ev::Health& event) {
     health = event;
-    // Cut off in this very turn: the log's files will say so after the next write.
+    // The hole was truncated in this turn. The caller's health report lags until the next write.
     if (health.terms_known_from > log.last()) health.hole_first = health.terms_known_from = Index{};
     if (can_lead() || as<Follower>() != nullptr) return;
     auto* leader = as<Leader>();
     if (leader == nullptr)
-        become_follower(hard.term, NodeId{});  // it could still win
+        become_follower(hard.term, NodeId{});  // a candidate could otherwise still win
     else if (leader->transfer)
         leader->transfer->must_step_down = true;
     else
@@ -121,13 +121,13 @@ void Core::State::on(const ev::Health& event) {
 }
 
 void Core::State::on(const ev::Repaired& event) {
-    // Cut off meanwhile, maybe with other entries in its place by now. Equal (index, term) means an equal
-    // prefix.
+    // Ignore the repair if the entries have since been compacted, truncated or replaced. By the Log Matching
+    // Property, an equal index and term imply an equal prefix.
     if (event.last <= log.base().index || event.last > log.last() ||
         log.term_at(event.last) != event.runs.back().term)
         return;
     const uint64_t version = log.config_version();
-    // A snapshot may have ended in the middle of them.
+    // A snapshot may cover part of the repaired range.
     log.replace_metadata(std::max(event.first, log.base().index + 1), event.last, event.runs, event.configs);
     if (is_leader() && log.config_version() != version) on_config_changed();
 }
@@ -149,7 +149,7 @@ void Core::State::on(const ev::PeerHealth& event) {
     auto at = std::find(ineligible_peers.begin(), ineligible_peers.end(), event.id);
     if (event.can_lead && at != ineligible_peers.end()) ineligible_peers.erase(at);
     if (event.can_lead || at != ineligible_peers.end()) return;
-    // A member that was unfit when it left never takes that back.
+    // A member that was removed while ineligible never reports recovery, so prune such members.
     if (ineligible_peers.size() >= kVotersMax)
         std::erase_if(ineligible_peers, [&](NodeId id) { return !is_member(membership(), id); });
     ineligible_peers.push_back(event.id);
@@ -158,8 +158,9 @@ void Core::State::on(const ev::PeerHealth& event) {
 // The members of a new cluster have no leader to wait for, so each new connection schedules an early
 // election. If a leader does exist, the other members refuse the pre-vote.
 //
-// A closed connection of the leader most often means that its process is gone. Stickiness ends here, so that
-// this member grants a pre-vote; those that still hear the leader refuse, so a mere reset changes nothing.
+// If the leader's connection closes, the leader has probably crashed. Leader stickiness is disabled so that
+// this member grants pre-votes. A mere connection reset is harmless, because the members that still hear from
+// the leader reject the pre-vote.
 void Core::State::on(const ev::LinkChanged& event) {
     if (event.up) record_contact(event.peer);
     auto* follower = as<Follower>();
@@ -173,8 +174,9 @@ void Core::State::on(const ev::LinkChanged& event) {
     follower->election_at = std::min(follower->election_at, early_election_time());
 }
 
-// The source's snapshot may end with an old entry that was committed in its present term (figure 8). A leader
-// of an earlier term may have another entry there, and must not be listened to once the snapshot is in force.
+// The snapshot may end with an old entry that was committed only in the sender's current term (Figure 8 in
+// the Raft paper). A leader of an earlier term may have a different entry at that index, so this member must
+// adopt the sender's term before it installs the snapshot.
 void Core::State::on(const ev::SnapshotProgress& event) {
     if (!is_plausible_term(event.term, hard.term)) return;
     if (event.term > hard.term) return become_follower(event.term, NodeId{});
@@ -212,8 +214,8 @@ bool Core::State::apply_term_rule(const ev::Message& event) {
     return false;
 }
 
-// The sender of an older term is told mine; otherwise two sides that can't win may wait for each other for
-// ever. Old answers mean nothing any more and get no reply.
+// Responds to a stale request with the current term. Otherwise two members that cannot win an election could
+// wait for each other forever. Stale responses are dropped.
 void Core::State::reject_stale(const ev::Message& event) {
     if (const auto* append = std::get_if<msg::AppendEntries>(&event.message))
         send_when_durable(
@@ -249,7 +251,7 @@ Core::AppendResult Core::State::dispatch(const ev::Message& event) {
     return {log.last(), log.last()};
 }
 
-// From here on, everything that vouched for the entries that are cut vouches for less.
+// Truncates the log and lowers every index that refers to the removed entries.
 void Core::State::truncate_suffix(Index keep_upto) {
     CHECK_GE(raw(keep_upto), raw(commit));
     log.truncate_after(keep_upto);
@@ -294,7 +296,7 @@ void Core::State::collect_output(Output& output) {
     if (hard_dirty || unchanged_upto < written_upto || log.last() > written_upto || output.reset) {
         const WriteId id = ++last_write;
         output.write = {id, hard, std::min(unchanged_upto, written_upto), log.last()};
-        if (hard_dirty || output.reset) hard_write = id;  // nothing is sent before a new log is begun
+        if (hard_dirty || output.reset) hard_write = id;  // messages also wait for a log reset
         hard_dirty = false;
         written_upto = unchanged_upto = log.last();
         pending_writes.push_back({id, log.last(), now});
@@ -304,7 +306,7 @@ void Core::State::collect_output(Output& output) {
                                queued.needs_hard_state ? pending_hard_state_write() : WriteId{}});
     outbox.clear();
     flush_append_ack(output);
-    // The no-op that is due now goes out with the new leader's first messages.
+    // Delay a new leader's first messages until they can carry its no-op entry.
     const auto* leader_state = as<Leader>();
     const bool is_noop_due = leader_state != nullptr && leader_state->round == 1 && output.proposal &&
                              output.proposal->kind == EntryKind::noop;

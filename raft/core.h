@@ -1,6 +1,5 @@
-// The Raft algorithm as a deterministic state machine (thesis chapters 3, 4, 6, 9.6). One thread; no I/O.
-// `step` changes state, `collect`, called once a turn, returns everything owed since the last call,
-// `deadline` says when to call again.
+// The Raft algorithm as a deterministic state machine (thesis chapters 3, 4 and 6, and section 9.6).
+// raft/README.md lists the caller's obligations.
 #pragma once
 
 #include <memory>
@@ -9,83 +8,113 @@
 
 namespace raftd::raft {
 
+/// The state of a member in Raft. A pre-candidate is collecting pre-votes (thesis 9.6).
 enum class Role : uint8_t { follower, pre_candidate, candidate, leader };
 
-/// How a leader stands with one follower (docs: raft/README.md).
+/// How the leader replicates to a follower: it searches for the last common entry (probe), pipelines entries
+/// (stream), or waits for the follower to install a snapshot (snapshot).
 enum class FollowerMode : uint8_t { probe, stream, snapshot };
 
-/// State for people, checks and `raftctl debug dump`. A copy; costs one pass over the members.
+/// A copy of a core's state, for status output, checks and `raftctl debug dump`.
 struct Status {
+    /// The leader's view of one follower.
     struct Follower {
         NodeId id;
         FollowerMode mode;
-        Index match, next;
+        Index match, next;  // matchIndex and nextIndex in the Raft paper
         uint64_t in_flight_bytes;
-        Instant last_contact;  // last answer of the present term
-        bool regressed;        // reported less than it had acknowledged in this term: its disk lost data (H2)
-        bool caught_up;        // answers, and has nearly all of the log: fit to become a voter
+        Instant last_contact;  // time of the last response in the current term
+        bool regressed;        // reported a shorter log than it acknowledged in this term: data was lost (H2)
+        bool caught_up;        // responsive and close enough to the end of the log to become a voter
     };
     Role role;
     Term term;
-    NodeId vote, leader;  // leader 0: not known
+    NodeId vote, leader;  // 0 if there is no vote or the leader is unknown
     Index commit, durable, last;
-    EntryId base;
-    bool accepts_proposals;  // leads, and takes proposals (not in a transfer, own disk not stalled)
-    Index first_needed;      // log files from here on are still needed by a follower
+    EntryId base;            // the last entry before the start of the log
+    bool accepts_proposals;  // see Core::accepts_proposals()
+    Index first_needed;      // the first entry that some follower may still need
     ConfigEntry membership;
-    std::vector<Follower> followers;  // only while leading
-    NodeId transfer_to{};             // of a leader that is handing over
+    std::vector<Follower> followers;  // empty unless this member is the leader
+    NodeId transfer_to{};             // target of the leadership transfer in progress, or 0
 };
 
+/// The Raft state machine of one member. Pass events to step(), call collect_output() after each batch of
+/// events (a turn), and pass ev::Tick when deadline() is reached. A Core performs no I/O and is not
+/// thread-safe.
 class Core {
 public:
-    /// What became of the entries of a Propose or an Append: the log keeps its own entries up to keep_upto
-    /// and took (keep_upto, last] from the event. Nothing taken: last == keep_upto.
+    /// Describes how an event changed the log. The caller must keep its entries up to `keep_upto`, discard
+    /// the rest, and append the event's entries in (keep_upto, last]. If the log is unchanged, both fields
+    /// equal the last index.
     struct AppendResult {
         Index keep_upto, last;
     };
 
+    /// Starts member `self` as a follower with the durable state `recovered`, which is copied. `seed`
+    /// determines the randomized election timeouts.
     Core(const Options& options, NodeId self, const RecoveredState& recovered, uint64_t seed, Instant now);
-    Core(const Core&);  // a Core is a value: black box and model checker copy it
+    Core(const Core&);  // deep copy, used by the black box and the model checker
     Core(Core&&) noexcept;
     Core& operator=(Core&&) noexcept;
     ~Core();
 
+    /// Processes one event. Any resulting writes and messages are returned by the next collect_output().
+    ///
+    /// Returns the change that the caller must make to its log before passing the next event. Only
+    /// ev::Propose and an AppendEntries message add entries. Aborts if the caller violates an event's
+    /// preconditions; malformed messages from peers are ignored.
     AppendResult step(const Event& event);
-    /// Fills `output` (cleared first; reused, so the steady state does not allocate).
+    /// Clears `output` and fills it with the work that has accumulated since the last call. Reuse the same
+    /// Output to avoid allocations.
     void collect_output(Output& output);
+    /// Returns the time at which the caller must pass ev::Tick, or kNever if no timer is running. Any step
+    /// can change the deadline.
     Instant deadline() const;
 
-    /// The id of the next entry to be proposed. Requires: leads.
+    /// Returns the term and index that the next proposed entry must have. Valid only on the leader.
     EntryId next_id() const;
-    /// What step would keep of the present log for this append: nullopt when it would refuse the message
-    /// (stale term, no match at prev). The caller checks the chain there first (H15).
+    /// Returns the `keep_upto` that step() would return for this AppendEntries message, without changing any
+    /// state. Returns std::nullopt if step() would not accept the message, for example because its term is
+    /// stale or `prev` does not match. This lets the caller verify the chain first (H15).
     std::optional<Index> preview_append(const msg::AppendEntries& append,
                                         std::span<const EntryMeta> entries) const;
-    /// Whether a snapshot up to `at` may be installed now: it goes beyond the commit index, and it is known
-    /// whether this log holds `at`.
+    /// Returns true if a snapshot that ends at `last_included` can be installed now. The snapshot must extend
+    /// past the commit index, and a hole must not hide whether the log contains that entry.
     bool can_install(EntryId last_included) const;
-    /// Whether a change to `target` (not joint; its `next` is empty) may begin now.
+    /// Returns the reason why a membership change to `target` cannot begin now, or std::nullopt if it can.
+    /// `target` must not be a joint configuration.
     std::optional<ChangeRefusal> check_change(const Configuration& target) const;
     /// Returns true while this leader waits for the new voters of a change to sync a fresh entry. The check
     /// ends with a request for the joint configuration, or without one after two election timeouts.
     bool is_checking_writes() const;
-    /// The highest id that a member ever had here: a new one must be above it.
+    /// Returns the highest member ID ever used in this cluster. A new member needs a higher ID.
     NodeId max_member_id() const;
 
     Role role() const;
+    /// Returns the current term, which may not be durable yet.
     Term term() const;
+    /// Returns the leader of the current term, or 0 if the leader is unknown.
     NodeId leader() const;
+    /// Returns the commit index.
     Index commit() const;
+    /// Returns the index of the last log entry, which may not be durable yet.
     Index last() const;
-    Term term_at(Index index) const;  // 0 when it isn't known (below the base, after the end)
+    /// Returns the term of the entry at `index`, or 0 if `index` is before the base or after the last entry.
+    Term term_at(Index index) const;
+    /// Returns true if this member is the leader, no leadership transfer is in progress, and its disk is not
+    /// stalled.
     bool accepts_proposals() const;
+    /// Returns a copy of the current state. Takes time linear in the number of members.
     Status status() const;
 
-    /// All invariants after every step, at linear cost (raft/invariants.h). On by itself with RAFTD_DCHECK.
+    /// Enables or disables checking all invariants after every step (raft/invariants.h), which takes linear
+    /// time. The checks are enabled by default if RAFTD_DCHECK is defined.
     void set_invariant_checks(bool enabled);
 
-    struct State;  // raft/state.h: for raft/ itself, its tests and the black box
+    /// The internal state (raft/state.h). Intended only for raft/, its tests and the black box.
+    struct State;
+    /// Creates a core that resumes from `state`. Used by load_core().
     explicit Core(std::unique_ptr<State> state);
     const State& state() const { return *state_; }
 

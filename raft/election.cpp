@@ -1,4 +1,4 @@
-// Who leads: timeouts, pre-votes, votes (thesis 3.4, 9.6; H21).
+// Leader election: timeouts, pre-votes and votes (thesis 3.4, 9.6; H21).
 #include "base/check.h"
 #include "raft/state.h"
 
@@ -15,10 +15,12 @@ bool Core::State::can_campaign() const {
            !is_disk_stalled(options.disk_stall_max);
 }
 
-// A voter. Or a member that leaves by a C_new which isn't known to be committed: its log may be the only one
-// that has C_new, and then no other member can be elected (thesis 4.2.2). Or a learner that a C_old,new of an
-// older term makes a voter, in a log that is too old to get its vote: the member with that log can't be
-// elected without it. The last two ask for votes, but have none of their own.
+// Three kinds of members campaign. The last two request votes, but their own votes do not count.
+// 1. A voter.
+// 2. A member that is removed by a C_new that is not known to be committed. Its log may be the only one
+//    that contains C_new, in which case no other member can be elected (thesis 4.2.2).
+// 3. A learner that is a voter in another member's C_old,new from an older term. That member needs the
+//    learner's vote, but its log is too old to receive it.
 bool Core::State::should_campaign() const {
     const ConfigEntry& newest = log.active_config();
     if (removed_at_index != Index{} && removed_at_index >= newest.index) return false;
@@ -48,7 +50,7 @@ void Core::State::become_follower(Term term, NodeId leader_id) {
     if (term > hard.term) {
         hard = {term, NodeId{}};
         hard_dirty = true;
-        outbox.clear();  // they speak of a term that is over for me
+        outbox.clear();  // the queued messages belong to the old term
         pending_ack = {};
         promised_match = Index{};
     }
@@ -59,7 +61,7 @@ void Core::State::become_follower(Term term, NodeId leader_id) {
 
 void Core::State::on_leader_contact(NodeId from) {
     auto* follower = as<Follower>();
-    if (follower == nullptr) {  // a campaign that another member has won
+    if (follower == nullptr) {  // another candidate won the election
         become_follower(hard.term, from);
         return;
     }
@@ -88,7 +90,7 @@ void Core::State::pre_campaign() {
     pre.votes.record(self, true);
     role = std::move(pre);
     for (NodeId id : voters_of(membership()))
-        if (id != self)  // asking promises nothing, so it needn't wait for the disk
+        if (id != self)  // a pre-vote changes no durable state, so it need not wait for the disk
             send_now(id, msg::RequestVote{hard.term + 1, log.last_id(), true, false});
     count_votes();
 }
@@ -125,7 +127,7 @@ void Core::State::become_leader() {
     leader.heartbeat_at = now + options.heartbeat;
     leader.priority_transfer_at = now + options.election_timeout * 10;
     role = std::move(leader);
-    on_config_changed();  // fills the leader's `followers`
+    on_config_changed();  // populates Leader::followers
     track_removed_members();
 }
 
@@ -139,15 +141,15 @@ void Core::State::step_down() {
                                                             : Output::TransferResult::lost_leadership;
 }
 
-// A vote depends on log and term only, whatever I believe my role or the candidate's to be. The answer leaves
-// once the vote is on disk (Pump::defer_until_durable).
+// The vote does not depend on whether the local configuration lists either member as a voter (thesis 4.1).
+// The response is sent once the vote is durable (Pump::defer_until_durable).
 void Core::State::on_request_vote(NodeId from, const msg::RequestVote& vote) {
     const bool is_vote_available = vote.term > hard.term || hard.vote == NodeId{} || hard.vote == from;
     const bool is_term_open = vote.term >= hard.term && !(vote.term == hard.term && leader() != NodeId{});
     const bool is_log_ok = is_up_to_date(vote.last, log.last_id());
     const bool granted = is_term_open && is_vote_available && health.can_vote &&
                          (vote.transfer || !has_live_leader()) && is_log_ok;
-    // The candidate has a newer configuration than I have.
+    // A candidate that asks a non-voter for its vote has a newer configuration.
     if (is_term_open && !is_log_ok && leader() == NodeId{} && !is_voter(membership(), self) &&
         vote.last.index > log.active_config().index)
         is_vote_needed = true;
@@ -172,7 +174,8 @@ void Core::State::on_request_vote(NodeId from, const msg::RequestVote& vote) {
     if (hard.vote != from) {
         CHECK_EQ(raw(hard.vote), 0u);
         become_follower(hard.term, NodeId{});
-        // Durable with the next write, in Wal::on_group_done(). `send_when_durable` holds the answer back.
+        // The vote becomes durable with the next write, in Wal::on_group_done(). send_when_durable() delays
+        // the response until then.
         hard.vote = from;
         hard_dirty = true;
     } else if (auto* follower = as<Follower>()) {
@@ -181,7 +184,7 @@ void Core::State::on_request_vote(NodeId from, const msg::RequestVote& vote) {
     send_when_durable(from, msg::VoteResponse{hard.term, true, false, Index{}});
 }
 
-/// That holds in every term: an id never comes back.
+/// Records that this member was removed. The response's term is irrelevant, because IDs are never reused.
 void Core::State::record_removal(const msg::VoteResponse& response) {
     if (!response.granted && response.removed_at > removed_at_index &&
         response.removed_at >= log.active_config().index)

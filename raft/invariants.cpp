@@ -88,7 +88,7 @@ void check_transition(const InvariantBaseline& before, const Core::State& after)
     if (after.hard.term == before.hard.term && before.hard.vote != NodeId{})
         CHECK_EQ(raw(after.hard.vote), raw(before.hard.vote));
     CHECK_GE(raw(after.commit), raw(before.commit));
-    // A committed entry stays what it was.
+    // A committed entry never changes.
     if (before.commit >= after.log.base().index) CHECK(after.log.matches(before.committed));
     const bool same_term = after.hard.term == before.hard.term;
     if (before.role == Role::leader && after.is_leader() && same_term) CHECK(after.log.matches(before.last));

@@ -1,12 +1,12 @@
-// What must hold of a state, and of two states with one event between them. Costs linear time; run after
-// every step and collect while Core::set_invariant_checks(true) is in force (tests, simulator, RAFTD_DCHECK).
+// Invariant checks for the core's state and state transitions. The checks take linear time. They run after
+// every step() and collect_output() if Core::set_invariant_checks() enabled them.
 #pragma once
 
 #include "raft/core.h"
 
 namespace raftd::raft {
 
-/// What a later state is compared with.
+/// The values that check_transition() needs from the state before an event.
 struct InvariantBaseline {
     HardState hard;
     Index commit;
@@ -14,10 +14,12 @@ struct InvariantBaseline {
     Role role;
 };
 
+/// Returns the baseline of `state` for a later call to check_transition().
 InvariantBaseline capture_baseline(const Core::State& state);
-/// CHECKs the invariants of one state.
+/// Aborts if `state` violates an invariant.
 void check_invariants(const Core::State& state);
-/// CHECKs what one event may change.
+/// Aborts if a single event cannot legally lead from `before` to `after`, for example if the term or the
+/// commit index decreased.
 void check_transition(const InvariantBaseline& before, const Core::State& after);
 
 }  // namespace raftd::raft

@@ -27,7 +27,7 @@ void EntrySizes::truncate_after(Index keep_upto) {
 Index EntrySizes::last_within(Index first, Index last, uint64_t bytes_max) const {
     const uint64_t limit = start_offset(first) + bytes_max;
     if (end_offset(last) <= limit) return last;
-    uint64_t low = 0, high = last - first;  // entries that fit: in [low, high]
+    uint64_t low = 0, high = last - first;  // the number of entries that fit is in [low, high]
     while (low < high) {
         const uint64_t middle = (low + high + 1) / 2;
         if (end_offset(first + (middle - 1)) <= limit)
@@ -60,7 +60,7 @@ void Log::raise_max_member_id(const Configuration& members) {
 Term Log::term_at(Index index) const {
     if (index > last_ || index < base_.index) return Term{};
     if (index == base_.index) return base_.term;
-    if (index >= runs_.back().first) return runs_.back().term;  // nearly always
+    if (index >= runs_.back().first) return runs_.back().term;  // the common case
     auto after = std::upper_bound(runs_.begin(), runs_.end(), index,
                                   [](Index at, const TermRun& run) { return at < run.first; });
     return std::prev(after)->term;
@@ -130,7 +130,7 @@ void Log::replace_metadata(Index first, Index last, std::span<const TermRun> run
 }
 
 void Log::compact(EntryId upto) {
-    if (upto.index <= base_.index) return;  // an installed snapshot was further than the files
+    if (upto.index <= base_.index) return;  // an installed snapshot already advanced the base
     CHECK(matches(upto));
     base_ = upto;
     size_t run = 0;

@@ -1,6 +1,5 @@
-// The log as the core knows it: which term each entry has (as runs), where configurations are, and how large
-// the newest entries are. No payloads, nothing per entry but a size in a bounded ring. Indexes run from
-// base + 1 to last; the base itself is known by term and index only (genesis or snapshot).
+// The core's view of the log: terms (run-length encoded), configurations, and the sizes of recent entries.
+// Payloads are not stored.
 #pragma once
 
 #include <algorithm>
@@ -13,24 +12,29 @@
 
 namespace raftd::raft {
 
-/// Sizes of the newest entries, as running sums, so that a range costs one subtraction.
+/// The sizes of the most recent entries. They are stored as prefix sums, so the size of a range takes
+/// constant time.
 class EntrySizes {
 public:
-    /// Keeps at most `bytes_max` bytes' worth of entries (but always one) and at most kEntriesMax of them.
+    /// Tracks at most kEntriesMax entries with a total size of at most `bytes_max`. The newest entry is
+    /// tracked even if it is larger.
     explicit EntrySizes(uint64_t bytes_max) : bytes_max_(bytes_max) {}
     static constexpr size_t kEntriesMax = size_t{1} << 17;
 
+    /// Records the size of the next entry, and evicts the oldest entries if a limit is exceeded.
     void push(Index index, uint32_t bytes);
+    /// Removes the entries after `keep_upto`.
     void truncate_after(Index keep_upto);
     void clear() { end_offsets_.clear(); }
     bool contains(Index index) const {
         return !end_offsets_.empty() && index >= first_ && index - first_ < end_offsets_.size();
     }
-    /// Bytes of [first, last]. Requires: holds both.
+    /// Returns the total size of the entries in [first, last]. Both must be tracked.
     uint64_t bytes(Index first, Index last) const { return end_offset(last) - start_offset(first); }
-    /// The greatest index in [first, last] with [first, index] within bytes_max; first - 1 when not even one
-    /// fits.
+    /// Returns the greatest index in [first, last] such that the entries in [first, index] fit in
+    /// `bytes_max`, or first - 1 if no entry fits. Both bounds must be tracked.
     Index last_within(Index first, Index last, uint64_t bytes_max) const;
+    /// Returns the index of the oldest tracked entry.
     Index first() const { return first_; }
     size_t count() const { return end_offsets_.size(); }
     uint64_t total_bytes() const { return end_offsets_.empty() ? 0 : end_offsets_.back() - base_offset_; }
@@ -47,51 +51,58 @@ private:
     }
 
     uint64_t bytes_max_;
-    uint64_t base_offset_ = 0;  // sum before the first entry that is kept
+    uint64_t base_offset_ = 0;  // prefix sum before the oldest tracked entry
     Index first_{};
     Ring<uint64_t> end_offsets_;
 };
 
+/// The metadata of the entries in (base, last]. The base is the genesis or the last compacted entry, of which
+/// only the term and index are known.
 class Log {
 public:
     explicit Log(uint64_t sizes_bytes_max) : sizes_(sizes_bytes_max) {}
-    /// Requires: runs rise in term and index; configs has at least the base's.
+    /// Builds the log from `recovered`, whose runs must increase in term and index and whose configurations
+    /// must include that of the base. `sizes_bytes_max` is the limit for EntrySizes.
     Log(const RecoveredState& recovered, uint64_t sizes_bytes_max);
 
     EntryId base() const { return base_; }
     Index last() const { return last_; }
     EntryId last_id() const { return {term_at(last_), last_}; }
-    /// 0 when unknown (below the base, after the end).
+    /// Returns the term of the entry at `index`, or 0 if `index` is before the base or after the last entry.
     Term term_at(Index index) const;
+    /// Returns true if `at` is the base or an entry in this log.
     bool matches(EntryId at) const {
         return at.index >= base_.index && at.index <= last_ && term_at(at.index) == at.term;
     }
-    /// The greatest index <= `at.index` here whose term is <= `at.term`; the base's when none above it is.
+    /// Returns the last entry whose index is at most `at.index` and whose term is at most `at.term`, or the
+    /// base if there is no such entry.
     EntryId find_conflict_by_term(EntryId at) const;
 
-    /// Requires: entries follow the end.
+    /// Appends `entries`, which must directly follow the last entry.
     void append(std::span<const EntryMeta> entries);
-    /// Requires: base <= keep.
+    /// Removes the entries after `keep_upto`, which must not be before the base.
     void truncate_after(Index keep_upto);
-    /// The runs and configurations of [first, last], which had been damaged, replace what the log assumed
-    /// there. Requires: base < first, last <= last(); `runs` cover all of it, and maybe what lies before it.
+    /// Replaces the assumed terms and configurations of the repaired entries in [first, last] with the actual
+    /// ones. The range must be within (base, last()]. `runs` must cover the range and may start before it.
     void replace_metadata(Index first, Index last, std::span<const TermRun> runs,
                           std::span<const ConfigEntry> configs);
-    /// The base moves up; entries after it stay. Requires: matches(upto).
+    /// Advances the base to `upto` and keeps the later entries. Has no effect if `upto` is not after the
+    /// base; otherwise matches(upto) must be true.
     void compact(EntryId upto);
-    /// Nothing is left but the base and its configuration.
+    /// Discards all entries and restarts the log at `base` with the configuration `members`.
     void reset(EntryId base, const Configuration& members);
-    /// The configuration at the base is replaced by what a snapshot says it is.
+    /// Replaces the configuration at the base with `members`, which comes from a snapshot.
     void set_base_config(const Configuration& members);
 
-    /// The configuration in force: the newest in the log, else the base's.
+    /// Returns the latest configuration, whether or not it is committed (thesis 4.1).
     const ConfigEntry& active_config() const { return configs_.back(); }
-    /// The newest at or below `index`.
+    /// Returns the latest configuration at or before `index`, or the oldest known configuration if there is
+    /// none.
     const ConfigEntry& config_at(Index index) const;
-    /// The highest id of any member that was ever seen; doesn't fall with a truncation.
+    /// Returns the highest member ID ever seen. Truncation does not lower this value.
     NodeId max_member_id() const { return max_member_id_; }
     void raise_max_member_id(NodeId upto) { max_member_id_ = std::max(max_member_id_, upto); }
-    /// Rises whenever the configuration in force may have changed.
+    /// Returns a counter that increases whenever the active configuration may have changed.
     uint64_t config_version() const { return config_version_; }
     const EntrySizes& sizes() const { return sizes_; }
     std::span<const TermRun> runs() const { return runs_; }
@@ -105,8 +116,8 @@ public:
 private:
     EntryId base_;
     Index last_{};
-    std::vector<TermRun> runs_;         // Invariant: first > base, rising in term and first
-    std::vector<ConfigEntry> configs_;  // Invariant: not empty, rising; [0] is at or below the base
+    std::vector<TermRun> runs_;         // all start after the base; terms and indexes increase
+    std::vector<ConfigEntry> configs_;  // sorted and never empty; the first is at or before the base
     uint64_t config_version_ = 1;
     NodeId max_member_id_{};
     EntrySizes sizes_;

@@ -1,19 +1,18 @@
-// Who the members are (joint consensus only, thesis 4.3), handing leadership over (3.10), and what snapshots
-// do to the log. The configuration in force is the newest in the log, else the base's; Log keeps that true by
-// itself.
+// Membership changes by joint consensus (thesis 4.3), leadership transfer (thesis 3.10), and snapshot
+// installation. Log tracks the active configuration, which is always the latest one.
 #include "base/check.h"
 #include "raft/state.h"
 
 namespace raftd::raft {
 
-// --- the state of followers
+// --- follower state
 
-/// It answered in this term, recently.
+/// Returns true if the follower has responded in this term, less than `within` ago.
 bool Core::State::is_responsive(const Progress& progress, Duration within) const {
     return progress.round != 0 && now - progress.last_contact < within;
 }
 
-/// What it lacks is no more than what may be in flight to it anyway.
+/// Returns true if the follower is streaming and lags by at most half of the in-flight limit.
 bool Core::State::is_caught_up(const Progress& progress) const {
     if (progress.mode != FollowerMode::stream || progress.regressed || progress.has_chain_mismatch)
         return false;
@@ -22,7 +21,8 @@ bool Core::State::is_caught_up(const Progress& progress) const {
            log.sizes().bytes(progress.match + 1, log.last()) <= options.in_flight_bytes_max / 2;
 }
 
-/// Whether a majority of this half's voters answered within T and, if asked for, has nearly all of the log.
+/// Returns true if a majority of the voters in `voter_set` responded within the election timeout and, if
+/// `must_be_caught_up` is set, are caught up.
 bool Core::State::has_responsive_majority(const std::vector<Member>& voter_set,
                                           bool must_be_caught_up) const {
     const auto& leader = std::get<Leader>(role);
@@ -43,7 +43,7 @@ bool Core::State::can_accept_appends(NodeId id) const {
            peer_can_lead(id);
 }
 
-/// Returns true if a majority of the voters in `half` can accept appends.
+/// Returns true if a majority of the voters in `voter_set` can accept appends.
 bool Core::State::has_append_quorum(const std::vector<Member>& voter_set) const {
     return quorum_value({voter_set, {}, false},
                         [&](NodeId id) -> uint64_t { return can_accept_appends(id); }) == 1;
@@ -51,8 +51,8 @@ bool Core::State::has_append_quorum(const std::vector<Member>& voter_set) const 
 
 // --- changes
 
-// A change of voters takes two entries: (1 2 3) -> (1 2 3)&&(3 4 5) -> (3 4 5). In between, both halves must
-// agree.
+// Changing the voters takes two entries: (1 2 3) -> (1 2 3)&&(3 4 5) -> (3 4 5). Between them, decisions
+// require a majority of both sets.
 namespace {
 Configuration enter_joint(const Configuration& config, const std::vector<Member>& target) {
     return {config.current, target, true};
@@ -98,7 +98,7 @@ std::optional<ChangeRefusal> Core::State::check_new_voters(const std::vector<Mem
             return ChangeRefusal::not_caught_up;
         can_added_voters_append &= can_accept_appends(id);
     }
-    // Each half must be able to decide from the first moment, and must stay so.
+    // Both the old and the new voters must have a working majority as soon as the change begins.
     if (!has_responsive_majority(current, false) || !has_responsive_majority(target, true))
         return ChangeRefusal::would_lose_quorum;
     // If appends are refused already, as when all disks are full, the change cannot make that worse and may
@@ -114,7 +114,7 @@ void Core::State::on(const ev::ProposeMembership& event) {
 
 void Core::State::begin_change(const std::vector<Member>& target) {
     auto& leader = std::get<Leader>(role);
-    // A change of learners alone moves no quorum and needs no joint step.
+    // A change that affects only learners leaves the quorum unchanged and needs no joint configuration.
     if (voters_of(target) == voters_of(membership().current)) {
         leader.pending_config = Configuration{target, {}, false};
     } else if (!options.check_writes) {
@@ -146,26 +146,26 @@ void Core::State::advance_write_check() {
     leader.write_check.reset();
 }
 
-/// At each heartbeat: what the configuration in force asks its leader to do by itself.
+/// Runs at each heartbeat. Drops removed followers, promotes learners and applies leader priorities.
 void Core::State::maintain_membership() {
     auto& leader = std::get<Leader>(role);
     for (Progress& progress : leader.followers)
         progress.caught_up_rounds = is_responsive(progress, election_timeout_min()) && is_caught_up(progress)
                                         ? progress.caught_up_rounds + 1
                                         : 0;
-    // Removed members are told so for a while after the commit, then no more.
+    // Keep replicating to removed members for a while after the commit, so that they learn of their removal.
     std::erase_if(leader.followers, [&](const Progress& progress) { return progress.remove_at <= now; });
     if (log.active_config().index <= commit)
         for (Progress& progress : leader.followers)
             if (progress.remove_at == kNever && !is_member(membership(), progress.id))
                 progress.remove_at = now + options.election_timeout * 2;
-    if (leader.transfer) leader.transfer->timeout_now_sent = false;  // it may have been lost: send it again
+    if (leader.transfer) leader.transfer->timeout_now_sent = false;  // resend in case TimeoutNow was lost
     promote_learners();
     maybe_transfer_by_priority();
 }
 
-// The intent is part of the configuration, so every later leader carries it out. All learners that are ready
-// are promoted together, so that growing from one to three doesn't stop at two.
+// The `promote` flag is part of the configuration, so later leaders honor it too. All learners that are ready
+// are promoted together, so that growing from one voter to three does not stop at two.
 void Core::State::promote_learners() {
     const auto& leader = std::get<Leader>(role);
     // After a failed write check, its entry serves as the test for the next attempt. Otherwise a broken disk
@@ -189,8 +189,8 @@ void Core::State::promote_learners() {
     }
 }
 
-// A leader follows its newest configuration as soon as it is in the log. Members that are no longer in it
-// still get the entry that says so, and its commit (maintain_membership).
+// A leader uses a configuration as soon as it is appended. Removed members still receive the entry that
+// removes them, and its commit (see maintain_membership()).
 void Core::State::on_config_changed() {
     auto& leader = std::get<Leader>(role);
     leader.pending_config.reset();
@@ -199,8 +199,8 @@ void Core::State::on_config_changed() {
         for (const Member& member : *voter_set) add_follower(member.id);
 }
 
-// Elected with a change in its log that isn't known to be committed: the members it removes may not have
-// heard.
+// If a new leader's latest configuration is not known to be committed, the members that it removes may not
+// have received it yet. Replicate to them too.
 void Core::State::track_removed_members() {
     const std::span<const ConfigEntry> configs = log.configs();
     if (log.active_config().index <= commit || configs.size() < 2) return;
@@ -236,8 +236,8 @@ void Core::State::request_proposal(Output& output) {
     }
 }
 
-// The change is done: a leader that is no longer a voter brings a successor up to date and steps down.
-// Meanwhile it accepts no proposals; without a successor it steps down at once.
+// Once a configuration in which the leader is not a voter is committed, the leader stops accepting proposals
+// and transfers leadership (thesis 4.2.2). If there is no successor, it steps down immediately.
 void Core::State::step_down_if_removed() {
     if (log.active_config().index > commit || membership().is_joint() || is_voter(membership(), self)) return;
     auto& leader = std::get<Leader>(role);
@@ -271,8 +271,8 @@ NodeId Core::State::best_successor() const {
     return best == nullptr ? NodeId{} : best->id;
 }
 
-// At most once in 10 T, across terms: a new leader waits that long, too (H27). Otherwise priority and a bad
-// disk would hand leadership back and forth.
+// Priority-based transfers happen at most once in ten election timeouts, and a new leader also waits that
+// long (H27). Otherwise leadership could bounce to and from a high-priority member with a bad disk.
 void Core::State::maybe_transfer_by_priority() {
     auto& leader = std::get<Leader>(role);
     const Member* own_member = find_member(membership(), self);
@@ -313,8 +313,8 @@ void Core::State::advance_transfer() {
     if (progress == nullptr || !is_voter(membership(), transfer.to))
         return end_transfer(Output::TransferResult::ineligible);
     if (transfer.timeout_now_sent || progress->match != log.last()) return;
-    // A leader that was asked to hand over is intact and can wait for its own disk: then no append ends
-    // without an outcome.
+    // In a requested transfer the leader is healthy, so it can wait until all its entries are committed. Then
+    // no append is left with an unknown outcome.
     if (transfer.is_requested && commit != log.last()) return;
     transfer.timeout_now_sent = true;
     send_now(transfer.to, msg::TimeoutNow{hard.term});
@@ -324,7 +324,7 @@ void Core::State::end_transfer(Output::TransferResult result) {
     auto& leader = std::get<Leader>(role);
     const Leader::LeadershipTransfer transfer = *std::exchange(leader.transfer, std::nullopt);
     if (transfer.is_requested) transfer_result = result;
-    // Another one may be fit when this one has gone.
+    // If the target is no longer eligible, try another successor before stepping down.
     if (transfer.must_step_down)
         begin_transfer(is_eligible_successor(leader, transfer.to) ? NodeId{} : best_successor(), false, true);
 }
@@ -337,23 +337,24 @@ void Core::State::on_install_snapshot(NodeId from, const msg::InstallSnapshot& r
         return;
     on_leader_contact(from);
     if (is_match_unknown(request.last_included))
-        return;  // offered again at each heartbeat, and judged once the hole is repaired
+        return;  // the leader repeats the request at each heartbeat; decide after the repair
     if (request.last_included.index > commit && request.last_included.term <= request.term)
         install = Output::InstallRequest{from, request.last_included};
 }
 
 void Core::State::on(const ev::SnapshotInstalled& event) {
     log.raise_max_member_id(event.max_member_id);
-    // The member that gave it may have been in a later term by then, which this one hasn't heard of yet.
+    // The snapshot may come from a term that this member has not seen yet.
     if (event.last_included.term > hard.term) become_follower(event.last_included.term, NodeId{});
     const bool has_entry = log.matches(event.last_included);
-    // A change of members in damaged entries: those go now, and no repair will tell of it.
+    // The snapshot may cover a configuration entry in a hole. That entry will now never be repaired, so the
+    // configuration must come from the snapshot.
     const bool has_new_config =
         has_entry && log.config_at(event.last_included.index).members != event.members;
-    if (event.last_included.index <= commit && !has_new_config) return;  // the log got there first
+    if (event.last_included.index <= commit && !has_new_config) return;  // the log has already caught up
     if (has_entry) {
         commit_to(event.last_included.index);
-        durable = std::max(durable, event.last_included.index);  // the snapshot holds them
+        durable = std::max(durable, event.last_included.index);  // the snapshot is durable
         log.compact(event.last_included);
         log.set_base_config(event.members);
     } else if (!is_leader()) {  // a leader's log is never replaced

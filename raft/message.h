@@ -1,7 +1,6 @@
-// What members say to each other, one struct per message. The entries of an append travel beside it (as
-// EntryMeta to the core, as encoded bytes on the wire). Every message but a pre-vote carries the sender's
-// own term, and leaves only once that term is durable (OutgoingMessage::after_write). Numbers in brackets:
-// Raft thesis.
+// The messages that Raft members exchange. Entries are passed separately from AppendEntries: as EntryMeta to
+// the core, and as encoded bytes on the wire. Except for pre-vote requests and grants, every message carries
+// the sender's current term and is sent only once that term is durable (OutgoingMessage::after_write).
 #pragma once
 
 #include <variant>
@@ -10,33 +9,34 @@
 
 namespace raftd::raft::msg {
 
-/// Why an append was not accepted.
+/// The reason why a follower rejected AppendEntries.
 enum class RejectReason : uint8_t {
-    conflict,    // prev doesn't match; `hint` says where to try
-    disk_full,   // my disk is full: pause, then try the same again
-    repairing,   // below a hole that is being repaired
-    stale_term,  // the sender's term is over; mine is in `term`
+    conflict,    // the log does not contain `prev`; retry from AppendReject::hint
+    disk_full,   // the follower's disk is full; pause, then resend
+    repairing,   // the follower must first repair a hole in its log
+    stale_term,  // the request's term is older than AppendReject::term
 };
 
-/// Entries, or none: then a heartbeat, a probe, or a commit notice (3.5). `last` is the index of the last
-/// entry carried (prev.index when none). `round` rises with each confirmation round of the leader and is
-/// echoed, so that a read is confirmed only by answers to messages sent after it began (6.4).
+/// Replicates the entries in (prev.index, last] (thesis 3.5). A message without entries serves as a
+/// heartbeat, a probe or a commit notification.
 struct AppendEntries {
     Term term;
     EntryId prev;
     Index last;
     Index commit;
-    uint64_t round;
+    uint64_t round;  // echoed in the response; confirms reads that began before this round (thesis 6.4)
 };
-/// All up to `match` is equal to the leader's log *and durable here*.
+/// A successful response to AppendEntries. The follower's log matches the leader's up to `match` and is
+/// durable up to that index.
 struct AppendAck {
     Term term;
     Index match;
     uint64_t round;
-    bool readers_waiting;  // send me the next commit at once: a reader waits for it
+    bool readers_waiting;  // asks the leader to send the next commit index immediately
 };
-/// `hint`: the last entry of mine that may still match: the end of the greatest term run with term <= prev's
-/// that begins at or below prev (back-off by runs, not by entries). `last`: end of my log.
+/// A negative response to AppendEntries. After a conflict, `hint` is the follower's last entry that may still
+/// match: the last one before prev.index whose term is at most prev.term. The leader can thus skip a whole
+/// term per round trip. `last` is the follower's last index.
 struct AppendReject {
     Term term;
     EntryId hint;
@@ -44,33 +44,38 @@ struct AppendReject {
     uint64_t round;
     RejectReason reason;
 };
-/// Asks for a vote (3.4), or whether one would be given (pre: 9.6; then `term` is the term it would campaign
-/// in).
+/// Requests a vote (thesis 3.4) or a pre-vote (thesis 9.6). `last` is the candidate's last entry. In a
+/// pre-vote, `term` is the term in which the sender would campaign.
 struct RequestVote {
     Term term;
     EntryId last;
     bool pre_vote;
-    bool transfer;  // the leader asked for this campaign: stickiness doesn't apply (3.10)
+    bool transfer;  // part of a leadership transfer; overrides leader stickiness (thesis 3.10, 4.2.3)
 };
-/// `term`: the voter's own, except that a granted pre-vote echoes the one in the request.
+/// The response to RequestVote. `term` is the voter's current term, except that a granted pre-vote echoes the
+/// term of the request.
 struct VoteResponse {
     Term term;
     bool granted;
     bool pre_vote;
-    Index removed_at;  // 0: not known to be removed
+    Index removed_at;  // index of a committed configuration that excludes the candidate, or 0
 };
+/// Tells a follower that the entries it needs were compacted and that it must download a snapshot that
+/// includes `last_included`. Unlike the RPC in the Raft paper, this message carries no data.
 struct InstallSnapshot {
     Term term;
     EntryId last_included;
 };
+/// Tells the target of a leadership transfer to start an election immediately (thesis 3.10).
 struct TimeoutNow {
     Term term;
 };
-/// A follower asks the leader for a read index on behalf of its own reader.
+/// Requests a read index from the leader for a linearizable read on a follower (thesis 6.4).
 struct ReadIndex {
     Term term;
     ReadId id;
 };
+/// The response to ReadIndex. If `ok` is true, the read can be served once `index` is applied.
 struct ReadIndexResponse {
     Term term;
     ReadId id;
@@ -78,6 +83,7 @@ struct ReadIndexResponse {
     bool ok;
 };
 
+/// Any Raft message.
 using Any = std::variant<AppendEntries, AppendAck, AppendReject, RequestVote, VoteResponse, InstallSnapshot,
                          TimeoutNow, ReadIndex, ReadIndexResponse>;
 

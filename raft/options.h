@@ -1,4 +1,4 @@
-// Settings of the core. Times in nanoseconds of the event clock, sizes in encoded bytes.
+// Settings for raft::Core.
 #pragma once
 
 #include <cstdint>
@@ -7,17 +7,29 @@
 
 namespace raftd::raft {
 
+/// Timeouts, limits and feature switches of a Core. Sizes refer to encoded entries.
 struct Options {
+    /// The interval between the leader's heartbeats.
     Duration heartbeat = milliseconds(100);
-    Duration election_timeout = seconds(1);  // T: draws are from [T/2, T); stickiness and CheckQuorum use T/2
-    Duration disk_stall_max = seconds(1);    // a follower that owes entries must move within this to count
-    uint64_t batch_bytes_max = 1u << 20;     // of entries in one append message (or one entry, if larger)
-    uint64_t in_flight_bytes_max = 16u << 20;   // per follower: sent and not yet answered
-    uint32_t voters_max = 9, members_max = 16;  // a change beyond is refused; at most 64 each
-    /// No first election until this many members, itself included, were heard since the start. Applies only
-    /// to a log that never held an entry.
+    /// The maximum election timeout, T. Timeouts are drawn from [T/2, T). Leader stickiness and CheckQuorum
+    /// use T/2.
+    Duration election_timeout = seconds(1);
+    /// How long a write may remain unsynced, or a follower may fail to acknowledge entries, before the
+    /// member's disk is considered stalled.
+    Duration disk_stall_max = seconds(1);
+    /// The maximum size of the entries in one AppendEntries message. A larger entry is sent alone.
+    uint64_t batch_bytes_max = 1u << 20;
+    /// The maximum size of the unacknowledged entries per follower.
+    uint64_t in_flight_bytes_max = 16u << 20;
+    /// Membership changes that grow the cluster beyond these limits are refused. Neither may exceed 64.
+    uint32_t voters_max = 9, members_max = 16;
+    /// Delays the first election of a new cluster until this many members, including this one, have been in
+    /// contact since startup.
     uint32_t min_members = 0;
-    bool pre_vote = true;  // mixed sets are simulated; always on in production
+    /// Enables Pre-Vote (thesis 9.6). Always true in production; the simulator also tests mixed clusters.
+    bool pre_vote = true;
+    /// Enables CheckQuorum, by which a leader steps down when it loses contact with a majority (thesis 6.2),
+    /// and leader stickiness (thesis 4.2.3).
     bool check_quorum = true;
     /// Whether a write check precedes each joint configuration (raft/README.md). Always true in production.
     bool check_writes = true;

@@ -41,7 +41,7 @@ bool Progress::on_ack(Index acked, uint64_t leader_round, Instant now) {
 void Progress::on_sent(Index last, uint64_t bytes, Instant now) {
     if (!has_unacked) unacked_since = now;
     has_unacked = true;
-    if (mode == FollowerMode::probe) return;  // the probe's answer moves next
+    if (mode == FollowerMode::probe) return;  // `next` advances only when the probe is acknowledged
     inflights.push(last, bytes);
     next = last + 1;
 }

@@ -1,8 +1,7 @@
-// How a leader stands with one follower. Lasts as long as the leadership.
-//   probe: one message at a time looks for the last entry that both have;
-//   stream: entries go out ahead of the answers, as far as the byte window allows;
-//   snapshot: what it needs is no longer in the log.
-// Diagram: raft/README.md.
+// The leader's replication state for each follower. raft/README.md has a diagram of the modes.
+//   probe:    sends one message at a time to find the last entry that both logs share
+//   stream:   pipelines entries up to the in-flight limit
+//   snapshot: waits for the follower to install a snapshot, because the entries it needs were compacted
 #pragma once
 
 #include "raft/core.h"
@@ -10,15 +9,17 @@
 
 namespace raftd::raft {
 
-/// Append messages sent and not yet answered, by their last entry.
+/// The unacknowledged AppendEntries messages to one follower, used for flow control.
 class Inflights {
 public:
     static constexpr size_t kMessagesMax = 1024;
 
+    /// Records a sent message that ends at index `last` and carries `bytes` bytes of entries.
     void push(Index last, uint64_t bytes) {
         messages_.push_back({last, bytes});
         bytes_ += bytes;
     }
+    /// Removes the messages that end at or before `match`.
     void release_upto(Index match) {
         while (!messages_.empty() && messages_.front().last <= match) {
             bytes_ -= messages_.front().bytes;
@@ -51,8 +52,9 @@ private:
     Ring<Message> messages_;
 };
 
+/// The leader's replication state for one follower. It is discarded when the leader steps down.
 struct Progress {
-    /// Entries that were read for this follower and wait to be sent.
+    /// Entries that were fetched for this follower but not sent yet.
     struct FetchedRange {
         Index first{}, last{};
         uint64_t bytes = 0;
@@ -64,33 +66,35 @@ struct Progress {
 
     NodeId id{};
     FollowerMode mode = FollowerMode::probe;
-    Index match{};  // durable there and equal to mine
-    Index next{};   // next to be sent. Invariant: match < next <= last + 1
+    Index match{};  // matchIndex: the follower's log is durable and matches up to here
+    Index next{};   // nextIndex; invariant: match < next <= last + 1
     Inflights inflights;
-    Instant last_contact;        // last answer in this term
-    Instant unacked_since;       // meaningful while `owes`
-    Instant paused_until;        // no entries before this (no room there, or nothing to send here)
-    Instant remove_at = kNever;  // no longer in the configuration: is told so until then
-    uint64_t round = 0;          // newest confirmation round it echoed
-    uint64_t match_round = 0;    // my round when match last moved
-    uint64_t fetch_id = 0;       // id of the fetch under way; 0: none
-    FetchedRange fetched;        // first 0: none
+    Instant last_contact;        // time of the last response in this term
+    Instant unacked_since;       // valid only if has_unacked
+    Instant paused_until;        // send no entries until then (after a rejection or a failed fetch)
+    Instant remove_at = kNever;  // when to stop replicating to a removed member
+    uint64_t round = 0;          // the latest round that the follower echoed
+    uint64_t match_round = 0;    // the leader's round when `match` last advanced
+    uint64_t fetch_id = 0;       // ID of the fetch in progress, or 0
+    FetchedRange fetched;        // empty if fetched.first is 0
     Index commit_sent{};
-    Index blocked_at{};        // it refused this entry: stay in probe until it takes it
-    bool has_unacked = false;  // entries were sent that it hasn't acknowledged
-    bool is_send_due = true;   // a message is owed even if it is empty
-    bool probe_sent = false;   // a probe is on its way
+    Index blocked_at{};        // the follower could not store this entry; probe until it does
+    bool has_unacked = false;  // some sent entries are not acknowledged yet
+    bool is_send_due = true;   // send a message even if there are no entries
+    bool probe_sent = false;   // a probe is in flight
     bool readers_waiting = false;
-    bool regressed = false;           // reported less than it had acknowledged in this term (H2)
-    bool has_chain_mismatch = false;  // holds other bytes than my log (H15)
-    uint32_t caught_up_rounds = 0;    // heartbeats in a row at which it answered and had nearly all
+    bool regressed = false;           // reported a shorter log than it acknowledged in this term (H2)
+    bool has_chain_mismatch = false;  // the follower's chain differs from the leader's (H15)
+    uint32_t caught_up_rounds = 0;    // consecutive heartbeats at which it was responsive and caught up
 
+    /// Enters probe mode at `next_index`, or at match + 1 if that is greater. Forgets in-flight messages and
+    /// fetches.
     void become_probe(Index next_index);
     void become_stream();
     void become_snapshot();
-    /// Takes an acknowledgement up to `durable_there`. True when match moved.
+    /// Records an acknowledgment up to index `acked`. Returns true if `match` advanced.
     bool on_ack(Index acked, uint64_t leader_round, Instant now);
-    /// Entries up to `last` were handed out.
+    /// Records that entries up to index `last`, with a total size of `bytes`, were sent.
     void on_sent(Index last, uint64_t bytes, Instant now);
 
     template <class Archive>

@@ -6,7 +6,7 @@ namespace raftd::raft {
 
 uint64_t majority_value(std::span<uint64_t> values) {
     if (values.empty()) return UINT64_MAX;
-    // Descending, position n/2 (from 0) is the smallest of the n/2 + 1 best.
+    // In descending order, element n/2 is the smallest of the n/2 + 1 greatest values.
     std::sort(values.begin(), values.end(), [](uint64_t a, uint64_t b) { return a > b; });
     return values[values.size() / 2];
 }

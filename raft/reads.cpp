@@ -1,12 +1,12 @@
-// Linearizable reads without a log entry (thesis 6.4; H26): the leader notes its commit index and proves, by
-// a round of messages that starts after the request, that no other leader has replaced it meanwhile.
+// Linearizable reads with ReadIndex (thesis 6.4; H26). The leader records its commit index and then confirms
+// its leadership with a round of heartbeats that starts after the request.
 #include "base/check.h"
 #include "raft/state.h"
 
 namespace raftd::raft {
 
 namespace {
-constexpr size_t kReadsMax = 1u << 14;  // waiting at once; more are refused, which means "try again"
+constexpr size_t kReadsMax = 1u << 14;  // limit on pending reads; further reads fail and can be retried
 }
 
 void Core::State::on(const ev::Read& event) {
@@ -31,7 +31,8 @@ void Core::State::add_read(Leader& leader, ReadId id, NodeId from) {
         send_when_durable(from, msg::ReadIndexResponse{hard.term, id, Index{}, false});
 }
 
-// Before an entry of this term is committed, the commit index may lag what a predecessor acknowledged.
+// Reads wait until an entry of this term is committed. Until then, the commit index may be lower than one
+// that a previous leader acknowledged.
 void Core::State::start_reads(Leader& leader) {
     if (leader.reads.empty() || leader.reads.back().round != 0 || log.term_at(commit) != hard.term) return;
     ++leader.round;
@@ -48,7 +49,7 @@ void Core::State::finish_reads(Leader& leader) {
     const uint64_t confirmed = quorum_value(membership(), [&](NodeId id) -> uint64_t {
         return id == self ? leader.round : leader.progress_of(id).round;
     });
-    size_t done = 0;  // rounds rise along the queue
+    size_t done = 0;  // the queue is sorted by round
     for (; done < leader.reads.size(); ++done) {
         const PendingRead& read = leader.reads[done];
         if (read.round == 0 || read.round > confirmed) break;
@@ -60,8 +61,8 @@ void Core::State::finish_reads(Leader& leader) {
     leader.reads.erase(leader.reads.begin(), leader.reads.begin() + static_cast<std::ptrdiff_t>(done));
 }
 
-// One question covers all reads that began before it leaves. Its id is never used again, not even by the next
-// start of this member, so a late answer can't confirm a later read.
+// One ReadIndex request covers all reads that began before it is sent. Request IDs are never reused, even
+// after a restart, so a delayed response cannot confirm a later read.
 void Core::State::forward_reads() {
     if (forwarded_reads.empty() || forwarded_reads.back().request_id != ReadId{}) return;
     const NodeId leader_id = leader();

@@ -9,7 +9,8 @@
 namespace raftd::raft {
 
 namespace {
-// Changes with the layout of what is saved; beside it, the size of the state tells builds apart.
+// Change this tag whenever the serialized layout changes. The size of the state is mixed in to detect other
+// incompatible builds.
 constexpr uint64_t kLayoutTag = 0x7261'6674'6262'0005u ^ (uint64_t{sizeof(Core::State)} << 16);
 
 template <class T>
@@ -29,14 +30,14 @@ struct IsVariant : std::false_type {};
 template <class... T>
 struct IsVariant<std::variant<T...>> : std::true_type {};
 
-/// Writes values field by field; what has no fields() and no parts is written as it lies in memory.
+/// Serializes values field by field. A type without serialize() or a special case is copied bytewise.
 class Serializer {
 public:
     template <class... T>
     void operator()(T&... values) {
         (process(values), ...);
     }
-    /// As it lies in memory, with zeros between its fields so that equal values give equal bytes.
+    /// Writes the bytes of `value` with the padding zeroed, so that equal values produce equal bytes.
     template <class T>
     void write_raw(T value) {
 #if defined(__GNUC__) && !defined(__clang__)
@@ -90,7 +91,8 @@ private:
             value.serialize(*this);
         } else if constexpr (IsVector<T>::value || IsRing<T>::value) {
             value.clear();
-            // Each element takes a byte at least, so a damaged count ends at the end of the bytes.
+            // Each element consumes at least one byte, so the input size bounds the loop even if the count is
+            // corrupt.
             for (uint64_t left = in.get<uint64_t>(); left > 0 && in.ok(); --left) {
                 std::remove_cvref_t<decltype(value[0])> element{};
                 process(element);
@@ -131,7 +133,7 @@ void serialize(Archive& archive, Core::State& state) {
             state.reads_failed, state.reported_role, state.reported_config_version, state.checks_invariants);
 }
 
-/// The end of a record: a checksum over all before it.
+/// Appends a checksum of the bytes in `out` and returns the finished record.
 std::vector<std::byte> append_checksum(ByteWriter& out) {
     out.put(checksum(out.view()));
     return out.take();
@@ -223,7 +225,7 @@ std::vector<std::byte> encode_event(const Event& event) {
 struct RecordedEvent::Impl {
     Event event;
     std::vector<EntryMeta> entries;
-    std::deque<Configuration> memberships;  // a deque, so that pointers to its elements stay
+    std::deque<Configuration> memberships;  // a deque keeps pointers to its elements valid
     std::vector<TermRun> runs;
     std::vector<ConfigEntry> configs;
 

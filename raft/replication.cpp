@@ -1,5 +1,5 @@
-// Both halves of replication: what a follower makes of an append, and how a leader feeds its followers and
-// finds out what is committed (thesis 3.5, 3.6).
+// Log replication: how a follower handles AppendEntries, and how the leader sends entries and advances the
+// commit index (thesis 3.5, 3.6).
 #include "base/check.h"
 #include "raft/state.h"
 
@@ -8,7 +8,8 @@ namespace raftd::raft {
 // --- the follower
 
 namespace {
-/// Whether `append` is consistent: entries consecutive, in order of term, none newer than its sender.
+/// Returns true if the entries are consecutive, their terms neither decrease nor exceed the sender's, and
+/// their configurations are well formed.
 bool is_consistent(const msg::AppendEntries& append, std::span<const EntryMeta> entries) {
     if (append.last < append.prev.index || append.last - append.prev.index != entries.size()) return false;
     EntryId previous = append.prev;
@@ -22,8 +23,9 @@ bool is_consistent(const msg::AppendEntries& append, std::span<const EntryMeta> 
 }
 }  // namespace
 
-/// Of entries in a gap we know only that their terms are at most that of the entry after the gap. They are
-/// taken as equal; the caller must check what depends on that.
+/// Returns the position of the first of `entries` that is not in the log, or entries.size(). An unknown term
+/// in a hole is assumed to match unless the new term exceeds the first known term after it. The caller must
+/// not rely on such an assumed match.
 size_t Core::State::find_conflict(std::span<const EntryMeta> entries) const {
     for (size_t at = 0; at < entries.size(); ++at) {
         const EntryId id = entries[at].id;
@@ -38,14 +40,14 @@ Core::State::AppendCheck Core::State::check_append(const msg::AppendEntries& app
     using Kind = AppendCheck::Kind;
     if (!is_consistent(append, entries)) return {Kind::malformed, {}, 0, {}};
     const EntryId base = log.base();
-    // What the base covers is committed, so every leader of this term has it: only the rest needs a look.
+    // Entries up to the base are committed and therefore match the leader's. Check only the later entries.
     size_t covered = 0;
     if (append.prev.index < base.index) {
         if (append.last < base.index) return {Kind::accepted, log.last(), entries.size(), append.last};
         covered = base.index - append.prev.index;
         if (entries[covered - 1].id != base) return {Kind::diverged, base.index, 0, {}};
     } else if (is_term_unknown(append.prev.index)) {
-        // Whether they match isn't known before the repair, unless the term is one that can't be there.
+        // Only the repair can tell whether `prev` matches, unless its term is too high for the hole.
         const bool differs =
             append.prev.term > log.term_at(health.terms_known_from) && append.prev.index > commit;
         return {differs ? Kind::conflict : Kind::repairing, append.prev.index, 0, {}};
@@ -53,20 +55,21 @@ Core::State::AppendCheck Core::State::check_append(const msg::AppendEntries& app
         return {append.prev.index <= commit ? Kind::diverged : Kind::conflict, append.prev.index, 0, {}};
     }
     const size_t first_new = covered + find_conflict(entries.subspan(covered));
-    if (first_new == entries.size()) {  // all of it is here: the entries after it stay
+    if (first_new == entries.size()) {  // no new entries, so keep the whole log
         const Index verified = is_term_unknown(append.last) ? health.hole_first - 1 : append.last;
         return {Kind::accepted, log.last(), first_new, verified};
     }
     const Index keep = entries[first_new].id.index - 1;
     if (keep >= health.hole_first && keep < health.terms_known_from &&
         append.prev.index < health.hole_first) {
-        // The logs part somewhere in the gap or at its end; where isn't known. Entries before that place may
-        // have been acknowledged: to drop them with the rest, if only until the leader's are on disk, would
-        // break P1.
+        // The logs diverge at an unknown index within or directly after the unknown terms. Entries before
+        // that index may have been acknowledged. Dropping them, even just until the leader's copies are
+        // durable, would violate P1.
         if (keep >= commit) return {Kind::repairing, {}, 0, {}};
     }
     if (keep < commit) return {Kind::diverged, keep + 1, 0, {}};
-    // Entries that replace the hole and all after it end it; entries that come after it wait for the repair.
+    // Entries that overwrite the entire hole remove it. Entries after the start of the hole must wait for the
+    // repair.
     const bool avoids_hole = health.hole_first == Index{} || append.last < health.hole_first;
     if (!avoids_hole && keep >= health.hole_first) return {Kind::repairing, {}, 0, append.prev.index};
     if (!health.can_ack) return {Kind::disk_full, {}, 0, {}};
@@ -79,7 +82,7 @@ Core::AppendResult Core::State::on_append_entries(const ev::Message& event,
     const auto* follower = as<Follower>();
     if (is_leader() ||
         (follower != nullptr && follower->leader != NodeId{} && follower->leader != event.from))
-        return unchanged;           // two leaders in one term: one of us lies, and a vote will settle it
+        return unchanged;  // two leaders in one term imply a faulty member; an election resolves this
     on_leader_contact(event.from);  // a rejected append counts as well
     const AppendCheck check = check_append(append, event.entries);
     switch (check.kind) {
@@ -88,7 +91,7 @@ Core::AppendResult Core::State::on_append_entries(const ev::Message& event,
         case AppendCheck::Kind::conflict: {
             const Index below = append.prev.index <= log.last() ? append.prev.index - 1 : log.last();
             EntryId hint = log.find_conflict_by_term({append.prev.term, below});
-            // Ask from before the gap on: the entries that replace it must come together.
+            // Restart before the hole, because the entries that replace it must arrive together.
             if (is_term_unknown(hint.index))
                 hint = {log.term_at(health.hole_first - 1), health.hole_first - 1};
             send_when_durable(event.from, msg::AppendReject{hard.term, hint, log.last(), append.round,
@@ -100,8 +103,8 @@ Core::AppendResult Core::State::on_append_entries(const ev::Message& event,
             const auto reason = check.kind == AppendCheck::Kind::disk_full ? msg::RejectReason::disk_full
                                                                            : msg::RejectReason::repairing;
             send_when_durable(event.from, msg::AppendReject{hard.term, {}, log.last(), append.round, reason});
-            commit_to(
-                std::min(append.commit, check.verified_upto));  // the entries before it are here, and equal
+            // The entries up to verified_upto match the leader's, so they can still be committed.
+            commit_to(std::min(append.commit, check.verified_upto));
             return unchanged;
         }
         case AppendCheck::Kind::accepted: break;
@@ -109,7 +112,7 @@ Core::AppendResult Core::State::on_append_entries(const ev::Message& event,
     if (check.keep_upto < log.last()) truncate_suffix(check.keep_upto);
     if (check.keep_upto < health.hole_first) health.hole_first = health.terms_known_from = Index{};
     log.append(event.entries.subspan(check.first_new));
-    // Only what this very message verified may become committed: after it there may be a dead leader's tail.
+    // Commit only the entries that this message verified. Later entries may come from a deposed leader.
     commit_to(std::min(append.commit, check.verified_upto));
     if (pending_ack.to != event.from) pending_ack = {event.from, Index{}, 0};
     pending_ack.verified_upto = std::max(pending_ack.verified_upto, check.verified_upto);
@@ -117,8 +120,9 @@ Core::AppendResult Core::State::on_append_entries(const ev::Message& event,
     return {check.keep_upto, log.last()};
 }
 
-// One answer a turn. What isn't durable yet is promised once, by an answer that waits for its write; until
-// then heartbeats are answered with what is durable, so that a slow disk doesn't look like a dead member.
+// Sends at most one acknowledgment per turn. New entries are acknowledged once, by a response that waits for
+// their write. Until then, responses to heartbeats report the durable index, so that a member with a slow
+// disk does not appear dead.
 void Core::State::flush_append_ack(Output& output) {
     if (pending_ack.to == NodeId{}) return;
     Index match = pending_ack.verified_upto;
@@ -179,13 +183,13 @@ void Core::State::on_append_ack(NodeId from, const msg::AppendAck& ack) {
     switch (progress->mode) {
         case FollowerMode::probe:
             if (progress->match + 1 >= progress->next) {
-                // The entry that it had no room for may be there by now, with none after it: the refusal came
-                // late.
-                if (progress->match >= std::min(progress->blocked_at, log.last()))
-                    progress->become_stream();
+                // If the rejection was delayed, the follower may already have the blocked entry, and there
+                // may be no later entry to acknowledge.
+                if (progress->match >= std::min(progress->blocked_at, log.last())) progress->become_stream();
+                // Without progress, the next probe waits for a heartbeat, because the follower cannot
+                // acknowledge its entries yet.
                 else if (has_advanced && now >= progress->paused_until)
-                    progress->probe_sent =
-                        false;  // else with the next heartbeat: it can't vouch for what it has
+                    progress->probe_sent = false;
             }
             break;
         case FollowerMode::stream: break;
@@ -198,7 +202,7 @@ void Core::State::on_append_ack(NodeId from, const msg::AppendAck& ack) {
     }
     if (progress->readers_waiting && progress->commit_sent < commit) progress->is_send_due = true;
     if (has_advanced) advance_commit();
-    // Committing may have ended the leadership (a leader that removed itself).
+    // A leader that committed its own removal may have stepped down.
     if (is_leader()) finish_reads(std::get<Leader>(role));
 }
 
@@ -214,19 +218,19 @@ void Core::State::on_append_reject(NodeId from, const msg::AppendReject& reject)
         progress->become_probe(std::min(progress->next, reject.last + 1));
         progress->blocked_at = progress->next;
         progress->paused_until = now + options.heartbeat;
-        progress->probe_sent = true;  // the next heartbeat tries again
+        progress->probe_sent = true;  // retry at the next heartbeat
     } else {
-        // It answers a message that was sent after its acknowledgement came, and has less than it
-        // acknowledged.
+        // The follower lost data if its log is shorter than it acknowledged, and the rejected message was
+        // sent after that acknowledgment arrived.
         if (reject.last < progress->match && reject.round > progress->match_round) progress->regressed = true;
         const EntryId base = log.base();
-        // Its log ends below my base: asking for `base.index` itself leads to a snapshot.
+        // If the hint is before the base, setting `next` to base.index triggers a snapshot.
         const Index next =
             reject.hint.index < base.index ? base.index : log.find_conflict_by_term(reject.hint).index + 1;
         if (progress->mode == FollowerMode::snapshot) {
             if (reject.hint.index >= base.index && log.matches(reject.hint)) progress->become_probe(next);
         } else if (next < progress->next && progress->next > progress->match + 1) {
-            progress->become_probe(next);  // otherwise it is an old answer with nothing new
+            progress->become_probe(next);  // otherwise the rejection is stale
         }
     }
     finish_reads(*leader);
@@ -243,7 +247,8 @@ void Core::State::advance_commit() {
     };
     const Index quorum_index{quorum_value(membership(), match_of)};
     if (quorum_index <= commit) return;
-    // Copies of an older term's entry prove nothing (figure 8); one of mine commits all before it.
+    // Only entries of the current term are committed by counting replicas (thesis 3.6.2; Figure 8 in the Raft
+    // paper). Earlier entries are committed indirectly.
     if (log.term_at(quorum_index) != hard.term) return;
     commit_to(quorum_index);
     for (Progress& progress : std::get<Leader>(role).followers)
@@ -300,7 +305,7 @@ void Core::State::maybe_send_append(Progress& progress, Output& output) {
          msg::AppendEntries{hard.term, {log.term_at(prev_index), prev_index}, last, commit, leader.round},
          WriteId{}});
     if (last != prev_index) progress.on_sent(last, bytes, now);
-    // The entries after these may have to be read first: asked for now, they are there when the window opens.
+    // Prefetch the following entries, so that they are ready when the in-flight window opens.
     if (last != prev_index && progress.next <= log.last() && !log.sizes().contains(progress.next))
         next_batch(progress, bytes, output);
     progress.is_send_due = false;
@@ -308,7 +313,8 @@ void Core::State::maybe_send_append(Progress& progress, Output& output) {
     if (progress.mode == FollowerMode::probe) progress.probe_sent = true;
 }
 
-/// The last entry to be sent now, or next - 1; asks for entries whose sizes aren't known any more.
+/// Returns the last index to send now and sets `bytes`, or returns progress.next - 1 if no entries can be
+/// sent. Requests a fetch if the sizes of the next entries are no longer tracked.
 Index Core::State::next_batch(Progress& progress, uint64_t& bytes, Output& output) {
     const Index prev_index = progress.next - 1;
     if (progress.fetched.first == progress.next && progress.fetched.last <= log.last()) {
@@ -320,7 +326,7 @@ Index Core::State::next_batch(Progress& progress, uint64_t& bytes, Output& outpu
         in_flight >= options.in_flight_bytes_max)
         return prev_index;
     const bool is_streaming = progress.mode == FollowerMode::stream;
-    // A probe is likely to miss, so it carries little.
+    // A probe is likely to be rejected, so keep it small.
     const uint64_t budget = is_streaming
                                 ? std::min(options.batch_bytes_max, options.in_flight_bytes_max - in_flight)
                                 : options.batch_bytes_max / 4;
@@ -350,8 +356,8 @@ void Core::State::on(const ev::Fetched& event) {
     }
 }
 
-// The follower has to download. Heartbeats go on meanwhile: their prev says what it must have before entries
-// follow.
+// Tells the follower to download a snapshot. Heartbeats continue meanwhile with the base as `prev`, so the
+// follower acknowledges them once it has that entry.
 void Core::State::send_snapshot(Progress& progress, Output& output) {
     if (!progress.is_send_due) return;
     progress.is_send_due = false;

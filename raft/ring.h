@@ -1,5 +1,4 @@
-// A growing first-in first-out queue in one block of memory: pushes at the back, pops at the front, and is
-// indexed from the front. Copies like a value; allocates only when it outgrows what it ever held.
+// A growable ring buffer.
 #pragma once
 
 #include <cstddef>
@@ -8,6 +7,9 @@
 
 namespace raftd::raft {
 
+/// A FIFO queue in one contiguous buffer, indexed from the front. The buffer never shrinks, so the steady
+/// state does not allocate. Accesses are not bounds-checked, and popped elements are not destroyed until they
+/// are overwritten.
 template <class T>
 class Ring {
 public:
@@ -39,7 +41,7 @@ private:
         head_ = 0;
     }
 
-    std::vector<T> slots_;  // a power of two, so that positions wrap by a mask
+    std::vector<T> slots_;  // the size is a power of two, so a mask wraps positions
     size_t head_ = 0, size_ = 0;
 };
 

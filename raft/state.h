@@ -1,7 +1,6 @@
-// All that a Core is. Private to raft/: core.cpp (entry point, dispatch, output), election.cpp,
-// replication.cpp, reads.cpp, membership.cpp each define the member functions of their part. What only one
-// role needs lives in that role's struct and dies with it. Every field is a plain value: copying the state
-// copies the member.
+// The internal state of Core, private to raft/. The member functions are defined in core.cpp, election.cpp,
+// replication.cpp, reads.cpp and membership.cpp. State that only one role needs is stored in that role's
+// struct and is discarded when the role changes. All fields are values, so a copy is an independent core.
 #pragma once
 
 #include <algorithm>
@@ -16,9 +15,9 @@
 
 namespace raftd::raft {
 
-inline constexpr Term kTermMax{uint64_t{1} << 62};  // a message with this term or a higher one is nonsense
+inline constexpr Term kTermMax{uint64_t{1} << 62};  // messages with this term or higher are ignored
 
-/// Who answered a (pre-)vote, and how.
+/// The responses received in one election or pre-vote.
 struct Votes {
     struct Vote {
         NodeId from;
@@ -30,11 +29,13 @@ struct Votes {
     };
     std::vector<Vote> received;
 
+    /// Records the response of `from`, unless that member has already responded.
     void record(NodeId from, bool granted) {
         for (const Vote& vote : received)
-            if (vote.from == from) return;  // the first one counts; duplicates change nothing
+            if (vote.from == from) return;
         received.push_back({from, granted});
     }
+    /// Returns 1 if `id` granted the vote, -1 if it rejected the vote, and 0 if it has not responded.
     int vote_of(NodeId id) const {
         for (const Vote& vote : received)
             if (vote.from == id) return vote.granted ? 1 : -1;
@@ -46,17 +47,19 @@ struct Votes {
     }
 };
 
+/// The state of the follower role, which learners also use.
 struct Follower {
-    NodeId leader{};         // 0: not known
-    Instant last_contact;    // from that leader
-    Duration timeout;        // drawn at random for this wait
-    Instant election_at;     // campaign then
-    bool link_lost = false;  // the leader's connection ended: stickiness doesn't apply
+    NodeId leader{};         // 0 if unknown
+    Instant last_contact;    // time of the last message from the leader
+    Duration timeout;        // the randomized election timeout
+    Instant election_at;     // when the election timer expires
+    bool link_lost = false;  // the leader's connection closed, which disables leader stickiness
     template <class Archive>
     void serialize(Archive& archive) {
         archive(leader, last_contact, timeout, election_at, link_lost);
     }
 };
+/// The state of a member that is collecting pre-votes (thesis 9.6).
 struct PreCandidate {
     Votes votes;
     Instant retry_at;
@@ -65,6 +68,7 @@ struct PreCandidate {
         archive(votes, retry_at);
     }
 };
+/// The state of a member that is collecting votes (thesis 3.4).
 struct Candidate {
     Votes votes;
     Instant retry_at;
@@ -75,31 +79,32 @@ struct Candidate {
     }
 };
 
-/// A linearizable read that waits for its proof. `from` 0: mine, else the follower that asked.
+/// A linearizable read that waits for the leader to confirm its leadership.
 struct PendingRead {
     ReadId id;
-    NodeId from;
-    Index index;     // commit when it was taken; 0: not taken yet (no own-term commit)
-    uint64_t round;  // confirmed by a quorum's echo of this round or a later one; 0: not started
+    NodeId from;     // the follower that forwarded the read, or 0 for a local read
+    Index index;     // the read index; 0 until the leader has committed an entry in its term
+    uint64_t round;  // a quorum must echo this round or a later one; 0 if not started
     Instant deadline;
     template <class Archive>
     void serialize(Archive& archive) {
         archive(id, from, index, round, deadline);
     }
 };
+/// The state of the leader role.
 struct Leader {
-    std::vector<Progress> followers;  // by id; all members but me, and for a while those just removed
-    /// Requires: it is one of them.
+    std::vector<Progress> followers;  // all other members and recently removed ones, sorted by ID
+    /// Returns the progress of follower `id`. Aborts if there is no such follower.
     const Progress& progress_of(NodeId id) const;
-    uint64_t round = 1;
+    uint64_t round = 1;  // increases with each heartbeat and each batch of reads
     Instant heartbeat_at;
     std::vector<PendingRead> reads;
     struct LeadershipTransfer {
         NodeId to;
         Instant deadline;
-        bool timeout_now_sent = false;  // TimeoutNow was sent
-        bool must_step_down = false;    // step down when it fails
-        bool is_requested = false;      // by ev::TransferLeadership: its end is reported
+        bool timeout_now_sent = false;
+        bool must_step_down = false;  // step down even if the transfer fails
+        bool is_requested = false;    // started by ev::TransferLeadership, so the result is reported
         template <class Archive>
         void serialize(Archive& archive) {
             archive(to, deadline, timeout_now_sent, must_step_down, is_requested);
@@ -117,8 +122,8 @@ struct Leader {
     };
     std::optional<WriteCheck> write_check;
     Index write_check_index{};  // the fresh entry of the latest write check, even after that check has ended
-    std::optional<Configuration> pending_config;  // asked for, or due by intent; not in the log yet
-    Instant priority_transfer_at;                 // no handover for priority before this
+    std::optional<Configuration> pending_config;  // the next configuration to propose
+    Instant priority_transfer_at;                 // earliest time for a priority-based transfer
     template <class Archive>
     void serialize(Archive& archive) {
         archive(followers, round, heartbeat_at, reads, transfer, write_check, write_check_index,
@@ -126,8 +131,8 @@ struct Leader {
     }
 };
 
-/// A write that was asked for and isn't durable; `last` falls when the log is cut below it, so that its
-/// completion can't vouch for entries that are gone (no ABA).
+/// A write that is not durable yet. Truncating the log lowers `last`, so that completing this write does not
+/// mark replacement entries as durable (the ABA problem).
 struct PendingWrite {
     WriteId id;
     Index last;
@@ -138,10 +143,10 @@ struct PendingWrite {
     }
 };
 
-/// A read of mine that the leader was asked about.
+/// A local read for which a follower needs a read index from the leader.
 struct ForwardedRead {
     ReadId id;
-    ReadId request_id;  // id on the wire; 0: not sent yet
+    ReadId request_id;  // ID of the ReadIndex message, or 0 if not sent yet
     Instant deadline;
     template <class Archive>
     void serialize(Archive& archive) {
@@ -149,10 +154,11 @@ struct ForwardedRead {
     }
 };
 
+/// The implementation of Core.
 struct Core::State {
     State(const Options& options_in, NodeId self_in, const RecoveredState& recovered, uint64_t seed,
           Instant now_in);
-    explicit State(const Options& options_in)  // to be filled by recording.cpp
+    explicit State(const Options& options_in)  // for load_core(), which fills in the rest
         : options(options_in), random(0), log(options_in.in_flight_bytes_max) {}
 
     // --- core.cpp: the entry point
@@ -172,22 +178,28 @@ struct Core::State {
     void on(const ev::SnapshotProgress&);
     AppendResult on(const ev::Message&);
     AppendResult dispatch(const ev::Message&);
-    /// True when the message is of no use any more (it was answered if an answer helps).
+    /// Steps down if the message has a newer term, and rejects the message if its term is stale (thesis 3.3).
+    /// Returns true if the message must not be processed further.
     bool apply_term_rule(const ev::Message&);
     void reject_stale(const ev::Message&);
 
     bool is_hard_state_durable() const { return !hard_dirty && hard_write <= durable_write; }
+    /// Returns true if the oldest pending write is older than `limit`.
     bool is_disk_stalled(Duration limit) const {
         return !pending_writes.empty() && now - pending_writes.front().started_at > limit;
     }
+    /// Returns the write that will make the term and vote durable, or 0 if that write has completed.
     WriteId pending_hard_state_write() const { return hard_write > durable_write ? hard_write : WriteId{}; }
+    /// Returns the write that will make the entries up to `upto` durable, or 0 if they already are.
     WriteId pending_write_for(Index upto) const;
-    /// A message that carries my term: leaves once the term and vote are durable.
+    /// Queues a message to be sent once the current term and vote are durable.
     void send_when_durable(NodeId to, const msg::Any& message) { outbox.push_back({to, message, true}); }
-    /// A message that promises nothing: leaves at once.
+    /// Queues a message that does not have to wait for a write.
     void send_now(NodeId to, const msg::Any& message) { outbox.push_back({to, message, false}); }
     void truncate_suffix(Index keep_upto);
+    /// Advances the commit index to `to`. Never lowers the commit index.
     void commit_to(Index to);
+    /// Returns the state of the given role, or nullptr if this member has a different role.
     template <class Role>
     Role* as() {
         return std::get_if<Role>(&role);
@@ -213,43 +225,52 @@ struct Core::State {
     Instant early_election_time();
     /// Returns true if no entry and no term follow the base of the log, as in a new or restored cluster.
     bool is_fresh() const { return log.last() == log.base().index && hard.term == log.base().term; }
+    /// Returns true if should_campaign() holds and neither the disk's health nor Options::min_members
+    /// prevents an election.
     bool can_campaign() const;
+    /// Returns true if the configuration calls for this member to start elections.
     bool should_campaign() const;
     bool can_lead() const { return health.can_lead && health.hole_first == Index{}; }
-    /// A member of the configuration was heard (counts for min_members).
+    /// Counts `peer` toward Options::min_members if it belongs to the configuration.
     void record_contact(NodeId peer);
-    /// A leader of the present term was heard so recently that votes against it are refused.
+    /// Returns true if the current leader is known to be active, in which case vote requests are rejected
+    /// (leader stickiness, thesis 4.2.3).
     bool has_live_leader() const;
     void become_follower(Term term, NodeId leader_id);
     void on_leader_contact(NodeId from);
     void on_election_timeout();
     void pre_campaign();
+    /// Starts an election in the next term. `transfer` is true if the leader sent TimeoutNow.
     void campaign(bool transfer);
     void count_votes();
     void become_leader();
+    /// Reports the leader's pending proposals, reads and transfer as ended. The caller changes the role.
     void step_down();
     void on_request_vote(NodeId from, const msg::RequestVote& vote);
     void on_vote_response(NodeId from, const msg::VoteResponse& response);
     void on_timeout_now(NodeId from);
+    /// Returns the index of the latest committed configuration if it excludes `id`, and 0 otherwise.
     Index removal_index_of(NodeId id) const;
     void record_removal(const msg::VoteResponse& response);
 
     // --- replication.cpp
     AppendResult on(const ev::Propose&);
     void on(const ev::Fetched&);
+    /// The result of the consistency check for an AppendEntries message.
     struct AppendCheck {
         enum class Kind : uint8_t { malformed, conflict, diverged, disk_full, repairing, accepted } kind;
-        Index keep_upto;      // of my log
-        size_t first_new;     // in the entries; entries.size(): none is new
-        Index verified_upto;  // equal to the leader's up to here once this is taken
+        Index keep_upto;      // the last local entry to keep; if diverged, the entry that differs
+        size_t first_new;     // position of the first new entry, or entries.size() if there is none
+        Index verified_upto;  // the log matches the leader's up to here after the append
     };
     AppendCheck check_append(const msg::AppendEntries& append, std::span<const EntryMeta> entries) const;
-    /// Damaged, and of unknown term.
+    /// Returns true if the entry at `index` is corrupt and its term is unknown.
     bool is_term_unknown(Index index) const {
         return index >= health.hole_first && index < health.terms_known_from;
     }
-    /// Whether my log holds this entry isn't known before the repair. If it does, the entries after it may
-    /// have been acknowledged and stay; if not, they all go. So nothing may be decided by a guess.
+    /// Returns true if only a repair can tell whether the log contains `id`. The core must not guess: if the
+    /// entry matches, the later entries may have been acknowledged and must be kept, and otherwise they must
+    /// be discarded.
     bool is_match_unknown(EntryId id) const {
         return is_term_unknown(id.index) && id.term >= log.term_at(health.hole_first - 1) &&
                id.term <= log.term_at(health.terms_known_from);
@@ -259,10 +280,13 @@ struct Core::State {
     void flush_append_ack(Output& output);
     void on_append_ack(NodeId from, const msg::AppendAck& ack);
     void on_append_reject(NodeId from, const msg::AppendReject& reject);
+    /// Returns the leader's own match index: the last durable entry before any hole.
     Index own_match() const;
     void advance_commit();
+    /// Returns the progress of follower `id`, or nullptr if there is none or this member is not the leader.
     Progress* find_progress(NodeId id);
     void on_heartbeat_timeout();
+    /// Returns true if a quorum responded within half the election timeout, not counting stalled followers.
     bool is_quorum_active() const;
     void send_appends(Output& output);
     void maybe_send_append(Progress& progress, Output& output);
@@ -274,8 +298,9 @@ struct Core::State {
     void on_read_index(NodeId from, const msg::ReadIndex& request);
     void on_read_index_response(NodeId from, const msg::ReadIndexResponse& response);
     void add_read(Leader& leader, ReadId id, NodeId from);
-    /// Takes indexes and starts a round for reads that have none. Before appends are sent.
+    /// Assigns a read index and a new round to the reads that have none. Must run before send_appends().
     void start_reads(Leader& leader);
+    /// Completes the reads whose round a quorum has echoed.
     void finish_reads(Leader& leader);
     void forward_reads();
     void fail_forwarded_reads();
@@ -308,39 +333,41 @@ struct Core::State {
     void begin_transfer(NodeId to, bool is_requested, bool must_step_down);
     void advance_transfer();
     void end_transfer(Output::TransferResult result);
+    /// Returns the eligible follower with the highest priority, then the highest match index, or 0 if there
+    /// is none.
     NodeId best_successor() const;
     void step_down_if_removed();
 
-    // --- the state of every role
+    // --- state shared by all roles
     Options options;
     NodeId self{};
     Random random;
-    Instant now{};  // of the newest event; never falls
+    Instant now{};  // time of the latest event; never decreases
     Health health;
     uint64_t boot = 0;
 
     HardState hard;
-    bool hard_dirty = false;  // changed since the last Output::flush
-    WriteId hard_write{};     // carries it
+    bool hard_dirty = false;  // `hard` changed since the last Output::write
+    WriteId hard_write{};     // the write that persists `hard`
     Log log;
     Index commit{};
-    Index durable{};  // Invariant: base <= durable <= last; entries up to here are synced, as the log is now
+    Index durable{};  // the current log is synced up to here; invariant: base <= durable <= last
     std::variant<Follower, PreCandidate, Candidate, Leader> role;
 
     WriteId last_write{}, durable_write{};
     Ring<PendingWrite> pending_writes;
-    Index written_upto{};    // end of the log at the last Output::flush
-    Index unchanged_upto{};  // lowest end since then
+    Index written_upto{};    // last index of the latest Output::write
+    Index unchanged_upto{};  // the lowest last index since that write
 
-    Index promised_match{};       // the match that this term's leader was, or will be, told
-    Index removed_at_index{};     // a committed configuration from here on excludes me
-    bool is_vote_needed = false;  // a member with an older log wants my vote, and no leader was heard since
+    Index promised_match{};       // highest match index sent or queued to this term's leader
+    Index removed_at_index{};     // index of a committed configuration that excludes this member
+    bool is_vote_needed = false;  // a candidate with an older log needs this vote; see should_campaign()
     std::vector<NodeId> ineligible_peers, contacted_peers;
     bool readers_waiting = false;
     uint64_t read_counter = 0, fetch_counter = 0;
     Ring<ForwardedRead> forwarded_reads;
 
-    // --- owed at the next collect
+    // --- pending output for the next collect_output()
     struct QueuedMessage {
         NodeId to;
         msg::Any message;
@@ -350,8 +377,8 @@ struct Core::State {
             archive(to, message, needs_hard_state);
         }
     };
-    struct PendingAck {  // to the leader's appends of this turn, merged
-        NodeId to{};     // 0: none
+    struct PendingAck {  // one response to all AppendEntries messages of this turn
+        NodeId to{};     // 0 if no response is pending
         Index verified_upto{};
         uint64_t round = 0;
         template <class Archive>

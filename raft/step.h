@@ -1,7 +1,8 @@
-// The whole interface of the core on one screen: what goes in (Event), what comes out (Output).
-// The core is a value: no I/O, threads, clock, logging, globals or payload bytes. It knows term runs and the
-// sizes of in-flight entries only; what is older it asks for (Output::fetch -> ev::Fetched).
-// What the caller owes, in order: raft/README.md. Who performs outputs: daemon/pump.cpp.
+// The inputs (Event) and outputs (Output) of raft::Core.
+//
+// The core never sees entry payloads. It tracks only the terms of entries and the sizes of recent entries,
+// and requests older entries through Output::fetch. raft/README.md lists the caller's obligations, and
+// daemon/pump.cpp is the daemon's implementation of them.
 #pragma once
 
 #include <optional>
@@ -18,44 +19,43 @@
 
 namespace raftd::raft {
 
-/// What the core needs to know of an entry. `membership` is set only for entries of that kind and must
-/// live until step returns.
+/// The metadata of a log entry. `membership` is non-null only for configuration entries and must remain valid
+/// until Core::step() returns.
 struct EntryMeta {
     EntryId id;
-    uint32_t bytes = 0;  // encoded: header and body
+    uint32_t bytes = 0;  // encoded size of the header and body
     const Configuration* membership = nullptr;
 };
-/// What this member's own disk allows it to do. hole_first 0: no hole. The terms of entries in [hole_first,
-/// terms_known_from) aren't known; terms_known_from 0: all terms are known.
+/// Describes which operations the local disk permits. A hole is a range of corrupt log entries that awaits
+/// repair.
 struct Health {
-    bool can_vote = true, can_lead = true, can_ack = true;
-    Index hole_first{};
-    Index terms_known_from{};
+    bool can_vote = true, can_lead = true, can_ack = true;  // can_ack: new entries can be stored
+    Index hole_first{};        // first entry of the hole, or 0 if there is no hole
+    Index terms_known_from{};  // terms in [hole_first, terms_known_from) are unknown; 0 if all are known
     bool can_accept_appends = true;  // false if the disk is too full for clients' appends or the log is gone
     bool operator==(const Health&) const = default;
 };
-/// What a member finds on its disk at a start, all of it durable. `base` is the entry before the log's first
-/// (genesis or snapshot); `configs` has the base's configuration, then each in the log, in order.
+/// The state that a member recovers from its disk at startup. All of this state must be durable.
 struct RecoveredState {
     HardState hard;
-    EntryId base;
-    std::span<const TermRun> runs;
-    Index last;
-    std::span<const ConfigEntry> configs;
+    EntryId base;                          // the last entry before the start of the log (genesis or snapshot)
+    std::span<const TermRun> runs;         // the terms of the entries after `base`
+    Index last;                            // index of the last entry, or base.index if the log is empty
+    std::span<const ConfigEntry> configs;  // the configuration at `base`, then those in the log, in order
     Health health;
-    uint64_t boot = 0;  // this start's number: makes read ids unique over restarts
-    /// The highest id that any member ever had, as far as the snapshot and the replicated state know: ids
-    /// never return. The configurations of the log are counted by the core itself.
+    uint64_t boot = 0;  // must increase with each start; keeps read IDs unique across restarts
+    /// The highest member ID recorded in the snapshot and the replicated state. IDs are never reused. The
+    /// core adds the IDs in `configs` automatically.
     NodeId max_member_id{};
-    /// Up to here the log is known to be committed: what a snapshot covers. Below it `base` says so by
-    /// itself.
+    /// An index that is known to be committed, such as the end of a snapshot. Ignored if below base.index.
     Index commit{};
 };
 
 namespace ev {
-/// deadline() has passed, or may have; harmless otherwise.
+/// Fires any expired timers. Pass this event when Core::deadline() is reached. Extra ticks are harmless.
 struct Tick {};
-/// Entries made by this leader; ids are consecutive from next_id(). Refused (Taken) when it doesn't lead.
+/// Appends new entries to the leader's log. `entries` must not be empty, and the IDs must be consecutive from
+/// Core::next_id(). Ignored if this member is not the leader.
 struct Propose {
     std::span<const EntryMeta> entries;
 };
@@ -65,17 +65,20 @@ struct Propose {
 struct ProposeMembership {
     Configuration target;
 };
+/// Delivers a message from the peer `from`.
 struct Message {
     NodeId from;
     msg::Any message;
-    std::span<const EntryMeta> entries;  // of an Append: from prev.index + 1 on, consecutive
+    std::span<const EntryMeta> entries;  // for AppendEntries: the entries in (prev.index, last]
 };
-/// The write `id` and all before it are synced.
+/// Reports that write `id` and all earlier writes are synced to disk.
 struct Durable {
     WriteId id;
 };
+/// The outcome of an Output::FetchRequest: the entries were read, are no longer in the log, or are corrupt.
 enum class FetchStatus : uint8_t { ok, compacted, corrupt };
-/// Answer to Output::FetchRequest: entries [first, last] of `bytes` together are at hand to be sent to `to`.
+/// Completes the Output::FetchRequest `id`. If `status` is ok, the entries in [first, last], whose total size
+/// is `bytes`, are ready to be sent to `to`.
 struct Fetched {
     uint64_t id;
     NodeId to;
@@ -83,59 +86,66 @@ struct Fetched {
     uint64_t bytes;
     FetchStatus status;
 };
-/// Bulk bytes of an install came in from a member that is in that term. If it leads, it counts as heard.
+/// Reports that snapshot data arrived from member `from`, whose current term is `term`. If `from` is the
+/// leader, this resets the election timer.
 struct SnapshotProgress {
     NodeId from;
     Term term;
 };
-/// A snapshot was installed: CURRENT is renamed and synced. Ask Core::can_install before.
+/// Reports that a snapshot was installed and is durable. Call Core::can_install() before installing it.
 struct SnapshotInstalled {
     EntryId last_included;
-    Configuration members;
-    NodeId max_member_id{};  // as in Restart
+    Configuration members;   // the configuration at `last_included`
+    NodeId max_member_id{};  // see RecoveredState::max_member_id
 };
-/// The log's files up to here are about to be removed.
+/// Announces that the entries up to `upto` are about to be deleted. They must be committed and durable.
 struct Compacted {
     EntryId upto;
 };
-/// The connection to a peer came up or ended. The leader's closed one is a hint to pre-vote soon.
+/// Reports that the connection to a peer was opened or closed. Losing the connection to the leader triggers
+/// an early election.
 struct LinkChanged {
     NodeId peer;
     bool up;
 };
-/// From the peer's answer trailers: intact, has room, disk makes progress.
+/// Reports whether a peer is eligible to lead: its log is intact and its disk is neither full nor stalled.
+/// The daemon learns this from response trailers.
 struct PeerHealth {
     NodeId id;
     bool can_lead;
 };
-using raft::Health;  // mine has changed
-/// Damaged entries [first, last] are there again: their terms, and the configurations among them. Both may
-/// have been unknown until now. Live until step returns.
+/// Reports a change in the health of the local disk.
+using raft::Health;
+/// Reports that the corrupt entries in [first, last] were repaired, and supplies their terms and
+/// configurations, which may have been unknown. The spans must remain valid until Core::step() returns.
 struct Repaired {
     Index first, last;
     std::span<const TermRun> runs;
     std::span<const ConfigEntry> configs;
 };
+/// Starts a leadership transfer to `to` (thesis 3.10). Output::transfer reports the result.
 struct TransferLeadership {
     NodeId to;
 };
-/// To a leader: `from` holds other bytes at `at` than this member's log, by chain and in a good frame (H15).
-/// Once a majority says so, the leader steps down and Output::diverged names the entry.
+/// Tells the leader that the chain of follower `from` differs from its own at `index`, according to a frame
+/// with a valid checksum (H15). Once the matching members can no longer form a quorum, the leader steps down
+/// and sets Output::diverged.
 struct ChainMismatch {
     NodeId from;
     Index index;
 };
-/// A linearizable read begins; ends in Output::reads or reads_failed.
+/// Starts a linearizable read (thesis 6.4). The result appears in Output::reads or Output::reads_failed.
 struct Read {
     ReadId id;
 };
-/// Whether a reader here waits for the commit index to move (a tail at the end): then the leader is asked to
-/// send it at once instead of with its next message.
+/// Reports whether a local reader is waiting for the commit index to advance. If so, the leader sends each
+/// new commit index immediately instead of with its next message.
 struct ReadersWaiting {
     bool waiting;
 };
 }  // namespace ev
 
+/// An input to Core::step(). `now` is the current monotonic time and must not decrease.
 struct Event {
     Instant now;
     std::variant<ev::Tick, ev::Propose, ev::ProposeMembership, ev::Message, ev::Durable, ev::Fetched,
@@ -145,83 +155,110 @@ struct Event {
         payload;
 };
 
-/// A message to be sent once write `after` is durable (0: at once).
-/// An Append's entries are [prev.index + 1, last] of the log as it is when collect returns, or what Fetched
-/// named.
+/// A message to send once the write `after_write` is durable, or immediately if `after_write` is 0. For
+/// AppendEntries, the caller attaches the entries in (prev.index, last], either from the log as it is when
+/// Core::collect_output() returns or from the preceding ev::Fetched.
 struct OutgoingMessage {
     NodeId to;
     msg::Any message;
     WriteId after_write;
 };
 
-/// All that is owed since the last collect. The caller performs it in the order of daemon/pump.cpp.
+/// The work that the caller must perform after Core::collect_output(), in the order given in raft/README.md.
 struct Output {
-    /// Make durable: `hard`, and the entries (keep_upto, last] in place of all after keep_upto. At most one a
-    /// collect; write ids rise by one. keep_upto < the end of an earlier write: a truncation.
+    /// A request to persist `hard` and to replace all entries after `keep_upto` with those in (keep_upto,
+    /// last]. If `keep_upto` is below the end of an earlier write, the log is truncated. Write IDs are
+    /// consecutive. Report completion with ev::Durable.
     struct Write {
         WriteId id;
         HardState hard;
         Index keep_upto;
         Index last;
     };
-    /// Build this entry and Propose it within the same turn.
+    /// A request to build an entry of the given kind and pass it to ev::Propose in the same turn.
     struct ProposalRequest {
         Term term;
         EntryKind kind;  // noop or membership
         Configuration membership;
     };
-    /// Have entries from `first` on, at most bytes_max of them (at least one), ready for a send to `to`.
+    /// A request to read entries for follower `to`, starting at `first`. Read at most `bytes_max` bytes, but
+    /// at least one entry. Always respond with ev::Fetched.
     struct FetchRequest {
         uint64_t id;
         NodeId to;
         Index first;
         uint64_t bytes_max;
     };
+    /// A request to download a snapshot that includes `last_included`, as directed by the leader `from`.
+    /// Report completion with ev::SnapshotInstalled.
     struct InstallRequest {
         NodeId from;
         EntryId last_included;
     };
+    /// The current term and leader, reported whenever either changes.
     struct RoleChange {
         Term term;
-        NodeId leader;  // 0: not known
+        NodeId leader;  // 0 if unknown
         bool is_leader;
     };
+    /// The outcome of ev::TransferLeadership. `done` means that the leader stepped down after sending
+    /// TimeoutNow; it does not guarantee that the target won the election.
     enum class TransferResult : uint8_t { done, timed_out, ineligible, lost_leadership };
 
-    std::optional<EntryId> reset;  // before write: the log was replaced and begins after this
+    /// If set, discard the log and restart it after this entry. Do this before starting `write`.
+    std::optional<EntryId> reset;
     std::optional<Write> write;
     std::optional<ProposalRequest> proposal;
     std::vector<OutgoingMessage> send;
     std::vector<FetchRequest> fetch;
     std::optional<InstallRequest> install;
-    Index commit{};   // always set
-    Index durable{};  // always set; of the log as it is now. Apply only up to min(commit, durable)
-    std::optional<Index> in_doubt_after;  // stepped down: own proposals after this have an unknown outcome
-    std::vector<std::pair<ReadId, Index>> reads;  // answer once this much is committed and delivered here
-    std::vector<ReadId> reads_failed;             // nothing was read: try again
-    std::optional<ConfigEntry> membership;        // new in force: appended, rolled back, installed
+    /// The commit index and the last durable index. Both are always set. Apply entries only up to the smaller
+    /// of the two.
+    Index commit{};
+    Index durable{};
+    /// Set when the leader steps down. Its proposals after this index may or may not be committed later.
+    std::optional<Index> in_doubt_after;
+    /// Confirmed reads. Serve each read once its index is committed and applied locally.
+    std::vector<std::pair<ReadId, Index>> reads;
+    /// Reads that could not be confirmed. They can be retried.
+    std::vector<ReadId> reads_failed;
+    /// The active configuration, if an append, a truncation or a snapshot changed it.
+    std::optional<ConfigEntry> membership;
     std::optional<RoleChange> role;
     std::optional<TransferResult> transfer;
-    std::optional<Index> diverged;  // the leader contradicts this entry, which is committed here (H6), or, to
-                                    // a leader, a majority does (H15); nothing was changed: stop (exit 22)
+    /// The index at which this log has diverged from the cluster: either the leader contradicts an entry that
+    /// is committed here (H6), or this member is the leader and a majority contradicts it (H15). The log is
+    /// unchanged. The caller must stop; raftd exits with code 22.
+    std::optional<Index> diverged;
 
+    /// Removes all pending work but keeps the vectors' capacity, `commit` and `durable`.
     void clear() {
-        reset.reset(), write.reset(), proposal.reset(), install.reset(), in_doubt_after.reset();
-        membership.reset(), role.reset(), transfer.reset(), diverged.reset();
-        send.clear(), fetch.clear(), reads.clear(), reads_failed.clear();
+        reset.reset();
+        write.reset();
+        proposal.reset();
+        install.reset();
+        in_doubt_after.reset();
+        membership.reset();
+        role.reset();
+        transfer.reset();
+        diverged.reset();
+        send.clear();
+        fetch.clear();
+        reads.clear();
+        reads_failed.clear();
     }
 };
 
-/// Why a change of membership can't begin now.
+/// The reason why a membership change cannot begin now.
 enum class ChangeRefusal : uint8_t {
     not_leader,
-    no_commit_in_term,   // nothing of the present term is committed yet
-    in_progress,         // another change, or a transfer of leadership
-    would_lose_quorum,   // too few voters answer, of the present configuration or of the new one
-    not_caught_up,       // a new voter lags, or doesn't answer
-    id_reused,           // a new member's id isn't above all that were ever used
-    too_many_members,    // grows beyond voters_max or members_max
-    malformed,           // not in order of id, no voter, a voter to be promoted, already joint
+    no_commit_in_term,   // the leader has not committed an entry in its term yet
+    in_progress,         // another change or a leadership transfer is in progress
+    would_lose_quorum,   // too few voters respond in the current or the new configuration
+    not_caught_up,       // a new voter is lagging or unresponsive
+    id_reused,           // a new member's ID is not above Core::max_member_id()
+    too_many_members,    // the change would exceed Options::voters_max or Options::members_max
+    malformed,           // the target is joint or fails is_well_formed()
     would_stop_appends,  // appends work now, but would depend on a voter that cannot accept them
 };
 

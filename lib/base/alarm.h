@@ -9,6 +9,7 @@
 
 namespace raftd {
 
+/// A condition that a member reports to the operator.
 enum class AlarmKind : uint8_t {
     disk_full,
     disk_stalled,
@@ -67,6 +68,7 @@ inline std::string format_alarm(AlarmKind kind, std::string_view detail = {}) {
     return std::string(alarm_name(kind)) + (detail.empty() ? "" : " " + std::string(detail));
 }
 
+/// The result of split_alarm(). `detail` is empty if the alarm has none.
 struct AlarmParts {
     std::string_view name, detail;
 };

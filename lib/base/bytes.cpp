@@ -6,7 +6,7 @@
 
 namespace raftd {
 namespace {
-// Per thread: each thread that makes chunks (a simulated world, a client) has its own books.
+// Chunks are confined to one thread, so each thread (a simulated world, a client) keeps its own total.
 thread_local uint64_t live_chunk_bytes = 0;
 }  // namespace
 

@@ -1,7 +1,8 @@
-// Counted memory: one payload, many readers. A Chunk is a block of memory with a count; a Slice is a
-// counted view into one. Counts are plain integers: chunks are made, shared and dropped on the loop
-// thread only. A job on another thread may *read* the bytes of a slice that its request holds; the
-// request itself is destroyed on the loop thread, when the completion has come back.
+// Reference-counted buffers, which let many readers share a payload without copying it.
+//
+// The counts are not atomic, so chunks must be created, shared and released on the event loop thread. A job
+// on another thread may read a slice that its request holds, provided that the request is destroyed on the
+// loop thread after the job completes.
 #pragma once
 
 #include <cstddef>
@@ -23,20 +24,21 @@ inline std::string_view as_text(ByteView bytes) {
     return {reinterpret_cast<const char*>(bytes.data()), bytes.size()};
 }
 
-/// Usual capacity of a chunk; a payload that is larger gets a chunk of its own.
+/// The default capacity of a chunk. A larger payload gets a dedicated chunk.
 inline constexpr uint32_t kChunkBytes = 1u << 20;
 
 class Slice;
 
-/// A counted block of memory. Bytes are not initialised.
+/// A reference-counted block of memory, accessed through Slice.
 class Chunk {
 public:
-    /// A slice over a whole new chunk; the slice holds its only count.
+    /// Allocates an uninitialized chunk of `capacity` bytes and returns a slice that covers all of it.
     static Slice allocate(uint32_t capacity = kChunkBytes);
-    /// Bytes of all chunks alive (the loop thread's; for bounds and metrics).
+    /// Returns the total capacity in bytes of the calling thread's live chunks.
     static uint64_t live_bytes();
 
     std::byte* data() { return reinterpret_cast<std::byte*>(this + 1); }
+    /// Returns true if more than one slice refers to this chunk.
     bool is_shared() const { return ref_count_ > 1; }
 
     Chunk(const Chunk&) = delete;
@@ -51,7 +53,8 @@ private:
     uint32_t capacity_;
 };
 
-/// A counted view of bytes in a chunk; empty when default-made.
+/// A byte range that keeps its Chunk alive. Copies share the same bytes. A default-constructed slice is
+/// empty.
 class Slice {
 public:
     Slice() = default;
@@ -72,19 +75,22 @@ public:
         if (chunk_ != nullptr && --chunk_->ref_count_ == 0) Chunk::destroy(chunk_);
     }
 
-    /// A new chunk that holds a copy of `bytes`.
+    /// Returns a slice of a new chunk that contains a copy of `bytes`.
     static Slice copy_of(ByteView bytes);
 
     std::byte* data() const { return chunk_ == nullptr ? nullptr : chunk_->data() + offset_; }
     uint32_t size() const { return size_; }
     bool empty() const { return size_ == 0; }
     ByteView view() const { return {data(), size_}; }
+    /// Returns the bytes for writing. Changes are visible through every slice that shares them.
     MutableBytes writable() const { return {data(), size_}; }
     Chunk* chunk() const { return chunk_; }
-    /// The part [first, first + count) of this one. Requires: it lies inside.
+    /// Returns a slice that shares the `count` bytes at `offset`. Aborts if the range is out of bounds.
     Slice subslice(uint32_t offset, uint32_t count) const;
+    /// Returns a slice that shares the bytes from `offset` to the end.
     Slice suffix(uint32_t offset) const { return subslice(offset, size_ - offset); }
-    /// Grows this view by the bytes of `next` when they follow at once in the same chunk.
+    /// If `next` directly follows this slice in the same chunk, extends this slice over it and returns true.
+    /// Otherwise returns false.
     bool try_extend(const Slice& next);
 
 private:

@@ -17,7 +17,7 @@ void set_fatal_hook(FatalHook hook) { fatal_hook = hook; }
 namespace {
 [[noreturn]] void abort_with_message(const std::string& message) {
     if (CheckHook hook = check_hook) {
-        check_hook = nullptr;  // a check that fails inside the hook must not come back here
+        check_hook = nullptr;  // prevents recursion if a check fails inside the hook
         struct Restore {
             CheckHook hook;
             ~Restore() { check_hook = hook; }

@@ -1,7 +1,9 @@
-// Checks that stay on in release builds, and the two ways a process gives up.
-//   CHECK*    "can't happen if we are right": prints both values, dumps the black box, aborts (134).
-//   fatal()   "the ground moved" (failed sync, damage, divergence): one line, documented exit code.
-// DCHECK is for checks that cost linear time: on when RAFTD_DCHECK is defined (dev, sanitizers, sim).
+// Assertions and fatal errors.
+//   CHECK*   detects bugs, also in release builds. Prints the operands, writes the black box and aborts
+//            (exit code 134).
+//   DCHECK   is for expensive checks. Enabled by RAFTD_DCHECK (development, sanitizer and simulator builds).
+//   fatal()  reports an unrecoverable external failure, such as a failed sync, corruption or divergence.
+//            Prints one line and exits with a documented code.
 #pragma once
 
 #include <cstdint>
@@ -12,29 +14,33 @@
 
 namespace raftd {
 
-/// Exit codes of raftd (one table, also in docs and `raftctl help exit-codes`).
+/// The exit codes of raftd. Keep them consistent with the docs and `raftctl help exit-codes`.
 enum class ExitCode : int {
     ok = 0,
-    usage = 2,              // bad configuration
-    sync_failed = 20,       // a disk sync failed, or any disk call of a start
-    damaged = 21,           // damage that can't be repaired here
-    diverged = 22,          // this member contradicts the cluster
-    directory_in_use = 23,  // data directory in use, foreign, or half-made
-    too_new = 24,           // written by a newer version
+    usage = 2,              // invalid configuration
+    sync_failed = 20,       // a sync failed, or a disk operation failed during startup
+    damaged = 21,           // corruption that this member cannot repair
+    diverged = 22,          // this member's data contradicts the cluster
+    directory_in_use = 23,  // the data directory is in use, incomplete or not this member's
+    too_new = 24,           // the data was written by a newer version
 };
 
-/// Called once before a failed check aborts; the daemon writes its black box here. May throw (the
-/// simulator does, to end one simulated process only).
+/// A function that runs before a failed check aborts the process. The daemon uses it to write the black box.
+/// The hook may throw, as it does in the simulator to terminate only one simulated process.
 using CheckHook = void (*)(std::string_view message);
+/// Installs the process-wide hook for failed checks, or removes it if `hook` is null. Not thread-safe.
 void set_check_hook(CheckHook hook);
-/// Called by fatal(); must not return (exit, or throw in the simulator). Default: stderr and _exit.
-using FatalHook = void (*)(ExitCode code, std::string_view why, std::string_view hint);
+/// A function that handles fatal() by exiting or throwing. If the hook returns, fatal() prints the message to
+/// stderr and calls _exit().
+using FatalHook = void (*)(ExitCode code, std::string_view message, std::string_view hint);
+/// Installs the process-wide hook for fatal(), or removes it if `hook` is null. Not thread-safe.
 void set_fatal_hook(FatalHook hook);
 
+/// Runs the check hook, prints the failed expression and any operands, and aborts. Used by the CHECK macros.
 [[noreturn]] void check_failed(const char* file, int line, const char* expression);
 [[noreturn]] void check_failed(const char* file, int line, const char* expression, const Printable& a,
                                const Printable& b);
-/// Exits with `code`. `why` says what failed, and `hint` says what the operator can do.
+/// Exits with `code`. `message` says what failed, and `hint` says what the operator can do.
 [[noreturn]] void fatal(ExitCode code, std::string_view message, std::string_view hint = {});
 /// Formats the arguments of fatal() as one line.
 std::string format_fatal(std::string_view message, std::string_view hint);

@@ -3,8 +3,8 @@
 #include <xxhash.h>
 #ifdef __x86_64__
 #include <immintrin.h>
-// Takes the widest registers that the processor has. Otherwise the library takes those that all processors
-// have, and needs up to 17 times as long (docs/performance.md). The values are the same.
+// Selects the widest vector instructions at run time. The baseline instructions produce the same values but
+// take up to 17 times as long (docs/performance.md).
 #include <xxh_x86dispatch.h>
 #endif
 
@@ -16,9 +16,9 @@ namespace {
 #ifdef __x86_64__
 [[gnu::target("avx")]] void clear_upper_halves() { _mm256_zeroupper(); }
 
-/// xxHash 0.8.1 returns with the upper halves of the wide registers in use. The processor then saves them at
-/// the next SSE instruction, and restores them at the next checksum. That makes the checksum of a small
-/// record seven times as slow.
+/// Avoids the AVX-SSE transition penalty. xxHash 0.8.1 returns with the upper halves of the vector registers
+/// in use, so the processor saves them at the next SSE instruction and restores them at the next checksum.
+/// That makes checksumming a small record seven times slower.
 void clear_wide_registers() {
     if (__builtin_cpu_supports("avx")) clear_upper_halves();
 }

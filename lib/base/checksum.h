@@ -1,4 +1,4 @@
-// XXH3-64, the one checksum of disk and wire. It protects against accidents, not against intent.
+// XXH3-64, the checksum used on disk and on the wire. It detects accidental corruption but not tampering.
 #pragma once
 
 #include <cstdint>
@@ -7,16 +7,19 @@
 
 namespace raftd {
 
+/// Returns the XXH3-64 hash of `bytes`.
 uint64_t checksum(ByteView bytes, uint64_t seed = 0);
 
-/// The same over parts in turn, equal to the checksum of the bytes end to end.
+/// Computes checksum() incrementally over a sequence of buffers.
 class Checksummer {
 public:
     explicit Checksummer(uint64_t seed = 0);
     ~Checksummer();
     Checksummer(const Checksummer&) = delete;
     Checksummer& operator=(const Checksummer&) = delete;
+    /// Appends `bytes` to the input.
     void update(ByteView bytes);
+    /// Returns the checksum of all input so far.
     uint64_t digest() const;
 
 private:

@@ -1,5 +1,4 @@
-// Bounds-checked little-endian reading and writing of plain values. A reader never reads past its end: it
-// turns false and stays so, and the caller checks that once at the end.
+// Little-endian encoding and bounds-checked decoding of plain values.
 #pragma once
 
 #include <bit>
@@ -14,12 +13,15 @@
 
 namespace raftd {
 
-static_assert(std::endian::native == std::endian::little, "formats are written as they lie in memory");
+static_assert(std::endian::native == std::endian::little, "a little-endian target is required");
 
+/// Reads values sequentially from a buffer that it does not own. After a read past the end, ok() stays false
+/// and all reads return empty values, so the caller needs to check ok() only once at the end.
 class ByteReader {
 public:
     explicit ByteReader(ByteView bytes) : bytes_(bytes) {}
 
+    /// Reads a T. Returns T{} if too few bytes remain.
     template <class T>
     requires std::is_trivially_copyable_v<T> T get() {
         T value{};
@@ -27,14 +29,18 @@ public:
         std::memcpy(&value, bytes_.data() + position_ - sizeof(T), sizeof(T));
         return value;
     }
+    /// Consumes `count` bytes and returns a view of them, or an empty view if too few bytes remain.
     ByteView get_bytes(uint64_t count) {
         if (!advance(count)) return {};
         return bytes_.subspan(position_ - count, count);
     }
-    /// A text with its u32 length before it.
+    /// Reads a string with a u32 length prefix. The result points into the buffer.
     std::string_view get_text() { return as_text(get_bytes(get<uint32_t>())); }
+    /// Returns the unread bytes, or an empty view if a read has failed.
     ByteView remaining() const { return ok_ ? bytes_.subspan(position_) : ByteView{}; }
+    /// Returns true if no read has failed.
     bool ok() const { return ok_; }
+    /// Returns true if all bytes were consumed and no read has failed.
     bool is_at_end() const { return ok_ && position_ == bytes_.size(); }
 
 private:
@@ -48,23 +54,28 @@ private:
     bool ok_ = true;
 };
 
+/// Appends values to a growing buffer, in the format that ByteReader reads.
 class ByteWriter {
 public:
     ByteWriter() = default;
     ByteWriter(const ByteWriter&) = delete;
     ByteWriter& operator=(const ByteWriter&) = delete;
 
+    /// Appends the in-memory representation of `value`.
     template <class T>
     requires std::is_trivially_copyable_v<T>
     void put(const T& value) { std::memcpy(extend(sizeof(T)), &value, sizeof(T)); }
     void put_bytes(ByteView bytes) {
         if (!bytes.empty()) std::memcpy(extend(bytes.size()), bytes.data(), bytes.size());
     }
+    /// Appends `text` with a u32 length prefix.
     void put_text(std::string_view text) {
         put(static_cast<uint32_t>(text.size()));
         put_bytes(as_bytes(text));
     }
+    /// Returns the bytes written so far. The next write invalidates the view.
     ByteView view() const { return {bytes_.data(), used_}; }
+    /// Returns the bytes written so far and leaves the writer empty.
     std::vector<std::byte> take() {
         bytes_.resize(std::exchange(used_, 0));
         return std::move(bytes_);

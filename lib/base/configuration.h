@@ -1,4 +1,4 @@
-// The members of the cluster, as Raft sees them. Names and addresses are the daemon's business.
+// Cluster membership as Raft sees it. Member names and addresses are managed by the daemon.
 #pragma once
 
 #include <vector>
@@ -7,23 +7,25 @@
 
 namespace raftd {
 
+/// A voter or learner in a configuration.
 struct Member {
     NodeId id{};
-    bool learner = false;  // receives, never votes, never counts
-    bool promote = false;  // learner that is to become a voter once caught up
-    uint8_t priority = 0;  // a higher one is preferred as leader
+    bool learner = false;  // receives entries but does not count toward quorums
+    bool promote = false;  // for a learner: promote it to a voter once it has caught up
+    uint8_t priority = 0;  // members with a higher priority are preferred as leader
     bool operator==(const Member&) const = default;
 };
 
-/// A configuration; joint while `next` is not empty (thesis 4.3). Members are in order of id.
+/// A cluster configuration. During joint consensus (thesis 4.3), `current` is C_old and `incoming` is C_new;
+/// otherwise `incoming` is empty. Both are sorted by ID.
 struct Configuration {
     std::vector<Member> current, incoming;
-    bool auto_leave = false;  // the leader appends C_new once the joint one is committed
+    bool auto_leave = false;  // the leader appends C_new once the joint configuration is committed
     bool is_joint() const { return !incoming.empty(); }
     bool operator==(const Configuration&) const = default;
 };
 
-/// A configuration and the entry that holds it (index 0: the genesis).
+/// A configuration and the index of its log entry. Index 0 denotes the genesis configuration.
 struct ConfigEntry {
     Index index{};
     Configuration members;

@@ -8,7 +8,7 @@
 namespace raftd {
 namespace {
 
-constexpr uint32_t kChainedBytes = 88;  // all of the header before the chain itself
+constexpr uint32_t kChainedBytes = 88;  // the header bytes before the `chain` field
 static_assert(offsetof(EntryHeader, chain) == kChainedBytes);
 
 }  // namespace
@@ -30,16 +30,16 @@ const char* text_of(EntryError entry_error) {
         case EntryError::none: return "none";
         case EntryError::truncated: return "truncated";
         case EntryError::invalid_header: return "unknown codec or flags";
-        case EntryError::out_of_sequence: return "out of place";
-        case EntryError::chain_mismatch: return "chain doesn't match";
-        case EntryError::checksum_mismatch: return "body checksum doesn't match";
-        case EntryError::invalid_records: return "record lengths don't add up";
+        case EntryError::out_of_sequence: return "out of sequence";
+        case EntryError::chain_mismatch: return "chain mismatch";
+        case EntryError::checksum_mismatch: return "body checksum mismatch";
+        case EntryError::invalid_records: return "invalid record count or lengths";
     }
     return "?";
 }
 
-// Newer kinds have a good form, too: the member that would have to apply one reports that it is too old
-// (H17).
+// Entry kinds from newer versions pass this check. A member that has to apply such an entry reports that it
+// is too old (H17).
 EntryError check_header_format(const EntryHeader& header) {
     if (header.kind < EntryKind::batch || header.codec != 0 || header.flags != 0 || header.reserved[0] != 0 ||
         header.reserved[1] != 0)

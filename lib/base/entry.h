@@ -1,7 +1,8 @@
-// One encoding of an entry for disk, wire and memory: a fixed header of 96 little-endian bytes, then the
-// body. The body of a batch is `record_count` u32 lengths, then the records' bytes end to end.
-// The chain names the whole prefix of the log by one number, so two members compare by (index, chain).
-// Byte diagrams: docs/formats.md.
+// The log entry format, which is the same on disk, on the wire and in memory (docs/formats.md).
+//
+// An entry is a 96-byte little-endian header followed by a body. The body of a batch consists of
+// `record_count` u32 lengths followed by the concatenated records. The chain is a running hash of the log, so
+// two members can compare their logs by comparing (index, chain).
 #pragma once
 
 #include <cstdint>
@@ -13,7 +14,8 @@
 
 namespace raftd {
 
-/// Kinds are numbered once, for good. Only batches use LSNs. How to add one: docs/howto.md.
+/// The type of a log entry. Only batches consume LSNs. The values are persistent and must never change; see
+/// docs/howto.md to add one.
 enum class EntryKind : uint8_t {
     batch = 1,
     noop,
@@ -21,27 +23,28 @@ enum class EntryKind : uint8_t {
     command,  // a request to change the cluster's state: daemon/state/command.h
 };
 
+/// The fixed-size header that precedes the body of every log entry.
 struct EntryHeader {
     uint32_t body_bytes;
     EntryKind kind;
-    uint8_t codec;   // 0: records as they are; no other yet
-    uint16_t flags;  // 0
+    uint8_t codec;   // always 0 (uncompressed)
+    uint16_t flags;  // must be 0
     uint32_t record_count;
     uint32_t producer_epoch;
     uint64_t term;
     uint64_t index;
-    uint64_t lsn_first;     // of an internal entry: the next LSN to be given
-    uint64_t timestamp_ms;  // the leader's; never falls along the log
-    uint64_t producer;      // index of the producer's registration; 0: none
+    uint64_t lsn_first;     // LSN of the first record; for other kinds, the next unassigned LSN
+    uint64_t timestamp_ms;  // the leader's wall time; never decreases along the log
+    uint64_t producer;      // index of the producer's registration, or 0 if there is no producer
     uint64_t sequence;
     uint64_t body_checksum;  // XXH3-64 of the body
-    uint64_t reserved[2];    // 0, checked
-    uint64_t chain;          // XXH3-64 of the 88 bytes before, seeded with the chain of the entry before
+    uint64_t reserved[2];    // must be 0
+    uint64_t chain;          // XXH3-64 of the preceding 88 bytes, seeded with the previous chain
 };
 static_assert(sizeof(EntryHeader) == 96);
 inline constexpr uint32_t kEntryHeaderBytes = sizeof(EntryHeader);
 
-/// The log after one entry: all that the next entry is checked against.
+/// The state of the log after an entry. It contains everything needed to create or validate the next entry.
 struct LogPoint {
     Index index{};
     Term term{};
@@ -52,53 +55,61 @@ struct LogPoint {
     bool operator==(const LogPoint&) const = default;
 };
 
-/// Bytes that an entry takes on disk, on the wire and in memory.
+/// Returns the size in bytes of the entry, including its header.
 constexpr uint64_t encoded_bytes(const EntryHeader& header) {
     return uint64_t{kEntryHeaderBytes} + header.body_bytes;
 }
 inline EntryId id_of(const EntryHeader& header) { return {Term{header.term}, Index{header.index}}; }
 
+/// Computes the `chain` field of `header` from its other fields and the chain of the previous entry.
 uint64_t chain_after(uint64_t previous_chain, const EntryHeader& header);
-/// The log after an entry whose header is known to be good.
+/// Returns the state of the log after the entry with this header. Does not validate the header.
 inline LogPoint point_after(const EntryHeader& header) {
     const uint64_t records = header.kind == EntryKind::batch ? header.record_count : 0;
     return {Index{header.index}, Term{header.term}, header.chain, Lsn{header.lsn_first + records},
             header.timestamp_ms};
 }
-/// Fills term, index, first LSN, time (never below the point's) and chain, so that the entry follows
-/// `before`.
+/// Sets the term, index, first LSN, timestamp and chain of `header` so that the entry follows `previous`. The
+/// timestamp is `now_ms` or the previous timestamp, whichever is later.
 void finalize_header(EntryHeader& header, const LogPoint& previous, Term term, uint64_t now_ms);
 
-/// Why an entry can't be where it claims to be.
+/// The result of validating an entry.
 enum class EntryError : uint8_t {
     none,
-    truncated,        // fewer bytes than the header promises
-    invalid_header,   // no kind, unknown codec, flags or non-zero reserved bytes
-    out_of_sequence,  // index, term, LSN or time doesn't follow
+    truncated,        // the size of the body differs from body_bytes
+    invalid_header,   // invalid kind, unknown codec or flags, or nonzero reserved bytes
+    out_of_sequence,  // the index, term, LSN or timestamp does not follow the previous entry
     chain_mismatch,
     checksum_mismatch,
-    invalid_records,  // count or lengths don't add up to the body
+    invalid_records,  // the record count or lengths are inconsistent with the body
 };
+/// Returns a short description of `entry_error` for use in messages.
 const char* text_of(EntryError entry_error);
 
-/// Form of a header on its own: kind, codec, flags, reserved, limits of count against body.
+/// Validates the kind, codec, flags, reserved bytes and record count of `header`. Returns EntryError::none if
+/// they are valid.
 EntryError check_header_format(const EntryHeader& header);
-/// Whether the header follows `before`: order of term, index + 1, LSN, time, and the chain.
+/// Checks that the index, term, LSN, timestamp and chain of `header` follow `previous`. Returns
+/// EntryError::none if they do.
 EntryError check_continuity(const LogPoint& previous, const EntryHeader& header);
-/// Checksum of the body and, for a batch, that its lengths add up exactly (H16).
+/// Verifies the size and checksum of `body` and, for a batch, that the record lengths add up to its size
+/// (H16). Returns EntryError::none if the body is valid.
 EntryError check_body(const EntryHeader& header, ByteView body);
 
-/// Walks entries that lie end to end. Stops before an entry that isn't whole.
+/// Iterates over concatenated entries in a buffer, without validating them.
 class EntryCursor {
 public:
     explicit EntryCursor(ByteView bytes) : bytes_(bytes) {}
-    /// The next entry's header, or nothing at the end (then `remaining()` says whether bytes are left over).
-    /// It lies in the cursor, and is valid until the next call.
+    /// Advances to the next entry and returns its header, which is valid until the next call. Returns nullptr
+    /// if no complete entry remains; remaining() is then nonzero if there is a partial entry.
     const EntryHeader* next() &;
+    /// Returns the body of the current entry.
     ByteView body() const { return body_; }
-    /// Header and body of the entry last returned.
+    /// Returns the header and body of the current entry.
     ByteView entry() const { return entry_; }
+    /// Returns the byte offset of the end of the current entry.
     uint64_t offset() const { return position_; }
+    /// Returns the number of bytes after the current entry.
     uint64_t remaining() const { return bytes_.size() - position_; }
 
 private:
@@ -107,19 +118,21 @@ private:
     EntryHeader header_;
 };
 
-/// Bytes of a body that holds `record_count` records of `payload_bytes` together.
+/// Returns the body size of a batch of `record_count` records whose sizes total `payload_bytes`.
 constexpr uint64_t body_bytes_for(uint64_t record_count, uint64_t payload_bytes) {
     return record_count * 4 + payload_bytes;
 }
-/// Writes a batch's body into `into`, which has exactly body_bytes_for(...) bytes.
+/// Encodes `records` as a batch body into `out`, whose size must equal body_bytes_for() of the records.
 void encode_body(std::span<const ByteView> records, MutableBytes out);
-/// The draft header of a batch as a client makes it: kind, counts, checksum; all else zero.
+/// Returns the draft header that a client sends with a batch. Only the kind, record count, body size and body
+/// checksum are set.
 EntryHeader make_batch_header(uint32_t record_count, ByteView body);
 
-/// Walks the records of a batch's body. Requires: check_body passed.
+/// Iterates over the records of a batch. The body must have passed check_body().
 class RecordReader {
 public:
     RecordReader(const EntryHeader& header, ByteView body);
+    /// Returns a view of the next record, or std::nullopt after the last record.
     std::optional<ByteView> next();
 
 private:

@@ -1,17 +1,17 @@
-// The cluster's feature level: what its logs may hold. It is replicated (a command raises it). A member that
-// meets an entry that it doesn't know, or a level above its own program's, stops before it applies it: its
-// state would differ from the others'. A leader uses a level only once it is applied (H17).
+// The cluster's feature level, which determines what the log may contain. The level is replicated state and
+// is raised by a command. A leader uses a new level only after applying that command. A member stops before
+// it applies an unknown entry or an unsupported level, because its state would otherwise diverge (H17).
 #pragma once
 
 #include <cstdint>
 
 namespace raftd {
 
-// 1  as of 0.1.0
-// 2  Once a trim has passed a cursor's hold that was over its limit, that hold stays ended.
+// Level 1: version 0.1.0.
+// Level 2: once a trim passes a cursor whose hold exceeded its limit, that hold is released permanently.
 
-/// The newest level that this program supports. Tests build a newer program from the same source, by
-/// RAFTD_FEATURE_LEVEL at features.cpp.
+/// Returns the highest feature level that this build supports. Tests simulate other versions by compiling
+/// features.cpp with a different RAFTD_FEATURE_LEVEL.
 uint32_t feature_level_max();
 
 }  // namespace raftd

@@ -1,4 +1,4 @@
-// Durations counted in buckets, so that quantiles cost no sorting and no memory that grows.
+// A fixed-size latency histogram with logarithmic buckets.
 #pragma once
 
 #include <algorithm>
@@ -11,20 +11,22 @@
 
 namespace raftd {
 
-/// 2^kBits buckets for each power of two of nanoseconds: a quantile is too large by at most that part of
-/// itself.
+/// Counts durations in 2^kBits buckets per power of two of nanoseconds. Quantiles are overestimated by a
+/// relative error of at most 2^-kBits.
 template <unsigned kBits>
 class Histogram {
 public:
     using Buckets = std::array<uint64_t, size_t{64 - kBits + 1} << kBits>;
 
+    /// Records one sample. A negative duration counts as zero.
     void add(Duration value) {
         const auto ns = static_cast<uint64_t>(std::max<int64_t>(value.ns, 0));
         ++buckets_[bucket_of(ns)];
         ++count_;
         max_ = std::max(max_, value);
     }
-    /// The smallest duration that `part` (0..1) of all don't exceed, up to the bucket's width. 0 when empty.
+    /// Returns the quantile for `fraction` (0 to 1), rounded up to the end of its bucket but at most max().
+    /// Returns zero if there are no samples.
     Duration quantile(double fraction) const {
         if (count_ == 0) return {};
         const auto rank = std::min(static_cast<uint64_t>(fraction * static_cast<double>(count_)), count_ - 1);
@@ -38,8 +40,10 @@ public:
     Duration max() const { return max_; }
     uint64_t count() const { return count_; }
 
-    /// How many are in each bucket: to send them, and to put them together again.
+    /// Returns the number of samples in each bucket, for serialization.
     const Buckets& buckets() const { return buckets_; }
+    /// Adds `count` samples to `bucket`, to rebuild or merge histograms. Ignores a bucket that is out of
+    /// range.
     void add_bucket(size_t bucket, uint64_t count) {
         if (bucket >= buckets_.size() || count == 0) return;
         buckets_[bucket] += count;

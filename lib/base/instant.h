@@ -1,4 +1,5 @@
-// Monotonic time in nanoseconds. Wall time appears only in EntryHeader::timestamp_ms and in logs.
+// Monotonic time in nanoseconds, as opposed to the wall time in EntryHeader::timestamp_ms and in log
+// messages.
 #pragma once
 
 #include <compare>
@@ -6,17 +7,19 @@
 
 namespace raftd {
 
+/// A signed length of time.
 struct Duration {
     int64_t ns = 0;
     auto operator<=>(const Duration&) const = default;
 };
 
-/// A point of the process's monotonic clock. `kNever` is later than every other.
+/// A point in time on the process's monotonic clock.
 struct Instant {
     int64_t ns = 0;
     auto operator<=>(const Instant&) const = default;
 };
 
+/// A deadline that never expires.
 inline constexpr Instant kNever{INT64_MAX};
 /// Earlier than every other instant. Marks a timer that is not set or an event that has not happened yet.
 /// Subtracting it from another instant overflows.

@@ -17,7 +17,8 @@ bool is_valid_client_name(std::string_view text) {
            text.find_first_not_of(kAllowed) == std::string_view::npos;
 }
 
-/// The part before `end`, which is removed too; all of it if there is none.
+/// Removes and returns the text before the first `delimiter`, and drops the delimiter. Consumes all of `text`
+/// if there is no delimiter.
 std::string_view take_until(std::string_view& text, char delimiter) {
     const std::string_view word = text.substr(0, text.find(delimiter));
     text.remove_prefix(std::min(text.size(), word.size() + 1));
@@ -70,8 +71,8 @@ bool has_permission(const Permissions& permissions, Permission required) {
 
 Error permission_error(const Principal& principal, Permission required, std::string hint) {
     return error(Errc::denied,
-                 "client " + principal.name + " may only " + text_of(principal.permissions) +
-                     ": this needs the right " + std::string(name_of(required)),
+                 "client " + principal.name + " lacks the " + std::string(name_of(required)) +
+                     " permission (granted: " + text_of(principal.permissions) + ")",
                  std::move(hint));
 }
 

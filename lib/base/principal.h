@@ -1,5 +1,5 @@
-// Who a peer is by its certificate: a member of one cluster, or a client with rights there. The certificate
-// has it as a URI (docs/protocol.md):
+// Authenticated identities and their permissions. A certificate identifies its holder as a member or a client
+// of one cluster by a URI (docs/protocol.md):
 //   raftd://<cluster id>/member/3          raftd://<cluster id>/client/append+read/ingest
 #pragma once
 
@@ -13,42 +13,49 @@
 
 namespace raftd {
 
-/// What a client may do. A set, since a client that appends needn't be able to read.
+/// The set of permissions granted to a client. `append` does not imply `read`.
 struct Permissions {
-    bool read = false;    // records, status, events, checkpoints, a saved snapshot
-    bool append = false;  // records
-    bool admin = false;   // all of these, and changes to the cluster
+    bool read = false;    // read records, status, events, checkpoints and backups
+    bool append = false;  // append records
+    bool admin = false;   // read, append and change the cluster
     static Permissions all() { return {true, true, true}; }
     bool operator==(const Permissions&) const = default;
 };
-/// `append+read`, `admin`. A set with `admin` has the others too, and is written as that alone.
+/// Formats `permissions` as `read`, `append`, `append+read` or `admin`. Returns an empty string for the empty
+/// set.
 std::string text_of(const Permissions& permissions);
-/// Nothing when a word is unknown, or there is none.
+/// Parses permission names joined by `+`. Returns std::nullopt if `text` is empty or contains an unknown
+/// name.
 std::optional<Permissions> parse_permissions(std::string_view text);
 
-/// What a request needs.
+/// The permission that a request requires.
 enum class Permission : uint8_t {
-    any,  // anyone who is known to this cluster
+    any,  // any authenticated peer of this cluster
     read,
     append,
     admin,
 };
+/// Returns the lowercase name of `permission`.
 std::string_view name_of(Permission permission);
+/// Returns true if `permissions` satisfies `required`. `admin` satisfies every requirement.
 bool has_permission(const Permissions& permissions, Permission required);
 
+/// The identity of a peer, as stated in its certificate.
 struct Principal {
     ClusterId cluster;
-    NodeId member{};            // 0: a client
-    Permissions permissions{};  // of a client
-    std::string name{};         // of a client: letters, digits and `-_.`, 64 at most
+    NodeId member{};            // 0 for a client
+    Permissions permissions{};  // clients only
+    std::string name{};         // clients only; up to 64 letters, digits and `-_.`
     /// True for a peer whose client certificate also names hosts, which only `raftctl tls gate` issues.
     bool is_gateway = false;
     bool operator==(const Principal&) const = default;
 };
-/// `client ingest may only read: this needs the right append`, with the hint of who says so.
+/// Returns an Errc::denied error stating that the client `principal` lacks the permission `required`.
 Error permission_error(const Principal& principal, Permission required, std::string hint);
 
+/// Returns the raftd:// URI that identifies `principal` in a certificate.
 std::string uri_of(const Principal& principal);
+/// Parses a raftd:// URI from a certificate. Returns std::nullopt if the URI is malformed.
 std::optional<Principal> parse_principal(std::string_view uri);
 
 }  // namespace raftd

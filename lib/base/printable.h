@@ -1,5 +1,5 @@
-// A value on its way into a message. Messages are built from this, so that a file that logs or checks doesn't
-// compile a formatter for each type it uses.
+// Type-erased values for log messages and check failures. Type erasure avoids compiling a formatter for each
+// type in every file that logs or checks.
 #pragma once
 
 #include <cstdint>
@@ -9,20 +9,21 @@
 
 namespace raftd {
 
-/// A text isn't copied: it must outlive this.
+/// A string, boolean or number to be printed. A string is not copied and must outlive the Printable.
 struct Printable {
     enum class Kind : uint8_t { unknown, text, boolean, unsigned_integer, signed_integer, real };
     Kind kind = Kind::unknown;
-    uint64_t number = 0;  // an integer's bits
+    uint64_t number = 0;  // a boolean or the bits of an integer
     double real = 0;
     std::string_view text;
 };
 
-/// What has no text of its own comes out as "?".
+/// Formats `value`. Returns "?" if its kind is unknown.
 std::string to_string(const Printable& value);
-/// A hint with the member's name in it, for one written where that isn't known: NAME stands for it.
+/// Returns `hint` with each occurrence of the placeholder NAME replaced by `member_name`.
 std::string substitute_member_name(std::string hint, std::string_view member_name);
 
+/// Wraps `value` in a Printable. Enums become integers, and unsupported types get Kind::unknown.
 template <class T>
 Printable to_printable(const T& value) {
     if constexpr (std::is_same_v<T, bool>)

@@ -1,16 +1,17 @@
-// Shorthand for functions that return a Result and call others that do. Macros have no namespace, so the
-// installed headers don't include this one: an application that wants TRY includes it itself.
+// Macros that propagate the error of a Result. The installed headers do not include this file, because the
+// macro names could collide with an application's. Include it explicitly to use the macros.
 #pragma once
 
 #include <utility>
 
 #include "base/result.h"
 
-/// Unwraps a Result into `name`, or returns its error.
+/// Declares the variable `name` with the value of the Result `expression`. If the Result holds an error,
+/// returns that error from the enclosing function.
 #define TRY(name, expression)                           \
     auto name##_result_ = (expression);                 \
     if (!name##_result_) return name##_result_.error(); \
     auto name = std::move(*name##_result_)
-/// Returns the error of a Result<void>, if there is one.
+/// If the Result `expression` holds an error, returns that error from the enclosing function.
 #define TRY_VOID(expression) \
     if (auto try_result_ = (expression); !try_result_) return try_result_.error()

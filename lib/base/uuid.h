@@ -1,4 +1,4 @@
-// Text form of 128-bit ids: 32 lower-case hex digits.
+// Conversion between IDs and hexadecimal text.
 #pragma once
 
 #include <optional>
@@ -9,8 +9,11 @@
 
 namespace raftd {
 
+/// Formats `id` as 32 lowercase hex digits.
 std::string to_hex(Uuid id);
-std::string to_hex(uint64_t value);  // 16 digits
+/// Formats `value` as 16 lowercase hex digits.
+std::string to_hex(uint64_t value);
+/// Parses exactly 32 lowercase hex digits. Returns std::nullopt for any other input.
 std::optional<Uuid> parse_uuid(std::string_view text);
 
 }  // namespace raftd

@@ -1,4 +1,4 @@
-// A member's refusal of a control request, as an error of this program.
+// Conversion between Error and its protobuf form in control responses.
 #pragma once
 
 #include "base/result.h"
@@ -6,6 +6,7 @@
 
 namespace raftd {
 
+/// Returns an Error with the code, reason, message and hint of `encoded`.
 inline Error decode_error(const pb::Error& encoded) {
     return error(static_cast<Errc>(encoded.code()), static_cast<Reason>(encoded.reason()), encoded.message(),
                  encoded.hint());

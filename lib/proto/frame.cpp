@@ -30,8 +30,8 @@ const char* text_of(FrameError frame_error) {
         case FrameError::none: return "none";
         case FrameError::too_long: return "longer than the limit";
         case FrameError::too_short: return "too short";
-        case FrameError::unknown_type: return "of no type that there is";
-        case FrameError::checksum_mismatch: return "checksum doesn't match";
+        case FrameError::unknown_type: return "unknown frame type";
+        case FrameError::checksum_mismatch: return "checksum mismatch";
     }
     return "?";
 }
@@ -39,7 +39,8 @@ const char* text_of(FrameError frame_error) {
 FrameError check_header(const FrameHeader& header, uint32_t length_max) {
     if (header.length > length_max) return FrameError::too_long;
     if (header.length < kFrameHeaderBytes + 4) return FrameError::too_short;
-    // Checked at once, since the rest may never come: the beginning of TLS reads like the length of a frame.
+    // Check the type before waiting for the payload, which may never arrive: the start of a TLS handshake
+    // looks like a valid frame length.
     if (header.type == 0 || header.type > kFrameTypeMax) return FrameError::unknown_type;
     return FrameError::none;
 }

@@ -1,6 +1,6 @@
-// The frame: 16 bytes of header, then a payload that begins with its fixed part, which begins with its own
-// size as u32. The checksum covers header and fixed part; bodies of entries carry their own. The full byte
-// layout and the order of messages: docs/protocol.md.
+// Framing for the wire protocol (docs/protocol.md). A frame is a 16-byte header followed by a payload. The
+// payload starts with a fixed part, whose first field is its own size as a u32. The frame checksum covers the
+// header and the fixed part; entry bodies have their own checksums.
 #pragma once
 
 #include <algorithm>
@@ -10,13 +10,13 @@
 
 namespace raftd::proto {
 
-/// Numbers never change; unknown ones close the connection.
+/// The type of a frame. The values must never change. Receiving an unknown type closes the connection.
 enum class FrameType : uint16_t {
-    // both sides of any connection
+    // Handshake, on every connection
     hello = 1,
     hello_accept = 2,
     hello_reject = 3,
-    // between members
+    // Between members
     append_entries = 16,
     append_ack = 17,
     append_reject = 18,
@@ -27,8 +27,8 @@ enum class FrameType : uint16_t {
     timeout_now = 23,
     install_snapshot = 24,
     file_request = 25,  // on a bulk connection
-    file_chunk = 26,    // its answer
-    // client and member
+    file_chunk = 26,    // the response to file_request
+    // Between a client and a member
     append = 32,
     append_response = 33,
     tail_open = 34,
@@ -37,44 +37,52 @@ enum class FrameType : uint16_t {
     tail_end = 37,
     tail_close = 38,
     request = 40,   // protobuf Request
-    response = 41,  // protobuf Answer
+    response = 41,  // protobuf Response
 };
 
-inline constexpr uint16_t kFrameTypeMax = 255;  // of any version to come
+inline constexpr uint16_t kFrameTypeMax = 255;  // no future version will use a higher type
 
+/// The header at the start of every frame.
 struct FrameHeader {
-    uint32_t length;  // of the whole frame, this header included
+    uint32_t length;  // size of the frame in bytes, including this header
     uint16_t type;
     uint16_t flags;     // 0
-    uint32_t stream;    // chosen by the requester, echoed in the answer; 0 where there is no need
-    uint32_t checksum;  // low half of XXH3-64 over this header (with 0 here) and the fixed part
+    uint32_t stream;    // chosen by the requester and echoed in the response; 0 if unused
+    uint32_t checksum;  // low 32 bits of XXH3-64 of this header (with checksum 0) and the fixed part
 };
 static_assert(sizeof(FrameHeader) == 16);
 inline constexpr uint32_t kFrameHeaderBytes = sizeof(FrameHeader);
-/// What a frame may hold beside the largest body or group of entries.
+/// The number of bytes by which a frame may exceed the largest body or group of entries.
 inline constexpr uint32_t kFrameSlackBytes = 64u << 10;
 
-/// A finished header for a payload of `payload_bytes` whose fixed part is `fixed` (its first 4 bytes say its
-/// size).
+/// Returns the header, including the checksum, for a payload of `payload_bytes` bytes that starts with the
+/// fixed part `fixed`.
 FrameHeader make_header(FrameType type, uint32_t stream, ByteView fixed, uint64_t payload_bytes);
 
+/// The result of validating a frame.
 enum class FrameError : uint8_t { none, too_long, too_short, unknown_type, checksum_mismatch };
+/// Returns a short description of `frame_error` for use in messages.
 const char* text_of(FrameError frame_error);
-/// Form of a header alone, before anything is allocated for the payload.
+/// Validates the length and type in `header`. Call this before allocating memory for the payload. Returns
+/// FrameError::none if both are valid.
 FrameError check_header(const FrameHeader& header, uint32_t length_max);
-/// The whole payload: size of the fixed part and checksum.
+/// Validates the size of the fixed part of `payload` and the frame checksum. Returns FrameError::none if both
+/// are valid.
 FrameError check_payload(const FrameHeader& header, ByteView payload);
 
-/// A whole frame in one slice: header, fixed part, `rest`.
+/// Returns a complete frame that consists of a header, `fixed` and `rest`.
 Slice make_frame(FrameType type, uint32_t stream, ByteView fixed, ByteView rest = {});
-/// Header and fixed part in one slice, for a frame whose `rest_bytes` follow as other slices.
+/// Returns the header and fixed part of a frame. The caller must send the remaining `rest_bytes` bytes
+/// separately.
 Slice make_frame_prefix(FrameType type, uint32_t stream, ByteView fixed, uint64_t rest_bytes);
-/// A frame that carries a serialized protobuf message (u32 size, then the message; all of it checksummed).
+/// Returns a frame that carries the serialized protobuf `message`. The checksum covers the entire message.
 Slice make_message_frame(FrameType type, uint32_t stream, ByteView message);
-/// The message inside such a payload; empty when the size is wrong.
+/// Returns the protobuf message in the payload of a frame from make_message_frame(), or an empty view if the
+/// size prefix is invalid.
 ByteView extract_message(ByteView payload);
 
-/// Copies the fixed part out of a payload; false when it is too short. Longer ones (newer senders) are cut.
+/// Copies the fixed part of `payload` into `fixed`, ignoring any extra fields from a newer sender. Returns
+/// false if the fixed part is too short or its size exceeds the payload.
 template <class Fixed>
 bool read_fixed(ByteView payload, Fixed& fixed) {
     uint32_t size = 0;
@@ -84,12 +92,13 @@ bool read_fixed(ByteView payload, Fixed& fixed) {
     std::memcpy(&fixed, payload.data(), sizeof(Fixed));
     return true;
 }
-/// The size of the fixed part; the rest follows it. Requires: read_fixed was true.
+/// Returns the size in bytes of the fixed part of `payload`. `payload` must have at least 4 bytes.
 inline uint32_t fixed_size(ByteView payload) {
     uint32_t size = 0;
     std::memcpy(&size, payload.data(), 4);
     return size;
 }
+/// Returns a view of the bytes of the struct `fixed`.
 template <class Fixed>
 ByteView fixed_bytes(const Fixed& fixed) {
     return {reinterpret_cast<const std::byte*>(&fixed), sizeof(Fixed)};

@@ -1,116 +1,131 @@
-// Fixed parts of the messages between members. Little-endian, naturally aligned, `size` first so that they
-// can grow at the end. They carry raft/message.h one to one; the translation is in
-// daemon/peers/peer_codec.cpp, since lib/proto/ may not include raft/. Who the sender is was settled by the
-// handshake of the connection.
+// The fixed parts of the messages between members. The structs are little-endian and naturally aligned, and
+// start with `size` so that fields can be added at the end. The Raft messages mirror raft/message.h;
+// daemon/peers/peer_codec.cpp converts them, because lib/proto/ must not depend on raft/. Messages do not
+// name their sender, because the handshake identifies it.
 #pragma once
 
 #include <cstdint>
 
 namespace raftd::proto {
 
-/// Rides on every answer; filled by the pump, never seen by the core.
+/// The sender's health, attached to append and vote responses. The pump fills it in; the Raft core never sees
+/// it.
 struct Trailer {
-    uint64_t wall_ms;      // the answerer's clock
-    uint64_t boot;         // number of its present start
-    uint64_t chain_index;  // its log's chain at this index
+    uint64_t wall_ms;      // the sender's wall clock
+    uint64_t boot;         // the sender's boot number
+    uint64_t chain_index;  // the index to which `chain` refers
     uint64_t chain;
-    uint64_t disk_available_bytes;  // bytes that are free above its disk_free_min
-    uint32_t flags;                 // kTrailer...
-    uint32_t sync_wait_us;          // of AppendAck: how long it waited for the sync of its newest entry
-    uint64_t archive_end = 0;       // its newest archive ends with this entry; 0: none did since its start
-    uint64_t state_digest = 0;      // of the replicated state there; 0: not known
+    uint64_t disk_available_bytes;  // free space in excess of disk_free_min
+    uint32_t flags;                 // kTrailer* bits
+    uint32_t sync_wait_us;          // AppendAck only: time spent waiting for the last entry to be synced
+    uint64_t archive_end = 0;       // last index of the latest archive; 0 if none ended since startup
+    uint64_t state_digest = 0;      // digest of the replicated state at archive_end; 0 if unknown
 };
-inline constexpr uint32_t kTrailerDiskFull = 1;     // below disk_free_min
+inline constexpr uint32_t kTrailerDiskFull = 1;     // free space is below disk_free_min
 inline constexpr uint32_t kTrailerDiskStalled = 2;  // oldest unsynced write is older than disk_stall_max
 inline constexpr uint32_t kTrailerCorrupt = 4;
-inline constexpr uint32_t kTrailerStopping = 8;  // asked to stop: won't become leader
-/// Tells the sender of entries (of this message's term) that they don't continue this log: chain_index and
-/// chain are those of the entry that they should follow. Without this flag, chain_index is committed there.
+inline constexpr uint32_t kTrailerStopping = 8;  // the sender is shutting down and will not become leader
+/// The entries received in this term do not continue the sender's chain. `chain_index` and `chain` then
+/// describe the entry that they should follow. Without this flag, `chain_index` is committed on the sender.
 inline constexpr uint32_t kTrailerChainMismatch = 16;
-inline constexpr uint32_t kTrailerArchiveLag = 32;  // its archives are far behind: its log should grow slowly
-inline constexpr uint32_t kTrailerPauseAppends = 64;  // its log shouldn't grow until it has archived more
+inline constexpr uint32_t kTrailerArchiveLag = 32;    // archiving lags, so appends should be throttled
+inline constexpr uint32_t kTrailerPauseAppends = 64;  // appends should pause until archiving catches up
 inline constexpr uint32_t kTrailerDirRemoved = 128;   // the sender's data directory was removed
 /// The entries after `archive_end` use too much of the sender's log files, so the leader should end the
 /// archive.
 inline constexpr uint32_t kTrailerEndArchive = 256;
+/// The flags that make the sender ineligible for leadership.
 inline constexpr uint32_t kTrailerCannotLead =
     kTrailerDiskFull | kTrailerDiskStalled | kTrailerCorrupt | kTrailerStopping | kTrailerDirRemoved;
 
-struct AppendEntries {  // then the encoded entries, end to end
+/// The wire form of raft::msg::AppendEntries. The encoded entries follow.
+struct AppendEntries {
     uint32_t size;
     uint32_t entry_count;
     uint64_t term, prev_term, prev_index, last, commit, round;
 };
+/// The wire form of raft::msg::AppendAck, the successful response to AppendEntries.
 struct AppendAck {
     uint32_t size;
     uint32_t readers_waiting;
     uint64_t term, match, round;
     Trailer trailer;
 };
+/// The wire form of raft::msg::AppendReject, the negative response to AppendEntries.
 struct AppendReject {
     uint32_t size;
     uint32_t reason;
     uint64_t term, hint_term, hint_index, last, round;
     Trailer trailer;
 };
+/// The wire form of raft::msg::RequestVote.
 struct RequestVote {
     uint32_t size;
-    uint32_t flags;  // 1: pre, 2: transfer
+    uint32_t flags;  // 1: pre-vote, 2: leadership transfer
     uint64_t term, last_term, last_index;
 };
+/// The wire form of raft::msg::VoteResponse.
 struct VoteResponse {
     uint32_t size;
-    uint32_t flags;  // 1: pre, 2: granted
+    uint32_t flags;  // 1: pre-vote, 2: granted
     uint64_t term, removed_at;
     Trailer trailer;
 };
+/// The wire form of raft::msg::ReadIndex, a follower's request for a read index.
 struct ReadIndex {
     uint32_t size;
     uint32_t reserved;
     uint64_t term, id;
 };
+/// The wire form of raft::msg::ReadIndexResponse.
 struct ReadIndexResponse {
     uint32_t size;
     uint32_t ok;
     uint64_t term, id, index;
 };
+/// The wire form of raft::msg::TimeoutNow, which makes the receiver start an election.
 struct TimeoutNow {
     uint32_t size;
     uint32_t reserved;
     uint64_t term;
 };
-struct InstallSnapshot {  // what you need is no longer in my log: fetch a snapshot at this entry or later
+/// Tells a follower to download a snapshot that includes the given entry, because the entries that the
+/// follower needs were compacted.
+struct InstallSnapshot {
     uint32_t size;
     uint32_t reserved;
     uint64_t term, last_included_term, last_included_index;
 };
 
-/// Asks for a part of one file of the newest snapshot.
+/// Requests a byte range of a file in the receiver's latest snapshot.
 struct FileRequest {
     uint32_t size;
     uint32_t bytes_max;
-    uint64_t request_id;  // echoed
+    uint64_t request_id;  // echoed in the response
     uint64_t offset;
-    uint64_t tag;   // of the file that earlier parts came from; 0: any
-    char name[96];  // as the manifest says, then zeros; empty: the manifest itself, whole
+    uint64_t tag;   // FileChunk::tag of the earlier chunks, or 0 to accept any version
+    char name[96];  // zero-padded name from the manifest; empty requests the entire manifest
 };
+/// The outcome of a FileRequest.
 enum class FileCode : uint32_t {
     ok = 0,
-    gone = 1,     // no such file (any more): begin with the manifest again
-    changed = 2,  // another file under this name, by its tag
-    failed = 3,   // it can't be read now
+    gone = 1,     // the file does not exist; restart from the manifest
+    changed = 2,  // the file's tag differs from the requested tag
+    failed = 3,   // the file cannot be read at the moment
 };
-struct FileChunk {  // then the bytes
+/// The response to a FileRequest. The file data follows.
+struct FileChunk {
     uint32_t size;
     uint32_t code;
     uint64_t request_id, offset;
     uint64_t file_bytes;
-    uint64_t tag;       // of the file: equal tags, equal bytes
+    uint64_t tag;       // identifies the file's contents
     uint64_t checksum;  // XXH3-64 of the bytes that follow
 };
-struct FileChunkWithTerm {  // version 0.1.0 sends only the part
+/// A FileChunk followed by the sender's term. Version 0.1.0 sends only the FileChunk.
+struct FileChunkWithTerm {
     FileChunk chunk;
-    uint64_t term;  // of the sender: all that it gives was committed in this one or before
+    uint64_t term;  // all entries in the snapshot were committed in this term or earlier
 };
 
 static_assert(sizeof(InstallSnapshot) == 32 && sizeof(FileRequest) == 128 && sizeof(FileChunk) == 48);
