@@ -100,7 +100,7 @@ def marks(tree):
     cited = set()
     for path, number, text in tree.prose():
         for mark in re.findall(r"(?<![\w.-])([A-Z]\d+)\b(?! = )", text):
-            if path != "docs/hazards.md":
+            if path not in ("docs/hazards.md", "docs/test-map.md"):
                 cited.add(mark)
             if mark not in explained and mark[0] in "BDHIPS":
                 yield path, number, f"{mark} is explained nowhere"
@@ -118,7 +118,7 @@ def torn(tree):
 
 
 def sections(tree, path):
-    """{mark: (line of its heading, [(line, test)])} of docs/guarantees.md and docs/hazards.md."""
+    """{mark: (line of its heading, [(line, test)])} of the guarantees, the hazards or the test map."""
     held, mark, listing = {}, None, False
     for number, text in enumerate(tree.text.get(path, "").splitlines(), 1):
         if text.startswith("## "):
@@ -133,16 +133,17 @@ def sections(tree, path):
 
 
 @rule("promises", "each promise and each hazard names its tests",
-      {"docs/guarantees.md": "## P1 A\n**Tested by** `e2e.kill`.\n## P2 B\nIt is.\n", "tests/e2e/kill_test.py": ""})
+      {"docs/guarantees.md": "## P1 A\n## P2 B\n", "docs/test-map.md": "## P1 A\n**Tested by** `e2e.kill`.\n"})
 def promise_without_test(tree):
+    tested = {mark for mark, (_, tests) in sections(tree, "docs/test-map.md").items() if tests}
     for path in ("docs/guarantees.md", "docs/hazards.md"):
-        for mark, (number, tests) in sections(tree, path).items():
-            if not tests:
-                yield path, number, f"{mark} names no test"
+        for mark, (number, _) in sections(tree, path).items():
+            if mark not in tested:
+                yield path, number, f"{mark} has no test in docs/test-map.md"
 
 
 @rule("fast-tier", "scripts/test checks every guarantee against real processes",
-      {"docs/guarantees.md": "## P1 A\n**Tested by** `e2e.chaos`, `e2e.kill.test_slow`.\n",
+      {"docs/test-map.md": "## P1 A\n**Tested by** `e2e.chaos`, `e2e.kill.test_slow`.\n",
        "cmake/e2e.cmake": "set(long_programs chaos)\n",
        "tests/e2e/kill_test.py": "    @long_tier\n    def test_slow(self):\n"})
 def guarantee_without_fast_test(tree):
@@ -156,13 +157,13 @@ def guarantee_without_fast_test(tree):
         marked = rf"^(    @long_tier\n(    @.*\n)*|@long_tier\n(@.*\n)*class .*\n(( .*)?\n)*)    def {case}\("
         return kind == "e2e" and program not in long_programs and not re.search(marked, source, re.M)
 
-    for mark, (number, tests) in sections(tree, "docs/guarantees.md").items():
-        if not any(is_fast_end_to_end(name) for _, name in tests):
-            yield "docs/guarantees.md", number, f"{mark} names no end-to-end test of the fast tier"
+    for mark, (number, tests) in sections(tree, "docs/test-map.md").items():
+        if mark.startswith("P") and not any(is_fast_end_to_end(name) for _, name in tests):
+            yield "docs/test-map.md", number, f"{mark} names no end-to-end test of the fast tier"
 
 
 class Tests:
-    """The tests of the tree, by the names that docs/guarantees.md explains."""
+    """The tests of the tree, by the names that docs/test-map.md explains."""
 
     def __init__(self, tree):
         self.tree = tree
@@ -187,7 +188,7 @@ class Tests:
 
 
 @rule("tests", "a promise that rests on a test that is gone rests on nothing",
-      {"docs/guarantees.md": "## P1 A\n**Tested by** `WalCrash.Append`,\n`WalCrash.Gone`.\n",
+      {"docs/test-map.md": "## P1 A\n**Tested by** `WalCrash.Append`,\n`WalCrash.Gone`.\n",
        "tests/unit/a_test.cpp": "TEST(WalCrash, Append) {}\n"})
 def tests_that_are_gone(tree):
     tests = Tests(tree)
