@@ -10,6 +10,7 @@
 #include "base/check.h"
 #include "base/checksum.h"
 #include "base/codec.h"
+#include "base/format.h"
 
 namespace raftd::snapshot {
 namespace {
@@ -19,13 +20,13 @@ ByteView object_bytes(const T& value) {
     return {reinterpret_cast<const std::byte*>(&value), sizeof(T)};
 }
 
-// Random or encrypted records hardly shrink, whatever time they are given: only the headers between them do.
-// zstd's kFastestLevel is hardly slower than copying. kHeadersLevel also finds the headers between small
-// records, in a quarter of the time of level 1. It needn't look further back than a few records, so its table
-// is small enough for the L1 cache.
+// Random or encrypted records barely compress at any level; only the entry headers between them do.
+// kFastestLevel is almost as fast as copying. kHeadersLevel also compresses the headers between small
+// records, in a quarter of the time of level 1. It only needs to look back a few records, so its hash table
+// fits in the L1 cache.
 constexpr int kFastestLevel = -100, kHeadersLevel = -8, kHeadersHashLog = 8;
-constexpr size_t kSampleBytes = 16u << 10;  // of a frame, from which the level is chosen
-constexpr size_t kFramesPerSample = 8;      // a sample of each frame would cost a fourth of its time
+constexpr size_t kSampleBytes = 16u << 10;  // prefix of a frame used to choose the level
+constexpr size_t kFramesPerSample = 8;      // sampling every frame would cost a quarter of the time
 constexpr uint64_t kFlushThresholdBytes = 1u << 20;
 
 constexpr char kHexDigits[] = "0123456789abcdef";
@@ -67,13 +68,13 @@ const ArchiveInfo* find_archive(const std::vector<ArchiveInfo>& archives, Index 
 }
 
 const ArchiveInfo* find_archive(const std::vector<ArchiveInfo>& archives, std::string_view name) {
-    uint64_t first = 0;  // the name begins with it
+    uint64_t first = 0;  // the name starts with the first index
     std::from_chars(name.data(), name.data() + name.size(), first);
     const ArchiveInfo* found = find_archive(archives, Index{first});
     return found != nullptr && found->name() == name ? found : nullptr;
 }
 
-/// The unfinished file, open for one call.
+/// Keeps the unfinished archive file open for the duration of one call.
 class ArchiveWriter::TempFile {
 public:
     TempFile(io::Files& files, std::string path, bool is_started) : files_(files), path_(std::move(path)) {
@@ -87,21 +88,21 @@ public:
 
     Result<void> check_open() const {
         if (file_ != io::kNoFile) return {};
-        return make_error("can't open", error_);
+        return make_error("cannot open", error_);
     }
     Result<void> write(uint64_t offset, ByteView bytes) {
         const int err = io::write_with_periodic_sync(files_, file_, offset, bytes, io::CacheMode::bypass);
-        if (err != 0) return make_error("can't write", err);
+        if (err != 0) return make_error("cannot write", err);
         return {};
     }
     Result<void> sync() {
         if (io::FileResult result = files_.sync(file_); result.error != 0)
-            return make_error("can't sync", result.error);
+            return make_error("cannot sync", result.error);
         return {};
     }
     Result<void> rename(const std::string& to) {
         io::FileResult result = files_.rename(path_, to);
-        if (result.error != 0) return make_error("can't rename", result.error);
+        if (result.error != 0) return make_error("cannot rename", result.error);
         return {};
     }
 
@@ -116,10 +117,10 @@ private:
     io::FileId file_;
 };
 
-/// The end of the file, which isn't written yet: until enough has come for a write of whole blocks.
+/// Buffers the unwritten tail of the file so that it can be written in aligned blocks.
 class ArchiveWriter::OutputBuffer {
 public:
-    /// Memory for so many bytes more, of which added() then takes some.
+    /// Returns space for `bytes` more bytes. Call commit() with the number of bytes actually used.
     MutableBytes prepare(size_t bytes) {
         if (buffer_.size() < bytes_ + bytes) buffer_.resize(bytes_ + bytes);
         return {data() + bytes_, bytes};
@@ -129,7 +130,7 @@ public:
         return {data() + bytes_ - bytes, bytes};
     }
     uint64_t bytes() const { return bytes_; }
-    /// `offset`: of its first byte in the file.
+    /// Writes all complete blocks at file offset `offset`, and also the remainder if `is_last` is set.
     Result<void> flush(TempFile& file, uint64_t offset, bool is_last) {
         const uint64_t rest = bytes_ % io::kDirectAlign, aligned = bytes_ - rest;
         if (aligned != 0) TRY_VOID(file.write(offset, {data(), aligned}));
@@ -158,18 +159,18 @@ struct ArchiveWriter::Encoder {
     void set_parameter(ZSTD_cParameter name, int value) {
         CHECK(!ZSTD_isError(ZSTD_CCtx_setParameter(zstd.get(), name, value)));
     }
-    /// Into the output's room; returns its size.
+    /// Compresses `content` into the output buffer without committing it. Returns the compressed size.
     size_t compress(ByteView content, int level) {
         const MutableBytes buffer = output.prepare(ZSTD_compressBound(content.size()));
         set_parameter(ZSTD_c_compressionLevel, level);
         set_parameter(ZSTD_c_hashLog,
-                      level == kHeadersLevel ? kHeadersHashLog : 0);  // 0: as the level has it
+                      level == kHeadersLevel ? kHeadersHashLog : 0);  // 0 selects the default
         const size_t bytes =
             ZSTD_compress2(zstd.get(), buffer.data(), buffer.size(), content.data(), content.size());
         CHECK(!ZSTD_isError(bytes));
         return bytes;
     }
-    /// `level`, or the quickest one that costs at most an eighth more room.
+    /// Returns the fastest level whose output for a sample is at most one eighth larger than that of `level`.
     int choose_level(ByteView content, int level) {
         if (content.size() < 4 * kSampleBytes) return level;
         const ByteView sample = content.first(kSampleBytes);
@@ -195,14 +196,14 @@ Result<void> ArchiveWriter::add(io::Files& files, ByteView entries) {
     TRY_VOID(file.check_open());
     is_started_ = true;
     EntryCursor cursor(entries);
-    uint64_t framed_bytes = 0;  // what comes before is in frames
+    uint64_t framed_bytes = 0;  // prefix of `entries` that is already written to frames
     while (const EntryHeader* header = cursor.next()) {
         EntryError entry_error = check_continuity(end_, *header);
         if (entry_error == EntryError::none) entry_error = check_header_format(*header);
         if (entry_error == EntryError::none) entry_error = check_body(*header, cursor.body());
         if (entry_error != EntryError::none)
-            return error(Errc::damaged, "entry " + std::to_string(header->index) +
-                                            " can't be archived: " + std::string(text_of(entry_error)));
+            return error(Errc::damaged,
+                         fmt::format("cannot archive entry {}: {}", header->index, text_of(entry_error)));
         const uint64_t unframed_bytes = cursor.offset() - framed_bytes;
         if (frame_.empty() && unframed_bytes == cursor.entry().size()) frame_before_ = end_;
         end_ = point_after(*header);
@@ -210,12 +211,12 @@ Result<void> ArchiveWriter::add(io::Files& files, ByteView entries) {
         TRY_VOID(write_frame(file, entries.subspan(framed_bytes, unframed_bytes)));
         framed_bytes = cursor.offset();
     }
-    if (cursor.remaining() != 0) return error(Errc::damaged, "the last entry to be archived isn't whole");
+    if (cursor.remaining() != 0) return error(Errc::damaged, "cannot archive an incomplete entry");
     frame_.insert(frame_.end(), entries.begin() + static_cast<std::ptrdiff_t>(framed_bytes), entries.end());
     return {};
 }
 
-/// A frame of frame_ and then `last`, which is copied only if there is something in frame_.
+/// Writes frame_ followed by `tail` as one frame. Avoids copying `tail` if frame_ is empty.
 Result<void> ArchiveWriter::write_frame(TempFile& file, ByteView tail) {
     if (!frame_.empty()) frame_.insert(frame_.end(), tail.begin(), tail.end());
     const ByteView content = frame_.empty() ? tail : ByteView(frame_);

@@ -1,8 +1,12 @@
-// An archive: entries first..last of the committed log exactly in their encoding, internal ones too, in one
-// immutable file. The content is cut into zstd frames of whole entries; an index of the frames is in a
-// skippable frame at the end, so `zstd -dc FILE` gives the content and nothing else. Archives are named and
-// compared by the SHA-256 of that content, never by the bytes of the file, which differ between versions of
-// zstd (H13). Byte diagram: docs/formats.md. Blocking: runs in jobs. Read next: snapshot/archive_reader.h.
+// Defines the archive format and its writer. An archive is an immutable file that holds a range of committed
+// log entries, including internal entries, in their original encoding.
+//
+// The content is split into zstd frames of complete entries. An index of the frames is stored in a skippable
+// frame at the end, so `zstd -dc FILE` prints exactly the content. Archives are named and compared by the
+// SHA-256 of the content, because the compressed bytes differ between zstd versions (H13).
+//
+// File I/O blocks, so the daemon runs it in background jobs. See docs/formats.md for the byte layout and
+// snapshot/archive_reader.h for the reader.
 #pragma once
 
 #include <array>
@@ -17,26 +21,27 @@
 
 namespace raftd::snapshot {
 
-inline constexpr uint64_t kFrameContentBytes = 256u << 10;    // a frame ends with the entry that reaches it
-inline constexpr uint64_t kFrameContentBytesMax = 32u << 20;  // one entry may be larger than a frame
+/// Target uncompressed size of a frame. The entry that reaches this size is the last in its frame.
+inline constexpr uint64_t kFrameContentBytes = 256u << 10;
+inline constexpr uint64_t kFrameContentBytesMax = 32u << 20;  // a single entry may exceed the target size
 inline constexpr uint64_t kArchiveContentBytesMax = 128u << 20;
 inline constexpr uint64_t kArchiveEntriesMax = 1u << 20;
-inline constexpr uint64_t kArchiveFramesMax = 65'536;  // whatever later versions put into one
+inline constexpr uint64_t kArchiveFramesMax = 65'536;  // leaves headroom for future versions
 
 using ContentHash = std::array<uint8_t, 32>;  // SHA-256
 
-/// What is known of an archive without reading its entries.
+/// Metadata of an archive, available without reading its entries.
 struct ArchiveInfo {
-    LogPoint before, end;  // the log before its first entry, and after its last
+    LogPoint before, end;  // log position before the first entry and after the last entry
     uint64_t content_bytes = 0, file_bytes = 0;
-    ContentHash hash{};  // of the content
+    ContentHash hash{};  // hash of the uncompressed content
 
     Index first() const { return before.index + 1; }
     Index last() const { return end.index; }
     uint64_t record_count() const { return end.lsn_next - before.lsn_next; }
-    /// `FIRST-LAST-HASH.zst`, with the first 32 digits of the hash.
+    /// Returns the file name, `FIRST-LAST-HASH.zst`, where HASH is the first 32 hex digits of the hash.
     std::string name() const;
-    /// By content: the files of equal archives may differ, by zstd's version and level.
+    /// Compares archives by content. Ignores the file size, which depends on the zstd version and level.
     bool operator==(const ArchiveInfo& other) const {
         return before == other.before && end == other.end && content_bytes == other.content_bytes &&
                hash == other.hash;
@@ -44,81 +49,87 @@ struct ArchiveInfo {
 };
 using raftd::to_hex;
 std::string to_hex(const ContentHash& hash);
-/// Whether a file name has the form of an archive's.
+/// Returns true if `name` has the form of an archive file name, `FIRST-LAST-HASH.zst`.
 bool is_archive_name(std::string_view name);
-/// The one that holds entry `index`, or the one of this name; nullptr: none. `archives` are in order. There
-/// may be tens of thousands of them: takes logarithmic time.
+/// Returns the archive that contains entry `index`, or nullptr if there is none. `archives` must be in log
+/// order. Uses binary search, because there may be tens of thousands of archives.
 const ArchiveInfo* find_archive(const std::vector<ArchiveInfo>& archives, Index index);
+/// Returns the archive with the file name `name`, or nullptr if there is none. `archives` must be in log
+/// order.
 const ArchiveInfo* find_archive(const std::vector<ArchiveInfo>& archives, std::string_view name);
 
-// --- as bytes: frames, then one skippable frame that holds header, frame records and footer
+// --- File layout: data frames, then one skippable frame with the header, the frame records and the footer.
 
-/// 16 frame types are skippable; this is the first one, followed by the size of its content.
+/// The first of zstd's 16 magic numbers for skippable frames. The size of the frame's content follows it.
 inline constexpr uint32_t kSkippableMagic = 0x184D2A50;
 inline constexpr uint64_t kSkippableHeaderBytes = 8;
-inline constexpr uint64_t kArchiveMagic = 0x0176'6968'6372'6172;  // "rarchiv", 1: the version
+inline constexpr uint64_t kArchiveMagic = 0x0176'6968'6372'6172;  // "rarchiv" and format version 1
 
+/// On-disk header of an archive's index.
 struct ArchiveHeader {
     uint64_t magic_version;
     LogPoint before, end;
-    uint64_t content_bytes, frames_bytes;  // frames_bytes: where the skippable frame begins
+    uint64_t content_bytes, frames_bytes;  // frames_bytes is the offset of the skippable frame
     ContentHash hash;
     uint32_t frame_count, reserved;
 };
 static_assert(sizeof(ArchiveHeader) == 144);
 
+/// On-disk index record that describes one compressed frame.
 struct FrameRecord {
-    LogPoint before;                           // of the first entry in the frame
-    uint64_t offset;                           // in the file
-    uint32_t compressed_bytes, content_bytes;  // in the file, and unpacked
-    uint64_t checksum;                         // of the packed bytes
+    LogPoint before;  // log position before the frame's first entry
+    uint64_t offset;  // file offset of the frame
+    uint32_t compressed_bytes, content_bytes;
+    uint64_t checksum;  // checksum of the compressed bytes
 };
 static_assert(sizeof(FrameRecord) == 64);
 
-/// Last bytes of the file.
+/// On-disk footer at the end of an archive, which locates and protects the index.
 struct ArchiveFooter {
     uint64_t magic_version;
-    uint64_t index_bytes;  // of header, records and footer
-    uint64_t checksum;     // of those, up to here
+    uint64_t index_bytes;  // total size of the header, frame records and footer
+    uint64_t checksum;     // covers the index up to this field
 };
 static_assert(sizeof(ArchiveFooter) == 24);
 
-/// Writes one archive with the memory of a few frames. The file gets its name when it is complete and synced,
-/// by finish(); until then it is PARTIAL in `dir`. After an error the archive has to be written again from
-/// the start.
+/// Writes one archive, buffering only a few frames in memory. The file is named kTempName until finish() has
+/// completed and synced it. After an error, the archive must be written again from the start.
 class ArchiveWriter {
 public:
     static constexpr const char* kTempName = "archive.tmp";
 
-    /// `level`: zstd's, 1 to 19; equal content whatever it is.
+    /// Prepares to write an archive in `dir` whose first entry follows `before`. `level` is the zstd
+    /// compression level (1 to 19) and does not affect the content hash.
     ArchiveWriter(std::string dir, const LogPoint& before, int level);
     ~ArchiveWriter();
     ArchiveWriter(ArchiveWriter&&) noexcept;
     ArchiveWriter& operator=(ArchiveWriter&&) noexcept;
 
-    /// Whole entries that follow end(); each is checked by chain and body. Errors: damaged (one that doesn't
-    /// follow, or isn't what its header says), io.
+    /// Appends complete encoded entries, which must continue the log from end(). Verifies the chain and body
+    /// checksum of each entry. Errors: damaged if an entry is corrupt, incomplete or out of sequence; io.
     Result<void> add(io::Files& files, ByteView entries);
-    /// The directory isn't synced: the caller does that when it makes the name count. Requires: something was
-    /// added.
+    /// Writes the index, syncs the file, renames it to its final name and returns its metadata. The caller
+    /// must sync the directory before relying on the name. At least one entry must have been added. Errors:
+    /// io.
     Result<ArchiveInfo> finish(io::Files& files);
+    /// Returns the log position after the last entry added.
     const LogPoint& end() const { return end_; }
 
 private:
     class TempFile;
     class OutputBuffer;
-    struct Encoder;  // of zstd and SHA-256
+    struct Encoder;  // zstd and SHA-256 contexts
     Result<void> write_frame(TempFile& file, ByteView tail);
     Result<void> write_index(TempFile& file, const ContentHash& hash);
 
     std::string dir_;
     LogPoint before_, end_;
     int level_;
-    int frame_level_ = 0;  // that, or a quicker one
+    int frame_level_ = 0;  // level_, or a faster level if the data compresses poorly
     bool is_started_ = false;
     uint64_t file_bytes_ = 0, content_bytes_ = 0;
     LogPoint frame_before_;
-    std::vector<std::byte> frame_;  // content of the frame that add() left unfinished
+    std::vector<std::byte> frame_;  // uncompressed content of the unfinished frame
     std::vector<FrameRecord> frame_records_;
     std::unique_ptr<Encoder> encoder_;
 };

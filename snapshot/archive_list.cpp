@@ -15,7 +15,7 @@ void append_point(std::string& text, const LogPoint& point) {
     text.append(",\"timestamp_ms\":").append(std::to_string(point.timestamp_ms)).append("}");
 }
 
-/// Takes one token after the other off a text. After the first mismatch nothing is taken any more.
+/// Consumes tokens from a string. After the first mismatch, ok() returns false and no more input is consumed.
 class Tokenizer {
 public:
     explicit Tokenizer(std::string_view text) : remaining_(text) {}
@@ -28,7 +28,7 @@ public:
         if (!next_is(expected)) ok_ = false;
         if (ok_) remaining_.remove_prefix(expected.size());
     }
-    /// Without a sign or leading zeros, so that there is one way to write it.
+    /// Reads a decimal number. Rejects signs and leading zeros so that the encoding is canonical.
     uint64_t read_number() {
         uint64_t value = 0;
         const auto [end, ec] =

@@ -1,6 +1,8 @@
-// The archives in a manifest, as its canonical JSON has them. There may be tens of thousands, written with
-// each snapshot and read at each start and each time a member catches up. Written by hand, since the JSON
-// library takes ten times the time and the memory. Pure. Read next: snapshot/snapshot_manifest.cpp.
+// Encodes and parses the archive list of a snapshot manifest as canonical JSON. The list may have tens of
+// thousands of elements. It is written with every snapshot and read at every startup and catch-up, so the
+// code is handwritten: the JSON library needs ten times as much time and memory.
+//
+// Performs no I/O. See snapshot/snapshot_manifest.cpp for the rest of the manifest.
 #pragma once
 
 #include <optional>
@@ -12,8 +14,10 @@
 
 namespace raftd::snapshot {
 
+/// Appends `archives` to `text` as a canonical JSON array.
 void append_archives(std::string& text, const std::vector<ArchiveInfo>& archives);
-/// Takes them off the front of `text`. Nothing: the text there isn't what append_archives() writes.
+/// Parses the JSON array of archives at the start of `text` and advances `text` past it. Returns std::nullopt
+/// if the array is not exactly in the form that append_archives() writes.
 std::optional<std::vector<ArchiveInfo>> parse_archives(std::string_view& text);
 
 }  // namespace raftd::snapshot

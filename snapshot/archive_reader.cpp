@@ -9,6 +9,7 @@
 #include "base/check.h"
 #include "base/checksum.h"
 #include "base/codec.h"
+#include "base/format.h"
 
 namespace raftd::snapshot {
 namespace {
@@ -18,7 +19,7 @@ constexpr uint64_t kIndexBytesMax =
     sizeof(ArchiveHeader) + kArchiveFramesMax * sizeof(FrameRecord) + sizeof(ArchiveFooter);
 constexpr uint64_t kVersionMask = 0xffull << 56;
 
-/// `later` can be the log some entries after `earlier`.
+/// Returns true if `later` could be a position at least one entry after `earlier` in the same log.
 bool can_precede(const LogPoint& earlier, const LogPoint& later) {
     return later.index > earlier.index && later.term >= earlier.term && later.lsn_next >= earlier.lsn_next &&
            later.timestamp_ms >= earlier.timestamp_ms;
@@ -34,7 +35,7 @@ Result<ArchiveReader> ArchiveReader::open(io::Files& files, const std::string& p
     int err = 0;
     const io::FileId file = files.open(path, io::OpenMode::read, err);
     if (file == io::kNoFile)
-        return os_error(err == ENOENT ? Errc::not_found : Errc::io, "can't open " + path, err);
+        return os_error(err == ENOENT ? Errc::not_found : Errc::io, "cannot open " + path, err);
     ArchiveReader reader(files, path, file);
     TRY_VOID(reader.read_index());
     return reader;
@@ -57,19 +58,19 @@ Result<void> ArchiveReader::read_at(uint64_t offset, MutableBytes into, std::str
     const io::FileResult result = files_->read(file_, offset, into);
     if (result.error != 0)
         return error_in_file(Errc::io,
-                             {path_, offset, std::string("can't be read: ") + std::strerror(result.error)});
+                             {path_, offset, std::string("read failed: ") + std::strerror(result.error)});
     if (result.bytes != into.size())
-        return corruption_error(offset + result.bytes, std::string(description) + " is cut off");
+        return corruption_error(offset + result.bytes, std::string(description) + " is truncated");
     return {};
 }
 
-/// The index with its skippable frame's header, checked as one of this format: a wrong bit in the version
-/// must not pass for a newer one.
+/// Reads the index with its skippable frame header. Verifies the checksum as if the footer had the current
+/// format version, so that a bit flip in the version is not mistaken for a newer format.
 Result<std::vector<std::byte>> ArchiveReader::read_index_bytes(ArchiveFooter footer) {
     const uint64_t footer_offset = info_.file_bytes - sizeof footer;
     if (footer.index_bytes < kIndexBytesMin || footer.index_bytes > kIndexBytesMax ||
         footer.index_bytes > info_.file_bytes - kSkippableHeaderBytes)
-        return corruption_error(footer_offset + 8, "the footer gives the index an impossible length");
+        return corruption_error(footer_offset + 8, "invalid index length in the footer");
     std::vector<std::byte> bytes(kSkippableHeaderBytes + footer.index_bytes);
     const uint64_t index_offset = info_.file_bytes - bytes.size();
     TRY_VOID(read_at(index_offset, bytes, "the index"));
@@ -77,7 +78,7 @@ Result<std::vector<std::byte>> ArchiveReader::read_index_bytes(ArchiveFooter foo
     std::memcpy(bytes.data() + bytes.size() - sizeof footer, &footer, sizeof footer);
     const ByteView index = ByteView(bytes).subspan(kSkippableHeaderBytes);
     if (checksum(index.first(index.size() - sizeof footer.checksum)) != footer.checksum)
-        return corruption_error(index_offset, "the index doesn't have its checksum");
+        return corruption_error(index_offset, "index checksum mismatch");
     return bytes;
 }
 
@@ -92,26 +93,32 @@ Result<void> ArchiveReader::read_index() {
     const uint64_t footer_offset = size.bytes - sizeof footer;
     TRY_VOID(read_at(footer_offset, {reinterpret_cast<std::byte*>(&footer), sizeof footer}, "the footer"));
     if ((footer.magic_version & ~kVersionMask) != (kArchiveMagic & ~kVersionMask))
-        return corruption_error(footer_offset, "no archive's footer");
+        return corruption_error(footer_offset, "invalid archive footer");
     auto index_result = read_index_bytes(footer);
     if (footer.magic_version != kArchiveMagic) {
-        const std::string format = "format " + std::to_string(footer.magic_version >> 56);
-        if (index_result) return corruption_error(footer_offset, format + ", with the checksum of format 1");
-        return error_in_file(Errc::too_new,
-                             {path_, {}, "an archive of " + format + ", this version knows 1"});
+        const uint64_t format = footer.magic_version >> 56;
+        if (index_result)
+            return corruption_error(
+                footer_offset,
+                fmt::format("the footer specifies format {}, but the checksum matches format 1", format));
+        return error_in_file(
+            Errc::too_new,
+            {path_,
+             {},
+             fmt::format("the archive has format {}, but this version supports only format 1", format)});
     }
     TRY(bytes, std::move(index_result));
     const uint64_t index_offset = size.bytes - bytes.size();
     ByteReader reader(bytes);
     if (reader.get<uint32_t>() != kSkippableMagic || reader.get<uint32_t>() != footer.index_bytes)
-        return corruption_error(index_offset, "the index isn't a skippable frame of its length");
+        return corruption_error(index_offset, "invalid skippable frame header before the index");
     const auto header = reader.get<ArchiveHeader>();
     if (header.magic_version != kArchiveMagic || header.reserved != 0 || header.frames_bytes != index_offset)
-        return corruption_error(index_offset + kSkippableHeaderBytes, "the index's header can't be");
+        return corruption_error(index_offset + kSkippableHeaderBytes, "invalid index header");
     if (footer.index_bytes !=
         sizeof(ArchiveHeader) + uint64_t{header.frame_count} * sizeof(FrameRecord) + sizeof(ArchiveFooter))
         return corruption_error(index_offset + kSkippableHeaderBytes,
-                                "the index's length isn't that of its frames");
+                                "the index length does not match the frame count");
     for (uint32_t i = 0; i < header.frame_count; ++i) frames_.push_back(reader.get<FrameRecord>());
     return check_frames(header);
 }
@@ -120,7 +127,7 @@ Result<void> ArchiveReader::check_frames(const ArchiveHeader& header) {
     const uint64_t index_offset = header.frames_bytes + kSkippableHeaderBytes;
     if (header.content_bytes > kArchiveContentBytesMax || !can_precede(header.before, header.end) ||
         header.end.index - header.before.index > kArchiveEntriesMax)
-        return corruption_error(index_offset, "the index says more than an archive may hold");
+        return corruption_error(index_offset, "the index exceeds the limits of an archive");
     uint64_t offset = 0, content = 0;
     for (size_t i = 0; i < frames_.size(); ++i) {
         const FrameRecord& frame = frames_[i];
@@ -131,12 +138,12 @@ Result<void> ArchiveReader::check_frames(const ArchiveHeader& header) {
                               (i != 0 || frame.before == header.before) && can_precede(frame.before, after);
         if (!is_valid)
             return corruption_error(index_offset + sizeof(ArchiveHeader) + i * sizeof(FrameRecord),
-                                    "the frame's record can't be");
+                                    "invalid frame record");
         offset += frame.compressed_bytes;
         content += frame.content_bytes;
     }
     if (offset != header.frames_bytes || content != header.content_bytes)
-        return corruption_error(index_offset, "the frames' lengths don't add up");
+        return corruption_error(index_offset, "the frame lengths do not match the index header");
     info_.before = header.before;
     info_.end = header.end;
     info_.content_bytes = header.content_bytes;
@@ -155,7 +162,7 @@ Result<ByteView> ArchiveReader::read_compressed_frame(size_t frame_number) {
 Result<void> ArchiveReader::check_compressed_frame(size_t frame_number, ByteView compressed) const {
     const FrameRecord& frame = frames_.at(frame_number);
     if (checksum(compressed) == frame.checksum) return {};
-    return corruption_error(frame.offset, "the frame doesn't have its checksum");
+    return corruption_error(frame.offset, "frame checksum mismatch");
 }
 
 Result<ByteView> ArchiveReader::read_frame(size_t frame_number) {
@@ -166,7 +173,7 @@ Result<ByteView> ArchiveReader::read_frame(size_t frame_number) {
         ZSTD_decompress(content_.data(), content_.size(), compressed.data(), compressed.size());
     if (ZSTD_isError(bytes)) return corruption_error(frame.offset, ZSTD_getErrorName(bytes));
     if (bytes != content_.size())
-        return corruption_error(frame.offset, "the frame holds less than the index says");
+        return corruption_error(frame.offset, "the decompressed frame is shorter than the index specifies");
     TRY_VOID(check_entries(frame_number, content_));
     return ByteView(content_);
 }
@@ -180,16 +187,16 @@ Result<void> ArchiveReader::check_entries(size_t frame_number, ByteView content)
         if (entry_error == EntryError::none) entry_error = check_header_format(*header);
         if (entry_error == EntryError::none) entry_error = check_body(*header, cursor.body());
         if (entry_error != EntryError::none)
-            return corruption_error(frame.offset, "entry " + std::to_string(raw(point.index) + 1) +
-                                                      " of the frame is damaged: " + text_of(entry_error));
+            return corruption_error(frame.offset, fmt::format("entry {} in the frame is corrupt: {}",
+                                                              point.index + 1, text_of(entry_error)));
         point = point_after(*header);
     }
     if (cursor.remaining() != 0 || point != frame_end(frame_number))
-        return corruption_error(frame.offset, "the frame's entries don't end where the next frame begins");
+        return corruption_error(frame.offset, "the frame's entries do not end where the next frame begins");
     return {};
 }
 
-/// Whether the entry to find is certainly after this point.
+/// Returns true if the first requested entry comes after the position `end`.
 bool ArchiveReader::is_before_start(const LogPoint& end, const ArchiveReadRequest& request) const {
     switch (request.by) {
         case ArchiveReadRequest::By::index: return raw(end.index) < request.value;
@@ -246,14 +253,17 @@ Result<void> ArchiveReader::verify() {
     CHECK(EVP_DigestFinal_ex(sha.get(), hash.data(), nullptr) == 1);
     if (hash == info_.hash) return {};
     return corruption_error(
-        0, "its content has SHA-256 " + to_hex(hash) + ", the index says " + to_hex(info_.hash));
+        0, fmt::format("content hash mismatch: the SHA-256 is {}, but the index specifies {}", to_hex(hash),
+                       to_hex(info_.hash)));
 }
 
 Result<ArchiveInfo> verify_archive(io::Files& files, const std::string& dir, const std::string& name) {
     const std::string path = dir + "/" + name;
     TRY(reader, ArchiveReader::open(files, path));
     if (reader.info().name() != name)
-        return error_in_file(Errc::damaged, {path, 0, "it holds " + reader.info().name()});
+        return error_in_file(
+            Errc::damaged,
+            {path, 0, "the file name does not match the content, which is archive " + reader.info().name()});
     TRY_VOID(reader.verify());
     return reader.info();
 }

@@ -1,6 +1,8 @@
-// Reads an archive: by index, LSN or time, a frame at a time. The file is foreign bytes: every length is
-// bounded by what the index says and by the limits of an archive before memory is taken, and nothing is
-// handed out before its chain and body were checked. Errors name the file and the offset. Blocking: runs in
+// Reads an archive one frame at a time, starting at an index, LSN or timestamp.
+//
+// The file is untrusted input. Every length is checked against the archive's index and the format limits
+// before memory is allocated, and entries are returned only after their chain and body checksums are
+// verified. Errors include the file name and offset. All I/O blocks, so the daemon runs it in background
 // jobs.
 #pragma once
 
@@ -10,25 +12,28 @@ namespace raftd::snapshot {
 
 /// The range of entries to read.
 struct ArchiveReadRequest {
-    // index: begin with this one; lsn: with the one that holds it, or the next batch; time_ms: stamped at or
-    // after.
+    /// Selects how `value` identifies the first entry to read. `index` selects the entry with that index,
+    /// `lsn` the batch that contains that LSN or else the next batch, and `time_ms` the first entry with that
+    /// or a later timestamp.
     enum class By : uint8_t { index, lsn, time_ms };
     By by = By::index;
     uint64_t value = 0;
-    Index last_index{UINT64_MAX};  // last one to read, inclusive
+    Index last_index{UINT64_MAX};  // last entry to read, inclusive
     uint64_t bytes_max = 1u << 20;
-    uint64_t last_lsn = 0;  // no entry after the one that holds this LSN; 0: no such end
+    uint64_t last_lsn = 0;  // stop after the entry that contains this LSN; 0 means no limit
 };
+/// Describes the entries that ArchiveReader::read() copied.
 struct ArchiveReadResult {
-    LogPoint before, after;     // of the first entry; after the last
-    Index first{}, last{};      // 0: there is none in the range
-    uint32_t bytes = 0;         // filled
-    uint32_t bytes_needed = 0;  // the first entry alone is larger than the memory given
+    LogPoint before, after;     // log position before the first entry and after the last entry
+    Index first{}, last{};      // 0 if the range contains no entries
+    uint32_t bytes = 0;         // number of bytes copied
+    uint32_t bytes_needed = 0;  // size of the first entry if it does not fit in the buffer, otherwise 0
 };
 
+/// Reads and verifies the entries of one archive file, which stays open for the lifetime of the reader.
 class ArchiveReader {
 public:
-    /// Reads and checks the index. Errors: not_found (no such file), damaged, too_new, io.
+    /// Opens the archive at `path` and verifies its index. Errors: not_found, damaged, too_new, io.
     static Result<ArchiveReader> open(io::Files& files, const std::string& path);
     ~ArchiveReader();
     ArchiveReader(ArchiveReader&& other) noexcept;
@@ -36,20 +41,22 @@ public:
 
     const ArchiveInfo& info() const { return info_; }
     const std::vector<FrameRecord>& frames() const { return frames_; }
-    /// The log after the last entry of a frame.
+    /// Returns the log position after the last entry of frame number `frame`.
     const LogPoint& frame_end(size_t frame) const {
         return frame + 1 < frames_.size() ? frames_[frame + 1].before : info_.end;
     }
-    /// Content of a frame, whole entries, all of them checked. Good until the next call. Errors: damaged, io.
+    /// Decompresses a frame, verifies its entries and returns them. The view is valid until the next read.
+    /// Errors: damaged, io.
     Result<ByteView> read_frame(size_t frame);
-    /// A frame as it lies in the file, against its checksum alone. Good until the next call. Errors: as
-    /// above.
+    /// Returns the compressed bytes of a frame after verifying only their checksum. The view is valid until
+    /// the next read. Errors: damaged, io.
     Result<ByteView> read_compressed_frame(size_t frame);
-    /// The same of its bytes, where they have been read already.
+    /// Verifies the checksum of a compressed frame that the caller has already read. Errors: damaged.
     Result<void> check_compressed_frame(size_t frame, ByteView compressed) const;
-    /// Copies whole entries into `into`, at least one if there is one and room for it.
+    /// Copies the complete entries that `request` selects into `into`. Copies the first entry even if it
+    /// exceeds `request.bytes_max`, provided that it fits in `into`. Errors: damaged, io.
     Result<ArchiveReadResult> read(const ArchiveReadRequest& request, MutableBytes into);
-    /// Reads all of it: every frame, and the hash.
+    /// Reads the entire archive and verifies every frame and the content hash. Errors: damaged, io.
     Result<void> verify();
 
 private:
@@ -71,7 +78,8 @@ private:
     std::vector<std::byte> compressed_, content_;
 };
 
-/// Opens and verifies an archive, and that its name says what it holds.
+/// Verifies the archive `name` in `dir`, including that the name matches the content, and returns its
+/// metadata. Errors: not_found, damaged, too_new, io.
 Result<ArchiveInfo> verify_archive(io::Files& files, const std::string& dir, const std::string& name);
 
 }  // namespace raftd::snapshot

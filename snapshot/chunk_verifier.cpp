@@ -26,18 +26,20 @@ Result<void> ChunkVerifier::verify(io::Files& files, const ChunkView& chunk) {
 
 Result<void> ChunkVerifier::verify_state(const ChunkView& chunk) {
     if (chunk.file_bytes != state_->bytes)
-        return corruption_error(chunk.file_bytes, "not as long as the manifest says");
+        return corruption_error(chunk.file_bytes, "the file size does not match the manifest");
     if (!is_hashing_) return {};
     hasher_.add(chunk.bytes);
     if (chunk.end < chunk.file_bytes) return {};
-    is_hashing_ = false;  // the hash is used up, and an empty part may follow
+    is_hashing_ = false;  // compare_hash() resets the hasher, and an empty chunk may follow
     return compare_hash(state_->hash);
 }
 
-/// The bytes after the frames are the index, which is read and checked each time.
+/// The bytes after the frames are the index, which ArchiveReader::open() verifies on every call.
 Result<void> ChunkVerifier::verify_archive_chunk(io::Files& files, const ChunkView& chunk) {
     TRY(reader, ArchiveReader::open(files, path_));
-    if (reader.info().name() != name_) return corruption_error(0, "it holds " + reader.info().name());
+    if (reader.info().name() != name_)
+        return corruption_error(
+            0, "the file name does not match the content, which is archive " + reader.info().name());
     const std::vector<FrameRecord>& frames = reader.frames();
     while (next_frame_ < frames.size() &&
            frames[next_frame_].offset + frames[next_frame_].compressed_bytes <= chunk.offset)
@@ -55,7 +57,7 @@ Result<void> ChunkVerifier::verify_archive_chunk(io::Files& files, const ChunkVi
     return compare_hash(reader.info().hash);
 }
 
-/// Most frames lie in one part, and needn't be read twice.
+/// Verifies the next frame. Reads it from disk only if it is not entirely within `chunk`.
 Result<void> ChunkVerifier::verify_frame(ArchiveReader& reader, const ChunkView& chunk) const {
     const FrameRecord& frame = reader.frames()[next_frame_];
     if (frame.offset >= chunk.offset && frame.offset + frame.compressed_bytes <= chunk.end)
@@ -68,7 +70,7 @@ Result<void> ChunkVerifier::verify_frame(ArchiveReader& reader, const ChunkView&
 Result<void> ChunkVerifier::compare_hash(const ContentHash& expected) {
     const Sha256 actual = hasher_.finish();
     if (std::memcmp(actual.data(), expected.data(), expected.size()) == 0) return {};
-    return corruption_error(0, "its content doesn't have its hash");
+    return corruption_error(0, "content hash mismatch");
 }
 
 }  // namespace raftd::snapshot

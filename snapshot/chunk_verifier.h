@@ -1,7 +1,5 @@
-// Checks a file of a snapshot part by part: before it is given to another member
-// (daemon/storage/file_server.h), and once it was fetched from one (snapshot/fetched_file.h). Keeps a running
-// hash between two parts and no file open, so that there can be one for each connection. Blocking: runs in
-// jobs.
+// Verifies a snapshot file chunk by chunk, either before sending it to another member
+// (daemon/storage/file_server.h) or after fetching it (snapshot/fetched_file.h).
 #pragma once
 
 #include <optional>
@@ -14,30 +12,36 @@ namespace raftd::snapshot {
 
 class ArchiveReader;
 
+/// Verifies consecutive chunks of one state file or archive. Keeps a running hash but no open file between
+/// chunks, so each connection can have its own verifier. verify() blocks and must run in a background job.
 class ChunkVerifier {
 public:
+    /// The byte range [offset, end) of a file.
     struct ChunkView {
-        uint64_t tag = 0, file_bytes = 0;  // of the file that it is of
+        uint64_t tag = 0, file_bytes = 0;  // identity and total size of the file
         uint64_t offset = 0, end = 0;
-        ByteView bytes;  // none for an archive at depth `content`: its frames are read here
+        ByteView bytes;  // may be empty for an archive at Depth::content, whose frames are read from disk
     };
 
-    /// How closely an archive is looked at. frames: their checksums and the index, which is what rot breaks,
-    /// for a fraction of the time. content: unpacked, each entry and the hash of all besides.
+    /// Selects how thoroughly an archive is verified. `frames` checks the index and the frame checksums,
+    /// which detects bit rot cheaply. `content` also decompresses the frames and checks every entry and the
+    /// content hash.
     enum class Depth : uint8_t { frames, content };
 
-    /// `name`: as the manifest has it; `state`: what the manifest says of a state. A file that is neither a
-    /// state nor an archive always passes: nothing is known of it.
+    /// Creates a verifier for the file at `path`, which the manifest lists as `name`. For a state file,
+    /// `state` gives the expected size and hash. A file that is neither a state file nor an archive always
+    /// passes.
     ChunkVerifier(std::string path, std::string name, std::optional<StateFileInfo> state, Depth depth)
         : path_(std::move(path)), name_(std::move(name)), state_(std::move(state)), depth_(depth) {}
 
+    /// Returns true if this verifier was created with the given `name` and `state`.
     bool is_for_file(const std::string& name, const std::optional<StateFileInfo>& state) const {
         return name_ == name && state_ == state;
     }
-    /// An archive's part is checked by the frames that it overlaps, wherever it begins. The hash of a state,
-    /// and that of an archive's content, are compared at the last part if all parts came in order from the
-    /// first byte on: damage that only they show is found at the latest when the whole file is requested
-    /// again. Errors: damaged; and those of reading it.
+    /// Verifies one chunk. For an archive, checks every frame that the chunk overlaps. The hash of the entire
+    /// state file or archive is compared at the last chunk, and only if all chunks arrived in order from
+    /// offset 0. Corruption that only the hash reveals may therefore go undetected until the entire file is
+    /// requested again. Errors: damaged, or any error from reading the file.
     Result<void> verify(io::Files& files, const ChunkView& chunk);
 
 private:
@@ -50,9 +54,9 @@ private:
     std::string path_, name_;
     std::optional<StateFileInfo> state_;
     Depth depth_;
-    uint64_t tag_ = 0, next_offset_ = 0;  // of the parts that came in order; tag 0: there are none
-    bool is_hashing_ = false;             // they are complete up to here, and hashed
-    size_t next_frame_ = 0;               // of an archive: the next one
+    uint64_t tag_ = 0, next_offset_ = 0;  // where the next sequential chunk starts; tag 0 if there is none
+    bool is_hashing_ = false;             // true if hasher_ covers all data so far
+    size_t next_frame_ = 0;               // next archive frame to verify
     Sha256Hasher hasher_;
 };
 

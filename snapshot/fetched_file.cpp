@@ -14,7 +14,8 @@ constexpr uint64_t kVerifyChunkBytes = 1u << 20;
 
 Error FetchedFile::make_io_error(int err) const { return raftd::os_error(Errc::io, path_, err); }
 
-/// One descriptor from the first read to the sync: the system reports to it every write that failed since.
+/// Uses one descriptor from the first read to the sync, so that the sync reports every writeback error in
+/// between.
 Result<bool> FetchedFile::verify_step(io::Files& files) {
     int err = 0;
     if (file_ == io::kNoFile) file_ = files.open(path_, io::OpenMode::read_write, err);
@@ -26,9 +27,9 @@ Result<bool> FetchedFile::verify_step(io::Files& files) {
 }
 
 Result<bool> FetchedFile::process_chunk(io::Files& files) {
-    if (is_verified_) {  // the disk has worked meanwhile
+    if (is_verified_) {  // writeback has had time to progress since the previous step
         if (int err = files.sync(file_).error; err != 0) return make_io_error(err);
-        files.drop_cache(file_);  // others' pages are worth more than pages that aren't read yet
+        files.drop_cache(file_);  // leave the page cache to data that is being read
         return true;
     }
     const io::FileResult size = files.size(file_);
@@ -39,9 +40,9 @@ Result<bool> FetchedFile::process_chunk(io::Files& files) {
     if (result.error != 0 || result.bytes != bytes.size())
         return make_io_error(result.error != 0 ? result.error : EIO);
     if (expected_.is_resumed) {
-        // After a failed sync, the written bytes may be readable and lost all the same: the next sync says
-        // that all is well (H1). The process that saw it fail is gone, so the bytes it left are written once
-        // more.
+        // After a failed sync, written data may still be readable although it never reaches the disk, and the
+        // next sync succeeds (H1). An earlier process may have seen such a failure, so rewrite the data that
+        // it left.
         const int err =
             io::write_with_periodic_sync(files, file_, verified_bytes_, bytes, io::CacheMode::keep);
         if (err != 0) return make_io_error(err);
@@ -54,11 +55,11 @@ Result<bool> FetchedFile::process_chunk(io::Files& files) {
     return false;
 }
 
-/// Only the content of the file counts: members may pack it differently.
+/// Compares only the archive's content with the manifest, because members may compress it differently.
 Result<void> FetchedFile::compare_archive(io::Files& files) {
     TRY(reader, ArchiveReader::open(files, path_));
     if (reader.info() != *expected_.archive)
-        return error(Errc::damaged, path_ + ": not the archive that the manifest names");
+        return error(Errc::damaged, path_ + ": the archive does not match the manifest");
     expected_.archive = reader.info();
     return {};
 }

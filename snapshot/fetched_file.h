@@ -1,5 +1,4 @@
-// A fetched file of a snapshot, until it counts: checked against what the manifest says of it, and synced.
-// Piece by piece, so that other jobs of the thread don't wait for 64 MiB. Blocking: runs in jobs.
+// Verifies and syncs a snapshot file that was fetched from another member.
 #pragma once
 
 #include "io/worker.h"
@@ -7,27 +6,32 @@
 
 namespace raftd::snapshot {
 
+/// Verifies a fetched file against the manifest and then syncs it. Works in small steps so that other jobs on
+/// the same thread do not wait for an entire 64 MiB file. Each step blocks and must run in a background job.
 class FetchedFile {
 public:
+    /// Describes the expected file and how to verify it.
     struct Expected {
-        std::string name{};  // in the manifest
+        std::string name{};  // file name in the manifest
         std::optional<ArchiveInfo> archive{};
-        std::optional<StateFileInfo> state{};           // if it is no archive
-        bool is_resumed = false;                        // some of it was written by an earlier try
-        io::WorkQueue queue = io::WorkQueue::transfer;  // to check it on
+        std::optional<StateFileInfo> state{};           // set if the file is a state file
+        bool is_resumed = false;                        // true if an earlier attempt wrote part of the file
+        io::WorkQueue queue = io::WorkQueue::transfer;  // queue for the verification steps
     };
-    /// `path`: of the file that was fetched.
+    /// Prepares to verify the fetched file at `path` against `expected`.
     FetchedFile(std::string path, Expected expected)
         : path_(std::move(path)),
           expected_(std::move(expected)),
           verifier_(path_, expected_.name, expected_.state, ChunkVerifier::Depth::content) {}
 
-    /// The lane for the next piece: a sync waits for the disk, and mustn't hold up archiving.
+    /// Returns the queue on which to run the next step. The final sync uses a separate queue, because waiting
+    /// for the disk must not delay archiving.
     io::WorkQueue queue() const { return is_verified_ ? io::WorkQueue::verify : expected_.queue; }
-    /// Does the next piece. Call it until it returns true, or fails. True: the file is right, and durable
-    /// under its name. Fails: damaged (not the expected content), io; then the file is gone.
+    /// Performs the next step. Returns true once the file is verified and synced, or false if more steps are
+    /// needed. Deletes the file on failure. Errors: damaged if the content does not match the manifest, io.
     Result<bool> verify_step(io::Files& files);
-    /// The archive, with the size that its file has here.
+    /// Returns the archive's metadata, which has the local file size after verification, or std::nullopt for
+    /// a state file.
     const std::optional<ArchiveInfo>& archive() const { return expected_.archive; }
 
 private:
@@ -38,8 +42,8 @@ private:
     std::string path_;
     Expected expected_;
     ChunkVerifier verifier_;
-    io::FileId file_ = io::kNoFile;  // open from the first piece to the last
-    bool is_verified_ = false;       // all of it, and only the sync is left
+    io::FileId file_ = io::kNoFile;  // stays open from the first step to the last
+    bool is_verified_ = false;       // true if only the sync remains
     uint64_t verified_bytes_ = 0;
 };
 

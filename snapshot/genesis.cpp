@@ -1,12 +1,12 @@
-// The manifest as canonical JSON: keys sorted, no white space, one newline at the end, so that the same
-// content is the same bytes on every machine, and has the same hash.
-// Parsing accepts only what encode_genesis writes. Read next: snapshot/snapshot_manifest.cpp.
+// The genesis manifest is canonical JSON: sorted keys, no whitespace and one trailing newline. Equal content
+// therefore has the same bytes and hash on every machine. The parser accepts only this form.
 #include <openssl/evp.h>
 
 #include <array>
 
 #include "base/checksum.h"
 #include "base/features.h"
+#include "base/format.h"
 #include "base/uuid.h"
 #include "snapshot/genesis.h"
 #include "snapshot/manifest_json.h"
@@ -85,15 +85,17 @@ Result<Genesis> parse_genesis(std::string_view text) {
         Json json = Json::parse(text);
         uint64_t format = number_from_json<uint64_t>(json.at("format"));
         if (format != kGenesisFormat)
-            return error(Errc::too_new, "manifest has format " + std::to_string(format) +
-                                            ", this version knows " + std::to_string(kGenesisFormat));
+            return error(Errc::too_new,
+                         fmt::format("the manifest has format {}, but this version supports only format {}",
+                                     format, kGenesisFormat));
         Genesis genesis = genesis_from_json(json);
         if (genesis.feature_level > feature_level_max())
-            return error(Errc::too_new,
-                         "the manifest asks for feature level " + std::to_string(genesis.feature_level) +
-                             ", this version knows " + std::to_string(feature_level_max()),
-                         "install the version that the other members run, then start this one again");
-        if (encode_genesis(genesis) != text) return corrupt_genesis_error("is not in canonical form");
+            return error(
+                Errc::too_new,
+                fmt::format("the manifest requires feature level {}, but this version supports only up to {}",
+                            genesis.feature_level, feature_level_max()),
+                "install the version that the other members run, then restart this member");
+        if (encode_genesis(genesis) != text) return corrupt_genesis_error("not in canonical form");
         return genesis;
     } catch (const std::exception& e) {
         return corrupt_genesis_error(e.what());

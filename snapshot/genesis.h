@@ -1,5 +1,5 @@
-// What a cluster begins from: its genesis, as a file of canonical JSON. A snapshot's manifest is another one:
-// snapshot/snapshot_dir.h. Pure functions; any thread.
+// Defines the genesis, which is a cluster's initial state, and its encoding as canonical JSON. Snapshot
+// manifests are defined in snapshot/snapshot_dir.h. All functions are pure and thread-safe.
 #pragma once
 
 #include <string>
@@ -13,6 +13,7 @@
 
 namespace raftd::snapshot {
 
+/// A member's identity, addresses and role, as listed in a genesis or a configuration.
 struct GenesisMember {
     NodeId id{};
     std::string name, peer, client;
@@ -20,41 +21,47 @@ struct GenesisMember {
     bool learner = false;
     uint8_t priority = 0;
 };
-/// The beginning of a cluster: at S = 0, or where the saved cluster ended from which this one was restored.
-/// Byte-equal on every machine: no clock, no randomness.
+/// The initial state of a cluster. A new cluster starts at index 0, and a restored cluster starts where its
+/// backup ends. The encoding does not depend on a clock or on randomness, so it is identical on every
+/// machine.
 struct Genesis {
     ClusterId cluster_id;
     std::string cluster_name;
-    std::vector<GenesisMember> members;  // by id
-    EntryId at;                          // S and its term; 0 at a genesis
+    std::vector<GenesisMember> members;  // sorted by ID
+    EntryId at;                          // starting index and term; zero unless the cluster was restored
     Lsn lsn_next{1};
-    /// The chain of the former cluster at S, which this one's log continues; 0 at init.
+    /// The saved cluster's chain value at `at`, which a restored cluster continues. 0 for a new cluster.
     uint64_t chain_before = 0;
-    uint32_t feature_level = 1;  // at S
-    /// How many members must be known before the first election, and how many there may be; 0: no such rule,
-    /// and then not written. They are here because they must be the same for all members, for good.
+    uint32_t feature_level = 1;  // feature level at `at`
+    /// The number of members that must be known before the first election, and the maximum number of members.
+    /// 0 means no limit and is omitted from the encoding. The limits are part of the genesis because all
+    /// members must permanently agree on them.
     uint32_t min_members = 0, max_members = 0;
-    /// Of a restored cluster only: the time of the entry at S, and the SHA-256 over the archives and the
-    /// state that it begins with (snapshot/backup/restore.h).
+    /// For a restored cluster only: the timestamp of the entry at `at`, and the SHA-256 of the initial
+    /// archives and state (see snapshot/backup/restore.h).
     uint64_t timestamp_ms = 0;
     ContentHash content_hash{};
     bool is_restored() const { return at.index != Index{}; }
 };
-/// The incarnation of a genesis member: first 128 bits of SHA-256 of cluster id and member id.
+/// Returns the incarnation of a genesis member: the first 128 bits of the SHA-256 of the cluster and member
+/// IDs.
 Incarnation genesis_incarnation(ClusterId cluster, NodeId member);
-/// `manifest-S.json`.
+/// Returns the file name of the genesis manifest, `manifest-INDEX.json`.
 std::string genesis_file_name(const Genesis& genesis);
-/// Canonical JSON, and back.
+/// Returns `genesis` encoded as canonical JSON.
 std::string encode_genesis(const Genesis& genesis);
-/// Of these bytes. Members greet each other with it: a member that began with other data, or other settings
-/// of the cluster, has another one.
+/// Returns the checksum of the encoded genesis. Members compare this value in their handshake to detect a
+/// peer that started from different data or cluster settings.
 uint64_t genesis_hash(const Genesis& genesis);
+/// Parses a genesis manifest. Errors: damaged if `text` is not exactly in the form that encode_genesis()
+/// writes, too_new.
 Result<Genesis> parse_genesis(std::string_view text);
-/// The log at the genesis: index, term, chain, next LSN, time. A new log begins with the hash of its genesis
-/// as its chain; one that continues a former cluster's keeps that one's.
+/// Returns the log position at the genesis. The chain starts with the genesis hash in a new cluster and
+/// continues from the saved cluster in a restored one.
 LogPoint genesis_point(const Genesis& genesis);
-/// Where the log begins on a member that has only the genesis: there, or, in a restored cluster, before
-/// everything. Such a member gets the restored data as a snapshot.
+/// Returns the position at which the log starts on a member that has no snapshot. This is genesis_point() in
+/// a new cluster. In a restored cluster it is index 0, and the member receives the restored data as a
+/// snapshot.
 LogPoint initial_log_base(const Genesis& genesis);
 Configuration genesis_membership(const Genesis& genesis);
 

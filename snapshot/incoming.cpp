@@ -8,7 +8,7 @@ namespace {
 
 std::string incoming_path(const std::string& snapshot_dir) { return snapshot_dir + "/" + kIncomingName; }
 
-/// `NAME.TAG.part` is a part of NAME.
+/// Returns NAME for a partial download named `NAME.TAG.part`, or an empty string for any other name.
 std::string strip_partial_suffix(const std::string& name) {
     constexpr size_t kSuffix = 1 + 16 + sizeof(".part") - 1;
     if (!name.ends_with(".part") || name.size() <= kSuffix) return {};
@@ -65,7 +65,8 @@ std::vector<std::string> clear_incoming(io::Files& files, const std::string& sna
         if (name.ends_with(".part")) (void)files.remove(snapshot_dir + "/" + name);
         return name.ends_with(".part") || name.ends_with(".tmp") || name == kIncomingName;
     });
-    (void)files.remove(incoming_path(snapshot_dir));  // last: until then a start knows what is left
+    // Remove this file last, so that startup can identify the remaining files after a crash.
+    (void)files.remove(incoming_path(snapshot_dir));
     return std::move(*leftovers);
 }
 

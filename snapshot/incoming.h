@@ -1,6 +1,7 @@
-// A snapshot that is being fetched: its manifest, noted beside the files, so that a start in the middle of it
-// can tell them from leftovers. The note is removed once the log has been reset to the snapshot and synced.
-// Blocking: at a start, or in jobs.
+// Tracks a snapshot that is being fetched. Its manifest is stored in the file `incoming`, so that a member
+// that restarts during the transfer can distinguish the fetched files from leftovers. The file is removed
+// once the log has been reset to the snapshot and synced. All functions block and run at startup or in
+// background jobs.
 #pragma once
 
 #include <set>
@@ -11,23 +12,23 @@ namespace raftd::snapshot {
 
 inline constexpr const char* kIncomingName = "incoming";
 
-/// Replaces what was noted before. Errors: io.
+/// Atomically records `manifest` as the snapshot being fetched, replacing any earlier record. Errors: io.
 Result<void> write_incoming_manifest(io::Files& files, const std::string& snapshot_dir,
                                      const SnapshotManifest& manifest);
-/// Removes the note and all parts; one that a repair is writing is fetched again. Returns the other files
-/// that the snapshot in force doesn't need: some may belong to the next one. What can't be removed only takes
-/// space.
+/// Removes the `incoming` file and all partial downloads; a repair in progress must fetch its file again.
+/// Returns the names of the complete files that the current snapshot does not need, some of which may belong
+/// to the next snapshot. Ignores removal errors, which only waste space.
 std::vector<std::string> clear_incoming(io::Files& files, const std::string& snapshot_dir);
 /// Removes the partial files that neither `manifest` nor a repair of the current snapshot can use. Returns
 /// the names of the complete files that neither snapshot needs; some may belong to this member's next
 /// snapshot.
 std::vector<std::string> remove_stale_partial_files(io::Files& files, const std::string& snapshot_dir,
                                                     const SnapshotManifest& manifest);
-/// Names of the files that were fetched for it, or will be, and of their parts. Nothing noted, or nothing
-/// that can be read: none.
+/// Returns the names of all files that belong to the snapshot being fetched, including partial downloads and
+/// files not yet fetched. Returns an empty set if the `incoming` file is missing or unreadable.
 std::set<std::string> list_incoming_files(io::Files& files, const std::string& snapshot_dir);
 
-/// Returns true if the data directory has the note of an unfinished installation.
+/// Returns true if the data directory records an unfinished snapshot installation.
 inline bool is_installing(io::Files& files, const std::string& data_dir) {
     return !list_incoming_files(files, data_dir + "/snapshot").empty();
 }

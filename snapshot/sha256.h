@@ -1,4 +1,4 @@
-// SHA-256 of bytes that come in parts. It protects against intent; checksums protect against accidents only.
+// Incremental SHA-256. Unlike a checksum, SHA-256 also detects deliberate modification.
 #pragma once
 
 #include <array>
@@ -10,6 +10,7 @@ namespace raftd::snapshot {
 
 using Sha256 = std::array<std::byte, 32>;
 
+/// Computes the SHA-256 of data that is supplied in pieces.
 class Sha256Hasher {
 public:
     Sha256Hasher();
@@ -17,7 +18,7 @@ public:
     Sha256Hasher(Sha256Hasher&&) noexcept;
     Sha256Hasher& operator=(Sha256Hasher&&) noexcept;
     void add(ByteView bytes);
-    /// Of all that was added; then begins again.
+    /// Returns the hash of all data added so far and resets the hasher.
     Sha256 finish();
 
 private:

@@ -5,6 +5,7 @@
 #include <cstring>
 
 #include "base/checksum.h"
+#include "base/format.h"
 #include "base/uuid.h"
 
 namespace raftd::snapshot {
@@ -19,7 +20,7 @@ Error file_error(std::string_view action, const std::string& path, int err) {
 Result<void> write_text(io::Files& files, const std::string& dir, std::string_view name,
                         std::string_view content) {
     io::FileResult result = io::write_file_atomically(files, dir, name, as_bytes(content));
-    if (result.error != 0) return file_error("can't write", dir + "/" + std::string(name), result.error);
+    if (result.error != 0) return file_error("cannot write", dir + "/" + std::string(name), result.error);
     return {};
 }
 
@@ -27,7 +28,7 @@ Result<std::string> read_snapshot_file(io::Files& files, const std::string& dir,
     std::string path = dir + "/" + std::string(name), content;
     io::FileResult result = io::read_file(files, path, kManifestBytesMax, content);
     if (result.error == ENOENT) return error(Errc::damaged, path + " is missing");
-    if (result.error != 0) return file_error("can't read", path, result.error);
+    if (result.error != 0) return file_error("cannot read", path, result.error);
     return content;
 }
 
@@ -41,7 +42,7 @@ std::string make_current_line(const std::string& name, const std::string& manife
     return name + " " + to_hex(checksum(as_bytes(manifest))) + "\n";
 }
 
-/// By the first of its keys, which a genesis doesn't have.
+/// Distinguishes a snapshot manifest from a genesis by its first key.
 bool is_snapshot_manifest(std::string_view text) { return text.starts_with("{\"archives\":"); }
 
 bool is_snapshot_file_name(std::string_view name) {
@@ -61,7 +62,8 @@ Result<CurrentManifest> resolve_current(io::Files& files, const std::string& sna
                                         const std::string& line) {
     const size_t space = line.find(' ');
     if (space == std::string::npos || line.size() != space + 18 || line.find('/') != std::string::npos)
-        return error_in_file(Errc::damaged, {snapshot_dir + "/CURRENT", 0, "not a line of `name hash`"});
+        return error_in_file(Errc::damaged,
+                             {snapshot_dir + "/CURRENT", 0, "expected a line of the form `name hash`"});
     CurrentManifest current;
     current.name = line.substr(0, space);
     auto manifest_text = read_snapshot_file(files, snapshot_dir, current.name);
@@ -69,7 +71,7 @@ Result<CurrentManifest> resolve_current(io::Files& files, const std::string& sna
     std::string text = std::move(*manifest_text);
     const std::string path = snapshot_dir + "/" + current.name;
     if (to_hex(checksum(as_bytes(text))) + "\n" != line.substr(space + 1))
-        return error_in_file(Errc::damaged, {path, 0, "its hash isn't the one that CURRENT names"});
+        return error_in_file(Errc::damaged, {path, 0, "the hash does not match CURRENT"});
     current.genesis_name = current.name;
     if (is_snapshot_manifest(text)) {
         auto manifest = parse_snapshot_manifest(text);
@@ -79,7 +81,7 @@ Result<CurrentManifest> resolve_current(io::Files& files, const std::string& sna
         TRY(genesis, read_snapshot_file(files, snapshot_dir, current.genesis_name));
         if (checksum(as_bytes(genesis)) != current.snapshot->genesis_hash)
             return error_in_file(Errc::damaged, {snapshot_dir + "/" + current.genesis_name, 0,
-                                                 "its hash isn't the one that the snapshot names"});
+                                                 "the hash does not match the snapshot manifest"});
         text = std::move(genesis);
     }
     auto genesis = parse_genesis(text);
@@ -89,12 +91,13 @@ Result<CurrentManifest> resolve_current(io::Files& files, const std::string& sna
         return error_in_file(Errc::damaged, {path, {}, "the snapshot ends before its cluster's genesis"});
     if (current.snapshot && current.snapshot->cluster_id != current.genesis.cluster_id)
         return error_in_file(Errc::damaged,
-                             {path, {}, "the snapshot is of another cluster than the genesis"});
+                             {path, {}, "the snapshot and the genesis belong to different clusters"});
     return current;
 }
 
-/// What CURRENT said before one of its bytes went wrong. A manifest is accepted when its name and the 64 bits
-/// of its hash match except for that byte: no other one, and none that is damaged itself, could be so near.
+/// Returns the original content of a CURRENT file with one corrupt byte, or std::nullopt if no manifest fits.
+/// A manifest fits if its name and 64-bit hash match `line` in all but one byte, which is practically
+/// impossible for a different or corrupt manifest.
 std::optional<std::string> correct_current_line(io::Files& files, const std::string& snapshot_dir,
                                                 const std::string& line) {
     int err = 0;
@@ -138,8 +141,9 @@ Result<void> repair_current(io::Files& files, const std::string& snapshot_dir,
 Result<void> publish(io::Files& files, const std::string& snapshot_dir, const SnapshotManifest& manifest) {
     const std::string text = encode_snapshot_manifest(manifest);
     if (text.size() > kManifestBytesMax)
-        return error(Errc::failed, snapshot_dir + "/" + manifest.name() + ": there are too many archives");
-    // The directory is synced with it, and so are the names of the archives and the state file.
+        return error(Errc::failed,
+                     fmt::format("{}/{}: there are too many archives", snapshot_dir, manifest.name()));
+    // Writing the manifest syncs the directory, which also makes the archive and state file names durable.
     TRY_VOID(write_text(files, snapshot_dir, manifest.name(), text));
     return write_text(files, snapshot_dir, kCurrentName, make_current_line(manifest.name(), text));
 }
@@ -165,7 +169,7 @@ Result<std::vector<std::string>> find_leftovers(io::Files& files, const std::str
     }
     int err = 0;
     std::vector<std::string> names = files.list(snapshot_dir, err);
-    if (err != 0) return file_error("can't list", snapshot_dir, err);
+    if (err != 0) return file_error("cannot list", snapshot_dir, err);
     std::erase_if(names, [&](const std::string& name) {
         return !is_snapshot_file_name(name) || needed.contains(name);
     });
@@ -178,7 +182,7 @@ Result<uint32_t> remove_leftovers(io::Files& files, const std::string& snapshot_
     for (const std::string& name : names) {
         const io::FileResult result = files.remove(snapshot_dir + "/" + name);
         if (result.error != 0 && result.error != ENOENT)
-            return file_error("can't remove", snapshot_dir + "/" + name, result.error);
+            return file_error("cannot remove", snapshot_dir + "/" + name, result.error);
     }
     return static_cast<uint32_t>(names.size());
 }

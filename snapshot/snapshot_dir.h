@@ -1,8 +1,11 @@
-// A snapshot at S (always an archive's end) and the directory `snapshot/` that holds it: the archives of the
-// log up to S, the replicated state at S, and a manifest that names them. The rename of CURRENT is the commit
-// point: before it the older snapshot (or the genesis) is in force, after it the new one. Files that CURRENT
-// doesn't lead to are leftovers (H11). What is removed then, segments and trimmed archives: Compaction. Byte
-// formats: docs/formats.md. Blocking: at a start, or in jobs.
+// Manages the `snapshot/` directory. A snapshot at index S, which is always an archive boundary, consists of
+// the log archives up to S, the replicated state at S and a manifest that lists these files.
+//
+// Renaming CURRENT is the commit point that replaces the previous snapshot (or the genesis) with the new one.
+// Files that CURRENT does not reference are leftovers (H11). The daemon's Compaction class removes obsolete
+// segments and trimmed archives afterward.
+//
+// File I/O blocks and runs at startup or in background jobs. See docs/formats.md for the file formats.
 #pragma once
 
 #include <optional>
@@ -16,81 +19,89 @@
 
 namespace raftd::snapshot {
 
-/// A configuration as the log had it: both halves while it was joint, and who its members are.
+/// A configuration entry as recorded in a snapshot manifest: the membership, possibly joint, and the members'
+/// details.
 struct SnapshotConfig {
     Index index{};
     Configuration membership;
-    std::vector<GenesisMember> infos;  // by id
+    std::vector<GenesisMember> infos;  // sorted by ID
 };
 
-/// A snapshot's manifest. The genesis (data_dir.h) has one of its own, which stays beside it for good.
+/// Describes a snapshot at index S and lists its files. The genesis has a separate manifest, which is kept
+/// permanently.
 struct SnapshotManifest {
     ClusterId cluster_id;
     std::string cluster_name;
-    std::string genesis_name;  // file of the genesis' manifest, and the hash of its bytes
+    std::string genesis_name;  // file name of the genesis manifest
     uint64_t genesis_hash = 0;
-    LogPoint at;                          // the log after S
-    uint64_t revision = 0;                // of the snapshot at this S: see released()
-    uint32_t feature_level = 1;           // at S
-    std::vector<SnapshotConfig> configs;  // the newest ones up to S, all committed; at least one
+    LogPoint at;                          // log position after entry S
+    uint64_t revision = 0;                // distinguishes manifests with the same S
+    uint32_t feature_level = 1;           // feature level at S
+    std::vector<SnapshotConfig> configs;  // newest committed configurations up to S; never empty
     std::set<NodeId> used_ids;
     StateFileInfo state;
-    std::vector<ArchiveInfo>
-        archives;  // in order, each going on where the one before ends; the last ends at S
+    std::vector<ArchiveInfo> archives;  // contiguous and in log order; the last archive ends at S
 
-    /// `manifest-S.json`, or with the revision after S.
+    /// Returns the manifest's file name: `manifest-S.json`, or `manifest-S-REVISION.json` if the revision is
+    /// not 0.
     std::string name() const;
-    /// Each trim takes the next revision, each new try after a failure the next multiple of this.
+    /// A trim increments the revision. A retry after a failed snapshot advances it to the next multiple of
+    /// this value.
     static constexpr uint64_t kRevisionsPerAttempt = 1u << 20;
-    /// Whether archives were let go since the snapshot was taken. `restored`: it is what a restored cluster
-    /// began with, whose first revision is 1, since 0 is the name of its genesis.
+    /// Returns true if archives were trimmed after the snapshot was taken. Set `is_restored` for the initial
+    /// snapshot of a restored cluster, which starts at revision 1 because the genesis uses the file name of
+    /// revision 0.
     bool has_trimmed_archives(bool is_restored) const {
         return revision % kRevisionsPerAttempt > (is_restored ? 1u : 0u);
     }
-    /// The log before the first entry that the archives hold.
+    /// Returns the log position before the first archived entry.
     const LogPoint& log_start() const { return archives.front().before; }
-    /// Whether it needs the file of this name: its own, that of its state, or an archive.
+    /// Returns true if `file` names this manifest, its state file or one of its archives.
     bool needs_file(std::string_view file) const;
 };
-/// No manifest is larger, whether written or read: 13 million archives, 800 TiB of log. Only there so that a
-/// file that isn't a manifest can't take all memory.
+/// Maximum size of a manifest, enough for 13 million archives or 800 TiB of log. The limit only prevents a
+/// file that is not a manifest from exhausting memory.
 inline constexpr uint64_t kManifestBytesMax = uint64_t{4} << 30;
+/// Returns `manifest` encoded as canonical JSON.
 std::string encode_snapshot_manifest(const SnapshotManifest& manifest);
-/// Errors: damaged (not what encode_snapshot_manifest writes, or parts that contradict each other), too_new.
+/// Parses a snapshot manifest. Errors: damaged if `text` is not canonical or is inconsistent, too_new.
 Result<SnapshotManifest> parse_snapshot_manifest(std::string_view text);
 
-/// What CURRENT leads to.
+/// The manifests that the CURRENT file references: the genesis and, if there is one, the current snapshot.
 struct CurrentManifest {
-    std::string name;  // of the manifest in force
+    std::string name;  // file name of the current manifest
     Genesis genesis;
     std::string genesis_name;
     std::optional<SnapshotManifest> snapshot;
-    std::string corrected_line{};  // what CURRENT should say: one byte of it is wrong; empty: it says that
-    /// Where the log above begins.
+    std::string corrected_line{};  // correct content of CURRENT if one byte is corrupt, otherwise empty
+    /// Returns the position after which entries are in the log rather than in archives.
     LogPoint base() const { return snapshot ? snapshot->at : initial_log_base(genesis); }
 };
-/// `snapshots`: the directory. Errors: damaged, too_new, io.
+/// Reads CURRENT in `snapshot_dir` and loads and verifies the manifests that it references. Errors: damaged,
+/// too_new, io.
 Result<CurrentManifest> read_current(io::Files& files, const std::string& snapshot_dir);
-/// The same for a member's own directory, where one wrong byte of CURRENT can be corrected: see `meant`.
+/// Loads the current manifests like read_current(), but tolerates one corrupt byte in CURRENT and reports the
+/// correction in CurrentManifest::corrected_line. Modifies no file. Intended for a member's own directory.
 Result<CurrentManifest> read_and_correct_current(io::Files& files, const std::string& snapshot_dir);
-/// Writes CURRENT again if a byte of it is wrong, synced. Errors: io.
+/// Durably rewrites CURRENT if read_and_correct_current() found a corrupt byte in it. Errors: io.
 Result<void> repair_current(io::Files& files, const std::string& snapshot_dir,
                             const CurrentManifest& current);
 
-/// Puts `manifest` in force. Its archives and state file must be there under their names, synced; their names
-/// needn't be. Durable when this succeeds; an error leaves the old one in force. Errors: io, failed (it is
-/// larger than any reader takes).
+/// Durably makes `manifest` the current snapshot. Its archives and state file must already be synced and have
+/// their final names; this function syncs the directory. On failure, the previous snapshot remains current.
+/// Errors: io, failed if the manifest exceeds kManifestBytesMax.
 Result<void> publish(io::Files& files, const std::string& snapshot_dir, const SnapshotManifest& manifest);
 
-/// A repaired archive may be packed differently: takes the present size of each file. If a file can't be
-/// looked at, it keeps the size it had.
+/// Updates the archive sizes in `manifest` from the files on disk, because a repaired archive may be
+/// compressed differently. Keeps the recorded size if a file is inaccessible.
 void update_archive_sizes(io::Files& files, const std::string& snapshot_dir, SnapshotManifest& manifest);
 
-/// Names of our files that `current` doesn't lead to, except `keep`. Errors: io.
+/// Returns the names of the snapshot files that `current` does not reference and `keep` does not list.
+/// Ignores files that raftd did not create. Errors: io.
 Result<std::vector<std::string>> find_leftovers(io::Files& files, const std::string& snapshot_dir,
                                                 const CurrentManifest& current,
                                                 const std::set<std::string>& keep = {});
-/// Removes them. Returns how many files went. Errors: io.
+/// Removes the files that find_leftovers() reports and returns their number. Errors: io.
 Result<uint32_t> remove_leftovers(io::Files& files, const std::string& snapshot_dir,
                                   const CurrentManifest& current, const std::set<std::string>& keep = {});
 

@@ -1,9 +1,10 @@
-// The manifest of a snapshot as canonical JSON, and back. Besides genesis.cpp, the only file in snapshot/
-// that includes the JSON library.
+// Encodes and parses snapshot manifests as canonical JSON. This file and genesis.cpp are the only source
+// files in snapshot/ that include the JSON library.
 #include <algorithm>
 
 #include "base/checksum.h"
 #include "base/features.h"
+#include "base/format.h"
 #include "snapshot/archive_list.h"
 #include "snapshot/manifest_json.h"
 #include "snapshot/snapshot_dir.h"
@@ -12,10 +13,10 @@ namespace raftd::snapshot {
 namespace {
 
 constexpr uint64_t kSnapshotFormat = 1;
-constexpr std::string_view kArchivesKey = "{\"archives\":";  // the first of all keys
+constexpr std::string_view kArchivesKey = "{\"archives\":";  // sorts before all other keys
 
 Error corrupt_manifest_error(std::string_view reason) {
-    return error(Errc::damaged, "the snapshot's manifest: " + std::string(reason));
+    return error(Errc::damaged, "snapshot manifest: " + std::string(reason));
 }
 
 Json encode_json(const LogPoint& point) {
@@ -90,23 +91,23 @@ SnapshotManifest manifest_from_json(const Json& json) {
     return manifest;
 }
 
-/// Why the parts contradict each other; nothing when they don't.
+/// Returns a description of the first inconsistency in `manifest`, or std::nullopt if there is none.
 std::optional<std::string> find_inconsistency(const SnapshotManifest& manifest) {
     if (manifest.archives.empty() || manifest.archives.back().end != manifest.at)
-        return "the archives don't end where the snapshot stands";
+        return "the archives do not end at the snapshot position";
     for (size_t i = 0; i < manifest.archives.size(); ++i) {
         const ArchiveInfo& archive = manifest.archives[i];
         if (archive.end.index <= archive.before.index ||
             (i != 0 && manifest.archives[i - 1].end != archive.before))
-            return "the archives don't join";
+            return "the archives are not contiguous";
     }
     if (manifest.configs.empty() || manifest.configs.back().index > manifest.at.index)
-        return "no configuration at the snapshot";
+        return "no configuration at the snapshot position";
     for (size_t i = 1; i < manifest.configs.size(); ++i)
         if (manifest.configs[i - 1].index >= manifest.configs[i].index)
-            return "the configurations aren't in order";
+            return "the configurations are out of order";
     if (manifest.genesis_name.empty() || manifest.genesis_name.find('/') != std::string::npos)
-        return "no name of a genesis";
+        return "invalid genesis file name";
     return std::nullopt;
 }
 
@@ -120,7 +121,7 @@ std::string SnapshotManifest::name() const {
 
 namespace {
 
-/// What follows the archives.
+/// Encodes the part of the manifest that follows the archive list.
 std::string encode_after_archives(const SnapshotManifest& manifest) {
     Json configs = Json::array(), ids = Json::array();
     for (const SnapshotConfig& config : manifest.configs) configs.push_back(encode_json(config));
@@ -155,19 +156,21 @@ Result<SnapshotManifest> parse_snapshot_manifest(std::string_view text) {
         const Json json = has_archives ? Json::parse("{" + std::string(rest.substr(1))) : Json::parse(text);
         const auto format = number_from_json<uint64_t>(json.at("format"));
         if (format > kSnapshotFormat)
-            return error(Errc::too_new, "the snapshot's manifest has format " + std::to_string(format) +
-                                            ", this version knows " + std::to_string(kSnapshotFormat));
-        if (!has_archives) return corrupt_manifest_error("is not in canonical form");
+            return error(
+                Errc::too_new,
+                fmt::format("the snapshot manifest has format {}, but this version supports only format {}",
+                            format, kSnapshotFormat));
+        if (!has_archives) return corrupt_manifest_error("not in canonical form");
         SnapshotManifest manifest = manifest_from_json(json);
         manifest.archives = std::move(*archives);
         if (manifest.feature_level > feature_level_max())
-            return error(Errc::too_new,
-                         "the snapshot asks for feature level " + std::to_string(manifest.feature_level) +
-                             ", this version knows " + std::to_string(feature_level_max()),
-                         "install the version that the other members run, then start this one again");
+            return error(
+                Errc::too_new,
+                fmt::format("the snapshot requires feature level {}, but this version supports only up to {}",
+                            manifest.feature_level, feature_level_max()),
+                "install the version that the other members run, then restart this member");
         if (auto reason = find_inconsistency(manifest)) return corrupt_manifest_error(*reason);
-        if (encode_after_archives(manifest) != rest)
-            return corrupt_manifest_error("is not in canonical form");
+        if (encode_after_archives(manifest) != rest) return corrupt_manifest_error("not in canonical form");
         return manifest;
     } catch (const std::exception& e) {
         return corrupt_manifest_error(e.what());

@@ -8,6 +8,7 @@
 
 #include "base/check.h"
 #include "base/codec.h"
+#include "base/format.h"
 
 namespace raftd::snapshot {
 namespace {
@@ -20,7 +21,7 @@ Error corrupt_state_file_error(const std::string& path, uint64_t offset, std::st
     return error_in_file(Errc::damaged, {path, offset, std::string(reason)});
 }
 
-/// A new file, written in pieces, hashed on the way.
+/// Writes a new file through a buffer and computes its SHA-256. Errors are deferred until finish().
 class StateFileWriter {
 public:
     StateFileWriter(io::Files& files, std::string path) : files_(files), path_(std::move(path)) {
@@ -40,12 +41,12 @@ public:
     Result<StateFileInfo> finish(std::string name) {
         flush();
         if (error_ == 0) error_ = files_.sync(file_).error;
-        if (error_ != 0) return os_error(Errc::io, "can't write " + path_, error_);
+        if (error_ != 0) return os_error(Errc::io, "cannot write " + path_, error_);
         StateFileInfo info{std::move(name), bytes_, {}};
         CHECK(EVP_DigestFinal_ex(sha_.get(), info.hash.data(), nullptr) == 1);
         return info;
     }
-    /// What was written of it would take the room that a full disk needs.
+    /// Removes the incomplete file to free its space, since the disk may be full.
     void remove() {
         if (file_ != io::kNoFile) (void)files_.remove(path_);
     }
@@ -110,11 +111,11 @@ Result<StateFile> StateFile::open(io::Files& files, const std::string& dir, cons
     std::string content;
     const io::FileResult result = io::read_file(files, path, kStateFileBytesMax, content);
     if (result.error == ENOENT) return error(Errc::not_found, path + " is missing");
-    if (result.error != 0) return os_error(Errc::io, "can't read " + path, result.error);
+    if (result.error != 0) return os_error(Errc::io, "cannot read " + path, result.error);
     ContentHash hash{};
     CHECK(EVP_Digest(content.data(), content.size(), hash.data(), nullptr, EVP_sha256(), nullptr) == 1);
     if (content.size() != info.bytes || hash != info.hash)
-        return corrupt_state_file_error(path, 0, "not the bytes that the manifest names");
+        return corrupt_state_file_error(path, 0, "the size or hash does not match the manifest");
     return parse(std::move(content), path);
 }
 
@@ -126,25 +127,25 @@ Result<StateFile> StateFile::parse(std::string content, const std::string& path)
     if (!reader.ok()) return corrupt_state_file_error(path, 0, "too short for a state file");
     if (header.magic_version != kStateFileMagic) {
         if ((header.magic_version & ~kStateVersionMask) != (kStateFileMagic & ~kStateVersionMask))
-            return corrupt_state_file_error(path, 0, "no state file");
-        return error_in_file(Errc::too_new,
-                             {path,
-                              {},
-                              "a state file of format " + std::to_string(header.magic_version >> 56) +
-                                  ", this version knows 1"});
+            return corrupt_state_file_error(path, 0, "not a state file");
+        return error_in_file(
+            Errc::too_new,
+            {path,
+             {},
+             fmt::format("the state file has format {}, but this version supports only format 1",
+                         header.magic_version >> 56)});
     }
-    if (header.reserved != 0)
-        return corrupt_state_file_error(path, 48, "bytes that are reserved aren't zero");
+    if (header.reserved != 0) return corrupt_state_file_error(path, 48, "reserved bytes are not zero");
     file.at_ = header.at;
     std::optional<std::string_view> previous_key;
     while (!reader.is_at_end()) {
         const uint64_t offset = file.content_.size() - reader.remaining().size();
         const auto key_bytes = reader.get<uint32_t>(), value_bytes = reader.get<uint32_t>();
         if (key_bytes > kStateKeyBytesMax || value_bytes > kStateValueBytesMax)
-            return corrupt_state_file_error(path, offset, "a key or value of impossible length");
+            return corrupt_state_file_error(path, offset, "invalid key or value length");
         const std::string_view key = as_text(reader.get_bytes(key_bytes));
         reader.get_bytes(value_bytes);
-        if (!reader.ok()) return corrupt_state_file_error(path, offset, "a key or value is cut off");
+        if (!reader.ok()) return corrupt_state_file_error(path, offset, "a key or value is truncated");
         if (previous_key && *previous_key >= key)
             return corrupt_state_file_error(path, offset, "a key is out of order");
         previous_key = key;
@@ -152,7 +153,7 @@ Result<StateFile> StateFile::parse(std::string content, const std::string& path)
     return file;
 }
 
-/// The lengths were checked when it was opened.
+/// parse() has already validated the lengths.
 Result<void> StateFile::for_each(
     const std::function<void(std::string_view key, std::string_view value)>& visit) const {
     ByteReader reader(as_bytes(content_).subspan(sizeof(StateFileHeader)));

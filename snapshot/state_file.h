@@ -1,6 +1,8 @@
-// The replicated state at one point of the log as a file: all keys and values of its store in key order
-// (snapshot/state/state_format.h). The manifest that names it has its SHA-256. Byte diagram: docs/formats.md.
-// Blocking: runs in jobs, or at a start.
+// Writes and reads state files. A state file contains all keys and values of the replicated state at one log
+// position, in key order (see snapshot/state/state_format.h). The snapshot manifest records the file's
+// SHA-256.
+//
+// File I/O blocks and runs at startup or in background jobs. See docs/formats.md for the byte layout.
 #pragma once
 
 #include <string>
@@ -10,20 +12,21 @@
 
 namespace raftd::snapshot {
 
+/// The name, size and SHA-256 of a state file, as recorded in a snapshot manifest.
 struct StateFileInfo {
     std::string name;  // `state-INDEX`
     uint64_t bytes = 0;
     ContentHash hash{};
     bool operator==(const StateFileInfo&) const = default;
-    /// Equal states are stored as the same bytes on every member.
+    /// Returns the first 64 bits of the hash. Equal states have the same digest on every member.
     uint64_t digest() const;
 };
-inline constexpr uint64_t kStateFileMagic = 0x0165'7461'7473'7372;  // "rsstate", 1: the version
+inline constexpr uint64_t kStateFileMagic = 0x0165'7461'7473'7372;  // "rsstate" and format version 1
 inline constexpr uint64_t kStateFileBytesMax = 1u << 30;
 inline constexpr uint32_t kStateKeyBytesMax = 1u << 10;
 inline constexpr uint32_t kStateValueBytesMax = 64u << 20;
 
-/// First bytes of the file; then for each key `u32 key_bytes, u32 value_bytes`, key, value.
+/// On-disk header of a state file. Each key follows as `u32 key_bytes, u32 value_bytes`, key, value.
 struct StateFileHeader {
     uint64_t magic_version;
     LogPoint at;
@@ -31,33 +34,35 @@ struct StateFileHeader {
 };
 static_assert(sizeof(StateFileHeader) == 56);
 
+/// Returns the name of the state file for the snapshot at index `at`, which is `state-INDEX`.
 std::string state_file_name(Index at);
 bool is_state_file_name(std::string_view name);
 
-/// Writes what `store` holds, synced; the name isn't. Errors: io, damaged (of the store).
+/// Writes the content of `store` to the state file for position `at` in `dir` and returns the file's
+/// metadata. Syncs the file but not the directory. Errors: io, damaged if the store is corrupt.
 Result<StateFileInfo> write_state_file(io::Files& files, const std::string& dir, const LogPoint& at,
                                        const Store& store);
 
-/// A state file's content, as a store that is only read.
+/// A read-only Store that holds the content of a state file in memory.
 class StateFile final : public Store {
 public:
-    /// Reads and checks all of it. Errors: not_found, damaged (other bytes than `info` says, keys out of
-    /// order), too_new, io.
+    /// Reads the state file that `info` describes from `dir` and verifies it. Errors: not_found, damaged if
+    /// the file is malformed or does not match `info`, too_new, io.
     static Result<StateFile> open(io::Files& files, const std::string& dir, const StateFileInfo& info);
-    /// The same of bytes.
+    /// Parses the content of a state file. `path` is used only in error messages. Errors: damaged, too_new.
     static Result<StateFile> parse(std::string content, const std::string& path);
 
     const LogPoint& at() const { return at_; }
-    Result<void> write(const StoreBatch&) override { return error(Errc::io, "a state file is only read"); }
+    Result<void> write(const StoreBatch&) override { return error(Errc::io, "a state file is read-only"); }
     Result<void> flush() override { return {}; }
-    /// Only the point is known.
+    /// Returns a marker with only the applied position set, because a state file does not record its owner.
     Result<std::optional<AppliedMarker>> marker() const override { return AppliedMarker{{}, {}, at_}; }
     Result<void> for_each(
         const std::function<void(std::string_view key, std::string_view value)>& visit) const override;
 
 private:
     LogPoint at_;
-    std::string content_;  // of the file: it may be tens of MiB, so there is no other copy
+    std::string content_;  // the only copy of the file's bytes, which may be tens of MiB
 };
 
 }  // namespace raftd::snapshot

@@ -2,11 +2,13 @@
 
 #include <algorithm>
 
+#include "base/format.h"
+
 namespace raftd::snapshot {
 namespace {
 
 constexpr uint64_t kCurrentBytesMax = 256;
-// Content that doesn't compress grows a little, and the index follows it.
+// Allows for the index and for the slight expansion of incompressible content.
 constexpr uint64_t kArchiveFileBytesMax = kArchiveContentBytesMax + (8u << 20);
 constexpr size_t kNameBytesMax = 100;
 
@@ -36,11 +38,11 @@ Result<BackupReader> BackupReader::open(io::Files& files, const std::string& pat
     auto current = read_current(*backup.tar_, path);
     if (!current) {
         Error failure = current.error();
-        failure.hint = "this backup can't be used; another one may be whole";
+        failure.hint = "this backup is unusable; try another backup";
         return failure;
     }
     backup.current_ = std::move(*current);
-    if (!backup.current_.snapshot) return error(Errc::damaged, path + ": it holds a genesis and no snapshot");
+    if (!backup.current_.snapshot) return error(Errc::damaged, path + ": contains a genesis but no snapshot");
     TRY_VOID(backup.check_file_list());
     return backup;
 }
@@ -50,7 +52,7 @@ Result<BackupReader> BackupReader::open_directory(io::Files& files, const std::s
     backup.path_ = path;
     backup.directory_files_ = &files;
     TRY(current, read_current(files, path));
-    if (!current.snapshot) return error(Errc::not_found, path + ": it holds a genesis and no snapshot");
+    if (!current.snapshot) return error(Errc::not_found, path + ": contains a genesis but no snapshot");
     backup.current_ = std::move(current);
     return backup;
 }
@@ -59,17 +61,20 @@ Result<void> BackupReader::check_file_list() const {
     std::map<std::string, uint64_t> present = tar_->sizes();
     auto corrupt = [this](const std::string& reason) { return error(Errc::damaged, path_ + ": " + reason); };
     for (const std::string& name : {std::string("CURRENT"), current_.name, current_.genesis_name})
-        present.erase(name);  // read already
+        present.erase(name);  // already verified by read_current()
     std::map<std::string, uint64_t> listed{{snapshot().state.name, snapshot().state.bytes}};
     for (const ArchiveInfo& archive : snapshot().archives) listed.emplace(archive.name(), archive.file_bytes);
     for (const auto& [name, bytes] : listed) {
         auto it = present.find(name);
-        if (it == present.end()) return corrupt("it lacks " + name + ", which its manifest names");
-        if (it->second != bytes) return corrupt(name + " hasn't the size that the manifest names");
+        if (it == present.end())
+            return corrupt(fmt::format("{} is listed in the manifest but is missing", name));
+        if (it->second != bytes)
+            return corrupt(
+                fmt::format("{} has {} bytes, but the manifest specifies {}", name, it->second, bytes));
         present.erase(it);
     }
     if (!present.empty())
-        return corrupt("it holds " + present.begin()->first + ", which its manifest doesn't name");
+        return corrupt(fmt::format("{} is not listed in the manifest", present.begin()->first));
     return {};
 }
 
@@ -77,22 +82,24 @@ Result<ArchiveReader> BackupReader::open_archive(size_t number) const {
     const ArchiveInfo& expected = snapshot().archives.at(number);
     TRY(reader, ArchiveReader::open(files(), path_ + "/" + expected.name()));
     if (reader.info() == expected) return reader;
-    return error(Errc::damaged,
-                 path_ + "/" + expected.name() + " at byte 0: not the archive that the manifest names");
+    return error(Errc::damaged, fmt::format("{}/{} at byte 0: the archive does not match the manifest", path_,
+                                            expected.name()));
 }
 
 Result<StateFile> BackupReader::open_state() const {
     TRY(state, StateFile::open(files(), path_, snapshot().state));
     if (state.at() == snapshot().at) return state;
-    return error(Errc::damaged, path_ + "/" + snapshot().state.name + ": is of another entry");
+    return error(Errc::damaged,
+                 fmt::format("{}/{}: the log position of the state does not match the snapshot", path_,
+                             snapshot().state.name));
 }
 
-Result<void> BackupReader::verify(const std::function<bool(size_t open_archive)>& should_continue) const {
-    // The manifest's parser has checked that archives join, and end where the snapshot is.
+Result<void> BackupReader::verify(const std::function<bool(size_t archive_number)>& should_continue) const {
+    // The manifest parser has checked that the archives are contiguous and end at the snapshot position.
     const LogPoint& begin = snapshot().log_start();
     const LogPoint first = genesis_point(genesis());
     if (!genesis().is_restored() && begin.index == Index{} && begin != first)
-        return error(Errc::damaged, path_ + ": its first archive doesn't begin with its genesis");
+        return error(Errc::damaged, path_ + ": the first archive does not start at the genesis");
     for (size_t i = 0; i < snapshot().archives.size(); ++i) {
         if (!should_continue(i)) return error(Errc::failed, "interrupted");
         TRY(reader, open_archive(i));
@@ -107,8 +114,8 @@ bool looks_like_backup(io::Files& files, const std::string& path) {
     const io::FileId file = files.open(path, io::OpenMode::read, err);
     if (file == io::kNoFile) return false;
     char magic[5] = {};
-    const io::FileResult result = files.read(
-        file, 257, {reinterpret_cast<std::byte*>(magic), sizeof magic});  // of a tar's first header
+    // The magic is at offset 257 of the first tar header.
+    const io::FileResult result = files.read(file, 257, {reinterpret_cast<std::byte*>(magic), sizeof magic});
     files.close(file);
     return result.error == 0 && std::string_view(magic, sizeof magic) == "ustar";
 }

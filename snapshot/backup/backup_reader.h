@@ -1,7 +1,9 @@
-// A saved cluster: a snapshot folder as one tar (CURRENT, the manifests of snapshot and genesis, the state,
-// the archives), which `raftctl snapshot save` makes. It is foreign bytes: names come from a fixed list, each
-// is there once and named by the manifest, and nothing is used before its chain, hashes and joints were
-// checked. Blocking; one thread. Read next: snapshot/backup/restore.h.
+// Reads a backup created by `raftctl snapshot save`. A backup is a tar file of a snapshot directory: CURRENT,
+// the snapshot and genesis manifests, the state file and the archives.
+//
+// A backup is untrusted input. Every file must have a known kind of name, appear once and be listed in the
+// manifest. Data is used only after its chain, hashes and continuity are verified. All I/O blocks. Not
+// thread-safe. See snapshot/backup/restore.h for restoring a backup.
 #pragma once
 
 #include <functional>
@@ -14,24 +16,26 @@
 
 namespace raftd::snapshot {
 
-/// How many bytes a backup's file of this name may have; 0: a backup has no such file.
+/// Returns the maximum size of the file `name` in a backup, or 0 if a backup must not contain such a file.
 uint64_t backup_file_bytes_max(std::string_view name);
 
 /// A backup records whether its cluster used TLS in the group name of its tar headers. Older versions ignore
 /// that field, whereas they would reject an additional file.
 inline constexpr std::string_view kTlsBackupGroup = "raftd-tls", kPlainBackupGroup = "raftd-plain";
 
+/// Provides read access to the snapshot in a backup file or in the snapshot directory of a stopped member.
 class BackupReader {
 public:
-    /// Reads headers and manifests, and compares what is there with what they name. Errors: not_found, io,
-    /// bad_input (no backup), damaged, too_new.
+    /// Opens a backup file, reads its tar headers and manifests, and checks that it contains exactly the
+    /// files that the manifests list. Errors: not_found, io, bad_input if the file is not a backup, damaged,
+    /// too_new.
     static Result<BackupReader> open(io::Files& files, const std::string& path);
-    /// The snapshot folder of a member that doesn't run: the files that CURRENT leads to; others are ignored.
-    /// Errors: not_found (it holds a genesis and no snapshot), io, damaged, too_new.
+    /// Opens the snapshot directory of a stopped member as a backup. Ignores files that CURRENT does not
+    /// reference. Errors: not_found if there is a genesis but no snapshot, io, damaged, too_new.
     static Result<BackupReader> open_directory(io::Files& files, const std::string& path);
 
     const std::string& path() const { return path_; }
-    uint64_t bytes() const { return tar_ ? tar_->bytes() : 0; }  // of the tar
+    uint64_t bytes() const { return tar_ ? tar_->bytes() : 0; }  // size of the tar file; 0 for a directory
     /// Returns whether the saved cluster used TLS, or std::nullopt if the backup does not record that.
     std::optional<bool> has_tls() const {
         if (!tar_ || (tar_->group() != kTlsBackupGroup && tar_->group() != kPlainBackupGroup))
@@ -40,18 +44,22 @@ public:
     }
     const Genesis& genesis() const { return current_.genesis; }
     const SnapshotManifest& snapshot() const { return *current_.snapshot; }
-    /// Archives were removed since the snapshot was taken; a backup never has such a one.
+    /// Returns true if archives were trimmed after the snapshot was taken. This is possible only for a
+    /// snapshot directory, not for a backup file.
     bool has_trimmed_archives() const {
         return snapshot().has_trimmed_archives(snapshot().at.index == genesis_point(genesis()).index);
     }
-    /// The backup as a folder: its files are path() + "/NAME".
+    /// Returns the file system through which the backup's files can be opened as path() + "/NAME".
     io::Files& files() const { return tar_ ? *tar_ : *directory_files_; }
 
+    /// Opens the archive at position `number` in snapshot().archives and checks that it matches the manifest.
     Result<ArchiveReader> open_archive(size_t number) const;
+    /// Reads the state file and verifies it against the manifest.
     Result<StateFile> open_state() const;
-    /// Reads all of it: every entry, chain, joint and hash. `go_on` is called before each archive; false
-    /// stops it (Errc::failed). Errors: damaged, too_new, io.
-    Result<void> verify(const std::function<bool(size_t open_archive)>& should_continue = [](size_t) {
+    /// Reads the entire backup and verifies every entry, the chain and all hashes. Calls `should_continue`
+    /// with the number of each archive before reading it. Errors: failed if the callback returns false,
+    /// damaged, too_new, io.
+    Result<void> verify(const std::function<bool(size_t archive_number)>& should_continue = [](size_t) {
         return true;
     }) const;
 
@@ -59,12 +67,12 @@ private:
     Result<void> check_file_list() const;
 
     std::string path_;
-    std::unique_ptr<TarFiles> tar_;  // nothing: a folder, in `folder_`
+    std::unique_ptr<TarFiles> tar_;  // null if the backup is a directory in directory_files_
     io::Files* directory_files_ = nullptr;
     CurrentManifest current_;
 };
 
-/// Whether a file begins as a tar does, which no archive of the log does.
+/// Returns true if the file starts with a tar header, which distinguishes a backup from a log archive.
 bool looks_like_backup(io::Files& files, const std::string& path);
 
 }  // namespace raftd::snapshot

@@ -5,6 +5,7 @@
 #include <cstring>
 
 #include "base/check.h"
+#include "base/format.h"
 #include "snapshot/backup/restored_state.h"
 #include "snapshot/datadir/cluster_config.h"
 #include "snapshot/datadir/data_dir.h"
@@ -20,7 +21,8 @@ Error copy_error(std::string_view action, const std::string& path, int err) {
     return os_error(Errc::io, std::string(action) + " " + path, err);
 }
 
-/// The log after the last batch that is kept; nothing: this archive has none.
+/// Returns the position after the archive's last batch within `target`, or std::nullopt if there is no such
+/// batch.
 Result<std::optional<LogPoint>> find_last_kept_batch(ArchiveReader& archive, const RestoreTarget& target) {
     for (size_t frame = archive.frames().size(); frame-- > 0;) {
         TRY(content, archive.read_frame(frame));
@@ -37,27 +39,27 @@ Result<void> check_range(const BackupReader& backup, const RestoreTarget& target
     const uint64_t next = raw(backup.snapshot().at.lsn_next);
     if (target.by != RestoreTarget::By::lsn) return {};
     if (target.value >= next)
-        return error(Errc::not_found, "record " + std::to_string(target.value) +
-                                          " is beyond the end of the backup, which is " +
-                                          std::to_string(next - 1));
+        return error(Errc::not_found,
+                     fmt::format("record {} is beyond the end of the backup; the last record is {}",
+                                 target.value, next - 1));
     if (target.value < raw(first))
-        return error(Errc::not_found, "record " + std::to_string(target.value) +
-                                          " was trimmed; the first one in the backup is " +
-                                          std::to_string(raw(first)));
+        return error(
+            Errc::not_found,
+            fmt::format("record {} was trimmed; the first record in the backup is {}", target.value, first));
     return {};
 }
 
-/// Copies one archive of the backup into a folder, synced.
+/// Copies the archive `name` from the backup to `dir` and syncs the copy.
 Result<void> copy_archive(io::Files& files, const BackupReader& backup, const std::string& name,
                           const std::string& dir, const RestorePlan& plan) {
     const std::string from = backup.path() + "/" + name, to = dir + "/" + name;
     int err = 0;
     const io::FileId source = backup.files().open(from, io::OpenMode::read, err);
-    if (source == io::kNoFile) return copy_error("can't read", from, err);
+    if (source == io::kNoFile) return copy_error("cannot read", from, err);
     const io::FileId file = files.open(to, io::OpenMode::create_new, err);
     if (file == io::kNoFile) {
         backup.files().close(source);
-        return copy_error("can't make", to, err);
+        return copy_error("cannot create", to, err);
     }
     std::vector<std::byte> buffer(kCopyBufferBytes);
     bool keep_going = true;
@@ -77,17 +79,17 @@ Result<void> copy_archive(io::Files& files, const BackupReader& backup, const st
     if (err == 0 && keep_going) err = files.sync(file).error;
     files.close(file);
     backup.files().close(source);
-    if (err != 0) return copy_error("can't copy " + from + " to", to, err);
-    if (!keep_going) return error(Errc::failed, "interrupted; nothing was made");
-    // The source was verified a while ago. An archive ends with its index, so one that was cut since lacks
-    // it.
+    if (err != 0) return copy_error(fmt::format("cannot copy {} to", from), to, err);
+    if (!keep_going) return error(Errc::failed, "interrupted; nothing was created");
+    // The source may have been truncated since it was verified. The index is at the end of an archive, so
+    // opening the copy detects truncation.
     const auto copied = ArchiveReader::open(files, to);
     if (!copied && copied.error().code == Errc::io) return copied.error();
-    if (!copied) return error(Errc::damaged, from + " changed while it was read");
+    if (!copied) return error(Errc::damaged, from + " changed while it was being read");
     return {};
 }
 
-/// The entries of an archive up to the cut, as an archive of their own.
+/// Writes a new archive with the entries of the partially kept archive up to the restore point.
 Result<ArchiveInfo> write_partial_archive(io::Files& files, const BackupReader& backup,
                                           const RestorePlan& plan, const std::string& dir) {
     const RestorePoint& point = *plan.restore_point;
@@ -102,7 +104,7 @@ Result<ArchiveInfo> write_partial_archive(io::Files& files, const BackupReader& 
             kept_bytes = cursor.offset();
         }
         TRY_VOID(writer.add(files, content.first(kept_bytes)));
-        if (!plan.should_continue()) return error(Errc::failed, "interrupted; nothing was made");
+        if (!plan.should_continue()) return error(Errc::failed, "interrupted; nothing was created");
     }
     return writer.finish(files);
 }
@@ -119,7 +121,7 @@ Result<std::vector<ArchiveInfo>> restore_archives(io::Files& files, const Backup
     return archives;
 }
 
-/// One number for all that the new cluster begins with.
+/// Returns the SHA-256 of the archives and state that the new cluster starts with.
 ContentHash compute_content_hash(const std::vector<ArchiveInfo>& archives, const RestoredState& state) {
     Sha256Hasher hasher;
     for (const ArchiveInfo& archive : archives)
@@ -149,7 +151,7 @@ Genesis make_genesis(const BackupReader& backup, const RestorePlan& plan, const 
     return genesis;
 }
 
-/// All of the snapshot except the state's file.
+/// Returns the manifest of the initial snapshot. The caller fills in the archives and the state file.
 SnapshotManifest make_snapshot_manifest(const BackupReader& backup, const Genesis& genesis) {
     const ClusterConfig config = genesis_config(genesis);
     SnapshotManifest manifest;
@@ -158,8 +160,8 @@ SnapshotManifest make_snapshot_manifest(const BackupReader& backup, const Genesi
     manifest.genesis_name = genesis_file_name(genesis);
     manifest.genesis_hash = genesis_hash(genesis);
     manifest.at = genesis_point(genesis);
-    // Revision 0 is the genesis' own name. If a trim after S removed archives of a member's folder, which
-    // this state doesn't know of, the revision is one higher, as it was there.
+    // The genesis uses the file name of revision 0. If the source is a member's directory whose archives were
+    // trimmed after the snapshot, the state does not reflect that trim. Revision 2 preserves this fact.
     manifest.revision = backup.has_trimmed_archives() ? 2 : 1;
     manifest.feature_level = genesis.feature_level;
     manifest.configs = {{genesis.at.index, config.membership, genesis.members}};
@@ -172,9 +174,9 @@ Result<void> check_member_ids(const BackupReader& backup, const RestorePlan& pla
     TRY(lowest, next_member_id(backup));
     for (const GenesisMember& member : plan.members)
         if (member.id < lowest)
-            return error(Errc::bad_input, "member id " + std::to_string(raw(member.id)) +
-                                              " was used in the saved cluster; new ones begin at " +
-                                              std::to_string(raw(lowest)));
+            return error(Errc::bad_input,
+                         fmt::format("member id {} was used in the saved cluster; new ids start at {}",
+                                     member.id, lowest));
     return {};
 }
 
@@ -191,7 +193,7 @@ Result<NodeId> next_member_id(const BackupReader& backup) {
         if (auto id = parse_state_key(key, kUsedIdKeys)) highest = std::max(highest, NodeId{*id});
     }));
     if (raw(highest) >= uint64_t{1} << 52)
-        return error(Errc::damaged, backup.path() + ": a member id that can't be");
+        return error(Errc::damaged, backup.path() + ": a member id is out of range");
     return highest + 1;
 }
 
@@ -218,9 +220,11 @@ Result<RestorePoint> find_restore_point(const BackupReader& backup, const Restor
         if (*at == archive.end) return RestorePoint{i + 1, *at, false};
         return RestorePoint{i, *at, true};
     }
-    return error(Errc::not_found,
-                 "whole batches alone are kept, and none ends by then; the first record in the backup is " +
-                     std::to_string(raw(first)));
+    return error(
+        Errc::not_found,
+        fmt::format(
+            "no complete batch ends at or before the restore target; the first record in the backup is {}",
+            first));
 }
 
 Result<RestoreResult> restore_data_dir(io::Files& files, const std::string& data_dir,
@@ -229,7 +233,7 @@ Result<RestoreResult> restore_data_dir(io::Files& files, const std::string& data
     auto member = std::find_if(plan.members.begin(), plan.members.end(),
                                [self](const GenesisMember& candidate) { return candidate.id == self; });
     if (member == plan.members.end())
-        return error(Errc::bad_input, "member " + std::to_string(raw(self)) + " isn't in the plan");
+        return error(Errc::bad_input, fmt::format("member {} is not in the restore plan", self));
     TRY_VOID(begin_data_dir(files, data_dir));
     const std::string dir = data_dir + "/snapshot";
     TRY(archives, restore_archives(files, backup, plan, dir));

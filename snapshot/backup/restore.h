@@ -1,9 +1,12 @@
-// What a restore makes of a backup: the data directory of a new cluster's member. It begins with a genesis at
-// the saved S (H14), and with a snapshot at S: the archives as they were saved, and their state with the new
-// members. The chain of the log continues. All of it follows from the backup and the plan alone, so that
-// several machines make the same; members greet each other with the hash of the genesis, which shows whether
-// they did. With a cut, the log ends earlier: whole batches up to there, the last archive made again, and a
-// state without producers and cursors. Blocking; one thread.
+// Restores a backup into the data directory of a member of a new cluster.
+//
+// The directory gets a genesis at the backup's snapshot index S (H14) and a snapshot at S. The snapshot
+// consists of the saved archives and the saved state with the new membership. The log's chain continues from
+// the saved cluster. The result depends only on the backup and the plan, so each machine can restore
+// independently. Members confirm that their results match by exchanging the genesis hash in the handshake.
+//
+// A point-in-time restore ends the log at an earlier batch boundary, rewrites the last archive and drops all
+// producers and cursors from the state. All I/O blocks. Not thread-safe.
 #pragma once
 
 #include <functional>
@@ -13,41 +16,48 @@
 
 namespace raftd::snapshot {
 
-/// Where the log is to end: the last LSN or time to keep, inclusive.
+/// The target of a point-in-time restore: the last LSN or timestamp to keep, inclusive.
 struct RestoreTarget {
     enum class By : uint8_t { lsn, time_ms } by = By::lsn;
     uint64_t value = 0;
 };
-/// Whether the entry is a batch that ends by then.
+/// Returns true if the entry is a non-empty batch that lies entirely at or before `target`.
 bool is_batch_within_target(const RestoreTarget& target, const EntryHeader& header);
-/// Where it ends then.
+/// The position in a backup at which a point-in-time restore ends the log.
 struct RestorePoint {
-    size_t complete_archives = 0;  // kept whole
-    LogPoint at;  // after the last batch kept; it lies in the next archive, or ends the last one kept
-    bool has_partial_archive = false;  // a part of the next archive is kept
+    size_t complete_archives = 0;      // number of archives that are kept unchanged
+    LogPoint at;                       // log position after the last batch that is kept
+    bool has_partial_archive = false;  // true if `at` is inside the following archive
 };
-/// Errors: not_found (trimmed, beyond the end, or nothing is as old), damaged, io.
+/// Returns the end of the last complete batch at or before `target`. Errors: not_found if the target was
+/// trimmed, is beyond the end of the backup or precedes every batch; damaged; io.
 Result<RestorePoint> find_restore_point(const BackupReader& backup, const RestoreTarget& target);
 
-/// Above every member id that was ever used in the saved cluster. Errors: damaged, io.
+/// Returns the lowest member ID that is greater than every ID the saved cluster ever used. Errors: damaged,
+/// io.
 Result<NodeId> next_member_id(const BackupReader& backup);
 
+/// Describes the new cluster that a restore creates.
 struct RestorePlan {
-    ClusterId cluster_id;  // not the saved one's
+    ClusterId cluster_id;  // must differ from the saved cluster's ID
     std::string cluster_name;
-    std::vector<GenesisMember> members;  // by id, from next_id() on
+    std::vector<GenesisMember> members;  // sorted by ID; IDs start at next_member_id()
     std::optional<RestorePoint> restore_point;
-    int compression_level = 1;  // of zstd
-    /// Called now and then: false stops the restore (Errc::failed).
+    int compression_level = 1;  // zstd level for a rewritten last archive
+    /// Called periodically. If the callback returns false, the restore stops with Errc::failed.
     std::function<bool()> should_continue = [] { return true; };
 };
+/// The genesis and snapshot manifest that a restore wrote.
 struct RestoreResult {
     Genesis genesis;
     SnapshotManifest snapshot;
 };
-/// Makes `data_dir` (which must not exist, or be empty) for one member, complete and synced except for the
-/// log, which begins after RestoreResult::snapshot.at in the term there. Requires: saved.verify() succeeded.
-/// Errors: conflict (not empty), bad_input (the member, or its id), damaged, io, failed.
+/// Creates and syncs the data directory of member `self` from `backup`. `data_dir` must be empty or not
+/// exist, and backup.verify() must have succeeded. The caller must then create the log, which starts after
+/// RestoreResult::snapshot.at, in the same term.
+///
+/// Errors: conflict if the directory is not empty, bad_input if `self` is not in the plan or a member ID was
+/// used before, failed if interrupted, damaged, io.
 Result<RestoreResult> restore_data_dir(io::Files& files, const std::string& data_dir,
                                        const BackupReader& backup, const RestorePlan& plan, NodeId self);
 

@@ -1,5 +1,6 @@
 #include "snapshot/backup/restored_state.h"
 
+#include "base/format.h"
 #include "snapshot/datadir/cluster_config.h"
 #include "snapshot/state/state_format.h"
 
@@ -8,7 +9,7 @@ namespace {
 
 Error corrupt_state_error(const BackupReader& backup, std::string_view reason) {
     return error(Errc::damaged,
-                 backup.path() + "/" + backup.snapshot().state.name + ": " + std::string(reason));
+                 fmt::format("{}/{}: {}", backup.path(), backup.snapshot().state.name, reason));
 }
 
 uint64_t total_content_bytes(const std::vector<ArchiveInfo>& archives) {
@@ -21,7 +22,8 @@ bool is_key_kind(std::string_view key, char kind) {
     return key.size() >= 2 && key[0] == kind && key[1] == '/';
 }
 
-/// A checkpoint is kept when all of it lies before the cut; uploads can't be continued.
+/// Returns true if the checkpoint was committed at or before `at`. Unfinished uploads cannot be resumed after
+/// a restore.
 bool is_checkpoint_committed_by(std::string_view value, const LogPoint& at) {
     const std::optional<CheckpointRecord> record = decode_checkpoint_record(value);
     return record && record->committed != 0 && record->committed <= raw(at.index);
@@ -33,8 +35,8 @@ bool is_named_producer(std::string_view key, std::string_view value) {
     return producer && !producer->name.empty();
 }
 
-/// Drops what comes after the cut. Also drops producers and cursors, since their positions at the cut aren't
-/// recorded. `bytes_gone`: encoded, of the entries after the cut.
+/// Removes all state that was created after `at`. Also removes producers and cursors, because their positions
+/// at that point are not recorded. `dropped_bytes` is the encoded size of the entries after `at`.
 Result<void> roll_back_state(const BackupReader& backup, const LogPoint& at, uint64_t dropped_bytes,
                              RestoredState& state) {
     const std::string open_archive_key = state_key(kArchiveMarkKeys, raw(backup.snapshot().at.index) + 1);
@@ -42,14 +44,14 @@ Result<void> roll_back_state(const BackupReader& backup, const LogPoint& at, uin
     std::optional<ArchiveMarkRecord> mark;
     if (it != state.keys.end()) mark = decode_archive_mark(it->second);
     if (!mark || mark->bytes_before < dropped_bytes)
-        return corrupt_state_error(backup, "it doesn't say where its archives end");
+        return corrupt_state_error(backup, "the mark for the end of the archives is missing or invalid");
     auto header = decode_state_header(state.keys.at(std::string(kStateHeaderKey)));
-    // How many of the last archive's bytes are records isn't known. None are assumed, so that no bound in
-    // bytes keeps less than it says.
+    // The number of record bytes in the last archive is unknown. Assume zero, so that a size-based retention
+    // policy never keeps less than its limit.
     uint64_t record_bytes = 0;
     std::erase_if(state.keys, [&](const auto& item) {
         const auto& [key, value] = item;
-        // How much each of them had appended up to the cut isn't known.
+        // It is unknown how much each named producer had appended at the restore point.
         if (is_named_producer(key, value) || is_key_kind(key, kEvictedProducerKeys))
             header->evicted_incomplete = 1;
         if (is_key_kind(key, kProducerKeys) || is_key_kind(key, kResultKeys) ||
@@ -83,7 +85,7 @@ Result<Lsn> read_first_lsn(const BackupReader& backup) {
     TRY_VOID(file.for_each([&](std::string_view key, std::string_view value) {
         if (key == kRetentionKey) record = decode_retention_record(value);
     }));
-    if (!record) return corrupt_state_error(backup, "it doesn't say which record is the first");
+    if (!record) return corrupt_state_error(backup, "the retention record is missing or invalid");
     return Lsn{record->first_lsn};
 }
 
@@ -97,10 +99,10 @@ Result<RestoredState> build_restored_state(const BackupReader& backup, const Res
     auto it = state.keys.find(std::string(kStateHeaderKey));
     std::optional<StateHeader> header;
     if (it != state.keys.end()) header = decode_state_header(it->second);
-    if (!header) return corrupt_state_error(backup, "a state of another format");
+    if (!header) return corrupt_state_error(backup, "unsupported state format");
     if (header->archive_entries != 0 || header->feature_level != backup.snapshot().feature_level)
         return corrupt_state_error(backup,
-                                   "it doesn't stand at the end of an archive, or at another feature level");
+                                   "the state is not at an archive boundary or has the wrong feature level");
     const LogPoint at = plan.restore_point ? plan.restore_point->at : backup.snapshot().at;
     if (plan.restore_point)
         TRY_VOID(roll_back_state(

@@ -6,20 +6,21 @@
 #include <optional>
 
 #include "base/check.h"
+#include "base/format.h"
 
 namespace raftd::snapshot {
 namespace {
 
-// Fields of a header: place and bytes (POSIX.1-1988, "ustar").
+// The offset and size of a header field (POSIX.1-1988, "ustar").
 struct Field {
     size_t offset, bytes;
 };
 constexpr Field kNameField{0, 100}, kMode{100, 8}, kUid{108, 8}, kGid{116, 8}, kSize{124, 12}, kTime{136, 12},
     kChecksum{148, 8}, kType{156, 1}, kLink{157, 100}, kMagic{257, 6}, kVersion{263, 2}, kGroupName{297, 32},
     kPrefix{345, 155};
-// What GNU tar writes where no extension is used: "ustar  " over magic and version.
+// The combined magic and version fields. GNU tar writes its own variant even if it uses no extensions.
 constexpr std::string_view kPosixMagic("ustar\00000", 8), kGnuMagic("ustar  \0", 8);
-/// Zeros after the end that a tool may add, to fill its last record.
+/// Maximum number of zeros after the end marker. Tar programs add zeros to fill their last record.
 constexpr uint64_t kTrailingZerosMax = 1u << 20;
 
 std::string_view get_field_text(const TarHeader& header, Field field) {
@@ -32,7 +33,7 @@ void set_field(TarHeader& header, Field field, std::string_view text) {
     std::ranges::copy(as_bytes(text), header.begin() + field.offset);
 }
 
-/// Octal digits that fill the field except for its last byte.
+/// Writes `value` as zero-padded octal digits, leaving the last byte of the field as a terminator.
 void set_octal_field(TarHeader& header, Field field, uint64_t value) {
     std::string digits(field.bytes - 1, '0');
     for (size_t i = digits.size(); i > 0; value >>= 3) digits[--i] = static_cast<char>('0' + (value & 7));
@@ -40,7 +41,8 @@ void set_octal_field(TarHeader& header, Field field, uint64_t value) {
     set_field(header, field, digits);
 }
 
-/// Digits, then nothing but spaces and zeros. Other ways to write a number are refused.
+/// Parses an octal field that may be padded with spaces and NULs. Returns std::nullopt for any other
+/// encoding.
 std::optional<uint64_t> get_octal_field(const TarHeader& header, Field field) {
     const std::string_view text = as_text(ByteView(header).subspan(field.offset, field.bytes));
     const size_t begin = std::min(text.find_first_not_of(' '), text.size());
@@ -53,7 +55,7 @@ std::optional<uint64_t> get_octal_field(const TarHeader& header, Field field) {
     return value;
 }
 
-/// Sum of all bytes, those of the sum's own field counting as spaces.
+/// Returns the sum of all header bytes, counting the checksum field as spaces.
 uint64_t header_checksum(const TarHeader& header) {
     uint64_t sum = 0;
     for (size_t i = 0; i < header.size(); ++i)
@@ -91,7 +93,7 @@ TarHeader make_tar_header(std::string_view name, uint64_t bytes, uint64_t mtime_
     set_field(header, kType, "0");
     set_field(header, {kMagic.offset, kMagic.bytes + kVersion.bytes}, kPosixMagic);
     set_octal_field(header, {kChecksum.offset, kChecksum.bytes - 1},
-                    header_checksum(header));  // six digits, a zero, a space
+                    header_checksum(header));  // six digits, a NUL and a space
     set_field(header, {kChecksum.offset + kChecksum.bytes - 1, 1}, " ");
     return header;
 }
@@ -130,7 +132,7 @@ Error TarFiles::corruption_error(uint64_t offset, std::string_view reason) const
 }
 
 Error TarFiles::read_error(uint64_t offset, int err) const {
-    return os_error(Errc::io, path_ + " at byte " + std::to_string(offset), err);
+    return os_error(Errc::io, fmt::format("{} at byte {}", path_, offset), err);
 }
 
 io::FileResult TarFiles::read_only_error() { return {EROFS, 0}; }
@@ -140,7 +142,7 @@ Result<std::unique_ptr<TarFiles>> TarFiles::open(io::Files& files, const std::st
     int err = 0;
     const io::FileId file = files.open(path, io::OpenMode::read, err);
     if (file == io::kNoFile)
-        return os_error(err == ENOENT ? Errc::not_found : Errc::io, "can't open " + path, err);
+        return os_error(err == ENOENT ? Errc::not_found : Errc::io, "cannot open " + path, err);
     std::unique_ptr<TarFiles> tar(new TarFiles(files, path, file));
     TRY_VOID(tar->read_headers(size_limit));
     return tar;
@@ -159,50 +161,50 @@ Result<void> TarFiles::read_headers(const SizeLimitFn& size_limit) {
         const bool is_complete = result.bytes == header.size();
         if (is_complete && offset != 0 && is_zero(header)) return check_end(offset);
         if (offset == 0 && (!is_complete || !has_magic(header)))
-            return error(Errc::bad_input, path_ + " is no backup: it doesn't begin as a tar does",
-                         "raftctl snapshot save FILE makes one");
-        if (!is_complete) return corruption_error(offset, "the tar is cut off");
+            return error(Errc::bad_input, path_ + " is not a backup: it does not start with a tar header",
+                         "create a backup with raftctl snapshot save FILE");
+        if (!is_complete) return corruption_error(offset, "the tar file is truncated");
         TRY(next, parse_header(offset, header, size_limit));
         if (offset == 0) group_ = get_field_text(header, kGroupName);
         offset = next;
     }
 }
 
-/// Where the next header is.
+/// Validates the header at `offset`, records its file and returns the offset of the next header.
 Result<uint64_t> TarFiles::parse_header(uint64_t offset, const TarHeader& header,
                                         const SizeLimitFn& size_limit) {
-    if (!has_magic(header)) return corruption_error(offset, "no header of a tar");
+    if (!has_magic(header)) return corruption_error(offset, "invalid tar header");
     if (get_octal_field(header, kChecksum) != header_checksum(header))
-        return corruption_error(offset, "the header doesn't have its checksum");
+        return corruption_error(offset, "tar header checksum mismatch");
     const char type = static_cast<char>(header[kType.offset]);
     if (type != '0' && type != '\0')
-        return corruption_error(offset, std::string("an entry that is no plain file (type ") +
-                                            (type > ' ' && type <= '~' ? std::string(1, type) : "?") + ")");
+        return corruption_error(offset, fmt::format("the tar entry is not a regular file (type {})",
+                                                    type > ' ' && type <= '~' ? type : '?'));
     if (!get_field_text(header, kLink).empty() || !get_field_text(header, kPrefix).empty())
-        return corruption_error(offset, "a file with a link's target or a folder before its name");
+        return corruption_error(offset, "the tar entry has a link target or a directory prefix");
     const std::string name(get_field_text(header, kNameField));
     const uint64_t bytes_max = size_limit(name);
-    if (bytes_max == 0) return corruption_error(offset, "a name that no backup has");
+    if (bytes_max == 0) return corruption_error(offset, "unexpected file name in a backup");
     const std::optional<uint64_t> bytes = get_octal_field(header, kSize);
     const uint64_t data_offset = offset + kTarBlockBytes;
     if (!bytes || *bytes > bytes_max)
-        return corruption_error(offset, name + " is larger than such a file can be");
+        return corruption_error(offset, name + " has an invalid or excessive size");
     if (data_offset > bytes_ || *bytes > bytes_ - data_offset)
-        return corruption_error(offset, name + " is cut off");
+        return corruption_error(offset, name + " is truncated");
     if (!entries_.emplace(name, Entry{data_offset, *bytes}).second)
-        return corruption_error(offset, name + " is there twice");
+        return corruption_error(offset, name + " appears twice");
     return data_offset + *bytes + tar_padding(*bytes);
 }
 
 Result<void> TarFiles::check_end(uint64_t offset) {
-    if (bytes_ < offset + kTarEndBytes) return corruption_error(offset, "the tar is cut off");
+    if (bytes_ < offset + kTarEndBytes) return corruption_error(offset, "the tar file is truncated");
     if (bytes_ - offset > kTarEndBytes + kTrailingZerosMax)
-        return corruption_error(offset, "something follows the end");
+        return corruption_error(offset, "unexpected data after the end of the tar file");
     std::vector<std::byte> rest(bytes_ - offset);
     const io::FileResult result = files_.read(file_, offset, rest);
     if (result.error != 0) return read_error(offset, result.error);
-    if (result.bytes != rest.size()) return corruption_error(offset, "the tar is cut off");
-    if (!is_zero(rest)) return corruption_error(offset, "something follows the end");
+    if (result.bytes != rest.size()) return corruption_error(offset, "the tar file is truncated");
+    if (!is_zero(rest)) return corruption_error(offset, "unexpected data after the end of the tar file");
     return {};
 }
 

@@ -1,8 +1,9 @@
-// A plain tar (ustar) of regular files: written header by header, and read as a read-only folder of files, so
-// that all code that reads a snapshot folder can read a tar of it. What a backup doesn't need is refused:
-// links, devices, folders, extended headers, prefixes. A tar is foreign bytes: sizes are compared with the
-// file before memory is taken. Byte diagram: docs/formats.md. Blocking; one thread. Read next:
-// snapshot/backup/backup_reader.h.
+// Writes and reads tar (ustar) files that contain only regular files. The reader presents a tar file as a
+// read-only directory, so code that reads a snapshot directory can also read a backup.
+//
+// A tar file is untrusted input. The reader rejects features that backups do not use (links, devices,
+// directories, extended headers and prefixes) and checks sizes against the file before allocating memory. All
+// I/O blocks. Not thread-safe. See docs/formats.md for the byte layout.
 #pragma once
 
 #include <array>
@@ -19,35 +20,37 @@ namespace raftd::snapshot {
 
 inline constexpr uint64_t kTarBlockBytes = 512;
 inline constexpr uint64_t kTarFileBytesMax = (uint64_t{1} << 33) - 1;  // 11 octal digits
-inline constexpr uint64_t kTarEndBytes = 2 * kTarBlockBytes;           // of zeros
+inline constexpr uint64_t kTarEndBytes = 2 * kTarBlockBytes;           // zeros that mark the end
 
 using TarHeader = std::array<std::byte, kTarBlockBytes>;
-/// `folder`: that the file lies in; empty: none. Requires: a name of at most 100 bytes and a folder of at
-/// most 155, both without `/`; bytes <= kTarFileBytesMax.
-/// `group` is the group name of the file, and has fewer than 32 bytes.
+/// Returns the tar header for a file of `bytes` bytes, at most kTarFileBytesMax. `name` may have up to 100
+/// bytes and the optional parent directory `dir` up to 155; neither may contain `/`. `group` is the file's
+/// group name and must be shorter than 32 bytes.
 TarHeader make_tar_header(std::string_view name, uint64_t bytes, uint64_t mtime_s, std::string_view dir = {},
                           std::string_view group = {});
-/// Zeros after a file's bytes, up to the next block.
+/// Returns the number of zeros that pad a file of `bytes` bytes to the next tar block boundary.
 constexpr uint64_t tar_padding(uint64_t bytes) {
     return (kTarBlockBytes - bytes % kTarBlockBytes) % kTarBlockBytes;
 }
 
-/// Writes one from begin to end. Every call's error is the sink's.
+/// Streams a tar file to a sink. The methods fail only if the sink fails, and return the sink's error.
 class TarWriter {
 public:
     using Sink = std::function<Result<void>(ByteView)>;
-    /// `mtime_s`: of every file, in seconds since 1970. `folder`: that all files lie in, as in
-    /// make_tar_header().
+    /// Creates a writer that gives every file the modification time `mtime_s` (Unix time in seconds) and,
+    /// unless `dir` is empty, the parent directory `dir`.
     TarWriter(Sink sink, uint64_t mtime_s, std::string dir = {})
         : sink_(std::move(sink)), mtime_s_(mtime_s), directory_(std::move(dir)) {}
 
     /// Sets the group name in the headers of all following files.
     void set_group(std::string_view group) { group_ = group; }
-    /// The next file, of exactly `bytes`. Requires: the one before is complete.
+    /// Starts a file of exactly `bytes` bytes. The previous file must be complete.
     Result<void> begin_file(std::string_view name, uint64_t bytes);
+    /// Appends content to the current file, followed by padding once the file is complete.
     Result<void> add(ByteView bytes);
+    /// Writes the end-of-archive marker. The last file must be complete.
     Result<void> finish();
-    uint64_t bytes() const { return bytes_; }  // that went to the sink
+    uint64_t bytes() const { return bytes_; }  // bytes written to the sink so far
 
 private:
     Result<void> emit(ByteView bytes);
@@ -57,21 +60,22 @@ private:
     uint64_t bytes_ = 0, remaining_ = 0, padding_ = 0;
 };
 
-/// The files of a tar, to be read as `PATH/NAME`, PATH being the tar's own. Everything else is refused by
-/// EROFS.
+/// A read-only file system that exposes each file of the tar file PATH as `PATH/NAME`. Operations that would
+/// modify a file fail with EROFS.
 class TarFiles final : public io::Files {
 public:
-    /// Returns how many bytes a file of this name may have; 0: the name is refused.
+    /// Returns the maximum size of the file `name`, or 0 to reject the name.
     using SizeLimitFn = std::function<uint64_t(std::string_view name)>;
-    /// Reads all headers and no content. Errors: not_found, io, bad_input (no tar), damaged (what is refused,
-    /// cut off, or there twice), with the offset.
+    /// Opens the tar file at `path` and validates all headers without reading file contents. Errors:
+    /// not_found; io; bad_input if the file is not a tar file; damaged, with the offset, if an entry is
+    /// unsupported, truncated or duplicated.
     static Result<std::unique_ptr<TarFiles>> open(io::Files& files, const std::string& path,
                                                   const SizeLimitFn& size_limit);
     ~TarFiles() override;
 
-    /// Names and sizes, in the order of the names.
+    /// Returns the size in bytes of each contained file, keyed by name.
     std::map<std::string, uint64_t> sizes() const;
-    uint64_t bytes() const { return bytes_; }  // of the tar
+    uint64_t bytes() const { return bytes_; }  // size of the tar file
     /// Returns the group name in the first header.
     const std::string& group() const { return group_; }
 

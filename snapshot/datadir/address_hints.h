@@ -1,6 +1,6 @@
-// Where members are reached, as cluster.toml has it: for a start when a port was taken or machines moved
-// while the cluster stood still. Hints only: they don't change who belongs to the cluster, nor ids or
-// incarnations, and an address that the configuration changes later wins. Pure.
+// Address hints override member addresses with those in cluster.toml. They let a cluster start after ports or
+// hosts changed while it was stopped. Hints never affect the membership, IDs or incarnations, and a later
+// address change in the replicated configuration takes precedence. Performs no I/O.
 #pragma once
 
 #include <string>
@@ -10,18 +10,18 @@
 
 namespace raftd::snapshot {
 
-/// Another address for one member, in place of the one that its configuration has.
+/// Overrides the addresses that the replicated configuration lists for one member.
 struct AddressHint {
     NodeId id{};
-    std::string peer, client;          // empty: as the configuration says
-    std::string old_peer, old_client;  // the configuration's addresses that they replace
+    std::string peer, client;          // an empty address overrides nothing
+    std::string old_peer, old_client;  // the configured addresses that this hint replaces
     bool operator==(const AddressHint&) const = default;
 };
 using AddressHints = std::vector<AddressHint>;
 
-/// The hint that leads from what the configuration has to these addresses.
+/// Returns a hint that replaces the addresses in `info` with `peer` and `client`.
 AddressHint make_address_hint(const MemberInfo& info, const std::string& peer, const std::string& client);
-/// The addresses of `infos`, replaced by those hints whose `before` is still what the configuration has.
+/// Applies `hints` to `infos`. An address is replaced only if it still equals the hint's old address.
 void apply_address_hints(MemberInfos& infos, const AddressHints& hints);
 
 }  // namespace raftd::snapshot

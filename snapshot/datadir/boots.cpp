@@ -55,7 +55,7 @@ BootState decode_boot_state(ByteReader& reader) {
     return boots;
 }
 
-/// `u32 magic, u32 format, u64 bytes of all this, u64 version`, content, `u64 checksum` of all before.
+/// Encodes one copy: `u32 magic, u32 format, u64 total size, u64 version`, the content and a `u64 checksum`.
 /// The durable end follows, where version 0.1.0 ignores it. Its checksum is seeded with the first checksum,
 /// so it becomes invalid when that version rewrites the copy.
 std::vector<std::byte> encode_copy(const BootState& boots, uint64_t version) {
@@ -88,7 +88,8 @@ std::optional<DurableEnd> parse_durable_end(ByteView bytes, uint64_t copy_checks
     return end;
 }
 
-/// Nothing: the copy isn't intact. `too_new` is set when it is, but of a later format.
+/// Parses one copy. Returns std::nullopt if the copy is corrupt or has another format. Sets `is_too_new` if
+/// the copy is intact but has a newer format.
 std::optional<BootsFile> parse_copy(ByteView half, bool& is_too_new) {
     ByteReader header_reader(half);
     const auto magic = header_reader.get<uint32_t>();
@@ -116,7 +117,7 @@ Result<void> write_copy(io::Files& files, io::FileId file, const std::string& pa
     io::FileResult result = files.write(file, offset, copy);
     if (result.error == 0 && result.bytes != copy.size()) result.error = ENOSPC;
     if (result.error == 0) result = files.sync(file);
-    if (result.error != 0) return boots_io_error("can't write", path, result.error);
+    if (result.error != 0) return boots_io_error("cannot write", path, result.error);
     return {};
 }
 
@@ -144,13 +145,13 @@ int read_boots(io::Files& files, const std::string& path, std::string& content) 
 
 Result<BootsFile> parse_boots(ByteView bytes) {
     if (bytes.size() < 2 * kCopyBytesMin || bytes.size() % (2 * kBootsBlockBytes) != 0)
-        return corrupt_boots_error("it isn't two copies of whole blocks");
+        return corrupt_boots_error("invalid file size");
     const uint64_t half = bytes.size() / 2;
     bool is_too_new = false;
     std::optional<BootsFile> copies[] = {parse_copy(bytes.first(half), is_too_new),
                                          parse_copy(bytes.subspan(half), is_too_new)};
     if (is_too_new) return error(Errc::too_new, "boots was written by a newer version");
-    if (!copies[0] && !copies[1]) return corrupt_boots_error("neither of its copies has its checksum");
+    if (!copies[0] && !copies[1]) return corrupt_boots_error("checksum mismatch in both copies");
     const bool are_both_intact = copies[0] && copies[1];
     const size_t newest = !copies[1] || (are_both_intact && copies[0]->version > copies[1]->version) ? 0 : 1;
     BootsFile parsed = *copies[newest];
@@ -162,8 +163,8 @@ Result<BootsFile> parse_boots(ByteView bytes) {
 
 std::vector<std::byte> encode_boots(const BootState& boots, uint64_t version) {
     const std::vector<std::byte> copy = encode_copy(boots, version);
-    // Twice what is needed now: there will be more peers and starts, and a full disk has no room for a larger
-    // file.
+    // Preallocate twice the current size, because the content grows with more peers and starts, and the file
+    // cannot grow on a full disk.
     const uint64_t half = std::max(
         kCopyBytesMin, (2 * copy.size() + kBootsBlockBytes - 1) / kBootsBlockBytes * kBootsBlockBytes);
     std::vector<std::byte> bytes(2 * half);
@@ -172,12 +173,12 @@ std::vector<std::byte> encode_boots(const BootState& boots, uint64_t version) {
     return bytes;
 }
 
-/// In place: first over the copy that isn't the newest, so that one of them is intact at any time.
+/// Overwrites the copies in place, older copy first, so that one copy is intact at all times.
 Result<void> write_boots(io::Files& files, std::string_view dir, const BootState& boots) {
     const std::string path = std::string(dir) + "/boots";
     std::string content;
     const int read_error = read_boots(files, path, content);
-    if (read_error != 0 && read_error != ENOENT) return boots_io_error("can't read", path, read_error);
+    if (read_error != 0 && read_error != ENOENT) return boots_io_error("cannot read", path, read_error);
     const ByteView bytes = as_bytes(content);
     auto parsed = read_error == 0 ? parse_boots(bytes) : Result<BootsFile>(corrupt_boots_error("is missing"));
     const uint64_t step = boots.durable_end ? kDurableEndVersionStep : 1;
@@ -186,12 +187,12 @@ Result<void> write_boots(io::Files& files, std::string_view dir, const BootState
     if (!parsed || copy.size() > bytes.size() / 2) {
         const io::FileResult result =
             io::write_file_atomically(files, dir, "boots", encode_boots(boots, version));
-        if (result.error != 0) return boots_io_error("can't write", path, result.error);
+        if (result.error != 0) return boots_io_error("cannot write", path, result.error);
         return {};
     }
     int err = 0;
     const io::FileId file = files.open(path, io::OpenMode::read_write, err);
-    if (file == io::kNoFile) return boots_io_error("can't open", path, err);
+    if (file == io::kNoFile) return boots_io_error("cannot open", path, err);
     const uint64_t half = bytes.size() / 2, older_offset = parsed->newest_copy == 0 ? half : 0;
     Result<void> result = write_copy(files, file, path, older_offset, copy);
     if (result) result = write_copy(files, file, path, half - older_offset, copy);

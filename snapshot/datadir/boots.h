@@ -8,20 +8,22 @@
 
 namespace raftd::snapshot {
 
+/// The parsed content of the `boots` file and the condition of its two copies.
 struct BootsFile {
-    BootState boots;               // of the newest good copy
-    uint64_t version = 0;          // rises with each write
-    uint64_t current_copies = 0;   // good ones with that version, of two; fewer: a crash, or rot
-    size_t newest_copy = 0;        // which copy
+    BootState boots;               // content of the newest intact copy
+    uint64_t version = 0;          // increases with every write
+    uint64_t current_copies = 0;   // intact copies with this version; 1 after a crash or corruption
+    size_t newest_copy = 0;        // position of the newest copy (0 or 1)
     bool is_copy_corrupt = false;  // false if both copies are intact, even if a write ended between them
 };
 /// Reads the file `path` into `content`. If only one copy is unreadable, it is replaced by zeros, so that
 /// parse_boots() uses the other copy. Returns an errno value or 0.
 int read_boots(io::Files& files, const std::string& path, std::string& content);
-/// Errors: damaged (no copy is good), too_new.
+/// Parses a `boots` file and returns its newest intact copy. Errors: damaged if neither copy is intact,
+/// too_new.
 Result<BootsFile> parse_boots(ByteView bytes);
 
-/// A complete file of two equal copies.
+/// Returns the content of a complete `boots` file with two identical copies of `boots`.
 std::vector<std::byte> encode_boots(const BootState& boots, uint64_t version);
 
 }  // namespace raftd::snapshot

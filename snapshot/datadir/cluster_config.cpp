@@ -9,7 +9,7 @@ namespace {
 
 constexpr uint32_t kConfigFormat = 1;
 constexpr uint32_t kMembersMax = 64;
-constexpr size_t kInfoStringBytesMax = 300;  // a host name of 253 bytes with its port, or a member's name
+constexpr size_t kInfoStringBytesMax = 300;  // fits a 253-byte host name with a port, or a member name
 
 void encode_member_set(ByteWriter& writer, const std::vector<Member>& members) {
     writer.put(static_cast<uint32_t>(members.size()));
@@ -127,7 +127,7 @@ ClusterConfig to_cluster_config(const SnapshotConfig& config) {
 
 ClusterConfig cluster_config_at(const CurrentManifest& current, Index base) {
     ClusterConfig result = genesis_config(current.genesis);
-    result.index = std::min(result.index, base);  // a new member of a restored cluster begins before it
+    result.index = std::min(result.index, base);  // a new member of a restored cluster starts at index 0
     if (!current.snapshot) return result;
     bool has_match = false;
     for (const SnapshotConfig& config : current.snapshot->configs) {

@@ -1,5 +1,5 @@
-// A configuration as its entry in the log carries it: the core's part, and names, addresses and incarnations
-// beside it. Pure. Byte diagram of the body: docs/formats.md.
+// Encodes and decodes the body of a configuration entry, which holds the Raft membership and each member's
+// name, addresses and incarnation. Performs no I/O. See docs/formats.md for the byte layout.
 #pragma once
 
 #include <map>
@@ -12,26 +12,32 @@
 
 namespace raftd::snapshot {
 
-/// A member as the configuration names it. Its (id, incarnation) never changes; the rest may.
+/// A member's details in a configuration. The ID and incarnation never change, but the other fields may.
 using MemberInfo = GenesisMember;
 using MemberInfos = std::map<NodeId, MemberInfo>;
 
+/// A Raft membership together with the details of its members.
 struct ClusterConfig {
-    Index index{};  // of its entry; 0: the genesis
+    Index index{};  // index of the configuration entry; 0 for the genesis of a new cluster
     Configuration membership;
-    MemberInfos infos;  // of exactly the members of `membership`, both halves
+    MemberInfos infos;  // exactly the members of `membership`, including both sets of a joint configuration
 };
 
+/// Returns the body of the configuration entry for `membership` and `infos`.
 std::vector<std::byte> encode_cluster_config(const Configuration& membership, const MemberInfos& infos);
-/// Nothing when it is incomplete, breaks a bound, or lacks a member's info. The index is the entry's.
+/// Decodes the body of the configuration entry at `index`. Returns std::nullopt if the body is truncated,
+/// exceeds a limit or lacks a member's details.
 std::optional<ClusterConfig> decode_cluster_config(Index index, ByteView body);
+/// Returns the initial configuration that `genesis` defines.
 ClusterConfig genesis_config(const Genesis& genesis);
-/// In force where the log begins: the newest at or below `base` that a start knows of.
+/// Returns the configuration in effect at log index `base`: the newest one in `current` at or below `base`,
+/// or the oldest available one if all are later. The returned index is at most `base`.
 ClusterConfig cluster_config_at(const CurrentManifest& current, Index base);
 ClusterConfig to_cluster_config(const SnapshotConfig& config);
-/// Role and priority are in the core's part; the info repeats them for code that shows members.
+/// Copies each member's role and priority from `members` to `infos`, for code that displays members.
 void copy_roles(const std::vector<Member>& members, MemberInfos& infos);
-/// Whether exactly the members of both halves have an info.
+/// Returns true if `infos` describes exactly the members of `membership`, including both sets of a joint
+/// configuration.
 bool has_matching_infos(const Configuration& membership, const MemberInfos& infos);
 
 }  // namespace raftd::snapshot

@@ -1,5 +1,5 @@
-// Makes and opens data directories. Order of making: manifest, CURRENT, boots, and identity.toml last.
-// Without that file a directory is half-made, whatever else it holds; with it, it is complete.
+// A data directory is created in this order: the manifest, CURRENT, boots and finally identity.toml. The
+// directory is complete if and only if identity.toml exists.
 #include "snapshot/datadir/data_dir.h"
 
 #include <algorithm>
@@ -7,6 +7,7 @@
 #include <cstring>
 
 #include "base/checksum.h"
+#include "base/format.h"
 #include "base/uuid.h"
 #include "snapshot/datadir/boots.h"
 #include "snapshot/datadir/identity.h"
@@ -40,16 +41,16 @@ Error with_data_dir(const Error& cause, std::string_view dir) {
 Result<void> write_atomically(io::Files& files, const std::string& dir, std::string_view name,
                               ByteView content) {
     io::FileResult result = io::write_file_atomically(files, dir, name, content);
-    if (result.error != 0) return io_error("can't write", join_path(dir, name), result.error);
+    if (result.error != 0) return io_error("cannot write", join_path(dir, name), result.error);
     return {};
 }
 
-/// A file that a complete directory must have.
+/// Reads a file that every complete data directory has. A missing file is reported as corruption.
 Result<std::string> read_required_file(io::Files& files, const std::string& dir, std::string_view name) {
     std::string path = join_path(dir, name), content;
     io::FileResult result = io::read_file(files, path, kSmallFileBytesMax, content);
     if (result.error == ENOENT) return error(Errc::damaged, path + " is missing");
-    if (result.error != 0) return io_error("can't read", path, result.error);
+    if (result.error != 0) return io_error("cannot read", path, result.error);
     return content;
 }
 
@@ -59,11 +60,11 @@ Result<void> sync_and_drop_cache(io::Files& files, const std::string& path) {
     int err = 0;
     const io::FileId file = files.open(path, io::OpenMode::read, err);
     if (file == io::kNoFile && (err == ENOENT || err == ENOTDIR)) return {};
-    if (file == io::kNoFile) return io_error("can't read", path, err);
+    if (file == io::kNoFile) return io_error("cannot read", path, err);
     err = files.sync(file).error;
     if (err == 0) err = files.drop_cache(file).error;
     files.close(file);
-    if (err != 0) return io_error("can't sync", path, err);
+    if (err != 0) return io_error("cannot sync", path, err);
     return {};
 }
 
@@ -73,19 +74,20 @@ Result<void> sync_and_drop_cache(io::Files& files, const std::string& path) {
 Result<void> sync_data_dir(io::Files& files, std::string_view path) {
     for (const std::string& dir : {join_path(path, "snapshot"), std::string(path)})
         if (const int err = files.sync_dir(dir).error; err != 0 && err != ENOENT && err != ENOTDIR)
-            return io_error("can't sync", dir, err);
+            return io_error("cannot sync", dir, err);
     return sync_and_drop_cache(files, join_path(path, "boots"));
 }
 
 Result<void> create_empty_dir(io::Files& files, const std::string& path) {
     io::FileResult result = files.create_dir(path);
-    if (result.error != 0 && result.error != EEXIST) return io_error("can't make", path, result.error);
+    if (result.error != 0 && result.error != EEXIST) return io_error("cannot create", path, result.error);
     int err = 0;
     std::vector<std::string> names = files.list(path, err);
-    if (err != 0) return io_error("can't list", path, err);
+    if (err != 0) return io_error("cannot list", path, err);
     if (!names.empty())
-        return error(Errc::conflict, "data directory " + path + " isn't empty (it has " + names.front() + ")",
-                     "choose another folder; a data directory is made once and never over another");
+        return error(Errc::conflict,
+                     fmt::format("data directory {} is not empty (it contains {})", path, names.front()),
+                     "choose another directory; an existing data directory is never overwritten");
     return {};
 }
 
@@ -98,14 +100,15 @@ const GenesisMember* find_member(const Genesis& genesis, NodeId id) {
 Result<void> check_identity_matches_genesis(const DataDir& data_dir) {
     const Identity& identity = data_dir.identity;
     if (identity.cluster_id != data_dir.genesis.cluster_id)
-        return error(Errc::damaged, data_dir.path + "/identity.toml is of cluster " +
-                                        to_hex(identity.cluster_id) + ", its manifest of " +
-                                        to_hex(data_dir.genesis.cluster_id));
+        return error(
+            Errc::damaged,
+            fmt::format("{}/identity.toml belongs to cluster {}, but the manifest belongs to cluster {}",
+                        data_dir.path, to_hex(identity.cluster_id), to_hex(data_dir.genesis.cluster_id)));
     const GenesisMember* member = find_member(data_dir.genesis, identity.id);
     if (member != nullptr && member->incarnation != identity.incarnation)
-        return error(Errc::damaged, data_dir.path + "/identity.toml has incarnation " +
-                                        to_hex(identity.incarnation) + ", its manifest " +
-                                        to_hex(member->incarnation));
+        return error(Errc::damaged,
+                     fmt::format("{}/identity.toml has incarnation {}, but the manifest has {}",
+                                 data_dir.path, to_hex(identity.incarnation), to_hex(member->incarnation)));
     return {};
 }
 
@@ -114,7 +117,7 @@ Result<void> check_identity_matches_genesis(const DataDir& data_dir) {
 Result<void> create_data_dir(io::Files& files, std::string_view path, const Genesis& genesis, NodeId self) {
     const GenesisMember* member = find_member(genesis, self);
     if (member == nullptr)
-        return error(Errc::bad_input, "member " + std::to_string(raw(self)) + " isn't in the manifest");
+        return error(Errc::bad_input, fmt::format("member {} is not in the manifest", self));
     return create_data_dir(
         files, path, genesis,
         Identity{genesis.cluster_id, genesis.cluster_name, member->id, member->name, member->incarnation});
@@ -134,7 +137,7 @@ Result<void> begin_data_dir(io::Files& files, std::string_view path) {
     TRY_VOID(create_empty_dir(files, std::string(path)));
     const std::string snapshot_dir = join_path(path, "snapshot");
     if (auto result = files.create_dir(snapshot_dir); result.error != 0)
-        return io_error("can't make", snapshot_dir, result.error);
+        return io_error("cannot create", snapshot_dir, result.error);
     return {};
 }
 
@@ -148,7 +151,7 @@ Result<void> finish_data_dir(io::Files& files, std::string_view path, const Iden
     TRY_VOID(
         write_atomically(files, std::string(path), "identity.toml", as_bytes(encode_identity(identity))));
     if (auto result = files.sync_dir(parent_dir(path)); result.error != 0)
-        return io_error("can't sync", parent_dir(path), result.error);
+        return io_error("cannot sync", parent_dir(path), result.error);
     return {};
 }
 
@@ -158,15 +161,17 @@ Result<DataDir> inspect_data_dir(io::Files& files, std::string_view path) {
     int err = 0;
     std::vector<std::string> names = files.list(path, err);
     if (err == ENOENT)
-        return error(Errc::not_found, "there is no data directory " + data_dir.path,
-                     "raftctl init makes one; a lost one must not be made again under the same id");
-    if (err != 0) return io_error("can't list", data_dir.path, err);
+        return error(
+            Errc::not_found, "there is no data directory " + data_dir.path,
+            "create one with raftctl init; never recreate a lost data directory with the same member id");
+    if (err != 0) return io_error("cannot list", data_dir.path, err);
     if (std::find(names.begin(), names.end(), "identity.toml") == names.end())
-        return error(Errc::conflict,
-                     "data directory " + data_dir.path + " is half-made or emptied (no identity.toml)",
-                     "check that its disk is mounted, and data_dir in raftd.toml; if this member was never "
-                     "started, remove the directory and run raftctl init again; if its data is lost, raftctl "
-                     "member replace NAME --local rebuilds it from the others");
+        return error(
+            Errc::conflict,
+            fmt::format("data directory {} is incomplete or was emptied (no identity.toml)", data_dir.path),
+            "check that its disk is mounted and that data_dir in raftd.toml is correct; if this member was "
+            "never started, remove the directory and run raftctl init again; if its data is lost, rebuild it "
+            "from the other members with raftctl member replace NAME --local");
 
     TRY(text, read_required_file(files, data_dir.path, "identity.toml"));
     auto identity = parse_identity(text);
@@ -183,16 +188,17 @@ Result<DataDir> inspect_data_dir(io::Files& files, std::string_view path) {
     const std::string boots_path = join_path(path, "boots");
     err = read_boots(files, boots_path, bytes);
     if (err == ENOENT) return error(Errc::damaged, boots_path + " is missing");
-    if (err != 0) return io_error("can't read", boots_path, err);
+    if (err != 0) return io_error("cannot read", boots_path, err);
     auto boots = parse_boots(as_bytes(bytes));
     if (!boots) return with_data_dir(boots.error(), path);
     data_dir.boots = std::move(boots->boots);
     if (!data_dir.current.corrected_line.empty())
-        data_dir.warnings.push_back(join_path(snapshot_dir, "CURRENT") +
-                                    ": a byte of it is damaged; the manifest that it names says which");
+        data_dir.warnings.push_back(
+            join_path(snapshot_dir, "CURRENT") +
+            ": one byte is corrupt; the correct value was recovered from the manifest");
     if (boots->is_copy_corrupt)
         data_dir.warnings.push_back(join_path(path, "boots") +
-                                    ": one of its two copies is damaged, or was being written");
+                                    ": one of its two copies is corrupt or was only partially written");
     return data_dir;
 }
 
@@ -221,8 +227,8 @@ Result<void> commit_startup(io::Files& files, DataDir& dir) {
     for (const std::string& name : incoming)
         if (is_state_file_name(name)) (void)sync_and_drop_cache(files, join_path(snapshot_dir, name));
     if (auto removed = remove_leftovers(files, snapshot_dir, dir.current, incoming); !removed)
-        dir.warnings.push_back(removed.error().message);  // they only take room
-    // Durable: a peer that has seen this number refuses every lower one, so it must outlive this process.
+        dir.warnings.push_back(removed.error().message);  // leftovers only waste space
+    // The boot number must be durable, because a peer that has seen it rejects all lower numbers.
     return write_boots(files, dir.path, dir.boots);
 }
 

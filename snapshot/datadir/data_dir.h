@@ -1,5 +1,5 @@
-// A member's data directory: identity, genesis, boot numbers. `raftd` never creates one; only init, member
-// add, restore and recover do. Layout and byte formats: docs/formats.md.
+// Creates and opens a member's data directory. `raftd` never creates a data directory; only the raftctl
+// commands init, member add, restore and recover do. See docs/formats.md for the file formats. The layout is:
 //   LOCK  identity.toml  boots  snapshot/ (snapshot_dir.h)  wal/  state/  admin.sock
 #pragma once
 
@@ -15,7 +15,7 @@
 
 namespace raftd::snapshot {
 
-/// Whose directory this is; written once, never changed.
+/// Identifies the cluster and member that own a data directory. Written once and never changed.
 struct Identity {
     ClusterId cluster_id;
     std::string cluster_name;
@@ -23,60 +23,69 @@ struct Identity {
     std::string name;
     Incarnation incarnation;
 };
-/// The newest start seen of a member: its number and its nonce.
+/// Identifies one start of a member by a counter and a random nonce.
 struct BootId {
     uint64_t number = 0, nonce = 0;
     auto operator<=>(const BootId&) const = default;
-    /// The upper half of the nonce is drawn at a directory's first start and stays. So a directory that was
-    /// made again has another one, and an old copy has the same.
+    /// Returns true if `other_nonce` comes from the same data directory or a copy of it. The upper half of
+    /// the nonce is chosen at a directory's first start and never changes, so it differs for a recreated
+    /// directory.
     bool is_same_directory(uint64_t other_nonce) const { return nonce >> 32 == other_nonce >> 32; }
 };
-/// My own boots and the newest seen of each peer (file `boots`: snapshot/datadir/boots.h).
+/// The content of the `boots` file: this member's starts and the newest known start of each peer.
 struct BootState {
     static constexpr size_t kPreviousNoncesMax = 512;
     BootId own;
-    std::vector<uint64_t>
-        previous_nonces;  // nonces of my starts before this one, newest first, at most kPreviousNoncesMax
+    /// Nonces of this member's earlier starts, newest first. Holds at most kPreviousNoncesMax.
+    std::vector<uint64_t> previous_nonces;
     std::map<NodeId, BootId> peers;
     /// Not set if the member has never started, or if version 0.1.0 ran it last.
     std::optional<DurableEnd> durable_end{};
 };
 
+/// The metadata loaded from a member's data directory.
 struct DataDir {
     std::string path;
     Identity identity;
-    Genesis genesis;          // the genesis
-    CurrentManifest current;  // the snapshot in force
-    LogPoint base;            // entries after this are in the log, not in archives
+    Genesis genesis;
+    CurrentManifest current;  // the current snapshot, if any
+    LogPoint base;            // entries after this position are in the log rather than in archives
     BootState boots;
-    bool was_installing =
-        false;  // a snapshot, in the last process; set by begin(), until one is wanted or none is
-    std::vector<std::string> warnings;  // survived damage, for the log
+    /// True if the previous process was installing a snapshot. Set by commit_startup(), and meaningful until
+    /// the member learns whether it still needs a snapshot.
+    bool was_installing = false;
+    std::vector<std::string> warnings;  // recoverable problems that the caller should log
 };
 
-/// Makes a complete new directory (which must not exist, or be empty) for one member: identity, genesis,
-/// boots. The WAL's first segment is made by wal::create_first_segment. Ends with everything synced; a crash
-/// leaves a directory that open() calls half-made. Errors: conflict (not empty), io.
+/// Creates and syncs a data directory with the identity, genesis and `boots` files for the genesis member
+/// `self`. `path` must be empty or not exist. The caller then creates the log with
+/// wal::create_first_segment(). A crash leaves a directory that inspect_data_dir() reports as incomplete.
+/// Errors: conflict if the directory is not empty, bad_input if `self` is not in the genesis, io.
 Result<void> create_data_dir(io::Files& files, std::string_view path, const Genesis& genesis, NodeId self);
-/// The same for a member that joins later and so isn't in the manifest.
+/// Creates and syncs a data directory for a member that joins later and is therefore not in the genesis.
+/// Errors: conflict if the directory is not empty, io.
 Result<void> create_data_dir(io::Files& files, std::string_view path, const Genesis& genesis,
                              const Identity& identity);
-/// The steps of create(), in this order, for a directory that begins with more than a genesis: the files that
-/// CURRENT leads to are put there between the last two.
+/// Creates an empty data directory with its snapshot subdirectory. To build a directory that starts with a
+/// snapshot, call this function, write_genesis(), publish() and finish_data_dir() in that order. Errors:
+/// conflict if the directory is not empty, io.
 Result<void> begin_data_dir(io::Files& files, std::string_view path);
+/// Atomically writes the genesis manifest to `snapshot_dir`. Does not update CURRENT. Errors: io.
 Result<void> write_genesis(io::Files& files, const std::string& snapshot_dir, const Genesis& genesis);
+/// Writes `boots` and then identity.toml, which marks the data directory as complete. Errors: io.
 Result<void> finish_data_dir(io::Files& files, std::string_view path, const Identity& identity);
-/// Reads and checks all of it except archives and the state, and changes nothing. Errors: not_found (no such
-/// directory), damaged, conflict (half-made).
+/// Reads and verifies the metadata of a data directory without modifying it. Does not read archives or the
+/// state. Errors: not_found, conflict if the directory is incomplete, damaged, too_new, io.
 Result<DataDir> inspect_data_dir(io::Files& files, std::string_view path);
-/// The same for a start, with the next boot number (new nonce from `nonce`). Changes nothing either: a start
-/// may still be refused.
+/// Syncs and loads a data directory for startup, and assigns the next boot number and a nonce derived from
+/// `nonce`. Modifies no file, because startup may still be refused; call commit_startup() to proceed. Fails
+/// with the errors of inspect_data_dir().
 Result<DataDir> prepare_startup(io::Files& files, std::string_view path, uint64_t nonce);
-/// Nothing refuses the start any more: removes leftovers of snapshots and writes the boot number, synced. To
-/// be called before anything is sent to a peer.
+/// Removes leftover snapshot files and durably writes the new boot number. Call this function after all
+/// startup checks have passed and before sending any message to a peer. Errors: io.
 Result<void> commit_startup(io::Files& files, DataDir& dir);
-/// Replaces the content of `boots`, synced; takes room only the first time, or when it has outgrown its file.
-/// Blocking: runs in a job.
+/// Durably replaces the content of `boots` in the data directory `path`. Allocates disk space only if the
+/// file is missing, corrupt or too small. Blocks, so the daemon runs it in a background job. Errors: io.
 Result<void> write_boots(io::Files& files, std::string_view path, const BootState& boots);
 
 }  // namespace raftd::snapshot

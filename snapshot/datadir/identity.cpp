@@ -4,6 +4,7 @@
 #include <map>
 
 #include "base/checksum.h"
+#include "base/format.h"
 #include "base/uuid.h"
 
 namespace raftd::snapshot {
@@ -21,17 +22,18 @@ Error corrupt_identity_error(std::string_view reason) {
 
 using KeyValues = std::map<std::string, std::string, std::less<>>;
 
-// The file is a strict part of TOML: comments, and `key = "text"` or `key = number`, without escapes.
+// Parses a strict subset of TOML: comments, `key = "text"` and `key = number`, without escapes.
 Result<KeyValues> parse_key_values(std::string_view text) {
     KeyValues values;
     while (!text.empty()) {
         size_t end = text.find('\n');
-        if (end == std::string_view::npos) return corrupt_identity_error("its last line is cut off");
+        if (end == std::string_view::npos) return corrupt_identity_error("the last line is truncated");
         std::string_view line = text.substr(0, end);
         text.remove_prefix(end + 1);
         if (line.empty() || line.front() == '#') continue;
         size_t equals = line.find(" = ");
-        if (equals == std::string_view::npos) return corrupt_identity_error("not a line of `key = value`");
+        if (equals == std::string_view::npos)
+            return corrupt_identity_error("expected a line of the form `key = value`");
         std::string_view value = line.substr(equals + 3);
         if (value.size() >= 2 && value.front() == '"' && value.back() == '"')
             value = value.substr(1, value.size() - 2);
@@ -53,7 +55,7 @@ Result<uint64_t> get_number(const KeyValues& values, std::string_view key) {
 Result<Uuid> get_uuid(const KeyValues& values, std::string_view key) {
     auto it = values.find(key);
     std::optional<Uuid> id = it == values.end() ? std::nullopt : parse_uuid(it->second);
-    if (!id) return corrupt_identity_error(std::string(key) + " is missing or not an id");
+    if (!id) return corrupt_identity_error(std::string(key) + " is missing or is not a valid ID");
     return *id;
 }
 Result<std::string> get_string(const KeyValues& values, std::string_view key) {
@@ -81,11 +83,12 @@ Result<Identity> parse_identity(std::string_view text) {
     size_t last = text.rfind(kChecksumKey);
     TRY(sum, get_string(values, "checksum"));
     if (last == std::string_view::npos || sum != to_hex(checksum(as_bytes(text.substr(0, last)))))
-        return corrupt_identity_error("its checksum doesn't match its content");
+        return corrupt_identity_error("checksum mismatch");
     TRY(format, get_number(values, "format"));
     if (format > 1)
-        return error(Errc::too_new,
-                     "identity.toml has format " + std::to_string(format) + ", this version knows 1");
+        return error(
+            Errc::too_new,
+            fmt::format("identity.toml has format {}, but this version supports only format 1", format));
     TRY(cluster_id, get_uuid(values, "cluster_id"));
     TRY(cluster_name, get_string(values, "cluster_name"));
     TRY(id, get_number(values, "id"));
@@ -99,27 +102,26 @@ Result<void> check_owner(const Identity& identity, const std::string& path, std:
     const bool is_other_cluster = cluster && *cluster != identity.cluster_id;
     if (!is_other_cluster && (name.empty() || name == identity.name)) return {};
     return error(Errc::conflict,
-                 path + ": belongs to member " + identity.name + " of cluster " + identity.cluster_name +
-                     " (" + to_hex(identity.cluster_id) + "), not to " +
-                     (is_other_cluster ? "cluster " + to_hex(*cluster) : "member " + name),
-                 is_other_cluster
-                     ? "correct the id in cluster.toml, or data_dir in raftd.toml"
-                     : "a member keeps its name: correct that in cluster.toml and raftd.toml, or "
-                       "data_dir in raftd.toml");
+                 fmt::format("{}: belongs to member {} of cluster {} ({}), not to {}", path, identity.name,
+                             identity.cluster_name, to_hex(identity.cluster_id),
+                             is_other_cluster ? "cluster " + to_hex(*cluster) : "member " + name),
+                 is_other_cluster ? "correct the id in cluster.toml, or data_dir in raftd.toml"
+                                  : "a member cannot be renamed; correct the name in cluster.toml and "
+                                    "raftd.toml, or data_dir in raftd.toml");
 }
 
 Result<void> check_certificate(const Identity& identity, const Principal& principal, const std::string& dir) {
     if (principal.cluster == identity.cluster_id && principal.member == identity.id) return {};
     const bool is_client = principal.member == NodeId{};
-    const std::string owner = is_client ? "client " + principal.name
-                                        : "the member with id " + std::to_string(raw(principal.member));
+    const std::string owner =
+        is_client ? "client " + principal.name : fmt::format("the member with id {}", principal.member);
     const std::string cluster = principal.cluster == identity.cluster_id
                                     ? std::string()
-                                    : " of another cluster (" + to_hex(principal.cluster) + ")";
+                                    : fmt::format(" of another cluster ({})", to_hex(principal.cluster));
     return error(Errc::bad_input,
-                 dir + ": the certificate is that of " + owner + cluster + ", and this is " + identity.name +
-                     " with id " + std::to_string(raw(identity.id)),
-                 "raftctl tls renew " + identity.name + " makes one for it");
+                 fmt::format("{}: the certificate belongs to {}{}, but this member is {} with id {}", dir,
+                             owner, cluster, identity.name, identity.id),
+                 fmt::format("issue a new certificate with raftctl tls renew {}", identity.name));
 }
 
 }  // namespace raftd::snapshot

@@ -1,5 +1,6 @@
-// The file `identity.toml`: who this directory belongs to. It ends with a checksum, so that an edit or rot is
-// damage and never another identity. Pure functions; any thread.
+// Encodes and parses `identity.toml`, which records the owner of a data directory. The file ends with a
+// checksum, so an edit or bit rot is detected as corruption instead of yielding a different identity. All
+// functions are pure and thread-safe.
 #pragma once
 
 #include "base/principal.h"
@@ -7,14 +8,17 @@
 
 namespace raftd::snapshot {
 
+/// Returns the content of identity.toml for `identity`, including the checksum.
 std::string encode_identity(const Identity& identity);
+/// Parses the content of identity.toml and verifies its checksum. Errors: damaged, too_new.
 Result<Identity> parse_identity(std::string_view text);
-/// Whether the directory `path` belongs to this cluster's member of this name. An absent cluster and an empty
-/// name aren't compared. Errors: conflict, with the key to correct.
+/// Checks that `identity`, read from the data directory `path`, belongs to member `name` of `cluster`. An
+/// unset `cluster` or an empty `name` is not compared. Errors: conflict, with a hint that names the setting
+/// to fix.
 Result<void> check_owner(const Identity& identity, const std::string& path, std::optional<ClusterId> cluster,
                          const std::string& name);
-/// Whether a certificate, found in `folder`, is that of the member whose directory this is. Errors:
-/// bad_input.
+/// Checks that the certificate loaded from `dir`, whose subject is `principal`, was issued to the member
+/// `identity`. Errors: bad_input.
 Result<void> check_certificate(const Identity& identity, const Principal& principal, const std::string& dir);
 
 }  // namespace raftd::snapshot

@@ -18,21 +18,21 @@ namespace {
 constexpr std::string_view kMarkerKey = "!mark";
 constexpr uint32_t kMarkerFormat = 1;
 constexpr size_t kWriteBufferBytes = 2u << 20;
-constexpr size_t kBlockCacheBytes = 256u << 10;  // everything is read once, at a start
+constexpr size_t kBlockCacheBytes = 256u << 10;  // small, because data is read only once, at startup
 
 struct MarkerRecord {
     uint32_t format, reserved;
     ClusterId cluster_id;
     Incarnation incarnation;
     uint64_t index, term, chain, lsn_next, timestamp_ms;
-    uint64_t sum;  // of the hashes of all keys with their values, except this one
+    uint64_t sum;  // sum of the hashes of all other key-value pairs
 };
 static_assert(sizeof(MarkerRecord) == 88);
 
 std::string_view to_string_view(const leveldb::Slice& slice) { return {slice.data(), slice.size()}; }
 leveldb::Slice to_slice(std::string_view text) { return {text.data(), text.size()}; }
 
-/// LevelDB quotes what it read, and that may be any bytes.
+/// Returns the status text with unprintable bytes replaced, because LevelDB may quote arbitrary file content.
 std::string describe_status(const leveldb::Status& status) {
     std::string text = status.ToString();
     for (char& byte : text)
@@ -41,7 +41,7 @@ std::string describe_status(const leveldb::Status& status) {
 }
 
 Error to_error(const leveldb::Status& status, const std::string& path) {
-    // A missing file of a database that is there is as bad as a changed one.
+    // A file missing from an existing database also counts as corruption.
     bool is_corrupt = status.IsCorruption() || status.IsNotFound() || status.IsInvalidArgument();
     return error(is_corrupt ? Errc::damaged : Errc::io, path + ": " + describe_status(status));
 }
@@ -50,7 +50,7 @@ uint64_t hash_key_value(std::string_view key, std::string_view value) {
     return checksum(as_bytes(value), checksum(as_bytes(key)));
 }
 
-/// LevelDB's own log file grows without a bound and has nothing useful in it.
+/// Discards LevelDB's info log, which grows without limit and contains no useful information.
 class NullLogger final : public leveldb::Logger {
 public:
     void Logv(const char*, va_list) override {}
@@ -138,8 +138,8 @@ public:
 
     Result<void> flush() override {
         if (write_error_) return *write_error_;
-        // Into a synced table: a sync of the log alone leaves out what is in the log before it. The range
-        // holds no key, so nothing but the memory is written.
+        // Flush the memtable to a synced table file, because syncing the current log file would not cover the
+        // previous log file. The range contains no keys, so no existing table is compacted.
         const leveldb::Slice unused_key("\xff\xff");
         db_->CompactRange(&unused_key, &unused_key);
         leveldb::WriteOptions write_options;
@@ -166,7 +166,7 @@ public:
     }
 
 private:
-    /// What the store then holds isn't known before it is opened again.
+    /// Records a write error. The content of the store is then unknown until it is reopened.
     Error fail(const leveldb::Status& status) {
         write_error_ = to_error(status, path_);
         write_error_->code = Errc::io;
@@ -186,14 +186,14 @@ private:
         }));
         if (status.IsNotFound()) {
             if (hashes_.empty()) return {};
-            return error(Errc::damaged, path_ + ": keys without a mark");
+            return error(Errc::damaged, path_ + ": the store has keys but no applied marker");
         }
         ByteReader reader(as_bytes(value));
         auto record = reader.get<MarkerRecord>();
         if (!reader.is_at_end() || record.format != kMarkerFormat)
-            return error(Errc::damaged, path_ + ": the mark can't be read");
+            return error(Errc::damaged, path_ + ": invalid applied marker");
         if (record.sum != sum_)
-            return error(Errc::damaged, path_ + ": keys are missing, or are not those of the mark");
+            return error(Errc::damaged, path_ + ": checksum mismatch: keys are missing or were modified");
         marker_ = {record.cluster_id, record.incarnation,
                    LogPoint{Index{record.index}, Term{record.term}, record.chain, Lsn{record.lsn_next},
                             record.timestamp_ms}};
@@ -212,11 +212,11 @@ private:
     std::unique_ptr<leveldb::Env> memory_env_;  // set by open_copy()
     leveldb::Options options_;
     std::unique_ptr<leveldb::Cache> cache_;
-    std::unordered_map<std::string, uint64_t> hashes_;  // of each key with its value
+    std::unordered_map<std::string, uint64_t> hashes_;  // hash of each key-value pair
     uint64_t sum_ = 0;
     std::optional<AppliedMarker> marker_;
     std::optional<Error> write_error_;
-    std::unique_ptr<leveldb::DB> db_;  // last: it uses the others
+    std::unique_ptr<leveldb::DB> db_;  // declared last because it uses the members above
 };
 
 }  // namespace
@@ -229,7 +229,7 @@ Result<std::unique_ptr<Store>> LevelDbFactory::open() {
 
 Result<std::unique_ptr<Store>> LevelDbFactory::open_existing() {
     leveldb::Env* env = env_ != nullptr ? env_ : leveldb::Env::Default();
-    if (!env->FileExists(path_ + "/CURRENT")) return error(Errc::not_found, path_ + ": no state there");
+    if (!env->FileExists(path_ + "/CURRENT")) return error(Errc::not_found, path_ + ": no state store found");
     auto store = std::make_unique<LevelDbStore>(path_, env_);
     TRY_VOID(store->open_copy());
     return std::unique_ptr<Store>(std::move(store));
@@ -239,7 +239,7 @@ Result<void> LevelDbFactory::remove() {
     leveldb::Options options;
     if (env_ != nullptr) options.env = env_;
     leveldb::Status status = leveldb::DestroyDB(path_, options);
-    // Files that aren't LevelDB's stay, and it is no error if there is nothing.
+    // DestroyDB() keeps files that do not belong to LevelDB. A missing database is not an error.
     if (!status.ok() && !status.IsNotFound()) return error(Errc::io, path_ + ": " + describe_status(status));
     return {};
 }

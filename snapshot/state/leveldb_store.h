@@ -1,7 +1,8 @@
-// The replicated state's store over LevelDB, in a directory of its own. LevelDB doesn't promise that what it
-// lost in a power cut is only a suffix: when it changes its log file, the older one isn't synced. So each
-// batch also writes a sum over all keys and values; content that doesn't have its sum is damage, and the
-// state is made again from the log. Called on one thread at a time.
+// Stores the replicated state in a LevelDB database.
+//
+// After a power loss, LevelDB may have lost writes other than the most recent ones, because it does not sync
+// the old log file when it switches to a new one. Every batch therefore also writes a checksum of all keys
+// and values. A mismatch is reported as corruption, and the state is rebuilt from the log. Not thread-safe.
 #pragma once
 
 #include "snapshot/state/store.h"
@@ -12,12 +13,14 @@ class Env;
 
 namespace raftd::snapshot {
 
+/// Opens and removes the LevelDB-backed Store in one directory.
 class LevelDbFactory final : public StoreFactory {
 public:
-    /// `env`: where files are; nothing: the file system. Tests give one that fails.
+    /// Creates a factory for the database at `path`. A null `env` selects the real file system; tests pass an
+    /// environment that injects faults.
     explicit LevelDbFactory(std::string path, leveldb::Env* env = nullptr)
         : path_(std::move(path)), env_(env) {}
-    /// Reads and verifies all there is.
+    /// Opens the store, creating it if necessary, and verifies its entire content. Errors: damaged, io.
     Result<std::unique_ptr<Store>> open() override;
     /// Opens and verifies an in-memory copy of the store, so no file is created or changed. The caller must
     /// hold the data directory's lock. Errors: not_found if there is no store, damaged, io.

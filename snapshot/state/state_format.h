@@ -1,17 +1,18 @@
-// Keys and values of the replicated state in its store, as bytes. Only their form is judged here; what they
-// mean together is daemon/state/state.h. Numbers in keys are big-endian, so that keys sort as numbers do.
-// Byte diagrams: docs/formats.md.
-//   f            level, bounds, and what stands in the open archive
-//   p/<id>       a producer: ProducerRecord, then its name
-//   g/<number>   the name of a producer that is forgotten: EvictedProducerRecord
-//   a/<id><n>    what became of a producer's newest batches: AnswerRecords of the sequences from
-//                n * kResultsPerBlock on
-//   u/<id>       a member id that was used; no value
-//   c/<index>    body of a membership entry
-//   m/<index>    where an archive begins: ArchiveMarkRecord
-//   t            first LSN and standing policy: RetentionRecord
-//   n/<name>     a cursor: CursorRecord
-//   k/<index>    a checkpoint, or an upload of one, by the entry that began it: CheckpointRecord
+// Encodes the keys and values of the replicated state. This file validates only the form of individual
+// values; daemon/state/state.h defines their meaning. Numbers in keys are big-endian so that keys sort
+// numerically. Every decode_ and parse_ function returns std::nullopt for malformed input. See
+// docs/formats.md for the byte layouts.
+//   f            feature level, limits and size of the open archive: StateHeader
+//   p/<id>       producer: ProducerRecord, followed by the producer's name
+//   g/<number>   named producer that was evicted: EvictedProducerRecord
+//   a/<id><n>    results of a producer's recent batches, starting at sequence number
+//                n * kResultsPerBlock: BatchResultRecords
+//   u/<id>       member ID that has been used; the value is empty
+//   c/<index>    body of a configuration entry
+//   m/<index>    start of an archive: ArchiveMarkRecord
+//   t            first LSN and retention policy: RetentionRecord
+//   n/<name>     cursor: CursorRecord
+//   k/<index>    checkpoint or upload, keyed by the entry that started it: CheckpointRecord
 #pragma once
 
 #include <array>
@@ -30,71 +31,80 @@ inline constexpr char kProducerKeys = 'p', kResultKeys = 'a', kUsedIdKeys = 'u',
                       kArchiveMarkKeys = 'm', kCheckpointKeys = 'k', kEvictedProducerKeys = 'g';
 inline constexpr std::string_view kRetentionKey = "t";
 
-/// `n/<name>`, and back.
+/// Returns the store key of the cursor `name`, which is `n/<name>`.
 std::string cursor_key(std::string_view name);
+/// Returns the cursor name in `key`, or std::nullopt if `key` is not a cursor key.
 std::optional<std::string_view> parse_cursor_key(std::string_view key);
 
-/// `<kind>/<number>`, and back.
+/// Returns the store key `<kind>/<number>`, with `number` encoded as 8 big-endian bytes.
 std::string state_key(char kind, uint64_t number);
+/// Returns the number in a `<kind>/<number>` key, or std::nullopt if `key` has a different kind or form.
 std::optional<uint64_t> parse_state_key(std::string_view key, char kind);
 
+/// The stored format version, feature level, limits and counters of the replicated state.
 struct StateHeader {
-    uint32_t format;  // 1
+    uint32_t format;  // kStateFormat
     uint32_t feature_level;
     uint64_t producers_max, results_each_max, results_total_max, producer_idle_ms;
     uint64_t archive_bytes_max, archive_entries_max, archive_marks_max;
     uint64_t cursors_max, checkpoints_max, uploads_max, upload_distance;
-    uint64_t archive_bytes, archive_entries, archive_changes, archive_record_bytes;  // of the open one so far
-    uint64_t evicted_max, evicted_last_number,
-        evicted_incomplete;  // of former producers: daemon/state/evicted_producers.h
+    uint64_t archive_bytes, archive_entries, archive_changes, archive_record_bytes;  // open archive so far
+    uint64_t evicted_max, evicted_last_number, evicted_incomplete;  // see daemon/state/evicted_producers.h
 };
 static_assert(sizeof(StateHeader) == 152);
-/// Another format isn't damage: the state is made again from the log.
+/// Format version of the stored state. A store with a different version is rebuilt from the log and is not
+/// considered corrupt.
 inline constexpr uint32_t kStateFormat = 1;
 
+/// The stored state of an idempotent producer.
 struct ProducerRecord {
     uint64_t last_sequence, records, opened_index, last_used_ms;
     uint32_t epoch;
-    uint32_t history_unknown;  // 1: it may have appended before under its name
+    uint32_t history_unknown;  // 1 if the producer may have appended under this name before
 };
 static_assert(sizeof(ProducerRecord) == 40);
 
-/// What became of one batch of a producer; kept so that a retry gets the first answer.
+/// The stored result of one producer batch, kept so that a retry receives the original response.
 struct BatchResultRecord {
     uint64_t index, lsn_first, term, timestamp_ms, body_checksum;
     uint32_t record_count;
-    uint32_t sequence_low;  // of its sequence
+    uint32_t sequence_low;  // low 32 bits of the sequence number
 };
 static_assert(sizeof(BatchResultRecord) == 48);
 inline constexpr uint64_t kResultsPerBlock = 64;
 
+/// The summary that is kept for a named producer after its eviction.
 struct EvictedProducerRecord {
     uint64_t name_hash;               // XXH3-64
-    uint64_t last_sequence, records;  // as of a producer
-    BatchResultRecord last_result;    // that of `last`; all zero: not known
+    uint64_t last_sequence, records;  // copied from the ProducerRecord
+    BatchResultRecord last_result;    // result of batch last_sequence; all zeros if unknown
 };
 static_assert(sizeof(EvictedProducerRecord) == 72);
 
+/// The LSN, timestamp and cumulative byte counts at the start of an archive.
 struct ArchiveMarkRecord {
     uint64_t lsn_first, timestamp_ms, bytes_before, record_bytes_before;
 };
 static_assert(sizeof(ArchiveMarkRecord) == 32);
 
+/// The stored retention policy and the oldest LSN that has not been trimmed.
 struct RetentionRecord {
     uint64_t first_lsn;
-    uint64_t bytes, age_ms, records;  // 0: no bound
+    uint64_t bytes, age_ms, records;  // 0 means no limit
 };
 static_assert(sizeof(RetentionRecord) == 32);
 
+/// The stored position and hold of a cursor.
 struct CursorRecord {
     uint64_t lsn, hold_bytes_max, set_ms;
     uint32_t hold, reserved;
 };
 static_assert(sizeof(CursorRecord) == 32);
 
+/// The stored metadata of a checkpoint or of an upload in progress.
 struct CheckpointRecord {
     uint64_t upto, size, received;
-    uint64_t committed;  // 0: an upload
+    uint64_t committed;  // index of the committing entry; 0 while the upload is in progress
     uint64_t touched_bytes, touched_ms;
     std::array<std::byte, 32> sha256;
 };
@@ -114,18 +124,20 @@ std::string encode_checkpoint_record(const CheckpointRecord& record);
 std::optional<CheckpointRecord> decode_checkpoint_record(std::string_view value);
 
 std::string encode_producer_record(const ProducerRecord& record, std::string_view name);
+/// A decoded producer record and the producer's name.
 struct NamedProducer {
     ProducerRecord record;
-    std::string_view name;  // in the value
+    std::string_view name;  // points into the encoded value
 };
 std::optional<NamedProducer> decode_producer_record(std::string_view value);
 std::string encode_evicted_producer(const EvictedProducerRecord& record);
 std::optional<EvictedProducerRecord> decode_evicted_producer(std::string_view value);
 
-/// `a/<producer><block>`, and whose it is.
+/// Returns the store key `a/<producer><block>` for one block of a producer's batch results.
 std::string results_key(uint64_t producer, uint64_t block);
+/// Returns the producer ID in a results key, or std::nullopt if `key` is not a results key.
 std::optional<uint64_t> parse_results_key(std::string_view key);
-/// Oldest first, at least one.
+/// Decodes a block of batch results, oldest first. Returns std::nullopt if `value` is empty or malformed.
 std::optional<std::vector<BatchResultRecord>> decode_results(std::string_view value);
 
 }  // namespace raftd::snapshot

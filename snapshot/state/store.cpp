@@ -19,7 +19,7 @@ uint64_t StoreBatch::digest() const {
 
 Result<void> replace_content(Store& store, const StoreBatch& content) {
     StoreBatch changes{{}, content.marker};
-    auto next = content.keys.begin();  // both are in order
+    auto next = content.keys.begin();  // both sequences are sorted by key
     TRY_VOID(store.for_each([&](std::string_view key, std::string_view value) {
         for (; next != content.keys.end() && next->first < key; ++next) changes.keys.insert(*next);
         const bool is_kept = next != content.keys.end() && next->first == key;

@@ -1,6 +1,8 @@
-// Where the replicated state is kept between starts: a cache of (newest snapshot + the log above it), which
-// may be deleted at any time. Called on Lane::state only, one call at a time. One suite of tests holds every
-// implementation to this contract (tests/unit/snapshot/store_contract.h).
+// Defines the key-value store that keeps the replicated state across restarts. The store is only a cache of
+// the newest snapshot and the log after it, so it may be deleted at any time.
+//
+// The daemon calls a store only from the state work queue, one call at a time. Every implementation must pass
+// the tests in tests/unit/snapshot/store_contract.h.
 #pragma once
 
 #include <functional>
@@ -14,8 +16,8 @@
 
 namespace raftd::snapshot {
 
-/// Whose state it is, and up to where: written with every batch. A store that names another directory, or a
-/// chain the log doesn't have, is thrown away and built again.
+/// Records the owner of a store and the last applied entry. Written with every batch. A store is discarded
+/// and rebuilt if its marker names another data directory or a chain value that the log does not contain.
 struct AppliedMarker {
     ClusterId cluster_id;
     Incarnation incarnation;
@@ -23,38 +25,43 @@ struct AppliedMarker {
     bool operator==(const AppliedMarker&) const = default;
 };
 
+/// A set of changes that Store::write() applies atomically.
 struct StoreBatch {
-    std::map<std::string, std::optional<std::string>> keys;  // nothing: the key is removed
+    std::map<std::string, std::optional<std::string>> keys;  // std::nullopt deletes the key
     AppliedMarker marker;
-    /// One number for all of it: XXH3-64 over the applied entry, keys and values.
+    /// Returns the XXH3-64 of the applied position and all keys and values. The batch must not contain
+    /// deletions.
     uint64_t digest() const;
 };
 
+/// An ordered key-value store for the replicated state. Not thread-safe.
 class Store {
 public:
     virtual ~Store() = default;
-    /// All of it or nothing, and never in another order than requested; not synced. Errors: io (full,
-    /// broken): the store then holds what it held, and takes no more until it is opened again.
+    /// Applies `batch` atomically and in order with other writes, without syncing. Errors: io, after which
+    /// the store keeps its previous content and rejects writes until it is reopened.
     virtual Result<void> write(const StoreBatch& batch) = 0;
-    /// Makes durable what was written. Errors as write.
+    /// Makes all previous writes durable. Errors: io, after which the store rejects writes until it is
+    /// reopened.
     virtual Result<void> flush() = 0;
-    /// Of the last batch; nothing: empty.
+    /// Returns the marker of the last batch written, or std::nullopt if the store is empty.
     virtual Result<std::optional<AppliedMarker>> marker() const = 0;
-    /// All keys in order, one consistent view, without the mark. Errors: damaged, io.
+    /// Calls `visit` for every key except the marker, in key order and from one consistent view. Errors:
+    /// damaged, io.
     virtual Result<void> for_each(
         const std::function<void(std::string_view key, std::string_view value)>& visit) const = 0;
 };
 
-/// Makes `content` all that the store holds; only what differs is written.
+/// Replaces the entire content of `store` with `content`, writing only the keys that differ.
 Result<void> replace_content(Store& store, const StoreBatch& content);
 
-/// Makes stores of one member. Blocking: at a start, or in a job on Lane::state.
+/// Opens and removes a member's Store. The methods block and run at startup or on the state work queue.
 class StoreFactory {
 public:
     virtual ~StoreFactory() = default;
-    /// Opens what there is, or an empty one. Errors: damaged, io.
+    /// Opens the existing store or creates an empty one. Errors: damaged, io.
     virtual Result<std::unique_ptr<Store>> open() = 0;
-    /// Removes it; an open store must be closed first. Errors: io.
+    /// Deletes the store, which must not be open. Errors: io.
     virtual Result<void> remove() = 0;
 };
 
