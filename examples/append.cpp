@@ -1,7 +1,7 @@
-// Appends each argument as a record and says what became of it.
+// Appends each argument as a record and prints its LSN.
 //     append 127.0.0.1:7201 hello world
-// Three outcomes: committed (on disk at a majority), refused (nothing happened), unknown (it may have landed:
-// look before you append it again).
+// An append has one of three outcomes: committed (durable on a majority), refused (not appended) or unknown
+// (possibly committed, so check the log before appending the record again).
 #include <cstdio>
 
 #include <raftd/client/client.h>
@@ -12,7 +12,7 @@ int main(int argc, char** argv) {
     if (argc < 3) {
         std::fputs("usage: append HOST:PORT RECORD...\n", stderr);
         return 2;
-    }
+    }  // any member works; the client discovers the others
     client::ClientOptions options;
     options.endpoints = {argv[1]};  // any member; it tells the others' addresses
     auto opened = client::Client::open(options);

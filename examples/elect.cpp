@@ -1,5 +1,6 @@
-// The algorithm alone: three cores in one program elect a leader, over a network and disks that are a few
-// lines here. No daemon, no threads, no real time. What a caller owes to a core, in order: raft/README.md.
+// Uses the Raft core on its own: three cores in one process elect a leader. The network, disks and clock are
+// simulated in a few lines, without a daemon or threads. raft/README.md describes the caller's
+// responsibilities.
 #include <cstdio>
 #include <deque>
 #include <optional>
@@ -29,7 +30,7 @@ std::vector<raft::EntryMeta> entries_to_send(const Node& node, const raft::msg::
             node.log.begin() + static_cast<std::ptrdiff_t>(raw(append.last))};
 }
 
-// Gives a core an event, keeps its log in step, then does what the core asks for.
+// Passes an event to the core, updates the node's log to match, and then processes the core's output.
 void step(Node& node, raft::Event event, const std::vector<raft::EntryMeta>& entries) {
     const auto result = node.core.step(event);
     node.log.resize(raw(result.keep_upto));
@@ -38,7 +39,7 @@ void step(Node& node, raft::Event event, const std::vector<raft::EntryMeta>& ent
 
     raft::Output output;
     node.core.collect_output(output);
-    // This "disk" is done at once, so messages that wait for a write may leave with the rest.
+    // Simulated writes complete immediately, so messages that depend on a write can be sent with the others.
     for (const auto& send : output.send) {
         Packet packet{node.id, send, {}};
         if (const auto* append = std::get_if<raft::msg::AppendEntries>(&send.message))
@@ -46,7 +47,7 @@ void step(Node& node, raft::Event event, const std::vector<raft::EntryMeta>& ent
         network.push_back(std::move(packet));
     }
     if (output.write) step(node, {now, raft::ev::Durable{output.write->id}}, {});
-    if (output.proposal) {  // a new leader's first entry
+    if (output.proposal) {  // a new leader appends a no-op entry
         const std::vector<raft::EntryMeta> noop{{node.core.next_id(), 96, nullptr}};
         step(node, {now, raft::ev::Propose{noop}}, noop);
     }
@@ -68,7 +69,7 @@ int main() {
         return nullptr;
     };
     while (leader() == nullptr) {
-        if (network.empty()) {  // nothing in flight: time passes until a member has something to do
+        if (network.empty()) {  // no messages in flight, so advance the clock to the next deadline
             Instant next = kNever;
             for (const Node& node : nodes) next = std::min(next, node.core.deadline());
             now = std::max(now, next);

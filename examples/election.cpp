@@ -1,6 +1,7 @@
-// Leader election and nothing else, with raftd::raft and its own transport (UDP). The two callbacks at the
-// top are where an application begins; one file a member holds what must survive a restart.
-//   election ID DIR HOST:PORT HOST:PORT ...    member ID (from 1) of those addresses; keeps its state in DIR
+// Standalone leader election with raftd::raft over UDP. An application starts from the two callbacks at the
+// top. Each member keeps its persistent state in one file in DIR. ID is the member's position in the address
+// list, starting at 1.
+//   election ID DIR HOST:PORT HOST:PORT ...
 #include <arpa/inet.h>
 #include <fcntl.h>
 #include <poll.h>
@@ -23,15 +24,18 @@ void on_following(Term term, NodeId leader) {
     std::printf("following n%lu term=%lu\n", raw(leader), raw(term));
 }
 
-/// All that must be durable: term, vote, and the log, which holds one empty entry for each leadership: its
-/// term.
+/// The persistent state: the current term, the vote and the log. The log contains only each leader's no-op
+/// entry, so only the terms of the entries are stored.
 struct DurableState {
     HardState hard_state;
     std::vector<uint64_t> terms;
 };
 
 void check_or_exit(bool ok, const char* message) {
-    if (!ok) std::perror(message), std::exit(1);
+    if (!ok) {
+        std::perror(message);
+        std::exit(1);
+    }
 }
 void save(const std::string& dir, const DurableState& disk) {
     std::vector<uint64_t> words{raw(disk.hard_state.term), raw(disk.hard_state.vote)};
@@ -42,14 +46,15 @@ void save(const std::string& dir, const DurableState& disk) {
     const auto size = static_cast<ssize_t>(words.size() * sizeof words[0]);
     check_or_exit(write(file, words.data(), static_cast<size_t>(size)) == size && fsync(file) == 0, "write");
     check_or_exit(rename(temp_path.c_str(), path.c_str()) == 0 && fsync(dir_fd) == 0, "rename");
-    close(file), close(dir_fd);
+    close(file);
+    close(dir_fd);
 }
 DurableState load(const std::string& dir) {
     std::vector<uint64_t> words(1u << 20);
     FILE* file = std::fopen((dir + "/raft").c_str(), "r");
     if (file == nullptr) return {};
     words.resize(std::fread(words.data(), sizeof words[0], words.size(), file));
-    check_or_exit(std::fclose(file) == 0 && words.size() >= 2, "the state is damaged");
+    check_or_exit(std::fclose(file) == 0 && words.size() >= 2, "the state file is corrupt");
     return {{Term{words[0]}, NodeId{words[1]}}, {words.begin() + 2, words.end()}};
 }
 
@@ -73,11 +78,15 @@ struct Elector {
             if (entry.id.index > result.keep_upto && entry.id.index <= result.last)
                 disk.terms.push_back(raw(entry.id.term));
     }
-    /// Does what the core asks for (raft/README.md). It waits for the disk, so every message may leave.
+    /// Processes the core's output (see raft/README.md). Writes are synchronous, so all messages can be sent
+    /// immediately afterward.
     void turn() {
         raft::Output output;
         core.collect_output(output);
-        if (output.write) disk.hard_state = output.write->hard, save(dir, disk);
+        if (output.write) {
+            disk.hard_state = output.write->hard;
+            save(dir, disk);
+        }
         for (const raft::OutgoingMessage& outgoing : output.send) send(outgoing);
         const auto& role = output.role;
         if (role && role->is_leader) on_leading(role->term);
@@ -87,12 +96,13 @@ struct Elector {
             const std::vector<raft::EntryMeta> noop{{core.next_id(), 96, nullptr}};
             step(raft::ev::Propose{noop}, noop);
         }
-        for (const auto& fetch : output.fetch)  // entries are only their ids
+        for (const auto& fetch : output.fetch)  // entries have no payload to read
             step(raft::ev::Fetched{fetch.id, fetch.to, fetch.first, core.last(), 96,
                                    raft::ev::FetchStatus::ok});
         if (output.write || output.proposal || !output.fetch.empty()) turn();
     }
-    /// The message as it lies in memory (all members are this very program), then the terms of its entries.
+    /// Sends the message's raw bytes, followed by the terms of its entries. This encoding works only because
+    /// all members run the same binary.
     void send(const raft::OutgoingMessage& outgoing) {
         std::vector<uint64_t> words(1 + kMessageWords);
         words[0] = raw(id);

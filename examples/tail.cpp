@@ -1,6 +1,7 @@
-// Prints the first records of a cluster, then goes on with new ones as they commit.
-//     tail 127.0.0.1:7203 5        ends after five records
-// From any member; when it goes away, the next one continues without gap or repeat.
+// Prints a cluster's records from the beginning and then follows new records as they are committed.
+//     tail 127.0.0.1:7203 5        exits after five records
+// Any member can serve the tail. If that member fails, the client continues on another member without gaps or
+// duplicates.
 #include <array>
 #include <cstdio>
 #include <cstdlib>
@@ -24,7 +25,7 @@ int main(int argc, char** argv) {
     client::TailOptions tail_options;
     tail_options.follow = true;
     client::Tail tail = client->tail(tail_options);
-    std::array<client::Record, 64> records;  // their bytes are valid until the next call of next()
+    std::array<client::Record, 64> records;  // record data is valid until the next call to next()
     for (long remaining = std::strtol(argv[2], nullptr, 10); remaining > 0 && !tail.has_ended();) {
         const size_t count = tail.next(records, seconds(1));
         for (size_t i = 0; i < count && remaining > 0; ++i, --remaining) {

@@ -39,16 +39,16 @@ Result<LoadedState> load(Client& client, const Checkpoint& checkpoint) {
         return {};
     }));
     if (compute_sha256(text) != checkpoint.sha256)
-        return error(Errc::damaged, "the newest checkpoint isn't what its SHA-256 says");
+        return error(Errc::damaged, "the newest checkpoint does not match its SHA-256");
     TRY(store, Store::load(text));
     return LoadedState{std::move(store), checkpoint.upto};
 }
 
-/// The newest complete one, or nothing.
+/// Returns the newest complete checkpoint, or std::nullopt if there is none.
 std::optional<Checkpoint> find_newest_complete(const std::vector<Checkpoint>& checkpoints) {
     std::optional<Checkpoint> newest;
     for (const Checkpoint& checkpoint : checkpoints)
-        if (checkpoint.is_complete) newest = checkpoint;  // oldest first
+        if (checkpoint.is_complete) newest = checkpoint;  // the list is sorted oldest first
     return newest;
 }
 
@@ -61,13 +61,13 @@ Result<LoadedState> load_newest(Client& client) {
         if (!newest) {
             TRY(log, client.retention());
             if (log.first_lsn <= Lsn{1}) return LoadedState{};
-            if (attempt < kAttemptsMax) continue;  // one may have come between the two questions
+            if (attempt < kAttemptsMax) continue;  // a checkpoint may have appeared between the requests
             return error(Errc::not_found, "the log begins at LSN " + std::to_string(raw(log.first_lsn)) +
-                                              ", and no checkpoint stands for what is gone");
+                                              ", but no checkpoint covers the trimmed records");
         }
         auto loaded = load(client, *newest);
         if (loaded || loaded.error().code != Errc::not_found || attempt == kAttemptsMax) return loaded;
-        // Dropped while it was read, for a newer one.
+        // A newer checkpoint replaced this one during the download, so try again.
     }
 }
 
@@ -83,13 +83,13 @@ Result<Lsn> upload(Client& client, const Store& store, Lsn upto, Lsn last_known)
         return Result<void>();
     }));
     if (auto stored = load(client, uploaded); !stored) return stored.error();  // verifies the SHA-256
-    TRY_VOID(client.trim(upto + 1));                                           // it stands for them
+    TRY_VOID(client.trim(upto + 1));  // the checkpoint replaces these records
     return uploaded.upto;
 }
 
 Uploader::~Uploader() {
     if (child_ <= 0) return;
-    ::kill(child_, SIGKILL);  // nobody sees half an upload, and the cluster forgets it
+    ::kill(child_, SIGKILL);  // safe: the cluster discards an incomplete upload
     ::waitpid(child_, nullptr, 0);
     ::close(pipe_);
 }
@@ -110,7 +110,7 @@ void Uploader::start(const Store& store, Lsn upto, Lsn last_known) {
     }
     ::prctl(PR_SET_PDEATHSIG, SIGKILL);
     if (::getppid() != parent) ::_exit(1);
-    // The parent's connections are its own: here they would stay open when it closes them.
+    // Close the inherited connections, which would otherwise stay open after the parent closes them.
     const int result_fd = ::dup2(pipe_fds[1], 3);
     ::close_range(4, ~0U, 0);
     uint64_t newest = 0;

@@ -1,4 +1,4 @@
-// Checkpoints: the state in place of the log's beginning, uploaded to the cluster and loaded from it.
+// Uploads and loads checkpoints. A checkpoint is a copy of the state that replaces a prefix of the log.
 #pragma once
 
 #include <optional>
@@ -8,22 +8,23 @@
 
 namespace kv {
 
+/// A store loaded from a checkpoint, and the log position that it reflects.
 struct LoadedState {
     Store store;
-    raftd::Lsn upto{};  // the state of all records up to this one; 0: from the first record on
+    raftd::Lsn upto{};  // last LSN applied to the store; 0 if the store is new
 };
 
-/// The newest checkpoint, or an empty store when there is none and the log is whole. Blocks. Errors:
-/// not_found (the log's beginning is gone, and nothing stands for it), damaged, and those of the client.
+/// Loads the newest checkpoint. Returns an empty store if there is no checkpoint and the log is untrimmed.
+/// Blocks. Errors: not_found if the log was trimmed and there is no checkpoint, damaged, or any client error.
 raftd::Result<LoadedState> load_newest(raftd::client::Client& client);
 
-/// Uploads the state and has the cluster drop what it stands for, unless another kvd did so since `unless`.
-/// Blocks. Gives the LSN of the newest checkpoint there is now.
+/// Uploads `store` as a checkpoint at LSN `upto` and trims the log up to that LSN, unless a checkpoint newer
+/// than `last_known` already exists. Returns the LSN of the uploaded or existing checkpoint. Blocks.
 raftd::Result<raftd::Lsn> upload(raftd::client::Client& client, const Store& store, raftd::Lsn upto,
                                  raftd::Lsn last_known);
 
-/// upload() in a process of its own, so that no client waits for it: fork() gives it the state as of this
-/// moment without a copy, and it makes a client of its own.
+/// Runs upload() in a child process so that requests are not delayed. fork() gives the child a copy-on-write
+/// snapshot of the store, and the child opens its own client.
 class Uploader {
 public:
     explicit Uploader(raftd::client::ClientOptions options) : options_(std::move(options)) {}
@@ -32,14 +33,16 @@ public:
     Uploader& operator=(const Uploader&) = delete;
 
     bool is_busy() const { return child_ > 0; }
+    /// Starts uploading `store` in a child process. Must not be called while is_busy() is true.
     void start(const Store& store, raftd::Lsn upto, raftd::Lsn last_known);
-    /// The newest checkpoint, once the process has ended; 0: it failed, and said why.
+    /// Returns the LSN of the newest checkpoint once the child has exited, or LSN 0 if the upload failed.
+    /// Returns std::nullopt if the child is still running or there is no child.
     std::optional<raftd::Lsn> poll_result();
 
 private:
     raftd::client::ClientOptions options_;
     int child_ = 0;
-    int pipe_ = -1;  // its answer comes here
+    int pipe_ = -1;  // receives the child's result
 };
 
 }  // namespace kv

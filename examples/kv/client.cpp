@@ -19,7 +19,7 @@ using Clock = std::chrono::steady_clock;
 constexpr size_t kUnsentBytesMax = 256u << 10;
 constexpr int kRetryMs = 50;
 
-/// A connection, closed at the end; -1: there is none.
+/// Owns a socket descriptor and closes it on destruction. -1 means no socket.
 struct Socket {
     int fd = -1;
     explicit Socket(int from) : fd(from) {}
@@ -43,7 +43,7 @@ int connect_to(const std::string& host_port, double timeout_s) {
     wait.tv_sec = static_cast<time_t>(timeout_s);
     wait.tv_usec = static_cast<suseconds_t>((timeout_s - static_cast<double>(wait.tv_sec)) * 1e6);
     ::setsockopt(fd, SOL_SOCKET, SO_RCVTIMEO, &wait, sizeof wait);
-    ::setsockopt(fd, SOL_SOCKET, SO_SNDTIMEO, &wait, sizeof wait);  // of connect(), too
+    ::setsockopt(fd, SOL_SOCKET, SO_SNDTIMEO, &wait, sizeof wait);  // also applies to connect()
     if (::connect(fd, addresses->ai_addr, addresses->ai_addrlen) != 0) {
         ::close(fd);
         fd = -1;
@@ -61,7 +61,7 @@ std::vector<std::string> split(const std::string& list) {
 
 Response parse_response(const std::string& line) {
     const Json response = Json::parse(line, nullptr, false);
-    if (!response.is_object()) return {Response::Kind::refused, "that was no kvd"};
+    if (!response.is_object()) return {Response::Kind::refused, "invalid response; the server is not a kvd"};
     if (const Json cause = response.value("error", Json()); cause.is_string()) {
         if (cause == "unavailable") return {Response::Kind::unavailable, cause};
         if (cause == "unknown") return {Response::Kind::unknown, cause};
@@ -72,20 +72,21 @@ Response parse_response(const std::string& line) {
     return {Response::Kind::ok, value.is_string() ? value.get<std::string>() : value.dump()};
 }
 
-/// `unavailable`: it surely wasn't sent.
+/// Sends one command to one server. The result is `unavailable` only if the command certainly had no effect.
 Response send_to_server(const std::string& server, const std::string& line, double timeout_s) {
     const Socket socket(connect_to(server, timeout_s));
-    if (socket.fd < 0) return {Response::Kind::unavailable, "no connection to " + server};
+    if (socket.fd < 0) return {Response::Kind::unavailable, "cannot connect to " + server};
     for (std::string_view remaining = line; !remaining.empty();) {
         const ssize_t count = ::send(socket.fd, remaining.data(), remaining.size(), MSG_NOSIGNAL);
-        if (count <= 0) return {Response::Kind::unavailable, server + " has gone"};  // no whole line was sent
+        // The server ignores an incomplete line, so the command had no effect.
+        if (count <= 0) return {Response::Kind::unavailable, "lost the connection to " + server};
         remaining.remove_prefix(static_cast<size_t>(count));
     }
     std::string received;
     char bytes[4096];
     while (received.find('\n') == std::string::npos) {
         const ssize_t count = ::recv(socket.fd, bytes, sizeof bytes, 0);
-        if (count <= 0) return {Response::Kind::unknown, server + " has gone"};
+        if (count <= 0) return {Response::Kind::unknown, "no response from " + server};
         received.append(bytes, static_cast<size_t>(count));
     }
     return parse_response(received.substr(0, received.find('\n')));
@@ -105,7 +106,7 @@ std::optional<std::string> encode_command(const std::string& op, const std::stri
     try {
         return line.dump() + "\n";
     } catch (const Json::exception&) {
-        return std::nullopt;  // a text that isn't UTF-8
+        return std::nullopt;  // a string is not valid UTF-8
     }
 }
 
@@ -151,7 +152,8 @@ std::optional<size_t> stream_commands(const std::string& servers) {
                 ::send(socket.fd, unsent.data(), unsent.size(), MSG_NOSIGNAL | MSG_DONTWAIT);
             if (count > 0) unsent.erase(0, static_cast<size_t>(count));
         }
-        if (!input_open && unsent.empty()) ::shutdown(socket.fd, SHUT_WR);  // it answers all, then closes
+        // After the shutdown, the server sends the remaining responses and closes the connection.
+        if (!input_open && unsent.empty()) ::shutdown(socket.fd, SHUT_WR);
         if ((poll_fds[0].revents & ~POLLOUT) == 0) continue;
         const ssize_t count = ::recv(socket.fd, bytes.data(), bytes.size(), 0);
         if (count <= 0) return sent - std::min(sent, responses);

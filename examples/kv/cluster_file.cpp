@@ -25,7 +25,7 @@ raftd::Result<raftd::client::ClientOptions> read_cluster(const std::string& path
     const std::filesystem::path tls = file.parent_path() / "tls";
     if (std::filesystem::exists(tls / "client.pem")) options.tls_dir = tls.string();
     if (options.endpoints.empty())
-        return raftd::error(raftd::Errc::bad_input, file.string() + " names no member with a client address");
+        return raftd::error(raftd::Errc::bad_input, file.string() + " has no member with a client address");
     return options;
 }
 

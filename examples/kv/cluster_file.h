@@ -1,4 +1,4 @@
-// Where a cluster is: what `raftctl init` wrote into its folder.
+// Reads connection settings from the cluster directory that `raftctl init` creates.
 #pragma once
 
 #include <string>
@@ -7,8 +7,8 @@
 
 namespace kv {
 
-/// `path`: the cluster's folder, or its cluster.toml. Gives the members' addresses and the cluster's id.
-/// Errors: bad_input.
+/// Returns client options with the cluster's ID, member addresses and TLS directory. `path` is the cluster
+/// directory or its cluster.toml. Errors: bad_input.
 raftd::Result<raftd::client::ClientOptions> read_cluster(const std::string& path);
 
 }  // namespace kv

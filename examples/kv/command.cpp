@@ -9,12 +9,12 @@ using raftd::Errc;
 using raftd::error;
 using raftd::Result;
 
-// Printing or comparing a value is recursive, and the stack is limited.
+// Printing and comparing JSON values is recursive, so limit the depth to prevent a stack overflow.
 constexpr int kDepthMax = 32;
 
 struct TooDeep {};
 
-/// In words, since a Json can be made of almost anything.
+/// Constructs the result explicitly, because Json is implicitly constructible from almost any type.
 Result<Json> make_result(Json json) { return {boost::system::in_place_value, std::move(json)}; }
 
 Result<Json> parse_json(std::string_view text) {
@@ -25,18 +25,19 @@ Result<Json> parse_json(std::string_view text) {
     try {
         return make_result(Json::parse(text, limit_depth));
     } catch (const Json::exception&) {
-        return error(Errc::bad_input, "this line isn't JSON in UTF-8");
+        return error(Errc::bad_input, "the line is not valid UTF-8 JSON");
     } catch (TooDeep) {
-        return error(Errc::bad_input, "nested deeper than " + std::to_string(kDepthMax));
+        return error(Errc::bad_input, "the JSON is nested deeper than " + std::to_string(kDepthMax));
     }
 }
 
-/// A value that is there: null means "not there".
+/// Returns the field `name` of `line`. Rejects null, which is reserved for a key that does not exist.
 Result<Json> get_required_field(const Json& line, const char* name) {
     auto it = line.find(name);
     if (it == line.end()) return error(Errc::bad_input, std::string("\"") + name + "\" is missing");
     if (it->is_null())
-        return error(Errc::bad_input, std::string("\"") + name + "\" can't be null; delete removes a key");
+        return error(Errc::bad_input,
+                     std::string("\"") + name + "\" cannot be null; use delete to remove a key");
     return make_result(*it);
 }
 
@@ -44,7 +45,7 @@ Result<Json> get_required_field(const Json& line, const char* name) {
 
 Result<Command> parse_command(std::string_view text) {
     TRY(line, parse_json(text));
-    if (!line.is_object()) return error(Errc::bad_input, "a command is a JSON object");
+    if (!line.is_object()) return error(Errc::bad_input, "a command must be a JSON object");
     Command command;
     const Json op = line.value("op", Json());
     const Json key = line.value("key", Json());
@@ -65,7 +66,7 @@ Result<Command> parse_command(std::string_view text) {
     if (op != "cas") return error(Errc::bad_input, "\"op\" must be get, set, cas or delete");
     TRY(value, get_required_field(line, "new"));
     if (!line.contains("old"))
-        return error(Errc::bad_input, "\"old\" is missing; null is for a key that isn't there");
+        return error(Errc::bad_input, "\"old\" is missing; use null if the key must not exist");
     command.op = Command::Op::cas;
     command.value = std::move(value);
     command.expected = line["old"];

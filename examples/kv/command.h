@@ -1,4 +1,4 @@
-// A command, as it comes in a line and as it stands in the log. Plain values.
+// Defines a command and its JSON encoding, which is used both in the client protocol and in the log.
 #pragma once
 
 #include <cstdint>
@@ -12,19 +12,21 @@ namespace kv {
 
 using Json = nlohmann::json;
 
+/// One operation on one key.
 struct Command {
     enum class Op : uint8_t { get, set, cas, del };
     Op op = Op::get;
     std::string key;
-    Json value;      // set: the new value; cas: too, when `old` is there
-    Json expected;   // cas; null: the key isn't there
-    std::string id;  // in the log: who waits for it
+    Json value;      // the new value for set and cas
+    Json expected;   // the old value for cas; null means that the key must not exist
+    std::string id;  // identifies the server and request that wait for the result
 };
 
-/// Reads one JSON object. Errors: bad_input, in words. Anything may be in a line, and in the log.
+/// Parses a command from an untrusted client line or log record. Errors: bad_input, with a message for the
+/// client.
 raftd::Result<Command> parse_command(std::string_view text);
 
-/// As a record of the log: JSON too, so that `raftctl tail` shows it.
+/// Encodes `command` as a log record. The record is JSON so that it is readable in `raftctl tail`.
 std::string serialize_command(const Command& command);
 
 }  // namespace kv

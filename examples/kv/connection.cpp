@@ -1,4 +1,4 @@
-// Connection: lines in, answers out.
+// Implements Connection, which reads command lines from a client and writes the responses.
 #include <poll.h>
 #include <sys/socket.h>
 #include <unistd.h>
@@ -10,11 +10,12 @@
 namespace kv {
 namespace {
 
-// A connection holds no more than a line and a read, kInFlightMax answers, and what isn't sent: some 5 MiB.
+// These limits bound a connection's memory to about 5 MiB: one line, one read, kInFlightMax responses and the
+// unsent output.
 constexpr size_t kLineBytesMax = 64u << 10;
 constexpr size_t kReadBytes = 64u << 10;
-constexpr size_t kInFlightMax = 64;             // commands under way
-constexpr size_t kUnsentBytesMax = 256u << 10;  // beyond it no more commands are taken
+constexpr size_t kInFlightMax = 64;             // commands in progress
+constexpr size_t kUnsentBytesMax = 256u << 10;  // backpressure: accept no commands above this size
 
 }  // namespace
 
@@ -50,7 +51,8 @@ bool Connection::run(Replica& replica) {
         if ((too_long = line.size() > kLineBytesMax)) break;
         auto command = parse_command(line);
         const bool writes = command && command->op != Command::Op::get;
-        if (!in_flight_.empty() && command && writes != is_writing_) break;  // when those under way are done
+        // Reads and writes must not overlap, so wait for the commands in flight.
+        if (!in_flight_.empty() && command && writes != is_writing_) break;
         begin = end + 1;
         if (!command) {
             respond_error(command.error().message);
@@ -66,9 +68,9 @@ bool Connection::run(Replica& replica) {
     in_.erase(0, begin);
     too_long |= in_.size() > kLineBytesMax && in_.find('\n') == std::string::npos;
     if (too_long) {
-        respond_error("a line may have " + std::to_string(kLineBytesMax) + " bytes");
+        respond_error("the line is longer than " + std::to_string(kLineBytesMax) + " bytes");
         in_.clear();
-        input_closed_ = true;  // a client that sends this can't be trusted with the next line
+        input_closed_ = true;  // ignore any further input from this client
     }
     return begin > 0;
 }
@@ -76,7 +78,7 @@ bool Connection::run(Replica& replica) {
 Replica::Callback Connection::reserve_response_slot() {
     in_flight_.emplace_back();
     const uint64_t number = first_slot_ + in_flight_.size() - 1;
-    // The client may be gone when the answer comes.
+    // The connection may be closed before the response is ready.
     return [weak = weak_from_this(), number](const Json& response) {
         auto self = weak.lock();
         if (!self) return;

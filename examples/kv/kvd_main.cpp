@@ -1,4 +1,4 @@
-// kvd: a replicated key-value server on a raftd cluster. Start as many as you like; each answers for all.
+// kvd is a replicated key-value server on a raftd cluster. Any number of instances can serve the same data.
 #include <CLI/CLI.hpp>
 #include <csignal>
 #include <cstdio>
@@ -15,7 +15,7 @@ void on_stop_signal(int) { g_stopping = 1; }
 
 void install_signal_handlers() {
     struct sigaction action {};
-    action.sa_handler = on_stop_signal;  // without SA_RESTART: poll() ends
+    action.sa_handler = on_stop_signal;  // no SA_RESTART, so the signal interrupts poll()
     sigaction(SIGTERM, &action, nullptr);
     sigaction(SIGINT, &action, nullptr);
 }
@@ -55,12 +55,12 @@ int main(int argc, char** argv) {
     std::string cluster, listen;
     double timeout = 5;
     kv::ReplicaOptions options;
-    app.add_option("--cluster", cluster, "folder of the cluster, or its cluster.toml")->required();
-    app.add_option("--listen", listen, "HOST:PORT for clients; they aren't authenticated")->required();
+    app.add_option("--cluster", cluster, "cluster directory, or its cluster.toml")->required();
+    app.add_option("--listen", listen, "HOST:PORT to listen on; clients are not authenticated")->required();
     app.add_option("--checkpoint-every", options.checkpoint_every,
-                   "records between one checkpoint and the next; 0: none, and the log stays whole")
+                   "records between checkpoints; 0 disables checkpoints and trimming")
         ->capture_default_str();
-    app.add_option("--timeout", timeout, "seconds until a command that gets nowhere is answered")
+    app.add_option("--timeout", timeout, "command timeout in seconds")
         ->check(CLI::Range(0.1, 600.0))
         ->capture_default_str();
     CLI11_PARSE(app, argc, argv);

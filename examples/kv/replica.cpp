@@ -16,11 +16,11 @@ using raftd::Lsn;
 using raftd::Result;
 using namespace raftd::client;
 
-constexpr size_t kPollBatchSize = 256;  // taken at a time
+constexpr size_t kPollBatchSize = 256;  // results or records per call
 
 Json error_response(const std::string& message) { return {{"error", message}}; }
 
-/// Nothing has happened, and nothing will.
+/// Returns the response for a refused append, which had no effect and never will.
 Json refusal_response(const AppendResult& refused) {
     const bool is_client_error = refused.error && refused.error->code == Errc::bad_input;
     return error_response(is_client_error ? refused.error->message : "unavailable");
@@ -52,12 +52,13 @@ Result<void> Replica::load() {
 void Replica::write(Command command, Callback callback) {
     const uint64_t number = ++last_number_;
     command.id = id_prefix_ + std::to_string(number);
-    // The library sends it again after a lost connection, and by its producer it lands once.
+    // The library resends the record after a lost connection, and the idempotent producer prevents
+    // duplicates.
     const uint64_t ticket = client_.submit(serialize_command(command));
     if (ticket == 0)
-        return callback(error_response("unavailable"));  // too many under way: nothing has happened
+        return callback(error_response("unavailable"));  // the send window is full, so nothing was queued
     tickets_.emplace(ticket, number);
-    // The library says more exactly what became of it, so it comes first.
+    // Expire after the library's own timeout, because the library reports a more precise outcome.
     const Instant deadline = client_.now() + options_.session.timeout + raftd::seconds(1);
     writes_.emplace(number, Write{deadline, std::move(callback)});
 }
@@ -70,7 +71,7 @@ Result<bool> Replica::turn() {
     poll_append_results();
     size_t applied_count = apply_records();
     poll_read_index();
-    applied_count += apply_records();  // each look at the client may have brought more for the other
+    applied_count += apply_records();  // polling the other tail may have received more records
     complete_reads();
     expire_requests();
     if (tail_->has_ended()) TRY_VOID(reload_from_checkpoint());
@@ -80,13 +81,14 @@ Result<bool> Replica::turn() {
 
 void Replica::complete_write(uint64_t number, const Json& response) {
     auto it = writes_.find(number);
-    if (it == writes_.end()) return;  // answered before
+    if (it == writes_.end()) return;  // already completed
     const Callback callback = std::move(it->second.callback);
     writes_.erase(it);
     callback(response);
 }
 
-/// Committed writes are answered when they are applied; this is about the others.
+/// Completes writes that were refused or have an unknown outcome. Committed writes complete when they are
+/// applied.
 void Replica::poll_append_results() {
     AppendResult results[kPollBatchSize];
     const size_t count = client_.poll(results, Duration{});
@@ -105,7 +107,7 @@ size_t Replica::apply_records() {
     for (size_t i = 0; i < count; ++i) {
         applied_ = records[i].lsn;
         auto command = parse_command(raftd::as_text(records[i].data));
-        if (!command) continue;  // another program's record: every kvd ignores it
+        if (!command) continue;  // every kvd skips records from other programs
         const Json response = store_.apply(*command);
         if (!command->id.starts_with(id_prefix_)) continue;
         uint64_t number = 0;
@@ -116,14 +118,14 @@ size_t Replica::apply_records() {
     return count;
 }
 
-/// One question for all waiting reads. It is asked after they came, so all that was acknowledged before them
-/// lies below its answer.
+/// Issues one ReadIndex request for all queued reads. The request starts after the reads arrived, so the
+/// returned LSN covers every write that was acknowledged before them.
 void Replica::poll_read_index() {
     if (read_index_tail_ && read_index_tail_->has_ended()) on_read_index();
     if (!read_index_tail_ && !queued_reads_.empty()) {
         unconfirmed_reads_.swap(queued_reads_);
-        TailOptions
-            tail_options;  // it ends at once, when a leader has confirmed how far the log is committed
+        // This tail ends as soon as a leader has confirmed the commit LSN.
+        TailOptions tail_options;
         tail_options.from = StartPosition::end;
         read_index_tail_.emplace(client_.tail(tail_options));
     }
@@ -163,7 +165,8 @@ void Replica::expire_requests() {
     }
 }
 
-/// The log doesn't go on where this copy stands: most likely a checkpoint has replaced what came next.
+/// Reloads the state after the tail has ended, usually because the next records were trimmed after a
+/// checkpoint.
 Result<void> Replica::reload_from_checkpoint() {
     const auto cause = tail_->failure();
     std::fprintf(stderr, "kvd: at LSN %llu: %s; starting from the newest checkpoint\n",
@@ -172,7 +175,7 @@ Result<void> Replica::reload_from_checkpoint() {
     auto loaded = load();
     if (!loaded && loaded.error().code != Errc::unavailable && loaded.error().code != Errc::unreachable)
         return loaded;
-    // The state doesn't tell what became of the writes in between: their answers are lost.
+    // A checkpoint does not contain the results of the skipped writes, so their outcome is unknown.
     while (!writes_.empty()) complete_write(writes_.begin()->first, error_response("unknown"));
     return {};
 }

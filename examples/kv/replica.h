@@ -1,7 +1,8 @@
-// One kvd's copy of the state, and its way to the log. A write is appended, and answered when it comes back
-// in the log: its place there decides its result, the same in every kvd. A read asks the cluster how far the
-// log is committed (ReadIndex), and is answered when this copy has come so far. Both are linearizable. One
-// thread; nothing here waits but load().
+// Maintains one kvd's copy of the state by following the log.
+//
+// A write is appended to the log and completes when it is read back and applied. Its position in the log
+// determines its result, which is therefore the same on every kvd. A read requests the commit LSN from the
+// cluster (ReadIndex) and completes once this copy has applied that LSN. Both are linearizable.
 #pragma once
 
 #include <deque>
@@ -14,26 +15,33 @@ namespace kv {
 
 struct ReplicaOptions {
     raftd::client::ClientOptions session;
-    uint64_t checkpoint_every = 10000;  // records between one checkpoint and the next; 0: none are made
+    uint64_t checkpoint_every = 10000;  // records between checkpoints; 0 disables checkpoints
 };
 
+/// Executes linearizable reads and writes against a local copy of the state. Not thread-safe. Only loading a
+/// checkpoint blocks.
 class Replica {
 public:
-    /// Called once: in some later turn(), or at once.
-    using Callback = std::function<void(const Json& answer)>;
+    /// Receives the response to a command. Called once, either immediately or from a later turn().
+    using Callback = std::function<void(const Json& response)>;
 
+    /// Creates a replica. `instance` is a random number that distinguishes this server's commands in the log.
     Replica(raftd::client::Client client, ReplicaOptions options, uint64_t instance);
 
-    /// Starts from the newest checkpoint, then follows the log from there. Blocks. Errors: load_newest().
+    /// Loads the newest checkpoint and starts following the log from there. Blocks. Fails if load_newest()
+    /// fails.
     raftd::Result<void> load();
 
+    /// Submits `command` to the log. Calls `callback` when the command has been applied or has failed.
     void write(Command command, Callback callback);
+    /// Starts a linearizable read of `key`. Calls `callback` with the value or an error.
     void read(std::string key, Callback callback);
 
-    /// Sends what was written, takes what has come, and doesn't wait; true: there is more. Errors: only a
-    /// restart helps.
+    /// Sends pending writes, applies received records and completes requests. Returns true if more work may
+    /// be ready. An error is fatal and requires a restart.
     raftd::Result<bool> turn();
-    /// Readable when turn() has something to do; it needs a call every 100 ms besides.
+    /// Returns a descriptor that becomes readable when turn() has work. Also call turn() at least every 100
+    /// ms.
     int wait_fd() { return client_.wait_fd(); }
     raftd::Lsn applied() const { return applied_; }
 
@@ -48,7 +56,7 @@ private:
         Callback callback;
     };
     struct ConfirmedRead {
-        raftd::Lsn lsn;  // may be answered once this one is applied
+        raftd::Lsn lsn;  // the read can complete once this LSN is applied
         Read read;
     };
 
@@ -62,23 +70,23 @@ private:
     void maybe_checkpoint();
     void complete_write(uint64_t number, const Json& response);
 
-    raftd::client::Client client_;  // before the tails: they end first
+    raftd::client::Client client_;  // declared first because it must outlive the tails
     ReplicaOptions options_;
     Uploader uploader_;
-    std::string id_prefix_;  // of the ids of this kvd's own commands
-    uint64_t stagger_;       // so that of several kvd one comes first, and the others see its checkpoint
+    std::string id_prefix_;  // prefix of the IDs of this server's commands
+    uint64_t stagger_;       // checkpoint delay, so that servers do not all upload at once
     Store store_;
     raftd::Lsn applied_{};
-    raftd::Lsn checkpoint_{};       // the newest one known
-    raftd::Lsn next_checkpoint_{};  // when one is tried again
+    raftd::Lsn checkpoint_{};       // newest known checkpoint
+    raftd::Lsn next_checkpoint_{};  // LSN of the next checkpoint attempt
     std::optional<raftd::client::Tail> tail_;
-    std::map<uint64_t, Write> writes_;      // by number: the order in which they were submitted
+    std::map<uint64_t, Write> writes_;      // keyed by submission number
     std::map<uint64_t, uint64_t> tickets_;  // ticket -> number
     uint64_t last_number_ = 0;
     std::optional<raftd::client::Tail> read_index_tail_;
-    std::deque<Read> queued_reads_;              // came after the question under way was asked
-    std::deque<Read> unconfirmed_reads_;         // the question under way is theirs
-    std::deque<ConfirmedRead> confirmed_reads_;  // rising
+    std::deque<Read> queued_reads_;              // waiting for the next ReadIndex request
+    std::deque<Read> unconfirmed_reads_;         // waiting for the ReadIndex request in flight
+    std::deque<ConfirmedRead> confirmed_reads_;  // in ascending LSN order
 };
 
 }  // namespace kv

@@ -22,9 +22,9 @@ using raftd::error;
 using raftd::Result;
 
 constexpr size_t kConnectionsMax = 256;
-constexpr int kTickMs = 100;  // the client library's time-outs need a look that often
-constexpr std::chrono::seconds kShutdownGrace{
-    10};  // at the end: how long clients may take to read their answers
+constexpr int kTickMs = 100;  // the client library checks its timeouts at this interval
+// How long clients have to read their responses during shutdown.
+constexpr std::chrono::seconds kShutdownGrace{10};
 
 std::string local_port(int fd) {
     sockaddr_storage address{};
@@ -40,7 +40,7 @@ std::string local_port(int fd) {
 
 Result<Server> Server::listen(const std::string& host_port) {
     const size_t colon = host_port.rfind(':');
-    if (colon == std::string::npos) return error(Errc::bad_input, host_port + ": not HOST:PORT");
+    if (colon == std::string::npos) return error(Errc::bad_input, host_port + ": expected HOST:PORT");
     const std::string host = host_port.substr(0, colon), port = host_port.substr(colon + 1);
     addrinfo hints{}, *addresses = nullptr;
     hints.ai_socktype = SOCK_STREAM;
@@ -76,7 +76,7 @@ Result<void> Server::run(Replica& replica, const volatile sig_atomic_t& stopping
         wait(replica, stopping != 0, more);
         const auto now = std::chrono::steady_clock::now();
         if (stopping && !shutdown_deadline) shutdown_deadline = now + kShutdownGrace;
-        if (shutdown_deadline && now > *shutdown_deadline) break;  // a client doesn't read its answers
+        if (shutdown_deadline && now > *shutdown_deadline) break;  // a client is not reading responses
         more = false;
         if (!stopping) accept_all();
         for (const auto& connection : connections_) {

@@ -1,5 +1,5 @@
-// Lines over TCP: one JSON command in, one answer out, in the order of the commands. Many connections, each
-// with many commands under way, and each with bounded memory. One thread.
+// A single-threaded TCP server that reads one JSON command per line and writes the responses in the same
+// order. Each connection can pipeline commands and uses a bounded amount of memory.
 #pragma once
 
 #include <csignal>
@@ -11,8 +11,8 @@
 
 namespace kv {
 
-/// One client. What its commands do is what they would do one after the other: several reads may run
-/// together, or several writes, but never a read beside a write.
+/// One client connection. Commands take effect in order: consecutive reads or consecutive writes may run
+/// concurrently, but a read never overlaps a write.
 class Connection : public std::enable_shared_from_this<Connection> {
 public:
     explicit Connection(int fd) : fd_(fd) {}
@@ -21,18 +21,19 @@ public:
     Connection& operator=(const Connection&) = delete;
 
     int fd() const { return fd_; }
-    /// What to poll() for.
+    /// Returns the poll() events to wait for on fd().
     short poll_events(bool stopping) const;
     void receive();
-    /// Hands whole lines to the replica, as many as may be under way; true: there were some.
+    /// Passes complete command lines to `replica`, up to the in-flight limit. Returns true if any line was
+    /// consumed.
     bool run(Replica& replica);
     void send();
-    /// Everything is answered and sent, and nothing more will come; or it is broken.
+    /// Returns true if the connection is broken, or if its input has ended and all responses have been sent.
     bool is_finished(bool stopping) const;
 
 private:
     struct Slot {
-        std::string response;  // a line; empty: not there yet
+        std::string response;  // response line; empty while the command is in progress
     };
 
     Replica::Callback reserve_response_slot();
@@ -41,23 +42,25 @@ private:
 
     int fd_;
     std::string in_, out_;
-    std::deque<Slot> in_flight_;  // commands without an answer sent, in order
-    uint64_t first_slot_ = 0;     // number of the first of them
-    bool is_writing_ = false;     // those in open_ are writes; else reads
-    bool input_closed_ = false;   // nothing more comes in
+    std::deque<Slot> in_flight_;  // commands whose responses are not yet in out_, in order
+    uint64_t first_slot_ = 0;     // sequence number of in_flight_.front()
+    bool is_writing_ = false;     // true if the commands in flight are writes
+    bool input_closed_ = false;   // no more input will be read
     bool is_broken_ = false;
 };
 
+/// Accepts client connections and runs the event loop.
 class Server {
 public:
-    /// Errors: bad_input (HOST:PORT), io.
+    /// Creates a server that listens on `host_port`. Errors: bad_input if the address is invalid, io.
     static raftd::Result<Server> listen(const std::string& host_port);
     Server(Server&& other) noexcept;
     ~Server();
 
-    /// HOST:PORT, with the port that port 0 became.
+    /// Returns the listening address as HOST:PORT, with the assigned port if port 0 was requested.
     const std::string& address() const { return address_; }
-    /// Serves until `stopping`, then answers what is under way. Errors: Replica::turn().
+    /// Serves clients until `stopping` is set, then completes the commands in progress. Fails if
+    /// Replica::turn() fails.
     raftd::Result<void> run(Replica& replica, const volatile sig_atomic_t& stopping);
 
 private:

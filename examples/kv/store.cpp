@@ -3,7 +3,7 @@
 namespace kv {
 namespace {
 
-constexpr int kFormat = 1;  // of a checkpoint
+constexpr int kFormat = 1;  // checkpoint format version
 
 Json ok_response(const Json& value) { return {{"ok", true}, {"value", value}}; }
 
@@ -34,13 +34,12 @@ raftd::Result<Store> Store::load(std::string_view text) {
     try {
         const Json saved = Json::parse(text);
         if (saved.at("format") != kFormat)
-            return raftd::error(raftd::Errc::too_new,
-                                "the checkpoint has a format that this kvd doesn't know");
+            return raftd::error(raftd::Errc::too_new, "the checkpoint has an unsupported format");
         Store store;
         store.values_ = saved.at("values").get<std::map<std::string, Json>>();
         return store;
     } catch (const Json::exception&) {
-        return raftd::error(raftd::Errc::damaged, "the newest checkpoint is none of a kvd");
+        return raftd::error(raftd::Errc::damaged, "the newest checkpoint is not a valid kvd checkpoint");
     }
 }
 

@@ -1,5 +1,5 @@
-// The state machine: what the commands of the log make of keys and values. It knows no log, clock or network,
-// so the same commands in the same order give the same state in every kvd.
+// The key-value state machine. It does not depend on the log, a clock or the network, so the same sequence of
+// commands produces the same state in every kvd.
 #pragma once
 
 #include <map>
@@ -8,16 +8,19 @@
 
 namespace kv {
 
+/// An in-memory map from keys to JSON values.
 class Store {
 public:
-    /// What the command comes to, which is also its answer: {"ok":true,"value":…} with the value that the key
-    /// has now, or {"ok":false} for a cas that didn't match.
+    /// Applies `command` and returns its response: {"ok":true,"value":...} with the key's resulting value, or
+    /// {"ok":false} if a cas did not match.
     Json apply(const Command& command);
+    /// Returns the response to a get command for `key`. The value is null if the key does not exist.
     Json get(const std::string& key) const;
     size_t size() const { return values_.size(); }
 
-    /// The whole state as a checkpoint, and back. Errors: damaged.
+    /// Serializes the entire state as a checkpoint.
     std::string save() const;
+    /// Restores a store from the output of save(). Errors: damaged, too_new.
     static raftd::Result<Store> load(std::string_view text);
 
 private:
