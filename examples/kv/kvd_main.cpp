@@ -38,7 +38,7 @@ int serve(const std::string& listen, kv::ReplicaOptions options) {
         if (code != raftd::Errc::unavailable && code != raftd::Errc::unreachable) return 1;
         if (g_stopping) return 0;
     }
-    std::printf("kvd: listening on %s, from LSN %llu on\n", server->address().c_str(),
+    std::printf("kvd: listening on %s, starting from LSN %llu\n", server->address().c_str(),
                 static_cast<unsigned long long>(raw(replica.applied()) + 1));
     std::fflush(stdout);
     auto served = server->run(replica, g_stopping);

@@ -85,7 +85,7 @@ Result<void> copy_archive(io::Files& files, const BackupReader& backup, const st
     // opening the copy detects truncation.
     const auto copied = ArchiveReader::open(files, to);
     if (!copied && copied.error().code == Errc::io) return copied.error();
-    if (!copied) return error(Errc::damaged, from + " changed while it was being read");
+    if (!copied) return error(Errc::damaged, from + " changed while it was read");
     return {};
 }
 
