@@ -1,108 +1,119 @@
-# Warnings, hardening, sanitizers and speed-ups of the build that all targets share. Presets set the options.
+# Defines raftd_flags, which carries the warnings, hardening and sanitizers for all targets. The presets in
+# CMakePresets.json set these options.
 option(RAFTD_WERROR "Treat warnings as errors if the compiler is GCC 12, which CI uses" OFF)
-option(RAFTD_DCHECK "Checks that cost linear time" OFF)
-option(RAFTD_HARDEN "Hardening that costs a few percent (releases)" OFF)
-option(RAFTD_COVERAGE "Count the lines and branches that are taken (clang)" OFF)
-# Variables double the time that a build takes.
-set(RAFTD_DEBUG_INFO 1 CACHE STRING "Debug information, as in -gN: 1 has lines and calls, 2 has variables too")
-set(RAFTD_SANITIZE "" CACHE STRING "Sanitizers, as in -fsanitize=: address,undefined or thread")
+option(RAFTD_DCHECK "Enable assertions that take linear time" OFF)
+option(RAFTD_HARDEN "Enable the hardening for releases, which costs a few percent of run time" OFF)
+option(RAFTD_COVERAGE "Measure line and branch coverage (requires clang)" OFF)
+option(RAFTD_CCACHE "Compile through ccache if it is installed" OFF)
+# Level 2 doubles the build time.
+set(RAFTD_DEBUG_INFO 1 CACHE STRING "Debug information level (-gN): 1 has line numbers, 2 adds variables")
+set(RAFTD_SANITIZE "" CACHE STRING "Value for -fsanitize=, such as address,undefined or thread")
 
-if(NOT CMAKE_BUILD_TYPE)
-    set(CMAKE_BUILD_TYPE RelWithDebInfo)
+set(RAFTD_CCACHE_LAUNCHER "")
+if(RAFTD_CCACHE)
+    find_program(RAFTD_CCACHE_PROGRAM ccache)
+    if(RAFTD_CCACHE_PROGRAM)
+        # Caching precompiled headers requires these two settings and GCC's -fpch-preprocess.
+        set(RAFTD_CCACHE_LAUNCHER
+            ${CMAKE_COMMAND} -E env CCACHE_SLOPPINESS=pch_defines,time_macros ${RAFTD_CCACHE_PROGRAM})
+        set(CMAKE_CXX_COMPILER_LAUNCHER ${RAFTD_CCACHE_LAUNCHER})
+    endif()
 endif()
-find_program(CCACHE ccache)
-if(CCACHE)
-    # Precompiled headers need these two sloppinesses and, of GCC, -fpch-preprocess.
-    set(launcher ${CMAKE_COMMAND} -E env CCACHE_SLOPPINESS=pch_defines,time_macros ${CCACHE})
-    set(CMAKE_C_COMPILER_LAUNCHER ${launcher})
-    set(CMAKE_CXX_COMPILER_LAUNCHER ${launcher})
-endif()
-find_program(MOLD ld.mold)
+
 # A cross compiler cannot find mold, and a release build must not depend on whether mold is installed.
-if(MOLD AND NOT CMAKE_CROSSCOMPILING AND NOT RAFTD_HARDEN)
+find_program(RAFTD_MOLD_PROGRAM ld.mold)
+if(RAFTD_MOLD_PROGRAM AND PROJECT_IS_TOP_LEVEL AND NOT CMAKE_CROSSCOMPILING AND NOT RAFTD_HARDEN)
     add_link_options(-fuse-ld=mold)
 endif()
 add_link_options($<$<STREQUAL:$<TARGET_PROPERTY:TYPE>,EXECUTABLE>:-pie> -Wl,-z,relro,-z,now)
 
-# What every target is compiled with.
 add_library(raftd_flags INTERFACE)
-function(raftd_compile)
+function(raftd_add_flags)
     target_compile_options(raftd_flags INTERFACE ${ARGN})
 endfunction()
-function(raftd_define definition)
+function(raftd_add_definition definition)
     target_compile_definitions(raftd_flags INTERFACE ${definition})
 endfunction()
-target_include_directories(raftd_flags INTERFACE ${CMAKE_SOURCE_DIR} ${CMAKE_BINARY_DIR}/generated)
+
+# lib/ is a second include root, so lib/base/types.h is included as "base/types.h".
+target_include_directories(raftd_flags INTERFACE ${PROJECT_SOURCE_DIR} ${PROJECT_SOURCE_DIR}/lib ${RAFTD_GENERATED_DIR})
 target_compile_features(raftd_flags INTERFACE cxx_std_20)
-raftd_compile(-Wall -Wextra -Wpedantic -Wshadow -Wconversion -Wold-style-cast -Wnon-virtual-dtor
-              -g${RAFTD_DEBUG_INFO} -fno-omit-frame-pointer -fstack-protector-strong)
-raftd_define(_GLIBCXX_ASSERTIONS)
+raftd_add_flags(-Wall -Wextra -Wpedantic -Wshadow -Wconversion -Wold-style-cast -Wnon-virtual-dtor
+                -g${RAFTD_DEBUG_INFO} -fno-omit-frame-pointer -fstack-protector-strong)
+raftd_add_definition(_GLIBCXX_ASSERTIONS)
 
 if(CMAKE_CXX_COMPILER_ID STREQUAL GNU)
-    # Array and string bounds: GCC 12 raises false alarms inside its own headers at -O2. Subobject linkage: it takes a
-    # file that is compiled with others for a header.
-    raftd_compile(-Wno-array-bounds -Wno-stringop-overflow -Wno-stringop-overread -Wno-subobject-linkage
-                  -fpch-preprocess)
-    # The compiler's own garbage collection costs a fifth of its time, and a file needs 0.7 GB at most without it.
-    raftd_compile(--param=ggc-min-heapsize=700000)
+    # At -O2, GCC 12 reports false out-of-bounds accesses in its own headers. -Wsubobject-linkage mistakes the source
+    # files of a unity build for headers.
+    raftd_add_flags(-Wno-array-bounds -Wno-stringop-overflow -Wno-stringop-overread -Wno-subobject-linkage
+                    -fpch-preprocess)
+    # GCC spends a fifth of its time on garbage collection. Delay the first collection until the heap reaches 700 MB.
+    raftd_add_flags(--param=ggc-min-heapsize=700000)
 else()
-    raftd_compile(-Wthread-safety -Wno-unused-private-field -Wno-shadow)  # GCC checks shadowing
+    raftd_add_flags(-Wthread-safety -Wno-unused-private-field -Wno-shadow)  # The GCC build checks shadowing.
 endif()
 # Another compiler or architecture may have new warnings, which must not stop a user's build.
 if(RAFTD_WERROR
    AND "${CMAKE_SYSTEM_PROCESSOR} ${CMAKE_CXX_COMPILER_ID} ${CMAKE_CXX_COMPILER_VERSION}" MATCHES "^x86_64 GNU 12\\.")
-    raftd_compile(-Werror)
+    raftd_add_flags(-Werror)
 endif()
 if(RAFTD_DCHECK)
-    raftd_define(RAFTD_DCHECK)
+    raftd_add_definition(RAFTD_DCHECK)
 endif()
 if(RAFTD_HARDEN)
-    raftd_compile(-fstack-clash-protection)
+    raftd_add_flags(-fstack-clash-protection)
     if(CMAKE_SYSTEM_PROCESSOR MATCHES "aarch64|arm64")
-        raftd_compile(-mbranch-protection=standard)
+        raftd_add_flags(-mbranch-protection=standard)
     elseif(CMAKE_SYSTEM_PROCESSOR MATCHES "x86_64|AMD64")
-        raftd_compile(-fcf-protection)
+        raftd_add_flags(-fcf-protection)
     endif()
-    raftd_define(_FORTIFY_SOURCE=2)
+    raftd_add_definition(_FORTIFY_SOURCE=2)
 endif()
-set(RAFTD_SLOWER 1)  # tests may take so many times as long
-if(RAFTD_COVERAGE OR RAFTD_SANITIZE)
-    set(RAFTD_SLOWER 6)
-endif()
+
 if(RAFTD_COVERAGE)
-    # The counters lie in a mapped file (%c), so what a member did before kill -9 counts. All processes of a program
-    # share that file (%m). Only the product has counters: those of tests and libraries would cost most of the time.
-    set(counted base raft wal snapshot proto daemon io client gate conf view cli)
-    list(TRANSFORM counted REPLACE ".+" "src:${CMAKE_SOURCE_DIR}/\\0/*\n")
-    list(JOIN counted "" counted)
-    file(CONFIGURE OUTPUT counted.txt CONTENT "${counted}")
-    set(counting -fprofile-instr-generate=${CMAKE_BINARY_DIR}/counts/%c%m.profraw)
-    raftd_compile(${counting} -fcoverage-mapping -fprofile-list=${CMAKE_BINARY_DIR}/counted.txt -fprofile-update=atomic
-                  "SHELL:-mllvm -runtime-counter-relocation")
-    add_link_options(${counting})
+    # Only product code is instrumented, because counters in tests and third-party code would dominate the run time.
+    set(profile_list cli client conf daemon gateway lib raft snapshot wal)
+    list(TRANSFORM profile_list REPLACE ".+" "src:${PROJECT_SOURCE_DIR}/\\0/*\n")
+    list(JOIN profile_list "" profile_list)
+    file(CONFIGURE OUTPUT profile_list.txt CONTENT "${profile_list}")
+    # %c keeps the counters in a memory-mapped file, so they survive SIGKILL. %m shares that file between all
+    # processes of a program.
+    set(RAFTD_COVERAGE_FLAG -fprofile-instr-generate=${PROJECT_BINARY_DIR}/counts/%c%m.profraw)
+    raftd_add_flags(${RAFTD_COVERAGE_FLAG} -fcoverage-mapping -fprofile-list=${PROJECT_BINARY_DIR}/profile_list.txt
+                    -fprofile-update=atomic "SHELL:-mllvm -runtime-counter-relocation")
+    add_link_options(${RAFTD_COVERAGE_FLAG})
 else()
-    raftd_compile(-ffile-prefix-map=${CMAKE_SOURCE_DIR}/=)
+    raftd_add_flags(-ffile-prefix-map=${PROJECT_SOURCE_DIR}/=)
 endif()
 if(RAFTD_FUZZ)
-    raftd_compile(-fsanitize=fuzzer-no-link)  # libFuzzer looks for inputs that reach new code, also in the libraries
+    raftd_add_flags(-fsanitize=fuzzer-no-link)  # libFuzzer needs coverage feedback from the libraries too.
 endif()
 if(RAFTD_SANITIZE)
-    raftd_compile(-fsanitize=${RAFTD_SANITIZE} -fno-sanitize-recover=all)
+    raftd_add_flags(-fsanitize=${RAFTD_SANITIZE} -fno-sanitize-recover=all -DRAFTD_SANITIZED)
     add_link_options(-fsanitize=${RAFTD_SANITIZE})
-    raftd_compile(-DRAFTD_SANITIZED)
-    # This check opens a pipe to look at an object. In a process without free descriptors it calls every object bad.
-    raftd_compile(-fno-sanitize=vptr)
+    # The vptr check opens a pipe to probe memory, so it rejects every object in a process that has run out of file
+    # descriptors.
+    raftd_add_flags(-fno-sanitize=vptr)
     if(RAFTD_SANITIZE MATCHES thread)
-        # The thread sanitizer doesn't see fences, and GCC warns of each one; Asio can do without them.
-        raftd_define(BOOST_ASIO_DISABLE_FENCED_BLOCK)
-        raftd_compile(-Wno-tsan)
-        # With this macro, protobuf's headers give classes another layout than they have in Debian's library.
-        raftd_compile(-U__SANITIZE_THREAD__ -D_GLIBCXX_TSAN=1)
+        # ThreadSanitizer does not support fences, and GCC warns about each fence. Asio works without them.
+        raftd_add_definition(BOOST_ASIO_DISABLE_FENCED_BLOCK)
+        raftd_add_flags(-Wno-tsan)
+        # If __SANITIZE_THREAD__ is defined, the class layouts in protobuf's headers do not match Debian's library.
+        raftd_add_flags(-U__SANITIZE_THREAD__ -D_GLIBCXX_TSAN=1)
     endif()
     if(CMAKE_CXX_COMPILER_ID STREQUAL GNU)
-        raftd_compile(-Wno-maybe-uninitialized)  # GCC 12 raises it inside <regex> once that is instrumented
+        raftd_add_flags(-Wno-maybe-uninitialized)  # GCC 12 reports a false positive in the instrumented <regex>.
     endif()
-    # Instrumenting the large headers of Asio and CLI11 with optimization takes half a minute a file.
-    file(GLOB heavy CONFIGURE_DEPENDS lib/io/asio/*.cpp client/asio_runner.cpp cli/framework/flags.cpp)
-    set_source_files_properties(${heavy} PROPERTIES COMPILE_OPTIONS -O0 SKIP_PRECOMPILE_HEADERS ON)
+endif()
+
+# CLI11 and nlohmann-json are slow to optimize and are not on a hot path, so the files that include them use these
+# options.
+set(RAFTD_CLI11_OPTIONS -O0)
+set(RAFTD_JSON_OPTIONS -O1)
+if(RAFTD_HARDEN)
+    set(RAFTD_CLI11_OPTIONS -O1)  # _FORTIFY_SOURCE requires optimization.
+elseif(RAFTD_FUZZ)
+    # Parsers are the hot path of a fuzzer. The asan preset still checks them for undefined behavior.
+    set(RAFTD_CLI11_OPTIONS -O1 -fno-sanitize=undefined)
+    set(RAFTD_JSON_OPTIONS ${RAFTD_CLI11_OPTIONS})
 endif()

@@ -1,5 +1,5 @@
-# Toolchain for another architecture of Debian, whose libraries are installed beside this machine's own: scripts/package
-# names it.
+# Toolchain file for cross-compiling to another Debian architecture with multiarch libraries. dpkg-architecture
+# provides the environment variables.
 set(CMAKE_SYSTEM_NAME Linux)
 set(CMAKE_SYSTEM_PROCESSOR $ENV{DEB_HOST_GNU_CPU})
 set(CMAKE_C_COMPILER $ENV{DEB_HOST_GNU_TYPE}-gcc)

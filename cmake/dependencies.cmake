@@ -1,15 +1,14 @@
-# Packages of Debian 12 and 13; scripts/setup installs them, and says what another system needs.
+# Finds the third-party libraries. On Debian 12 and 13, scripts/setup installs all of them.
 find_package(Threads REQUIRED)
 find_package(PkgConfig REQUIRED)
 find_package(Boost 1.81 CONFIG REQUIRED)
 find_package(Protobuf REQUIRED)
 find_package(CLI11 CONFIG REQUIRED)
+find_package(fmt 9.1 CONFIG REQUIRED)
 find_package(nlohmann_json REQUIRED)
 find_package(OpenSSL REQUIRED)
 find_package(leveldb CONFIG REQUIRED)
 pkg_check_modules(TOML REQUIRED IMPORTED_TARGET tomlplusplus)
 pkg_check_modules(XXHASH REQUIRED IMPORTED_TARGET libxxhash)
 pkg_check_modules(ZSTD REQUIRED IMPORTED_TARGET libzstd)
-if(RAFTD_TESTS)
-    find_package(GTest CONFIG REQUIRED)
-endif()
+find_program(RAFTD_OPENSSL_PROGRAM openssl REQUIRED)

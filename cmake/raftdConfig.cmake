@@ -1,4 +1,5 @@
-# find_package(raftd): raftd::client appends to a cluster and tails it; raftd::raft is the algorithm alone.
+# Package file for find_package(raftd). It defines raftd::client (static), raftd::client_shared, and raftd::raft (the
+# consensus algorithm without I/O).
 include(CMakeFindDependencyMacro)
 find_dependency(Threads)
 find_dependency(Boost 1.81 CONFIG)

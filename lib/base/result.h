@@ -99,4 +99,4 @@ inline Error error_in_file(Errc code, FileProblem problem, std::string hint = {}
 
 }  // namespace raftd
 
-#include "base/try.h"  // removed on installation (cmake/install_headers.cmake)
+#include "base/try.h"  // removed on installation (cmake/copy_public_headers.cmake)

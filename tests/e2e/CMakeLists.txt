@@ -5,9 +5,16 @@
 set(long_programs bounded catch_up chaos churn dashboard disk_fault full_disk kv net power_loss proxy running timeline)
 
 function(raftd_e2e_test name script labels)
-    add_test(NAME e2e.${name} COMMAND ${Python3_EXECUTABLE} -B ${script})
-    set_tests_properties(e2e.${name} PROPERTIES LABELS "${labels}"
-        ENVIRONMENT "RAFTD_BUILD=${PROJECT_BINARY_DIR};${ARGN}")
+    raftd_add_test(e2e.${name} LABELS ${labels} COMMAND ${Python3_EXECUTABLE} -B ${script})
+    set_tests_properties(e2e.${name} PROPERTIES ENVIRONMENT "RAFTD_BUILD=${PROJECT_BINARY_DIR};${ARGN}")
+    # These programs take longest, so ctest starts them first.
+    if(name MATCHES "^(append_tail|help|member|member_mistakes|net|start|status|why)$")
+        set_tests_properties(e2e.${name} PROPERTIES COST 1000)
+    endif()
+    # These programs run the key-value server from examples/.
+    if(name MATCHES "^(chaos|kv)$")
+        set_tests_properties(e2e.${name} PROPERTIES FIXTURES_REQUIRED examples)
+    endif()
     # These programs run commands from the documentation, which use raftctl's default ports.
     if(name MATCHES "^(running|transcript)")
         set_tests_properties(e2e.${name} PROPERTIES RESOURCE_LOCK default_ports)

@@ -1,0 +1,44 @@
+# The client logic, which runs on any implementation of the I/O interfaces, including the simulator.
+raftd_add_library(raftd_client PCH raftd_std_pch
+    SOURCES
+        appender.cpp
+        appender_run.cpp
+        backup_fetcher.cpp
+        batch.cpp
+        checkpoint.cpp
+        client.cpp
+        connection_pool.cpp
+        control.cpp
+        leader_call.cpp
+        member_call.cpp
+        member_list.cpp
+        producer.cpp
+        retention.cpp
+        sequenced_appender.cpp
+        session.cpp
+        tail_stream.cpp
+        use_check.cpp
+    PUBLIC_HEADERS
+        appender.h
+        backup_fetcher.h
+        batch.h
+        client.h
+        connection_pool.h
+        leader_call.h
+        member_call.h
+        member_list.h
+        producer.h
+        runner.h
+        sequenced_appender.h
+        session.h
+        tail_stream.h
+        types.h
+        use_check.h
+    LINK raftd_proto raftd_io)
+
+# The client on the real network.
+add_library(raftd_client_asio STATIC asio_runner.cpp)
+target_link_libraries(raftd_client_asio PUBLIC raftd_client raftd_asio)
+if(RAFTD_SANITIZE)
+    target_compile_options(raftd_client_asio PRIVATE -O0)  # Optimizing instrumented Asio code is slow.
+endif()

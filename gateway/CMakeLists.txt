@@ -1,0 +1,37 @@
+raftd_add_library(raftd_gateway PCH raftd_daemon_pch
+    SOURCES
+        api/api_docs.cpp
+        api/routes.cpp
+        backend/append_queue.cpp
+        backend/cluster_poller.cpp
+        backend/gateway_monitor.cpp
+        backend/quotas.cpp
+        backend/signer.cpp
+        backend/tail_fanout.cpp
+        gateway.cpp
+        http/append_handler.cpp
+        http/auth.cpp
+        http/control_handler.cpp
+        http/headers.cpp
+        http/middleware.cpp
+        http/read_handler.cpp
+        http/read_query.cpp
+        http/request_handler.cpp
+        http/status_handler.cpp
+        member_files.cpp
+    LINK raftd_client raftd_view raftd_conf fmt::fmt)
+
+raftd_add_program(raftgate LINK raftd_gateway raftd_asio)
+
+# The dashboard's Content-Security-Policy allows only the inline script and style, identified by their hashes.
+raftd_read_page(page.html html)
+raftd_csp_hash("${html}" script script_hash)
+raftd_csp_hash("${html}" style style_hash)
+file(CONFIGURE OUTPUT ${RAFTD_GENERATED_DIR}/gateway/page_html.h @ONLY CONTENT [[
+// Generated from gateway/page.html. Do not edit.
+#pragma once
+namespace raftd::gateway {
+inline constexpr char kPageScript[] = "@script_hash@", kPageStyle[] = "@style_hash@";
+inline constexpr char kPageHtml[] = R"page(@html@)page";
+}  // namespace raftd::gateway
+]])

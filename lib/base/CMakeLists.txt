@@ -1,0 +1,35 @@
+raftd_add_library(raftd_base PCH raftd_std_pch
+    SOURCES
+        bytes.cpp
+        check.cpp
+        checksum.cpp
+        entry.cpp
+        features.cpp
+        log.cpp
+        principal.cpp
+        uuid.cpp
+    PUBLIC_HEADERS
+        alarm.h
+        bytes.h
+        check.h
+        checksum.h
+        codec.h
+        configuration.h
+        durable_end.h
+        entry.h
+        features.h
+        histogram.h
+        instant.h
+        log.h
+        principal.h
+        printable.h
+        random.h
+        reason.h
+        result.h
+        try.h
+        types.h
+        uuid.h
+    LINK Boost::headers PkgConfig::XXHASH)
+
+# The upgrade tests replace this object file with a build that has a higher feature level.
+set_source_files_properties(features.cpp PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON)

@@ -1,0 +1,24 @@
+set(generated ${RAFTD_GENERATED_DIR}/proto/control.pb)
+add_custom_command(OUTPUT ${generated}.cc ${generated}.h DEPENDS control.proto protobuf::protoc VERBATIM
+    COMMAND protobuf::protoc -I ${PROJECT_SOURCE_DIR}/lib --cpp_out ${RAFTD_GENERATED_DIR}
+            ${CMAKE_CURRENT_SOURCE_DIR}/control.proto)
+set_property(GLOBAL APPEND PROPERTY RAFTD_PUBLIC_HEADERS ${generated}.h)
+
+add_library(raftd_pb STATIC ${generated}.cc)
+target_link_libraries(raftd_pb PUBLIC protobuf::libprotobuf)
+target_include_directories(raftd_pb SYSTEM PUBLIC ${RAFTD_GENERATED_DIR})
+target_compile_options(raftd_pb PRIVATE -w)
+# In development and fuzz builds, optimizing the generated code costs more time than it saves in the tests.
+if(RAFTD_FUZZ OR (RAFTD_DCHECK AND NOT RAFTD_HARDEN AND NOT RAFTD_SANITIZE))
+    target_compile_options(raftd_pb PRIVATE -O0)
+endif()
+
+raftd_add_library(raftd_proto PCH raftd_std_pch
+    SOURCES
+        frame.cpp
+    PUBLIC_HEADERS
+        client.h
+        errors.h
+        frame.h
+        peer.h
+    LINK raftd_base raftd_pb)

@@ -1,0 +1,30 @@
+raftd_add_library(raftd_view PCH raftd_daemon_pch
+    SOURCES
+        advice.cpp
+        alarms.cpp
+        cluster.cpp
+        diagnosis.cpp
+        errors.cpp
+        events.cpp
+        gateways.cpp
+        json.cpp
+        metrics.cpp
+        position.cpp
+        records.cpp
+        summary.cpp
+        text.cpp
+        timeline/event_order.cpp
+        timeline/incident.cpp
+        timeline/page.cpp
+        top.cpp
+    LINK raftd_proto raftd_conf fmt::fmt)
+
+# The timeline page is opened as a local file, so it needs no Content-Security-Policy.
+raftd_read_page(timeline/page.html html)
+file(CONFIGURE OUTPUT ${RAFTD_GENERATED_DIR}/view/timeline/page_html.h @ONLY CONTENT [[
+// Generated from lib/view/timeline/page.html. Do not edit.
+#pragma once
+namespace raftd::view {
+inline constexpr char kRunPage[] = R"page(@html@)page";
+}  // namespace raftd::view
+]])

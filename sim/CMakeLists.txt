@@ -1,0 +1,56 @@
+raftd_add_library(raftd_sim PCH raftd_daemon_pch
+    SOURCES
+        actors/backup.cpp
+        actors/bit_rot.cpp
+        actors/change_plan.cpp
+        actors/client.cpp
+        actors/cluster.cpp
+        actors/cluster_bootstrap.cpp
+        actors/cluster_checks.cpp
+        actors/control_client.cpp
+        actors/corruption_injector.cpp
+        actors/fault_injector.cpp
+        actors/fault_injector_disk.cpp
+        actors/knobs.cpp
+        actors/log_operator.cpp
+        actors/member_operator.cpp
+        actors/membership_churn.cpp
+        actors/progress_checker.cpp
+        actors/schedule.cpp
+        actors/source_cluster.cpp
+        checks/client_oracle.cpp
+        checks/config_checker.cpp
+        checks/coverage.cpp
+        checks/describe_frame.cpp
+        checks/invariant_checker.cpp
+        checks/invariant_checker_frames.cpp
+        checks/log_time_checker.cpp
+        checks/read_index_checker.cpp
+        commands.cpp
+        history/explain.cpp
+        history/history.cpp
+        revision.cpp
+        shrink.cpp
+        simulation.cpp
+        world/disk.cpp
+        world/endpoint.cpp
+        world/file_image.cpp
+        world/files.cpp
+        world/kernel.cpp
+        world/machine.cpp
+        world/network.cpp
+        world/network_delivery.cpp
+        world/process_exit.cpp
+        world/storage.cpp
+        world/storage_crash.cpp
+        world/store.cpp
+    LINK raftd_daemon raftd_client raftd_view fmt::fmt)
+
+raftd_add_program(raftsim LINK raftd_sim)
+
+# A seed reproduces a run only with the same code, so raftsim reports its commit. The fixed length makes the
+# abbreviation the same in every clone. The revision is empty outside a Git checkout.
+execute_process(COMMAND git -C ${PROJECT_SOURCE_DIR} rev-parse --short=10 HEAD
+                OUTPUT_VARIABLE revision OUTPUT_STRIP_TRAILING_WHITESPACE ERROR_QUIET)
+set_source_files_properties(revision.cpp PROPERTIES SKIP_PRECOMPILE_HEADERS ON
+    COMPILE_DEFINITIONS "RAFTD_REVISION=\"${revision}\";RAFTD_VERSION=\"${PROJECT_VERSION}\"")

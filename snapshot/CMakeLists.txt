@@ -1,0 +1,34 @@
+raftd_add_library(raftd_snapshot PCH raftd_fmt_pch
+    SOURCES
+        archive.cpp
+        archive_list.cpp
+        archive_reader.cpp
+        backup/backup_reader.cpp
+        backup/restore.cpp
+        backup/restored_state.cpp
+        backup/tar.cpp
+        chunk_verifier.cpp
+        datadir/boots.cpp
+        datadir/cluster_config.cpp
+        datadir/data_dir.cpp
+        datadir/identity.cpp
+        fetched_file.cpp
+        incoming.cpp
+        sha256.cpp
+        snapshot_dir.cpp
+        state/leveldb_store.cpp
+        state/state_format.cpp
+        state/store.cpp
+        state_file.cpp
+    LINK raftd_io fmt::fmt nlohmann_json::nlohmann_json OpenSSL::Crypto)
+target_link_libraries(raftd_snapshot PRIVATE leveldb::leveldb PkgConfig::ZSTD)
+
+# The files that include the JSON parser form their own unity batch, with less optimization.
+add_library(raftd_json OBJECT
+    datadir/address_hints.cpp
+    genesis.cpp
+    snapshot_manifest.cpp)
+raftd_unity_build(raftd_json ${RAFTD_UNITY_FILES})
+target_link_libraries(raftd_json PRIVATE raftd_io fmt::fmt nlohmann_json::nlohmann_json OpenSSL::Crypto)
+target_compile_options(raftd_json PRIVATE ${RAFTD_JSON_OPTIONS})
+target_sources(raftd_snapshot PRIVATE $<TARGET_OBJECTS:raftd_json>)

@@ -1,0 +1,24 @@
+# Benchmark programs. scripts/bench builds them on demand.
+
+# bench_floor replicates records without Raft, as a baseline. bench_load generates load for raftd or the baseline.
+add_library(raftd_load STATIC EXCLUDE_FROM_ALL load.cpp)
+target_link_libraries(raftd_load PUBLIC raftd_proto fmt::fmt Threads::Threads)
+add_executable(bench_floor EXCLUDE_FROM_ALL floor.cpp)
+target_link_libraries(bench_floor PRIVATE raftd_load)
+add_executable(bench_load EXCLUDE_FROM_ALL load_main.cpp)
+target_link_libraries(bench_load PRIVATE raftd_load)
+
+# Writes long logs in the real on-disk formats. test_daemon also links this library.
+add_library(raftd_long_log STATIC EXCLUDE_FROM_ALL long_log.cpp)
+target_link_libraries(raftd_long_log PUBLIC raftd_daemon raftd_asio)
+target_precompile_headers(raftd_long_log REUSE_FROM raftd_daemon_pch)
+add_executable(bench_long_log EXCLUDE_FROM_ALL long_log_main.cpp)
+target_link_libraries(bench_long_log PRIVATE raftd_long_log)
+
+# Measures random reads over one client connection.
+add_executable(bench_reads EXCLUDE_FROM_ALL reads_main.cpp)
+target_link_libraries(bench_reads PRIVATE raftd_client_asio raftd_long_log)
+
+# Measures the archiving throughput of one thread.
+add_executable(bench_archive EXCLUDE_FROM_ALL archive.cpp)
+target_link_libraries(bench_archive PRIVATE raftd_snapshot raftd_asio)

@@ -1,0 +1,26 @@
+# Tests of complete clusters in the simulator.
+raftd_add_unit_tests(cluster LONG START_EARLY BUSY
+    SOURCES
+        backup_test.cpp
+        catch_up_test.cpp
+        certificates_test.cpp
+        client_requests_test.cpp
+        clock_skew_test.cpp
+        corrupt_source_test.cpp
+        disk_faults_test.cpp
+        disk_usage_test.cpp
+        durable_end_test.cpp
+        gateway_test.cpp
+        log_repair_test.cpp
+        many_archives_test.cpp
+        membership_change_test.cpp
+        peer_address_test.cpp
+        recovery_test.cpp
+        retention_test.cpp
+        snapshot_repair_test.cpp
+        snapshot_test.cpp
+        state_store_test.cpp
+        tail_test.cpp
+        topology_test.cpp
+        verify_test.cpp
+    LINK raftd_sim raftd_gateway)

@@ -1,0 +1,48 @@
+# Installs raftd into a private prefix, and builds and runs applications against that prefix.
+set(prefix ${PROJECT_BINARY_DIR}/installed)
+set(python ${Python3_EXECUTABLE} -B)
+set(here ${CMAKE_CURRENT_SOURCE_DIR})
+
+raftd_add_test(install.tree LABELS install
+    COMMAND ${CMAKE_COMMAND} --install ${PROJECT_BINARY_DIR} --prefix ${prefix}
+    PROPERTIES FIXTURES_SETUP installed)
+
+# An application that links instrumented libraries needs the matching runtime library.
+set(instrumentation "")
+if(RAFTD_SANITIZE)
+    set(instrumentation "-DCMAKE_CXX_FLAGS=-fsanitize=${RAFTD_SANITIZE} -fno-sanitize-recover=all")
+elseif(RAFTD_COVERAGE)
+    set(instrumentation -DCMAKE_EXE_LINKER_FLAGS=${RAFTD_COVERAGE_FLAG})
+endif()
+raftd_add_test(install.examples LABELS install long
+    COMMAND ${CMAKE_CTEST_COMMAND} --build-and-test ${PROJECT_SOURCE_DIR}/examples ${PROJECT_BINARY_DIR}/examples
+        --build-generator Ninja --build-noclean --build-options -DCMAKE_PREFIX_PATH=${prefix}
+        -DCMAKE_BUILD_TYPE=Debug -DCMAKE_CXX_COMPILER=${CMAKE_CXX_COMPILER} ${instrumentation}
+        "-DCMAKE_CXX_COMPILER_LAUNCHER=${CMAKE_CXX_COMPILER_LAUNCHER}"
+        --test-command ${PROJECT_BINARY_DIR}/examples/elect
+    PROPERTIES FIXTURES_REQUIRED installed FIXTURES_SETUP examples)
+
+raftd_add_test(install.application LABELS install long
+    COMMAND ${python} ${here}/application_test.py ${prefix} ${CMAKE_CXX_COMPILER} ${PROJECT_SOURCE_DIR}
+    PROPERTIES FIXTURES_REQUIRED installed)
+
+raftd_add_test(install.election LABELS install long
+    COMMAND ${python} ${here}/election_test.py ${PROJECT_BINARY_DIR}/examples/election
+    PROPERTIES FIXTURES_REQUIRED examples)
+
+# Builds examples/append.cpp in a project that embeds raftd with FetchContent. To save CPU time, only the client is
+# built, without optimization or debug information.
+raftd_add_test(install.subproject LABELS install long
+    COMMAND nice ${CMAKE_CTEST_COMMAND} --build-and-test ${here}/subproject ${PROJECT_BINARY_DIR}/subproject
+        --build-generator Ninja --build-noclean --build-target append
+        --build-options -DCMAKE_CXX_COMPILER=${CMAKE_CXX_COMPILER} -DCMAKE_CXX_FLAGS=-O0 -DRAFTD_DEBUG_INFO=0)
+
+# These tests run scripts/package on the current preset.
+string(REPLACE ${PROJECT_SOURCE_DIR}/build- "" preset ${PROJECT_BINARY_DIR})
+foreach(name package machines)
+    raftd_add_test(install.${name} LABELS install long START_EARLY
+        COMMAND ${python} ${here}/${name}_test.py ${PROJECT_SOURCE_DIR} ${preset}
+        PROPERTIES RESOURCE_LOCK package_directory ENVIRONMENT PYTHONDONTWRITEBYTECODE=1)
+endforeach()
+# The cluster in the container image uses the default ports.
+set_property(TEST install.package APPEND PROPERTY RESOURCE_LOCK default_ports)

@@ -1,0 +1,6 @@
+raftd_add_unit_tests(base
+    SOURCES
+        checksum_test.cpp
+        entry_test.cpp
+        histogram_test.cpp
+    LINK raftd_base)

@@ -1,0 +1,20 @@
+raftd_add_unit_tests(cli BATCH_SIZE 20
+    SOURCES
+        archive_differences_test.cpp
+        backup_file_test.cpp
+        bundle_test.cpp
+        certificate_authority_test.cpp
+        cluster_view_test.cpp
+        command_test.cpp
+        discover_test.cpp
+        disk_probe_test.cpp
+        divergence_test.cpp
+        flags_test.cpp
+        fsck_test.cpp
+        incident_test.cpp
+        member_edit_test.cpp
+        membership_test.cpp
+        recover_test.cpp
+        restore_test.cpp
+        resume_skipper_test.cpp
+    LINK raftd_cli raftd_sim)

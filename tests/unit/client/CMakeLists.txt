@@ -1,0 +1,12 @@
+raftd_add_unit_tests(client
+    SOURCES
+        appender_test.cpp
+        client_test.cpp
+        control_request_test.cpp
+        malformed_response_test.cpp
+        named_producer_test.cpp
+        producer_faults_test.cpp
+        producer_test.cpp
+        sequenced_appender_test.cpp
+        tail_test.cpp
+    LINK raftd_client raftd_fake_cluster)

@@ -1,0 +1,7 @@
+raftd_add_unit_tests(conf
+    SOURCES
+        edit_test.cpp
+        load_test.cpp
+        tokens_test.cpp
+        units_test.cpp
+    LINK raftd_conf)

@@ -1,0 +1,8 @@
+raftd_add_unit_tests(gateway
+    SOURCES
+        append_test.cpp
+        auth_test.cpp
+        limits_test.cpp
+        read_test.cpp
+        routes_test.cpp
+    LINK raftd_gateway raftd_fake_cluster)

@@ -1,0 +1,7 @@
+raftd_add_unit_tests(sim LONG BUSY
+    SOURCES
+        history_test.cpp
+        network_test.cpp
+        shrink_test.cpp
+        storage_test.cpp
+    LINK raftd_sim)

@@ -1,0 +1,18 @@
+raftd_add_unit_tests(snapshot
+    SOURCES
+        address_hints_test.cpp
+        archive_compression_test.cpp
+        archive_test.cpp
+        backup_reader_test.cpp
+        boots_test.cpp
+        chunk_verifier_test.cpp
+        crash_test.cpp
+        data_dir_test.cpp
+        fault_env.cpp
+        fetched_file_test.cpp
+        field_validation_test.cpp
+        forged_archive_test.cpp
+        restore_test.cpp
+        snapshot_dir_test.cpp
+        store_test.cpp
+    LINK raftd_snapshot raftd_sim leveldb::leveldb PkgConfig::ZSTD)
