@@ -2,18 +2,14 @@
 raftd_add_library(raftd_client PCH raftd_std_pch
     SOURCES
         appender.cpp
-        appender_run.cpp
         backup_fetcher.cpp
         batch.cpp
-        checkpoint.cpp
         client.cpp
         connection_pool.cpp
-        control.cpp
         leader_call.cpp
         member_call.cpp
         member_list.cpp
         producer.cpp
-        retention.cpp
         sequenced_appender.cpp
         session.cpp
         tail_stream.cpp

@@ -36,7 +36,6 @@ raftd_add_library(raftd_daemon PCH raftd_daemon_pch
         peers/handshake.cpp
         peers/peer_codec.cpp
         peers/peers.cpp
-        peers/peers_handshake.cpp
         pump.cpp
         shutdown.cpp
         startup.cpp
@@ -46,12 +45,9 @@ raftd_add_library(raftd_daemon PCH raftd_daemon_pch
         state/evicted_producers.cpp
         state/producer_table.cpp
         state/retention.cpp
-        state/retention_codec.cpp
         state/state.cpp
-        state/state_codec.cpp
         storage/auto_trimmer.cpp
         storage/compaction.cpp
-        storage/compaction_space.cpp
         storage/divergence_detector.cpp
         storage/entry_fetcher.cpp
         storage/file_fetcher.cpp

@@ -5,12 +5,9 @@ raftd_add_library(raftd_sim PCH raftd_daemon_pch
         actors/change_plan.cpp
         actors/client.cpp
         actors/cluster.cpp
-        actors/cluster_bootstrap.cpp
-        actors/cluster_checks.cpp
         actors/control_client.cpp
         actors/corruption_injector.cpp
         actors/fault_injector.cpp
-        actors/fault_injector_disk.cpp
         actors/knobs.cpp
         actors/log_operator.cpp
         actors/member_operator.cpp
@@ -23,7 +20,6 @@ raftd_add_library(raftd_sim PCH raftd_daemon_pch
         checks/coverage.cpp
         checks/describe_frame.cpp
         checks/invariant_checker.cpp
-        checks/invariant_checker_frames.cpp
         checks/log_time_checker.cpp
         checks/read_index_checker.cpp
         commands.cpp
@@ -39,10 +35,8 @@ raftd_add_library(raftd_sim PCH raftd_daemon_pch
         world/kernel.cpp
         world/machine.cpp
         world/network.cpp
-        world/network_delivery.cpp
         world/process_exit.cpp
         world/storage.cpp
-        world/storage_crash.cpp
         world/store.cpp
     LINK raftd_daemon raftd_client raftd_view fmt::fmt)
 

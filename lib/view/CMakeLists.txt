@@ -11,7 +11,6 @@ raftd_add_library(raftd_view PCH raftd_daemon_pch
         metrics.cpp
         position.cpp
         records.cpp
-        summary.cpp
         text.cpp
         timeline/event_order.cpp
         timeline/incident.cpp

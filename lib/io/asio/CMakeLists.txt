@@ -9,7 +9,6 @@ raftd_add_library(raftd_asio
         files.cpp
         frame_reader.cpp
         health_probe.cpp
-        http_accept.cpp
         http_connection.cpp
         http_parser.cpp
         http_server.cpp
