@@ -132,7 +132,7 @@ def main():
     parser.add_argument("--require-all", action="store_true")
     parser.add_argument("pattern", nargs="?")
     options = parser.parse_intermixed_args()
-    os.environ.pop("RAFTD_TIER", None)  # tests/e2e/CMakeLists.txt sets the variable for the tests that need it
+    os.environ.pop("RAFTD_TIER", None)  # CMake sets the variable for the tests that need it
     ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.default_int_handler)

@@ -20,8 +20,8 @@ import subprocess
 import sys
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
-EXPLAINED = ("raft", "wal", "snapshot", "proto", "daemon")
-PRODUCT = (*EXPLAINED, "base", "io", "client", "gate", "conf", "view", "cli")
+EXPLAINED = ("raft", "wal", "snapshot", "lib/proto", "daemon")
+PRODUCT = (*EXPLAINED, "lib/base", "lib/io", "client", "gateway", "conf", "lib/view", "cli")
 QUOTED_MAX = 56  # characters of a condition: with its function it fits into a line
 # A branch has the number of times that it was true in the place of `count`, and one more field for false.
 Region = collections.namedtuple("Region", "begin end count false file expands kind")
@@ -42,11 +42,16 @@ class Place:
         return f"{self.file}:{self.line}: {self.what}"
 
 
+def directory_of(file):
+    """Returns the source directory of `file`, such as "daemon" or "lib/io"."""
+    return "/".join(file.split("/")[:2 if file.startswith("lib/") else 1])
+
+
 @functools.cache
 def of_product(path):
     """Its name in the tree, or None if it is a test, a library's header or generated."""
     name = path.removeprefix(f"{ROOT}/")
-    return name if name.split("/")[0] in PRODUCT else None
+    return name if directory_of(name) in PRODUCT else None
 
 
 @functools.cache

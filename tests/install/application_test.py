@@ -1,7 +1,7 @@
-"""The installed C++ library as an application meets it. Each header compiles alone, beside the application's own
-lib/base/types.h, and gives it no macro: raftd's own words are macros in two headers only, which no other one includes.
-pkg-config knows how to link with the static library and the shared one, which shows only what is ours; the program in
-docs/cpp.md compiles, and an endpoint that is none is refused at once. All that names the version names the same one.
+"""Tests the installed C++ library from an application's point of view.
+
+Each header must compile alone, next to the application's own base/types.h, and only MACRO_HEADERS may define macros.
+The programs in docs/cpp.md must link with both pkg-config packages, and all version numbers must agree.
 
 usage: application_test.py PREFIX COMPILER TREE
 """
@@ -13,7 +13,7 @@ import subprocess
 import sys
 import tempfile
 
-FOR_THOSE_WHO_ASK = {"lib/base/try.h", "lib/base/check.h"}
+MACRO_HEADERS = {"base/try.h", "base/check.h"}
 PREFIX, COMPILER, TREE = map(os.path.abspath, sys.argv[1:4])
 HEADERS = f"{PREFIX}/include/raftd/"
 SHARED = next(pathlib.Path(PREFIX).rglob("libraftd.so.*"))
@@ -46,11 +46,11 @@ def check_headers():
         os.mkdir(f"{own}/base")
         pathlib.Path(f"{own}/base/types.h").write_text("#error the application's own\n", encoding="utf-8")
         for header, text in zip(headers, pool.map(lambda header: preprocessed(header, own), headers)):
-            assert header in FOR_THOSE_WHO_ASK or not macros(text), f"<raftd/{header}> defines {macros(text)}"
+            assert header in MACRO_HEADERS or not macros(text), f"<raftd/{header}> defines {macros(text)}"
     print(f"{len(headers)} headers")
 
 
-def said(*command):
+def output_of(*command):
     folder = next(pathlib.Path(PREFIX).rglob("pkgconfig"))
     return subprocess.run(command, text=True, capture_output=True, check=True,
                           env=dict(os.environ, PKG_CONFIG_PATH=str(folder))).stdout
@@ -61,14 +61,14 @@ def check_version():
         return re.search(pattern, pathlib.Path(path).read_text(encoding="utf-8"), re.M)[1]
     named = {
         "CHANGELOG.md": found(f"{TREE}/CHANGELOG.md", r"^## .*?(\d+\.\d+\.\d+)"),
-        "pkg-config": said("pkg-config", "--modversion", "raftd").strip(),
+        "pkg-config": output_of("pkg-config", "--modversion", "raftd").strip(),
         "docs/cpp.md": found(f"{TREE}/docs/cpp.md", r"/libraftd(\d\S+)_"),
         SHARED.name: SHARED.name.removeprefix("libraftd.so."),
         "CMake": found(next(pathlib.Path(PREFIX).rglob("raftdConfigVersion.cmake")), r'^set\(PACKAGE_VERSION "(.*)"\)'),
     }
     for program in ("raftd", "raftctl", "raftgate", "raftsim"):
         for flag in ("--version", "-V"):
-            named[f"{program} {flag}"] = re.match(rf"{program} ([^\s,]+)", said(f"{PREFIX}/bin/{program}", flag))[1]
+            named[f"{program} {flag}"] = re.match(rf"{program} ([^\s,]+)", output_of(f"{PREFIX}/bin/{program}", flag))[1]
     version = found(f"{TREE}/CMakeLists.txt", r"^project\(raftd VERSION (\S+)")
     others = {where: name for where, name in named.items() if name != version}
     assert not others, f"this is version {version}, but {others}"
@@ -84,7 +84,7 @@ int main(int, char** arguments) {
     boost::asio::steady_timer timer(context, std::chrono::milliseconds(1));
     timer.async_wait([](auto) { std::puts("timer"); });
     context.run();
-    raftd::client::SessionOptions options;
+    raftd::client::ClientOptions options;
     options.endpoints = {"127.0.0.1:9"};
     options.tls = arguments[1];
     options.timeout = raftd::milliseconds(10);
@@ -96,7 +96,7 @@ int main(int, char** arguments) {
 
 def check_link(package, loads):
     """An application built with `package` needs our library at run time, or it doesn't."""
-    flags = said("pkg-config", "--cflags", "--libs", package).split()
+    flags = output_of("pkg-config", "--cflags", "--libs", package).split()
     with tempfile.TemporaryDirectory() as into:
         page = pathlib.Path(TREE, "docs/cpp.md").read_text(encoding="utf-8")
         sources = [*re.findall(r"```cpp\n(.*?)```", page, re.S), OWN_ASIO]
@@ -106,7 +106,7 @@ def check_link(package, loads):
         for source, output in (*((f"{into}/{number}.cpp", f"{into}/{number}") for number in range(len(sources))),
                                (f"{TREE}/examples/append.cpp", program)):
             subprocess.run([COMPILER, "-std=c++20", "-Wall", "-Wextra", source, "-o", output, *flags], check=True)
-        needed = re.findall(r"NEEDED.*\[(libraftd.*)\]", said("readelf", "-d", program))
+        needed = re.findall(r"NEEDED.*\[(libraftd.*)\]", output_of("readelf", "-d", program))
         assert needed == loads, f"built with {package}, the program needs {needed}"
         there = dict(os.environ, LD_LIBRARY_PATH=str(SHARED.parent))
         subprocess.run([f"{PREFIX}/bin/raftctl", "init", "demo", "--tls"], cwd=into, capture_output=True, check=True)
@@ -119,7 +119,7 @@ def check_link(package, loads):
 
 def check_symbols():
     """An application may have another Boost than the one in our library."""
-    shown = said("nm", "-DC", "--defined-only", SHARED).splitlines()
+    shown = output_of("nm", "-DC", "--defined-only", SHARED).splitlines()
     foreign = [line for line in shown if not re.search(r"\braftd::|RAFTD_", line)]
     assert len(shown) > 1000 and not foreign, foreign[:10]
 

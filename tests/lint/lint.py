@@ -1,15 +1,16 @@
 #!/usr/bin/env python3
-"""The rules of this tree that a compiler doesn't check: who may include whom, where threads and clocks may be,
-how long things may get. What documents and comments must keep is in documents.py, retired words are in words.py.
+"""Checks the rules that a compiler cannot check, such as layering, the use of threads and clocks, and length limits.
+documents.py contains the rules for documentation and comments.
 
-usage: lint.py [--root DIR]         checks the tree; prints file:line: rule: what (reason), exits 1 on a finding
-       lint.py --self-test          plants a violation of each rule in an empty tree and sees it found
-       lint.py --purity LIBRARY     checks that libraft.a asks the system for nothing (clock, threads, files, ...)
-       lint.py --list               prints the rules and their reasons
+usage: lint.py [--root DIR]         check the tree, print each finding, and exit with 1 if there are any
+       lint.py --self-test          verify that each rule detects an example violation
+       lint.py --purity LIBRARY     check that libraft.a uses no clocks, threads, files or sockets
+       lint.py --list               print the rules and their reasons
 """
 
 import argparse
 import fnmatch
+import os
 import pathlib
 import re
 import subprocess
@@ -17,10 +18,9 @@ import sys
 import tempfile
 
 import documents  # noqa: F401 (registers its rules)
-import words  # noqa: F401
 from tree import RULES, Tree, rule, word_rule
 
-# Who may include whom. A folder may always include itself; tests/ may include everything.
+# The layers that each layer may include, named as in #include lines. Tests may include everything.
 LAYERS = {
     "base": [],
     "raft": ["base"],
@@ -30,25 +30,31 @@ LAYERS = {
     "proto": ["base"], "conf": ["base"],
     "daemon": ["raft", "wal", "snapshot", "proto", "conf", "io", "base"],
     "client": ["proto", "io", "base"],
-    "lib/io/asio": ["io", "proto", "base"],
+    "io/asio": ["io", "proto", "base"],
     "sim": ["daemon", "client", "view", "io", "raft", "wal", "snapshot", "proto", "conf", "base"],
     "view": ["conf", "proto", "base"],
-    "gate": ["view", "client", "conf", "proto", "io", "base"],
-    "cli": ["view", "client", "proto", "io", "lib/io/asio", "conf", "snapshot", "wal", "raft", "base"],
+    "gateway": ["view", "client", "conf", "proto", "io", "base"],
+    "cli": ["view", "client", "proto", "io", "io/asio", "conf", "snapshot", "wal", "raft", "base"],
 }
-# The rooms of large folders, lowest first, and what of the folder itself they may include; it may include them all.
-ROOMS = {"daemon": ("state peers log files clients", "context events log_clock part"),
-         "cli": ("text files cluster commands", ""),
-         "sim": ("history world checks actors", "")}
-# The places where a world is chosen.
-LAYER_EXCEPTIONS = {"daemon/main.cpp": ["lib/io/asio"], "gateway/main.cpp": ["lib/io/asio"],
-                    "gateway/credential_reloader.h": ["lib/io/asio"], "client/asio_runner*": ["lib/io/asio"]}
+# For each large layer: its subdirectories from lowest to highest, and the top-level headers that they may include.
+SUBDIRECTORIES = {
+    "cli": ("framework files local cluster records membership commands", ""),
+    "daemon": ("state peers log storage clients", "component context event_log log_clock"),
+    "gateway": ("api backend http", ""),
+    "sim": ("history world checks actors", ""),
+    "snapshot": ("state datadir backup", "*"),
+}
+# These files choose the real implementation of the I/O interfaces.
+ASIO_USERS = ["daemon/main.cpp", "gateway/main.cpp", "client/asio_runner*"]
+# The directories that make up the installed libraries.
+INSTALLED = ["lib/base/*", "lib/io/*", "lib/proto/*", "client/*", "raft/*"]
 
-# Headers that cost seconds a file: where they may be, and never two of them in one file.
+# Headers that take seconds to compile, and the files that may include them.
 HEAVY = {
     "boost/beast": ["lib/io/asio/http_parser.cpp"],
     "boost/asio": ["lib/io/asio/*", "client/asio_runner*"],
-    "CLI/": ["cli/framework/flags.cpp", "conf/argument_parser.h", "examples/kv/*main.cpp"],
+    "CLI/": ["cli/framework/flags.cpp", "sim/*main.cpp", "daemon/main.cpp", "gateway/main.cpp",
+             "examples/kv/*main.cpp"],
     "toml++/": ["conf/*", "examples/kv/cluster_file.cpp"],
     "nlohmann/": ["snapshot/*", "daemon/*", "cli/*", "examples/kv/*"],
     "openssl/": ["snapshot/*", "lib/base/*", "lib/io/asio/tls*", "cli/files/authority.cpp", "conf/tokens.cpp",
@@ -59,53 +65,74 @@ HEAVY = {
 
 FILE_LINES_MAX = 800
 FUNCTION_LINES_MAX = 60
-COLUMNS_MAX = 120  # the formatter aims at 110
+COLUMNS_MAX = 120  # clang-format wraps at 110.
 
-# What libraft.a may not ask for, as patterns of symbol names.
+# Symbols that libraft.a must not reference.
 IMPURE = (r"^(clock_gettime|gettimeofday|time|nanosleep|usleep|sleep|pthread_\w+|open|open64|openat|read|write"
           r"|pread\w*|pwrite\w*|close|fsync|fdatasync|socket|connect|send|recv\w*|poll|epoll_\w+|getenv|rand"
           r"|random|srand|getpid|syscall|printf|puts|fopen|fwrite|fprintf|_ZNSt6chrono.*|_ZNSt13random_device.*"
           r"|_ZNSt6thread.*|_ZNSt18condition_variable.*|_ZSt4cout|_ZSt4cerr)$")
 
 
-def folder_of(path):
-    return "lib/io/asio" if path.startswith("lib/io/asio/") else path.split("/")[0]
+def matches(path, patterns):
+    return any(fnmatch.fnmatch(path, pattern) for pattern in patterns)
 
 
-def goes_up(path, included):
-    """Within a folder: from a room to what stands above it."""
-    (folder, *inside), (_, *target) = path.split("/"), included.removesuffix(".h").split("/")
-    order, shared = (names.split() for names in ROOMS.get(folder, ("", "")))
-    if len(inside) < 2 or not order:
+def layer_of(path):
+    """Returns the layer of a source file or of the path in an #include line."""
+    path = path.removeprefix("lib/")
+    return "io/asio" if path.startswith("io/asio/") else path.split("/")[0]
+
+
+def includes_upward(path, included):
+    """Returns True if a file in a subdirectory includes a header that is higher in the same layer."""
+    (layer, *source), (_, *target) = path.split("/"), included.removesuffix(".h").split("/")
+    order, shared = (names.split() for names in SUBDIRECTORIES.get(layer, ("", "")))
+    if len(source) < 2 or not order:
         return False
-    return target[0] not in shared if len(target) < 2 else order.index(target[0]) > order.index(inside[0])
+    if len(target) < 2:
+        return not matches(target[0], shared)
+    return not {source[0], target[0]} <= set(order) or order.index(target[0]) > order.index(source[0])
 
 
-@rule("layers", "arrows point one way, so that raft/ and wal/ can be read, tested and used alone",
-      {"raft/a.cpp": '// A.\n#include "wal/wal.h"\n'})
+@rule("layers", "dependencies point in one direction, so that each layer can be read and tested alone",
+      {"lib/base/a.cpp": '// A.\n#include "io/disk.h"\n'})
 def layers(tree):
-    for path, lines in tree.code():
-        folder = folder_of(path)
-        if folder not in LAYERS:
+    for path, lines in tree.code(outside=["tests/*", "examples/*"]):
+        layer = layer_of(path)
+        if layer not in LAYERS:
+            yield path, 1, f"{layer} is not listed in LAYERS"
             continue
-        allowed = [folder] + LAYERS[folder]
-        for pattern, more in LAYER_EXCEPTIONS.items():
-            if fnmatch.fnmatch(path, pattern):
-                allowed = allowed + more
+        allowed = [layer, *LAYERS[layer], *(["io/asio"] if matches(path, ASIO_USERS) else [])]
         for number, line in enumerate(lines, 1):
-            included = re.match(r'#include "([^"]+)"', line)
-            if not included:
+            if not (included := re.match(r'#include "([^"]+)"', line)):
                 continue
-            target = folder_of(included.group(1))
-            if "/" not in included.group(1):
-                yield path, number, f'include "{included.group(1)}" by its path from the root'
+            target = layer_of(included[1])
+            if "/" not in included[1] or included[1].startswith("lib/"):
+                yield path, number, f'include "{included[1]}" by a path that starts with its layer'
             elif target not in allowed:
-                yield path, number, f"{folder} may not include {target}"
-            elif target == folder and goes_up(path, included.group(1)):
-                yield path, number, "may not include what stands above it"
+                yield path, number, f"{layer} may not include {target}"
+            elif target == layer and includes_upward(path, included[1]):
+                yield path, number, f"including {included[1]} violates the order in SUBDIRECTORIES"
 
 
-@rule("heavy", "these headers cost seconds each: one place for each, never two in a file",
+word_rule("fmt", "the installed libraries do not depend on fmt",
+          {"client/a.cpp": '// A.\n#include "base/format.h"\n'},
+          r'#include [<"](fmt/|base/format\.h)|\bfmt::', outside=["lib/base/format.h"], inside=INSTALLED)
+
+
+@rule("sources", "a source file that no CMakeLists.txt lists is silently not compiled",
+      {"wal/a.cpp": "// A.\n", "wal/CMakeLists.txt": "raftd_add_library(raftd_wal SOURCES b.cpp)\n"})
+def sources(tree):
+    listed = {os.path.normpath(os.path.join(os.path.dirname(path), name))
+              for path, text in tree.matching("*CMakeLists.txt") for name in re.findall(r"[\w./]+\.cpp", text)}
+    for path, _ in tree.matching("*.cpp"):
+        # raftd_add_program() and raftd_add_fuzz_test() derive the names of their source files.
+        if path not in listed and not matches(path, ["*/main.cpp", "tests/fuzz/*_fuzz.cpp"]):
+            yield path, 1, "not listed in a CMakeLists.txt"
+
+
+@rule("heavy", "these headers are slow to compile, so only a few files may include them, one per file",
       {"daemon/a.cpp": "// A.\n#include <boost/asio/io_context.hpp>\n"})
 def heavy(tree):
     for path, lines in tree.code(outside=["tests/*"]):
@@ -115,7 +142,7 @@ def heavy(tree):
             for prefix, where in HEAVY.items():
                 if included and included.group(1).startswith(prefix):
                     seen.add(prefix)
-                    seen.discard("openssl/")  # the cheapest of them
+                    seen.discard("openssl/")  # OpenSSL is cheap enough to combine with another.
                     if not any(fnmatch.fnmatch(path, pattern) for pattern in where):
                         yield path, number, f"{included.group(1)} belongs in {' '.join(where)}"
                     if len(seen) > 1:
@@ -130,13 +157,13 @@ word_rule("threads", "one loop thread runs all logic; threads and locks live in 
           # lib/base/bytes.cpp keeps per-thread statistics, and client/use_check detects the application's threads.
           outside=["lib/io/asio/*", "tests/*", "lib/base/bytes.cpp", "client/use_check.*"])
 
-word_rule("foreign", "root may be at work in somebody else's folder, with links in its way: use cli/files/files.h",
+word_rule("foreign", "raftctl may run as root among another user's symbolic links, so use cli/files/files.h",
           {"cli/a.cpp": "// A.\nvoid f(const char* p) { ::chmod(p, 0600); }\n"},
           r"\bofstream\b|::(l?chown|chmod|unlink|rename|mkdir|link|symlink|remove_all|create_dir\w*|permissions)\("
-          r"|\bfs::remove\(|\b(O_CREAT|PosixFiles|DirectoryLock::take)\b",
-          outside=["[!c]*", "c[!l]*", "client/*", "cli/files/files.*", "cli/files/directories.*"])
+          r"|\bfs::remove\(|\b(O_CREAT|PosixFiles|DirectoryLock::(take|acquire))\b",
+          inside=["cli/*"], outside=["cli/files/files.*", "cli/files/directories.*"])
 
-word_rule("clock", "time and randomness are data: they come in with events, so that a seed repeats a run",
+word_rule("clock", "time and randomness are inputs, so that a seed reproduces a simulation",
           {"wal/a.cpp": "// A.\nauto t = std::chrono::steady_clock::now();\n"},
           r"\b(steady_clock|system_clock|high_resolution_clock)::now|\bclock_gettime\s*\("
           r"|\bgettimeofday\s*\(|\bstd::time\s*\(|\brandom_device\b|\bstd::rand\b|\bgetrandom\s*\("
@@ -144,16 +171,16 @@ word_rule("clock", "time and randomness are data: they come in with events, so t
           outside=["lib/io/asio/*", "tests/*", "client/asio_runner*", "sim/*main.cpp", "examples/*"])
 
 
-@rule("order", "the order of an unordered container would leak into behaviour, and runs would not repeat",
+@rule("order", "iterating over an unordered container makes simulations nondeterministic",
       {"raft/a.cpp": "// A.\nstd::unordered_map<int, int> peers_;\nvoid f() {\n    for (auto& p : peers_) g(p);\n}\n"})
 def order(tree):
     declared = re.compile(r"\bunordered_(?:multi)?(?:map|set)<[^;{}]*>\s+(\w+)\s*[;{=]")
     names = {}
     for path, lines in tree.code():
-        if folder_of(path) in ("raft", "daemon", "sim"):
-            names.setdefault(folder_of(path), set()).update(declared.findall("\n".join(lines)))
+        if layer_of(path) in ("raft", "daemon", "sim"):
+            names.setdefault(layer_of(path), set()).update(declared.findall("\n".join(lines)))
     for path, lines in tree.code():
-        for name in names.get(folder_of(path), ()):
+        for name in names.get(layer_of(path), ()):
             use = re.compile(rf"\bfor\s*\([^;]*:\s*[\w.>-]*\b{name}\)|\b{name}\.(begin|cbegin)\(")
             yield from ((path, n, f"iterates {name}") for n, line in enumerate(lines, 1) if use.search(line))
 
@@ -164,7 +191,7 @@ word_rule("coroutines", "GCC 12 destroys temporaries of co_await expressions twi
 
 
 @rule("message-text", "messages may be reworded, so compare Error::reason or another field (docs/decisions/0027)",
-      {"gate/a.cpp": '// A.\nbool f(const Error& e) { return e.what.ends_with("limit"); }\n'})
+      {"gateway/a.cpp": '// A.\nbool f(const Error& e) { return e.what.ends_with("limit"); }\n'})
 def message_text(tree):
     """Finds searches in messages. The comment `lint: allow message-text` exempts the rest of its paragraph."""
     message = r"\b(?:what|hint|why|failure|summary|message|sentence|refusal)(?:\(\))?"
@@ -180,7 +207,7 @@ def message_text(tree):
                 yield path, number, found.group(0)
 
 
-@rule("file-length", f"a file is one idea; beyond {FILE_LINES_MAX} lines it is several",
+@rule("file-length", f"a file of more than {FILE_LINES_MAX} lines should be split by topic",
       {"conf/a.cpp": "// A.\n" * (FILE_LINES_MAX + 1)})
 def file_length(tree):
     for path, text in tree.matching("*.h", "*.cpp", "*.py"):
@@ -189,10 +216,10 @@ def file_length(tree):
             yield path, length, f"{length} lines, at most {FILE_LINES_MAX}"
 
 
-@rule("function-length", f"a function fits a screen: {FUNCTION_LINES_MAX} lines",
+@rule("function-length", f"a function should fit on a screen of {FUNCTION_LINES_MAX} lines",
       {"conf/a.cpp": "// A.\nvoid f() {\n" + "    g();\n" * FUNCTION_LINES_MAX + "}\n"})
 def function_length(tree):
-    # In formatted code a body ends at the first "}" with its head's indent.
+    # In formatted code, a body ends at the first "}" that has the indentation of the signature.
     head = re.compile(r"^( {0,8})(?!if|for|while|switch|else|do\b|catch|\}|namespace)\S.*\)"
                       r"(?: const)?(?: noexcept)?(?: override)?(?: -> [\w:<>*& ]+)? \{$|^()    .*\) *: .*\{$")
     for path, lines in tree.code(outside=["tests/*"]):
@@ -208,28 +235,28 @@ def function_length(tree):
                     break
 
 
-@rule("columns", "so that two files fit beside each other, and a table has no sentences in its cells",
+@rule("columns", "two files should fit side by side",
       {"scripts/a": "#!/usr/bin/env bash\n# A. --help\nset -euo pipefail\n# " + "x" * COLUMNS_MAX + "\n"})
 def columns(tree):
-    for path, text in tree.matching("*.h", "*.cpp", "*.py", "*.cmake", "scripts/*", "*.proto", "*.md"):
+    for path, text in tree.matching("*.h", "*.cpp", "*.py", "*.cmake", "*CMakeLists.txt", "scripts/*", "*.proto", "*.md"):
         for number, line in enumerate(text.splitlines(), 1):
             if len(line) > COLUMNS_MAX:
                 yield path, number, f"{len(line)} columns, at most {COLUMNS_MAX}"
 
 
-@rule("opening", "a file opens with what it is for (or its header does)",
+@rule("opening", "a file or its header starts with a comment that states its purpose",
       {"wal/a.h": "#pragma once\n"})
 def opening(tree):
     for path, text in tree.matching("*.h", "*.cpp"):
         header = path[:-len(".cpp")] + ".h"
-        spoken_for = path.endswith(".cpp") and (header in tree.text or path.startswith("tests/"))
-        if not text.startswith("//") and not spoken_for:
-            yield path, 1, "no comment at the head"
+        is_exempt = path.endswith(".cpp") and (header in tree.text or path.startswith("tests/"))
+        if not text.startswith("//") and not is_exempt:
+            yield path, 1, "no opening comment"
         if path.endswith(".h") and "#pragma once" not in text:
             yield path, 1, "no #pragma once"
 
 
-@rule("leftovers", "what is not done is an entry in docs or nothing; it doesn't hide in a comment",
+@rule("leftovers", "unfinished work belongs in the documentation or the issue tracker",
       {"wal/a.cpp": "// A.\n// TO" + "DO: sync\n"})
 def leftovers(tree):
     word = re.compile(r"\b(TO" r"DO|FIX" r"ME|XX" r"X)\b")
@@ -243,7 +270,7 @@ word_rule("sleeps", "a test waits for a condition, never for a time",
           outside=["tests/bench/*"])
 
 
-@rule("skips", "a skipped test must show in the list at the end of scripts/test: NOT TESTED: what (why)",
+@rule("skips", "a skipped test prints `NOT TESTED: subject (reason)` for the summary of scripts/test",
       {"tests/unit/a_test.cpp": "// A.\nvoid f() { GTEST_SKIP() << \"not here\"; }\n"})
 def skips(tree):
     word = re.compile(r"\bGTEST_SKIP\b|\bskipTest\(|\bunittest\.skip|\bSkipTest\b|SKIP_RETURN_CODE|\bDISABLED\b")
@@ -252,10 +279,10 @@ def skips(tree):
             continue
         for number, line in enumerate(text.splitlines(), 1):
             if word.search(line) and "NOT TESTED: " not in line:
-                yield path, number, "a skip without its reason in words"
+                yield path, number, "skipped without NOT TESTED"
 
 
-@rule("scripts", "each script fails early and explains itself",
+@rule("scripts", "each script stops at the first error and supports --help",
       {"scripts/a": "#!/usr/bin/env bash\necho hello\n"})
 def scripts(tree):
     for path, text in tree.matching("scripts/*"):
@@ -267,9 +294,15 @@ def scripts(tree):
             yield path, 1, "no --help"
 
 
-@rule("names", "the files of a folder are compiled together: a type or constant of one is one of all",
+def target_of(path):
+    """Returns the directory whose CMakeLists.txt compiles `path`."""
+    return "/".join(path.split("/")[:3 if path.startswith("tests/unit/") else 2]) \
+        if path.startswith("tests/") else layer_of(path)
+
+
+@rule("names", "a unity build compiles the files of a target together, so their file-scope names must differ",
       {"wal/a.cpp": "// A.\nnamespace {\nconstexpr int kBytes = 1;\n}  // namespace\n",
-       "wal/b.cpp": "// B.\nnamespace {\nconstexpr int kBytes = 2;\n}  // namespace\n"})
+       "wal/sub/b.cpp": "// B.\nnamespace {\nconstexpr int kBytes = 2;\n}  // namespace\n"})
 def names(tree):
     declared = re.compile(r"(?:struct|class|enum class|enum|union) (\w+)\b(?! *;|::)|using (\w+) =|"
                           r"(?:static )?constexpr [^=({]*?(\w+)(?: = |\{|\[)")
@@ -278,9 +311,7 @@ def names(tree):
                                           "examples/*", "*main.cpp"]),
                            key=lambda file: not file[0].endswith(".h"))
     for path, lines in headers_first:
-        folder = path.rsplit("/", 1)[0]
-        if folder == "tests/unit":
-            folder += "/" + path.rsplit("/", 1)[1].split("_")[0]
+        target = target_of(path)
         inside = False
         for number, line in enumerate(lines, 1):
             if line.startswith("namespace {"):
@@ -289,14 +320,14 @@ def names(tree):
                 inside = False
             found = declared.match(line) if inside or path.endswith(".h") else None
             name = found and next(group for group in found.groups() if group)
-            # An alias of the same may be repeated.
-            first, same = known.setdefault((folder, name), (path, line)) if name else (path, line)
+            # An identical alias may be repeated.
+            first, same = known.setdefault((target, name), (path, line)) if name else (path, line)
             if inside and first != path and not (line.startswith("using") and same == line):
                 yield path, number, f"{name} is also a name in {first}"
 
 
 def purity(library):
-    """Undefined symbols of the archive that reach for the system."""
+    """Returns the undefined symbols of the archive that match IMPURE."""
     listed = subprocess.run(["nm", "--undefined-only", "--format=just-symbols", library],
                             check=True, capture_output=True, text=True).stdout
     names = {line.split("@")[0] for line in listed.splitlines() if line and not line.endswith(":")}
@@ -315,33 +346,33 @@ def check(root):
 
 
 def self_test():
-    """Each planted violation is found by its own rule; the same tree without it is clean."""
+    """Checks that each rule reports its example violation and accepts a clean tree."""
     bad = []
-    for name, _, planted, function in RULES:
+    for name, _, example, function in RULES:
         with tempfile.TemporaryDirectory() as root:
-            for path, text in planted.items():
+            for path, text in example.items():
                 file = pathlib.Path(root) / path
                 file.parent.mkdir(parents=True, exist_ok=True)
                 file.write_text(text, encoding="utf-8")
             if not list(function(Tree(root))):
-                bad.append(f"{name}: does not see its planted violation")
+                bad.append(f"{name}: missed its example violation")
         with tempfile.TemporaryDirectory() as root:
             clean = pathlib.Path(root) / "wal" / "a.h"
             clean.parent.mkdir()
-            clean.write_text('// A.\n#pragma once\n#include "io/disk.h"\n// std::mutex is only spoken of\n')
+            clean.write_text('// A.\n#pragma once\n#include "io/disk.h"\n// std::mutex appears only in a comment\n')
             found = [what for _, _, what in function(Tree(root))]
             if found:
-                bad.append(f"{name}: sees what isn't there: {found}")
+                bad.append(f"{name}: false positive: {found}")
     with tempfile.TemporaryDirectory() as root:
         source = pathlib.Path(root) / "a.cpp"
         source.write_text("#include <ctime>\nlong f() { return std::time(nullptr); }\n")
         subprocess.run(["g++", "-c", source, "-o", f"{root}/a.o"], check=True)
         subprocess.run(["ar", "rc", f"{root}/a.a", f"{root}/a.o"], check=True)
         if purity(f"{root}/a.a") != ["time"]:
-            bad.append("purity: does not see a call of time()")
+            bad.append("purity: missed a call to time()")
     for line in bad:
         print(line)
-    print(f"lint: {len(RULES) + 1} rules tested on planted violations, {len(bad)} failed")
+    print(f"lint: {len(RULES) + 1} rules tested on example violations, {len(bad)} failed")
     return 1 if bad else 0
 
 
@@ -357,7 +388,7 @@ def main():
     if options.purity:
         impure = purity(options.purity)
         for name in impure:
-            print(f"{options.purity}: {name} (the core is a value: no clock, threads, files or sockets)")
+            print(f"{options.purity}: {name} (the Raft core must not use clocks, threads, files or sockets)")
         print(f"purity: {len(impure)} findings")
         return 1 if impure else 0
     if options.list:

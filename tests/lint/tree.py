@@ -1,6 +1,6 @@
-"""The files that the rules look at, and how a rule is registered.
+"""Loads the source tree and registers lint rules.
 
-A rule is a function of the tree that yields (path, line number, what), with its reason and a planted violation.
+A rule is a function that takes a Tree and yields (path, line number, message) for each finding.
 """
 
 import fnmatch
@@ -11,7 +11,7 @@ import subprocess
 
 
 class Tree:
-    """The files under version control (or all, where there is none), read once."""
+    """The text files of the source tree. Outside a Git checkout, all files except build output are included."""
 
     def __init__(self, root):
         self.root = pathlib.Path(root)
@@ -42,7 +42,7 @@ class Tree:
                 yield path, text
 
     def code(self, outside=()):
-        """C++ files with comments and string contents blanked: (path, lines)."""
+        """Yields (path, lines) for each C++ file, with comments and string contents replaced by spaces."""
         for path, text in self.matching("*.h", "*.cpp"):
             if not any(fnmatch.fnmatch(path, pattern) for pattern in outside):
                 if path not in self._code:
@@ -50,12 +50,12 @@ class Tree:
                 yield path, self._code[path]
 
     def prose(self):
-        """What is written for people: (path, number, text) of each comment and each line of a document."""
+        """Yields (path, line number, text) for each comment and each line of documentation."""
         for path, text in self.matching("*.h", "*.cpp", "*.proto"):
             for number, line in enumerate(text.splitlines(), 1):
                 if "//" in line and (comment := re.search(r"(?<![:\w])//+(.*)", line)):
                     yield path, number, comment.group(1)
-        for path, text in self.matching("*.py", "*.cmake", "scripts/*", "tests/scenarios/*.txt", "*/CMakeLists.txt"):
+        for path, text in self.matching("*.py", "*.cmake", "scripts/*", "tests/scenarios/*.txt", "*CMakeLists.txt"):
             for number, line in enumerate(text.splitlines(), 1):
                 if "#" in line:
                     yield path, number, line[line.index("#") + 1:]
@@ -68,7 +68,7 @@ class Tree:
 
 
 def blank(text):
-    """Replaces comments and the inside of strings by spaces; lines and columns stay."""
+    """Replaces comments and string contents with spaces, preserving line and column numbers."""
     pattern = re.compile(r'//[^\n]*|/\*.*?\*/|R"(\w*)\(.*?\)\1"|"(?:\\.|[^"\\\n])*"|\'(?:\\.|[^\'\\\n])\'', re.S)
 
     def spaces(match):
@@ -77,7 +77,7 @@ def blank(text):
             return re.sub(r"[^\n]", " ", found)
         return found[0] + re.sub(r"[^\n]", " ", found[1:-1]) + found[-1]
 
-    # An include's file name is no string to be blanked.
+    # Keep the file names in #include lines.
     return "\n".join(line if line.startswith("#include") else blanked
                      for line, blanked in zip(text.split("\n"), pattern.sub(spaces, text).split("\n")))
 
@@ -85,19 +85,20 @@ def blank(text):
 RULES = []
 
 
-def rule(name, reason, planted):
-    """Registers a rule; `planted` is {path: text} of a smallest tree that breaks it."""
+def rule(name, reason, example):
+    """Registers a rule. `example` maps paths to contents and describes a minimal tree that violates the rule."""
     def register(function):
-        RULES.append((name, reason, planted, function))
+        RULES.append((name, reason, example, function))
         return function
     return register
 
 
-def word_rule(name, reason, planted, pattern, outside=()):
-    """Registers a rule against words in the code outside some places."""
+def word_rule(name, reason, example, pattern, outside=(), inside=("*",)):
+    """Registers a rule that forbids `pattern` in the C++ files that match `inside` but not `outside`."""
     word = re.compile(pattern)
 
     def find(tree):
         for path, lines in tree.code(outside):
-            yield from ((path, n, m.group(0)) for n, line in enumerate(lines, 1) if (m := word.search(line)))
-    rule(name, reason, planted)(find)
+            if any(fnmatch.fnmatch(path, glob) for glob in inside):
+                yield from ((path, n, m.group(0)) for n, line in enumerate(lines, 1) if (m := word.search(line)))
+    rule(name, reason, example)(find)

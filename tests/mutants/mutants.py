@@ -1,15 +1,15 @@
-"""Breaks one line in a copy of the code and checks that the quickest test that must notice fails. See scripts/mutants.
+"""Mutation testing: applies a small change to a copy of the code and checks that a test fails. See scripts/mutants.
 
-The files *.txt here hold the mutants of a folder, apart by empty lines:
+The *.txt files in this directory list the mutants, separated by blank lines:
 
-    * name: what goes wrong            with a star: the long tier runs it each time
-    folder/file.cpp
-      a line before or after, where the broken one stands there more than once
-    - the line as it is
-    + the line as it would be          neither has to be one line
-    > test_raft --gtest_filter=...     a program of the build folder, or: e2e FILE [CLASS.TEST]
+    * name: description                a leading star makes the long tier always run the mutant
+    directory/file.cpp
+      context line                     needed if the original code occurs more than once
+    - original code
+    + mutated code                     both may span several lines
+    > test_raft --gtest_filter=...     a program in the build directory, or: e2e NAME [CLASS.TEST]
 
-White space and comments are ignored. What no longer fits is an error (the test lint.mutants).
+Matching ignores whitespace and comments. The test lint.mutants fails if a mutant no longer matches the code.
 """
 
 import argparse
@@ -30,14 +30,14 @@ import time
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 CHANGED_MAX = 10  # of files that were changed: a commit that moves everything isn't held up
-LONGEST = 240  # seconds; a test that takes longer isn't the quickest
+TIMEOUT_SECONDS = 240  # seconds; a test that takes longer isn't the quickest
 # Where --shrink looks for a failure, unless the mutant names a batch of the simulator itself.
 BATCH = "raftsim --profile swarm --seeds 40"
 SIMULATED = ("raft/", "wal/", "snapshot/", "daemon/", "client/")
 
 
-class Wrong(Exception):
-    """The table, or what it names, doesn't fit the code."""
+class MutantError(Exception):
+    """A mutant is malformed or does not match the code."""
 
 
 class Mutant:
@@ -50,9 +50,9 @@ class Mutant:
         self.name, _, self.why = head.lstrip("* ").partition(": ")
         good = all((line + " ")[:2] in ("- ", "+ ", "  ") for line in body)
         if not self.why or not test.startswith("> ") or not good:
-            raise Wrong(f"can't read the mutant that begins with: {head}")
+            raise MutantError(f"can't read the mutant that begins with: {head}")
         if not self.file.endswith(".cpp"):
-            raise Wrong(f"{self.name}: {self.file} isn't compiled by itself, so no line of it can be broken")
+            raise MutantError(f"{self.name}: {self.file} isn't compiled by itself, so no line of it can be broken")
         self.test = test[2:]
         self.before = [line[2:].strip() for line in body if line[0] != "+"]
         self.after = [line[2:] for line in body if line[0] != "-"]
@@ -69,7 +69,7 @@ class Mutant:
             spans = [(begin, end) for begin, end in spans
                      if not text[:begin].rpartition("\n")[2].strip() and re.match(r" *(//|\n)", text[end:])]
         if len(spans) != 1:
-            raise Wrong(f"{self.name}: its original code occurs {len(spans)} times in {self.file}")
+            raise MutantError(f"{self.name}: its original code occurs {len(spans)} times in {self.file}")
         return text[:spans[0][0]] + "\n".join(["", *self.after, ""]) + text[spans[0][1]:]
 
 
@@ -80,6 +80,14 @@ def code_tokens(text):
             if not token[0].startswith("//")]
 
 
+def e2e_script(name):
+    """Returns the path of the end-to-end test program e2e.`name`."""
+    scripts = [path for top in ("tests/e2e", "tests/faults") for path in (ROOT / top).rglob(f"{name}_test.py")]
+    if len(scripts) != 1:
+        raise MutantError(f"expected one file named {name}_test.py, found {len(scripts)}")
+    return scripts[0]
+
+
 def table():
     """All mutants, in the order of their files."""
     mutants = []
@@ -88,7 +96,7 @@ def table():
         mutants += [Mutant(block) for block in re.split(r"\n\n+", text.strip())]
     names = [mutant.name for mutant in mutants]
     if twice := {name for name in names if names.count(name) > 1}:
-        raise Wrong(f"two mutants have the name {', '.join(twice)}")
+        raise MutantError(f"two mutants have the name {', '.join(twice)}")
     return mutants
 
 
@@ -118,7 +126,7 @@ class Build:
         command = [word for word in command if word != "-Werror"] + ["-w"]
         done = subprocess.run(command, cwd=self.folder, capture_output=True, text=True, check=False)
         if done.returncode != 0:
-            raise Wrong(f"{mutant.name} doesn't compile:\n{done.stderr[:2000]}")
+            raise MutantError(f"{mutant.name} doesn't compile:\n{done.stderr[:2000]}")
         return made, replaced
 
     def link(self, program, made, replaced, into):
@@ -135,7 +143,7 @@ class Build:
         words[first:first] = [str(made), "-Wl,--allow-multiple-definition"]
         done = subprocess.run(words, cwd=self.folder, capture_output=True, text=True, check=False)
         if done.returncode != 0:
-            raise Wrong(f"{program} doesn't link:\n{done.stderr[:2000]}")
+            raise MutantError(f"{program} doesn't link:\n{done.stderr[:2000]}")
         return True
 
 
@@ -152,13 +160,13 @@ class Runs:
         words = shlex.split(test)
         environment = dict(os.environ, RAFTD_BUILD=str(folder), PYTHONDONTWRITEBYTECODE="1")
         if words[0] == "e2e":
-            words = [sys.executable, str(ROOT / "tests/e2e" / f"{words[1]}_test.py"), *words[2:]]
+            words = [sys.executable, str(e2e_script(words[1])), *words[2:]]
         else:
             words[0] = str(folder / words[0])
         with self.default_ports if test.startswith(("e2e running", "e2e transcript")) else threading.Lock():
             try:
                 done = subprocess.run(words, cwd=self.build.folder, env=environment, capture_output=True, text=True,
-                                      errors="replace", timeout=LONGEST, stdin=subprocess.DEVNULL, check=False)
+                                      errors="replace", timeout=TIMEOUT_SECONDS, stdin=subprocess.DEVNULL, check=False)
             except subprocess.TimeoutExpired:
                 return None
         return done.returncode, (done.stdout + done.stderr)[-600:]
@@ -177,7 +185,7 @@ class Runs:
             made, replaced = self.build.compiled(mutant, folder)
             programs = programs_of([mutant])
             if not [program for program in programs if self.build.link(program, made, replaced, folder)]:
-                raise Wrong(f"{mutant.name}: {mutant.file} is no part of {' or '.join(programs)}")
+                raise MutantError(f"{mutant.name}: {mutant.file} is no part of {' or '.join(programs)}")
             for program in programs:  # raftctl starts the raftd that lies beside it, and looks through links
                 if not (folder / program).exists():
                     shutil.copy2(self.build.folder / program, folder)
@@ -190,7 +198,7 @@ class Runs:
             if "NOT TESTED: " in sound[1]:
                 return None, ""
             ended = self.run(mutant.test, folder)
-        return (False, f"no end after {LONGEST} s") if ended is None else (ended[0] != 0, "")
+        return (False, f"no end after {TIMEOUT_SECONDS} s") if ended is None else (ended[0] != 0, "")
 
 
 def smallest(build, mutant, into):
@@ -204,7 +212,7 @@ def smallest(build, mutant, into):
 
         def raftsim(place, *arguments):
             return subprocess.run([place / "raftsim", *arguments], capture_output=True, text=True, errors="replace",
-                                  timeout=3 * LONGEST, check=False)
+                                  timeout=3 * TIMEOUT_SECONDS, check=False)
 
         batch = mutant.test if mutant.test.startswith("raftsim ") else BATCH
         try:
@@ -215,9 +223,9 @@ def smallest(build, mutant, into):
             return None, "no run fails" if done.returncode == 0 else "the simulator crashes"
         scenario.write_text(done.stdout)
         if raftsim(folder, "--scenario", scenario).returncode != done.returncode:
-            raise Wrong(f"{scenario} doesn't repeat the failure")
+            raise MutantError(f"{scenario} doesn't repeat the failure")
         if raftsim(build.folder, "--scenario", scenario).returncode != 0:
-            raise Wrong(f"{scenario} fails without the mutant, too")
+            raise MutantError(f"{scenario} fails without the mutant, too")
     return done.stdout.count("\nat "), done.stderr.splitlines()[-1]
 
 
@@ -229,7 +237,7 @@ def shrink(build, mutants):
     def look(mutant):
         try:
             return smallest(build, mutant, into)
-        except Wrong as wrong:
+        except MutantError as wrong:
             wrongs.append(wrong)
             return None, f"WRONG: {wrong}"
 
@@ -265,12 +273,9 @@ def chosen(options):
     mutants = table()
     stale = []
     for mutant in mutants:
-        try:
-            mutant.broken()
-        except Wrong as error:
-            stale.append(str(error))
-    if stale:
-        raise Wrong("\n".join(stale))
+        mutant.broken()
+        if mutant.test.startswith("e2e "):
+            e2e_script(mutant.test.split()[1])
     if options.always:
         files = changed()
         others = [mutant for mutant in mutants if not mutant.always and mutant.file in files]
@@ -303,7 +308,7 @@ def main():
         since = time.monotonic()
         try:
             noticed, why = runs.notices(mutant)
-        except Wrong as wrong:
+        except MutantError as wrong:
             noticed, why = False, str(wrong)
         return mutant, noticed, why, time.monotonic() - since
 
@@ -324,5 +329,5 @@ def main():
 if __name__ == "__main__":
     try:
         sys.exit(main())
-    except Wrong as fault:
+    except MutantError as fault:
         sys.exit(f"mutants: {fault}")
