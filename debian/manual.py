@@ -1,11 +1,10 @@
 #!/usr/bin/env python3
-"""Writes the man pages and the completions of the package, from what the programs say of themselves, and from the
-documents that are made from the same tables or compared with them.
+"""Generates the man pages and shell completions from the programs' help output and the reference documentation.
 
 usage: manual.py PROGRAMS DOCS SHARE
-   PROGRAMS   a folder with raftd, raftctl, raftgate and raftsim
-   DOCS       the folder docs/ of the tree
-   SHARE      where man/ and the folders of the shells' completions go
+   PROGRAMS   the directory that contains raftd, raftctl, raftgate and raftsim
+   DOCS       the docs/ directory of the source tree
+   SHARE      the output directory, such as /usr/share
 """
 
 import pathlib
@@ -18,7 +17,7 @@ COMPLETIONS = {"bash": "bash-completion/completions/raftctl", "zsh": "zsh/vendor
                "fish": "fish/vendor_completions.d/raftctl.fish"}
 
 
-def said(program, *words):
+def run(program, *words):
     return subprocess.run([PROGRAMS / program, *words], check=True, capture_output=True, text=True).stdout
 
 
@@ -27,8 +26,10 @@ def escaped(text):
 
 
 def terms(text, indent=2, column=0):
-    """Lines of help, `  --flag VALUE   what it does`, as a list of terms; deeper lines continue the one above. A term
-    that reaches up to `column` has a single blank behind it."""
+    """Converts help lines of the form `  --flag VALUE   description` to a Markdown definition list.
+
+    A line with more than `indent` spaces continues the previous item. A term that extends to `column` is followed by
+    only one space."""
     items = []
     for line in text.splitlines():
         depth = len(line) - len(line.lstrip())
@@ -42,12 +43,12 @@ def terms(text, indent=2, column=0):
 
 
 def section(document, heading):
-    """A section of a document. A man page has no room for tables, and links have nowhere to go."""
+    """Returns a section of a document, with tables converted to definition lists and links removed."""
     text = (DOCS / document).read_text(encoding="utf-8")
     found = re.search(rf"^## {re.escape(heading)}\n(.*?)(?=^## |\Z)", text, re.M | re.S)
     text = re.sub(r"^\|.*\|\n\|[-|]+\|\n", "", found.group(1), flags=re.M)
     text = re.sub(r"^\| (.*?) \| (.*?) \| (.*?) ?\|$", r"`\1`\n\n: \2: \3\n", text, flags=re.M)
-    text = text.replace(": \n", "\n")  # of a row whose last column is empty
+    text = text.replace(": \n", "\n")  # The last column of a row may be empty.
     text = text.replace("[settings.md](settings.md)", "**raftd.toml**(5)")
     return re.sub(r"\[([^\]]*)\]\([^)]*\)", r"\1", text)
 
@@ -55,7 +56,7 @@ def section(document, heading):
 def write(name, number, what, body, see):
     others = ", ".join(f"**{other}**({at})" for other, at in see if other != name)
     text = f"# NAME\n\n{name} - {what}\n\n{body}\n# SEE ALSO\n\n{others}\n"
-    about = {"title": name, "section": number, "source": f"raftd {said('raftctl', '--version').split()[1]}"}
+    about = {"title": name, "section": number, "source": f"raftd {run('raftctl', '--version').split()[1]}"}
     command = ["lowdown", "-s", "-Tman", "--out-no-smarty"]
     for key, value in about.items():
         command += ["-M", f"{key}={value}"]
@@ -65,9 +66,9 @@ def write(name, number, what, body, see):
     into.write_text(page, encoding="utf-8")
 
 
-def of_command(words, heading="#"):
-    """(what it does, the rest of its page), from its help: examples, a sentence, usage, and lists under a word."""
-    examples, what, rest = said("raftctl", *words, "--help").split("\n\n", 2)
+def command_page(words, heading="#"):
+    """Returns the summary and the body of the man page for the raftctl command `words`."""
+    examples, what, rest = run("raftctl", *words, "--help").split("\n\n", 2)
     usage, *lists = re.split(r"^(\w+):\n", rest, flags=re.M)
     body = f"{heading} SYNOPSIS\n\n`{usage.strip().removeprefix('Usage: ')}`\n\n"
     parts = []
@@ -79,7 +80,7 @@ def of_command(words, heading="#"):
             body += f"{heading} {'ARGUMENTS' if kind == 'Positionals' else kind.upper()}\n\n{terms(text)}"
     body += f"{heading} EXAMPLES\n\n" + re.sub("^ *", "    ", examples, flags=re.M) + "\n\n"
     for part in parts:
-        does, more = of_command([*words, part], "##")
+        does, more = command_page([*words, part], "##")
         body += f"# {' '.join(words[1:] + [part])}\n\n{escaped(does)}\n\n{more}"
     return " ".join(what.split()), body
 
@@ -87,22 +88,22 @@ def of_command(words, heading="#"):
 def main():
     see = [("raftctl", 1), ("raftd", 8), ("raftgate", 8), ("raftsim", 1), ("raftd.toml", 5), ("cluster.toml", 5)]
 
-    groups = re.split(r"^(\w.*)\n", said("raftctl", "help", "all"), flags=re.M)[1:]
+    groups = re.split(r"^(\w.*)\n", run("raftctl", "help", "all"), flags=re.M)[1:]
     commands = re.findall(r"^  (\w[\w-]*)", "".join(groups[1:-1:2]), re.M)
     body = "# SYNOPSIS\n\n`raftctl COMMAND [OPTIONS]`\n\nEach command has a page of its own, such as " \
            "**raftctl-append**(1).\n\n"
     for heading, text in zip(groups[::2], groups[1::2]):
-        text = re.sub(r"^    \w.*\n(?: {6,}.*\n)*", "", text, flags=re.M)  # the parts of a command: on its page
+        text = re.sub(r"^    \w.*\n(?: {6,}.*\n)*", "", text, flags=re.M)  # Omit the subcommands.
         body += f"# {heading.upper()}\n\n{terms(text, column=32)}"
-    body += "# EXIT CODES\n\n" + terms(said("raftctl", "help", "exit-codes"), 0)
+    body += "# EXIT CODES\n\n" + terms(run("raftctl", "help", "exit-codes"), 0)
     write("raftctl", 1, "create, run and use a raftd cluster", body, see)
     for command in commands:
-        write(f"raftctl-{command}", 1, *of_command([command]), see)
+        write(f"raftctl-{command}", 1, *command_page([command]), see)
 
     for program, number, what in (("raftd", 8, "one member of a replicated log"),
-                                  ("raftgate", 8, "the log of a raftd cluster over HTTP"),
-                                  ("raftsim", 1, "whole raftd clusters in virtual time, with faults")):
-        usage, does, *rest = said(program, "--help").split("\n\n")
+                                  ("raftgate", 8, "HTTP gateway for a raftd cluster"),
+                                  ("raftsim", 1, "deterministic simulator for raftd clusters")):
+        usage, does, *rest = run(program, "--help").split("\n\n")
         usage = re.sub("^(usage:)? *", "    ", usage, flags=re.M)
         body = f"# SYNOPSIS\n\n{usage}\n\n# DESCRIPTION\n\n{escaped(does)}\n\n"
         body += "".join(terms(text) if text.startswith(" ") else escaped(text) + "\n\n" for text in rest)
@@ -120,7 +121,7 @@ def main():
     for shell, path in COMPLETIONS.items():
         into = SHARE / path
         into.parent.mkdir(parents=True, exist_ok=True)
-        into.write_text(said("raftctl", "completion", shell), encoding="utf-8")
+        into.write_text(run("raftctl", "completion", shell), encoding="utf-8")
 
 
 if __name__ == "__main__":

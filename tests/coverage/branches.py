@@ -1,14 +1,14 @@
-"""Finds the branches that no test has taken in what llvm-cov exports, and reads the reasons for them.
+"""Finds untested branches in llvm-cov's export, and reads the justifications for them.
 
-The files *.txt here hold the reasons, one file a folder. Blocks stand apart by empty lines:
+The *.txt files in this directory contain the justifications, in blocks that are separated by blank lines:
 
     daemon/pump.cpp
-    Pump::send_late: `core.term() != append.term` is never true        one or more, as scripts/coverage names them
-        Why no test takes them, and why the code stays all the same.    indented
+    Pump::send_late: `core.term() != append.term` is never true        one or more, as printed by scripts/coverage
+        Why no test takes the branch, and why the code is needed.      indented
 
-A branch is named by its function and its condition, so a reason stays with it when lines move. Only the outermost
-branch needs a reason, not those in the code behind it. A CHECK that fails isn't a branch. Run as a program, this checks
-that each reason still names something in its file (the test lint.reasons).
+A branch is identified by its function and condition, so a justification survives when lines move. Only the outermost
+untested branch needs one, and a failing CHECK does not count as a branch. When run as a program (the test
+lint.reasons), this module checks that each justification still matches the code.
 """
 
 import collections
@@ -22,8 +22,8 @@ import sys
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 EXPLAINED = ("raft", "wal", "snapshot", "lib/proto", "daemon")
 PRODUCT = (*EXPLAINED, "lib/base", "lib/io", "client", "gateway", "conf", "lib/view", "cli")
-QUOTED_MAX = 56  # characters of a condition: with its function it fits into a line
-# A branch has the number of times that it was true in the place of `count`, and one more field for false.
+QUOTED_MAX = 56  # Conditions are truncated to this length, so that a branch fits on one line.
+# For a branch, `count` and `false` are the number of times that the condition was true and false.
 Region = collections.namedtuple("Region", "begin end count false file expands kind")
 CODE, EXPANSION = 0, 1
 
@@ -49,7 +49,7 @@ def directory_of(file):
 
 @functools.cache
 def of_product(path):
-    """Its name in the tree, or None if it is a test, a library's header or generated."""
+    """Returns `path` relative to the source tree, or None for test, third-party and generated code."""
     name = path.removeprefix(f"{ROOT}/")
     return name if directory_of(name) in PRODUCT else None
 
@@ -76,7 +76,7 @@ def region_of(row):
 
 
 def plain_names(symbols):
-    """Class::function, without namespaces and arguments. A file's own functions come with the file's name in front."""
+    """Demangles each symbol to Class::function. llvm-cov prefixes local symbols with their file name."""
     names = subprocess.run(["c++filt", "--no-params"], input="\n".join(each.split(":")[-1] for each in symbols),
                            capture_output=True, text=True, check=True).stdout.splitlines()
     for name in names:
@@ -88,10 +88,10 @@ def plain_names(symbols):
 
 
 class Found:
-    """`ways`: for each way of each branch, whether it was taken. `untaken`: the outermost of those that weren't."""
+    """Branch coverage. `ways` tells whether each outcome was taken, and `untaken` lists the outermost gaps."""
 
     def __init__(self, functions):
-        # Templates and inline functions are there many times, so all is added up by its place in the source.
+        # Templates and inline functions appear many times, so counts are summed by source location.
         self.bodies = collections.defaultdict(dict)  # file: {(begin, end): name}
         self.runs = collections.defaultdict(collections.Counter)  # file: {(begin, end): how often that code ran}
         self.branches = collections.defaultdict(lambda: [0, 0])  # (file, begin, end, is it in a macro): true, false
@@ -132,7 +132,7 @@ class Found:
         text = text_between(file, begin, end)
         before = text_between(file, (begin[0], 1), begin)
         if in_macro and re.match(r"D?CHECK", text) or before.endswith("switch ("):
-            return  # a switch without a default names all values: the compiler sees to that
+            return  # The compiler checks that a switch without a default is exhaustive.
         if counts == [0, 0] and self.was_run(file, begin):
             return  # a constant, as in `while (true)`
         ways = {"is never true": counts[0], "is never false": counts[1]}
@@ -161,7 +161,7 @@ class Found:
 
 
 def reasons():
-    """The keys of all places that have one."""
+    """Returns the keys of all branches that have a justification."""
     found = set()
     for path in sorted(ROOT.glob("tests/coverage/*.txt")):
         for block in re.split(r"\n\n+", path.read_text().strip()):
@@ -173,7 +173,7 @@ def reasons():
 
 
 def gone(file, what):
-    """Whether the file no longer has the function or the condition."""
+    """Returns True if the file no longer contains the function or the condition."""
     if not (ROOT / file).is_file():
         return True
     source = " ".join((ROOT / file).read_text().split())
@@ -184,4 +184,4 @@ def gone(file, what):
 
 if __name__ == "__main__":
     stale = [f"{file}: {what}" for file, what in sorted(reasons()) if gone(file, what)]
-    sys.exit("tests/coverage has reasons for code that is gone:\n" + "\n".join(stale) if stale else 0)
+    sys.exit("tests/coverage refers to code that no longer exists:\n" + "\n".join(stale) if stale else 0)

@@ -28,7 +28,7 @@ def preprocessed(header, own):
 
 
 def macros(text):
-    """{name: header} of each that a header of ours defines and leaves defined."""
+    """Returns {macro: header} for the unprefixed macros that raftd's headers leave defined."""
     file, found = "", {}
     for line in text.splitlines():
         if place := re.match(r'# \d+ "([^"]*)"', line):
@@ -51,9 +51,9 @@ def check_headers():
 
 
 def output_of(*command):
-    folder = next(pathlib.Path(PREFIX).rglob("pkgconfig"))
+    directory = next(pathlib.Path(PREFIX).rglob("pkgconfig"))
     return subprocess.run(command, text=True, capture_output=True, check=True,
-                          env=dict(os.environ, PKG_CONFIG_PATH=str(folder))).stdout
+                          env=dict(os.environ, PKG_CONFIG_PATH=str(directory))).stdout
 
 
 def check_version():
@@ -68,13 +68,14 @@ def check_version():
     }
     for program in ("raftd", "raftctl", "raftgate", "raftsim"):
         for flag in ("--version", "-V"):
-            named[f"{program} {flag}"] = re.match(rf"{program} ([^\s,]+)", output_of(f"{PREFIX}/bin/{program}", flag))[1]
+            output = output_of(f"{PREFIX}/bin/{program}", flag)
+            named[f"{program} {flag}"] = re.match(rf"{program} ([^\s,]+)", output)[1]
     version = found(f"{TREE}/CMakeLists.txt", r"^project\(raftd VERSION (\S+)")
     others = {where: name for where, name in named.items() if name != version}
     assert not others, f"this is version {version}, but {others}"
 
 
-# An application that has Asio itself, with macros of its own choice: without care, its functions would be ours.
+# An application that uses Asio with a different configuration. Its Asio symbols must not replace the library's.
 OWN_ASIO = """
 #include <boost/asio.hpp>
 #include <cstdio>
@@ -86,7 +87,7 @@ int main(int, char** arguments) {
     context.run();
     raftd::client::ClientOptions options;
     options.endpoints = {"127.0.0.1:9"};
-    options.tls = arguments[1];
+    options.tls_dir = arguments[1];
     options.timeout = raftd::milliseconds(10);
     auto client = raftd::client::Client::open(options);
     return client && client->append({"a", "b"}).outcome == raftd::client::Outcome::refused ? 0 : 1;
@@ -95,7 +96,7 @@ int main(int, char** arguments) {
 
 
 def check_link(package, loads):
-    """An application built with `package` needs our library at run time, or it doesn't."""
+    """Builds and runs applications with `package`. `loads` lists the raftd shared libraries that they must need."""
     flags = output_of("pkg-config", "--cflags", "--libs", package).split()
     with tempfile.TemporaryDirectory() as into:
         page = pathlib.Path(TREE, "docs/cpp.md").read_text(encoding="utf-8")
@@ -111,14 +112,14 @@ def check_link(package, loads):
         there = dict(os.environ, LD_LIBRARY_PATH=str(SHARED.parent))
         subprocess.run([f"{PREFIX}/bin/raftctl", "init", "demo", "--tls"], cwd=into, capture_output=True, check=True)
         done = subprocess.run([asio, f"{into}/demo/tls"], text=True, capture_output=True, check=False, env=there)
-        assert (done.returncode, done.stdout) == (0, "timer\n"), f"with an Asio of its own, by {package}: {done}"
+        assert (done.returncode, done.stdout) == (0, "timer\n"), f"application with its own Asio, built with {package}: {done}"
         for nowhere in ("nowhere", "127.0.0.1", "127.0.0.1:0", "127.0.0.1:x", "::1:7201", "unix:"):
             done = subprocess.run([program, nowhere, "x"], text=True, capture_output=True, check=False, env=there)
             assert done.returncode == 2 and "is not HOST:PORT" in done.stderr, f"{nowhere}: {done}"
 
 
 def check_symbols():
-    """An application may have another Boost than the one in our library."""
+    """Checks that libraftd.so exports only raftd's symbols, because an application may use another Boost version."""
     shown = output_of("nm", "-DC", "--defined-only", SHARED).splitlines()
     foreign = [line for line in shown if not re.search(r"\braftd::|RAFTD_", line)]
     assert len(shown) > 1000 and not foreign, foreign[:10]

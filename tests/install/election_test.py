@@ -1,4 +1,4 @@
-"""The installed library in an outside program: three processes elect, and elect again when the leader is killed.
+"""Runs three processes of examples/election.cpp and checks that they elect a new leader after each kill.
 
 usage: election_test.py PROGRAM
 """
@@ -24,13 +24,13 @@ def free_ports(count):
 
 
 class Members:
-    def __init__(self, program, folder):
-        self.program, self.folder = program, folder
+    def __init__(self, program, directory):
+        self.program, self.directory = program, directory
         self.addresses = [f"127.0.0.1:{port}" for port in free_ports(3)]
         self.lines, self.running, self.terms = queue.Queue(), {}, {}
 
     def start(self, member):
-        home = os.path.join(self.folder, f"n{member}")
+        home = os.path.join(self.directory, f"n{member}")
         os.makedirs(home, exist_ok=True)
         command = [self.program, str(member), home, *self.addresses]
         process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
@@ -47,7 +47,7 @@ class Members:
         process.wait()
 
     def next_leader(self, after):
-        """(term, member) of the first that leads a term above `after`; a hang ends with ctest's time-out."""
+        """Waits for a leader in a term greater than `after` and returns (term, member). Relies on ctest's timeout."""
         while True:
             member, line = self.lines.get()
             found = re.fullmatch(r"leading term=(\d+)", line)
@@ -60,8 +60,8 @@ class Members:
 
 
 def main():
-    with tempfile.TemporaryDirectory() as folder:
-        members = Members(sys.argv[1], folder)
+    with tempfile.TemporaryDirectory() as directory:
+        members = Members(sys.argv[1], directory)
         try:
             for member in (1, 2, 3):
                 members.start(member)

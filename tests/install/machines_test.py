@@ -1,7 +1,8 @@
 #!/usr/bin/env python3
-"""Runs docs/three-machines.md: each block on the host that it is for, from empty hosts to five members. Each host has a
-network namespace, a file system and processes of its own; what it can't run is in stand_ins.py. Afterwards the firewall
-must let through what the page names, and nothing else.
+"""Runs each command block of docs/three-machines.md on its host, from empty hosts to a cluster of five members.
+
+Each host has its own network namespace, file system and processes. stand_ins.py replaces the programs that the hosts
+cannot run. The test also checks that the firewall allows exactly the documented ports.
 
 usage: machines_test.py TREE PRESET
 """
@@ -27,11 +28,11 @@ import namespaces  # noqa: E402
 PAGE = (TREE / "docs" / "three-machines.md").read_text(encoding="utf-8")
 HOME = "/var/lib/raftd/demo"
 PORTS = 65536
-AT_ONCE = 512  # ports that are asked before the answers are looked at
+AT_ONCE = 512  # The number of ports that are probed concurrently.
 
 
 def blocks_of(heading):
-    """[(host, commands)] of a section."""
+    """Returns (host, commands) for each command block in a section."""
     text = re.search(rf"^## {heading}\n(.*?)(?=^## |\Z)", PAGE, re.M | re.S).group(1)
     return re.findall(r"^```sh on=(\w+)\n(.*?)^```", text, re.M | re.S)
 
@@ -48,7 +49,7 @@ class Machine(OwnSystem):
         super().__enter__()
         for program in ("systemctl", "apt", "scp", "sshd"):
             self.run("install", TREE / "tests/install/stand_ins.py", f"/usr/local/bin/{program}")
-        # Nothing here has to outlive a power cut, and nobody asks for an index of the man pages.
+        # Speed up dpkg by disabling fsync and the man page index.
         self.run("sh", "-c", "echo force-unsafe-io >/etc/dpkg/dpkg.cfg.d/quick; rm -f /var/lib/man-db/auto-update")
         self.run("rm", "-f", "/etc/nftables.conf")
         self.run("mkdir", "-p", "/var/lib/prometheus/node-exporter")
@@ -67,13 +68,13 @@ class Machines:
 
     def __exit__(self, *_):
         for name in list(self.all):
-            self.burn(name)
+            self.destroy(name)
 
-    def burn(self, name):
+    def destroy(self, name):
         self.all.pop(name).__exit__()
 
     def add(self, *names):
-        """Empty hosts, made ready as the page says."""
+        """Creates empty hosts and prepares them as documented."""
         for name in names:
             self.all[name] = Machine(self.hosts, name).__enter__()
             self.all[name].run("cp", *self.packages, "/root")
@@ -81,7 +82,7 @@ class Machines:
         self.follow("Firewall", names)
 
     def follow(self, heading, each=(), **put):
-        """The blocks of a section; those for each machine on `each`. `put`: names that the reader replaces."""
+        """Runs a section's blocks. Blocks marked on=each run on the hosts in `each`. `put` substitutes names."""
         self.followed.add(heading)
         put |= {f"10.0.0.{old[1:]}": f"10.0.0.{new[1:]}" for old, new in put.items()}
         known = re.compile("|".join(map(re.escape, put)) or "$^")
@@ -96,7 +97,7 @@ class Machines:
 
 
 class Appending:
-    """An application on one of the machines that appends all the time; none of its appends may fail."""
+    """A client that appends continuously on one machine. No append may fail."""
 
     def __init__(self, machines, name):
         self.machine = machines.all[name]
@@ -107,7 +108,7 @@ class Appending:
         def count():
             return int(self.machine.run("wc", "-l", "/run/appended").stdout.split()[0])
         before = count()
-        until(lambda: count() > before + 5, "appends go on")
+        until(lambda: count() > before + 5, "more records are appended")
 
     def finish(self):
         self.machine.run("touch", "/run/enough")
@@ -116,10 +117,10 @@ class Appending:
         assert said[0] == "0" and all(map(str.isdigit, said[1:-1])), said[:1] + said[-5:]
 
 
-def let_through(hosts, sender, address):
-    """Ports of that address to which the sender's packets get: something answers, or its kernel refuses."""
+def reachable_ports(hosts, sender, address):
+    """Returns the ports of `address` that accept or refuse a connection from `sender` instead of dropping it."""
     def ask():
-        os.sched_setaffinity(0, {min(os.sched_getaffinity(0))})  # on one processor packets keep their order
+        os.sched_setaffinity(0, {min(os.sched_getaffinity(0))})  # Packets stay in order on a single CPU.
         found = set()
         for first in range(1, PORTS, AT_ONCE):
             asked, sockets = select.poll(), {}
@@ -129,7 +130,7 @@ def let_through(hosts, sender, address):
                 one.connect_ex((address, port))
                 sockets[one.fileno()] = one, port
                 asked.register(one, select.POLLOUT)
-            socket.create_connection((address, 22)).close()  # once this is answered, so are those before it
+            socket.create_connection((address, 22)).close()  # All earlier probes complete before this one.
             found |= {sockets[number][1] for number, _ in asked.poll(0)}
             for one, _ in sockets.values():
                 one.close()
@@ -141,12 +142,12 @@ def check_firewall(hosts):
     step("ports that are open")
     for sender, wanted in (("n2", {22, 7101, 7201, 7301}), ("app", {22, 7201, 7301}),
                            ("monitoring", {22, 7201, 7301, 9100})):
-        found = let_through(hosts, sender, "10.0.0.1")
+        found = reachable_ports(hosts, sender, "10.0.0.1")
         assert found == wanted, f"from {sender}: {sorted(found)}, not {sorted(wanted)}"
 
 
 def check_metrics(machines, name):
-    """What cron would do each minute."""
+    """Runs the documented cron job once and checks the metrics file."""
     machine = machines.all[name]
     *settings, job = machine.run("cat", "/etc/cron.d/raftd").stdout.splitlines()
     minute, user, command = re.fullmatch(r"((?:\S+ ){5})(\w+) (.*)", job).groups()
@@ -184,7 +185,7 @@ def follow_page(machines, hosts):
     machines.raftctl("n1", "append", "first")
     machines.follow("Each further machine", ["n1", "n2"])
     machines.follow("Each further machine", ["n1", "n2", "n3"], n2="n3")
-    # The operator takes the keys away.
+    # The operator stores the CA keys offline.
     keys = pathlib.Path(f"/proc/{machines.all['n1'].manager}/root/root/authority.tar").read_bytes()
     check_firewall(hosts)
     machines.follow("HTTP")
@@ -206,10 +207,10 @@ def follow_page(machines, hosts):
     after = machines.all["n2"].run(*files).stdout.split()
     assert all(old != new for old, new in zip(before[::2], after[::2])), after
     until(lambda: re.search(r" reloaded .*certificate", machines.all["n3"].run("cat", f"{HOME}/n3/raftd.log").stdout),
-          "n3 has taken its new certificate")
+          "n3 has loaded its new certificate")
     machines.follow("Upgrade", ["n1", "n2", "n3"])
     appending.check()
-    machines.burn("n1")
+    machines.destroy("n1")
     appending.check()
     machines.add("n1")
     pathlib.Path(f"/proc/{machines.all['n2'].manager}/root/root/authority.tar").write_bytes(keys)

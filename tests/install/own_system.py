@@ -1,5 +1,5 @@
-"""This machine's own system, started once more beside itself: with processes, devices and network of its own, over an
-overlay that takes all changes and is gone at the end. What is installed there isn't installed here."""
+"""Boots a second instance of this machine's operating system in separate namespaces. An overlay file system receives
+all changes and is discarded afterward, so packages that a test installs do not affect the host."""
 
 import contextlib
 import os
@@ -10,7 +10,7 @@ import subprocess
 import tempfile
 import time
 
-PATIENCE = 60  # seconds until a condition that must come true is taken for one that never will
+TIMEOUT_SECONDS = 60
 
 BOOT = r"""set -eu
 mount --make-rprivate /
@@ -19,7 +19,7 @@ mkdir "$1/up" "$1/work" "$1/root"
 root=$1/root
 mount -t overlay -o "lowerdir=/,upperdir=$1/up,workdir=$1/work" overlay "$root"
 mount -t proc proc "$root/proc"
-# Settings of the kernel would count for the whole machine.
+# Kernel settings would affect the host, so make them read-only.
 mount --bind "$root/proc/sys" "$root/proc/sys"
 mount -o remount,bind,ro "$root/proc/sys"
 mount -t sysfs -o ro sysfs "$root/sys"
@@ -49,21 +49,21 @@ shift
 exec env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin container=other "$@"
 """
 SERVICE_MANAGER = ("/lib/systemd/systemd", "--system", "--unit=basic.target", "--show-status=false")
-# A first process that only clears away those that ended: a parent that ignores the signal needn't wait for them.
+# A minimal init process. Ignoring SIGCHLD makes the kernel reap its children.
 NO_MANAGER = ("env", "--ignore-signal=CHLD", "sleep", "infinity")
 
 
 def until(condition, what):
-    end = time.monotonic() + PATIENCE
+    end = time.monotonic() + TIMEOUT_SECONDS
     while time.monotonic() < end:
         if found := condition():
             return found
         time.sleep(0.05)
-    raise AssertionError(f"waited {PATIENCE} s in vain: {what}")
+    raise AssertionError(f"timed out after {TIMEOUT_SECONDS} s waiting until {what}")
 
 
 class Unavailable(Exception):
-    """This machine can't start a second system; says why."""
+    """Raised if this machine cannot boot a second system."""
 
 
 class OwnSystem:
@@ -72,18 +72,18 @@ class OwnSystem:
     path = "/usr/sbin:/usr/bin:/sbin:/bin"
 
     def __init__(self, first=SERVICE_MANAGER, network=None):
-        """`first` becomes the first process. `network` is a namespace by name; None: a new one that leads nowhere."""
+        """`first` is the init command. `network` names a network namespace, or is None for an isolated network."""
         self.first, self.network = first, network
-        self.folder, self.outside, self.manager = None, None, None
+        self.directory, self.outside, self.manager = None, None, None
 
     def __enter__(self):
         if os.getuid() != 0 or (self.first == SERVICE_MANAGER and not os.path.exists(self.first[0])):
             raise Unavailable("needs root and systemd")
-        self.folder = tempfile.mkdtemp(prefix="raftd-system-", dir="/var/tmp")
+        self.directory = tempfile.mkdtemp(prefix="raftd-system-", dir="/var/tmp")
         network = ["ip", "netns", "exec", self.network, "unshare"] if self.network else ["unshare", "--net"]
         apart = ["--mount", "--pid", "--fork", "--uts", "--ipc", "--cgroup", "--kill-child"]
-        self.outside = subprocess.Popen(  # whatever ends this test ends it, too
-            ["setpriv", "--pdeathsig", "KILL", *network, *apart, "bash", "-c", BOOT, "bash", self.folder, *self.first],
+        self.outside = subprocess.Popen(  # --pdeathsig stops the system if the test dies.
+            ["setpriv", "--pdeathsig", "KILL", *network, *apart, "bash", "-c", BOOT, "bash", self.directory, *self.first],
             start_new_session=True, text=True, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL,
             stderr=subprocess.PIPE)
         try:
@@ -108,13 +108,13 @@ class OwnSystem:
 
     def __exit__(self, *_):
         with contextlib.suppress(ProcessLookupError):
-            os.kill(self.outside.pid, signal.SIGKILL)  # its child dies with it, and all processes of that
+            os.kill(self.outside.pid, signal.SIGKILL)  # --kill-child stops all processes in the system.
         self.outside.wait()
         self.outside.stderr.close()
-        shutil.rmtree(self.folder)
+        shutil.rmtree(self.directory)
 
     def run(self, *command, check=True):
-        """Runs a command there, as root; its output is one text."""
+        """Runs a command as root inside the system. Standard error is merged into standard output."""
         done = subprocess.run(["nsenter", "--target", self.manager, "--all", "--", "env", "-i", "-C", "/", "HOME=/root",
                                f"PATH={self.path}", "LANG=C.UTF-8", *map(str, command)], text=True,
                               stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, check=False)

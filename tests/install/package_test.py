@@ -1,5 +1,5 @@
-"""The Debian packages, as an operator meets them: made twice with the same bytes, clean for lintian, installed in a
-system of its own, where the members' unit runs them and the daemon's tests.
+"""Tests the Debian packages: the build is reproducible, lintian accepts them, and members run under their systemd
+units in a separate system.
 
 usage: package_test.py TREE PRESET
 """
@@ -19,8 +19,8 @@ from own_system import OwnSystem, Unavailable, until
 TREE, PRESET = pathlib.Path(sys.argv[1]).resolve(), sys.argv[2]
 UNIT, GATE, BACKUP = (TREE / "debian" / f"raftd@.{name}service" for name in ("", "raftgate.", "raftd-backup."))
 HOME = "/var/lib/raftd/demo"
-# Archives and a backup; settings; dead and paused leaders. In others raftctl does what the unit forbids a daemon, such
-# as giving a file to its owner.
+# The end-to-end tests that run in the unit's sandbox. In other tests, raftctl performs operations that the sandbox
+# forbids, such as changing a file's owner.
 UNDER_THE_UNIT = ("snapshot", "reload", "failover")
 FIVE_MINUTES = ('raftctl init demo && cd demo && raftctl start && test "$(raftctl append hello)" = 1 && '
                 'raftctl status --check | grep "^gateways up" && raftctl stop')
@@ -44,15 +44,15 @@ def check_units():
     table = re.search(r"^\| `raftd` \|.*?\n\n", (TREE / "docs" / "reference.md").read_text(), re.M | re.S).group(0)
     codes = set(re.findall(r"^\| (\d+) ", table, re.M)) - {"0", "134"}
     prevented = re.search(r"^RestartPreventExitStatus=(.*)$", UNIT.read_text(), re.M).group(1)
-    assert set(prevented.split()) == codes, f"{prevented} isn't {codes}: all that a restart can't help"
+    assert set(prevented.split()) == codes, f"RestartPreventExitStatus is {prevented}, expected {codes}"
 
 
 class Members:
-    """n1 to n3 of one cluster, each run by the service manager of that system."""
+    """A three-member cluster that runs under systemd."""
 
     def __init__(self, system):
         self.system = system
-        # Short enough for a test; the unit has more.
+        # Shorten the watchdog timeout for the test.
         self.write("/run/systemd/system/raftd@demo-n1.service.d/test.conf", "[Service]\nWatchdogSec=5\n")
         system.run("systemctl", "daemon-reload")
         page = (TREE / "docs" / "running.md").read_text()
@@ -75,13 +75,13 @@ class Members:
 def check_members(members):
     system = members.system
     assert members.raftctl("append", "hello") == "1\n"
-    until(lambda: any(members.show(n, "StatusText").startswith("leads term ") for n in (1, 2, 3)), "a leader says so")
-    until(lambda: any(members.show(n, "StatusText").startswith("follows n") for n in (1, 2, 3)), "a follower says so")
+    until(lambda: any(members.show(n, "StatusText").startswith("leads term ") for n in (1, 2, 3)), "the leader reports its role")
+    until(lambda: any(members.show(n, "StatusText").startswith("follows n") for n in (1, 2, 3)), "a follower reports its role")
     assert system.run("stat", "-c", "%U %a", f"{HOME}/n1/raftd.log").stdout == "raftd 600\n"
 
     step("each member has a gateway, which runs as a separate user")
     ask = "import raftd; print(next(iter(raftd.Log('http://127.0.0.1:7301').tail('first'))).data)"
-    until(lambda: "hello" in system.run("/usr/bin/python3", "-c", ask, check=False).stdout, "the gate of n1 answers")
+    until(lambda: "hello" in system.run("/usr/bin/python3", "-c", ask, check=False).stdout, "the gateway of n1 responds")
     gateways = [f"raftgate@demo-n{n}" for n in (1, 2, 3)]
     until(lambda: system.run("systemctl", "is-active", *gateways, check=False).stdout == "active\n" * 3,
           "all gateways are active")
@@ -90,34 +90,34 @@ def check_members(members):
     as_gateway = "setpriv", "--reuid=raftgate", "--regid=raftgate", "--groups=raftd"
     assert system.run(*as_gateway, "cat", f"{HOME}/n1/data/identity.toml", check=False).returncode != 0
 
-    step("a backup by its unit")
+    step("the backup unit creates a valid backup")
     system.run("systemctl", "start", "raftd-backup@demo")
     system.run("sh", "-c", "raftctl snapshot verify /var/backups/raftd/demo-*.tar")
 
-    step("a member that hangs is started again")
+    step("systemd restarts a member that hangs")
     system.run("kill", "-STOP", members.show(1, "MainPID"))
-    until(lambda: members.show(1, "NRestarts") == "1", "the watchdog ends it")
+    until(lambda: members.show(1, "NRestarts") == "1", "the watchdog restarts n1")
     members.raftctl("wait", "healthy")
 
-    step("one that can't start isn't")
+    step("systemd does not restart a member with invalid settings")
     members.write(f"{HOME}/n2/raftd.toml", "nonsense = 1\n")
     assert system.run("systemctl", "restart", members.unit(2), check=False).returncode != 0
     assert members.show(2, "ActiveState") == "failed" and members.show(2, "NRestarts") == "0"
     assert members.show(2, "ExecMainStatus") == "2"
     assert members.raftctl("append", "without it") == "2\n"
 
-    step("raftctl stops and starts what systemd runs by systemctl")
+    step("raftctl uses systemctl for members that run under systemd")
     assert f"systemctl stop {members.unit(3)}" in members.raftctl("stop", "n3")
     until(lambda: members.show(3, "ActiveState") == "inactive", "n3 is down")
     assert f"systemctl start {members.unit(3)}" in members.raftctl("start", "n3")
     assert members.show(3, "ActiveState") == "active"
 
     system.run("systemctl", "reload", members.unit(3))
-    until(lambda: " reloaded " in system.run("cat", f"{HOME}/n3/raftd.log").stdout, "n3 has read its settings again")
+    until(lambda: " reloaded " in system.run("cat", f"{HOME}/n3/raftd.log").stdout, "n3 has reloaded its settings")
 
 
 def check_library(system):
-    """An application built with the shared library runs with it, and dpkg-shlibdeps would know its package."""
+    """Builds and runs an application with the installed shared library."""
     examples, program = "/usr/share/doc/libraftd-dev/examples", "/run/append"
     flags = "$(pkg-config --cflags --libs raftd-shared)"
     system.run("sh", "-exc", f"c++ -std=c++20 {examples}/append.cpp -o {program} {flags}")
@@ -126,7 +126,7 @@ def check_library(system):
 
 
 def check_sandbox(system):
-    """The daemon's tests with the unit's own section, so under the same system-call filter and all else."""
+    """Runs end-to-end tests with the sandbox settings of raftd@.service."""
     system.run("mkdir", "-p", "/srv/raftd/tests")
     system.run("cp", "-r", TREE / "tests" / "e2e", TREE / "tests" / "faults", "/srv/raftd/tests/")
     section = re.sub(r"^(Exec\w+|Type|Restart\w*|WatchdogSec)=.*\n", "", UNIT.read_text(), flags=re.M)
@@ -139,14 +139,14 @@ def check_sandbox(system):
         system.run("sh", "-c", 'printf %s "$1" >"$2"', "sh", text, f"/run/systemd/system/test-{test}.service")
         system.run("systemctl", "daemon-reload")
         done = system.run("systemctl", "start", f"test-{test}", check=False)
-        said = system.run("cat", f"/run/{test}.log").stdout
-        assert done.returncode == 0 and re.search(r"^OK", said, re.M), said + done.stdout
+        output = system.run("cat", f"/run/{test}.log").stdout
+        assert done.returncode == 0 and re.search(r"^OK", output, re.M), output + done.stdout
 
 
 def check_removal(members):
     running = members.show(3, "MainPID")
-    said = members.system.run("dpkg", "--purge", "raftd").stdout
-    assert f"{HOME}/n1" in said and f"{HOME}/n3" in said, said
+    output = members.system.run("dpkg", "--purge", "raftd").stdout
+    assert f"{HOME}/n1" in output and f"{HOME}/n3" in output, output
     members.system.run("kill", "-0", running)
     members.system.run("test", "-e", f"{HOME}/n1/data/identity.toml")
 
@@ -158,7 +158,7 @@ def check_image(packages):
     if os.getuid() != 0 or not (shutil.which("buildah") and shutil.which("mmdebstrap")):
         print("NOT TESTED: debian/Containerfile (requires root, buildah and mmdebstrap)")
         return
-    step("a container image, and a cluster in it")
+    step("run a cluster in the container image")
     with tempfile.TemporaryDirectory(dir="/var/tmp") as work:
         def run(*command, stdin=""):
             done = subprocess.run(command, input=stdin, text=True, capture_output=True, check=False)
@@ -190,19 +190,19 @@ def main():
         print(f"NOT TESTED: Debian packages (missing: {' '.join(missing)})")
         return
     check_units()
-    with tempfile.TemporaryDirectory(dir="/var/tmp") as folder:
-        step("packages, twice")
-        first, again = package(f"{folder}/first"), package(f"{folder}/again")
+    with tempfile.TemporaryDirectory(dir="/var/tmp") as directory:
+        step("build the packages twice")
+        first, again = package(f"{directory}/first"), package(f"{directory}/again")
         assert first == again, f"different bytes: {[name for name in first if first[name] != again.get(name)]}"
-        packages = sorted(pathlib.Path(folder, "first").iterdir())
+        packages = sorted(pathlib.Path(directory, "first").iterdir())
         headers = next(path for path in packages if path.name.startswith("libraftd-dev"))
         needs = subprocess.run(["dpkg-deb", "-f", headers, "Depends"], text=True, stdout=subprocess.PIPE, check=True)
-        assert re.search(r"\blibboost1\.\d+-dev,", needs.stdout), f"which Boost? {needs.stdout}"
+        assert re.search(r"\blibboost1\.\d+-dev,", needs.stdout), f"no versioned Boost dependency in {needs.stdout}"
         step("lintian")
-        said = subprocess.run(["lintian", "--fail-on", "error,warning", "--allow-root", *packages], text=True,
+        output = subprocess.run(["lintian", "--fail-on", "error,warning", "--allow-root", *packages], text=True,
                               stdout=subprocess.PIPE, stderr=subprocess.STDOUT, check=False)
-        assert said.returncode == 0, said.stdout
-        check_image(f"{folder}/first")
+        assert output.returncode == 0, output.stdout
+        check_image(f"{directory}/first")
         try:
             with OwnSystem() as system:
                 step("installed")

@@ -1,9 +1,9 @@
 #!/usr/bin/python3
-"""What a host of machines_test.py has in place of programs that it can't run: `systemctl` without a service manager,
-`apt` without a mirror, `scp` and its server without accounts. Each does for that host what the real one would: it runs
-the units' own command lines as their users, installs the package, and sends files through port 22.
+"""Minimal replacements for systemctl, apt, scp and sshd on the hosts of machines_test.py, which have no service
+manager, package mirror or user accounts. They run the units' commands as the units' users, install package files, and
+transfer files over port 22.
 
-Installed under those names, first in PATH."""
+The test installs this script under each of those names, at the front of PATH."""
 
 import os
 import pathlib
@@ -31,7 +31,7 @@ class Unit:
             sys.exit(f"Unit {self.name} could not be found.")
         self.text = file.read_text().replace("%I", instance.replace("-", "/")).replace("%i", instance)
         self.text = self.text.replace("%%", "%").replace("$$", "$")
-        self.note = RUNNING / self.name
+        self.pid_file = RUNNING / self.name
 
     def all(self, key):
         return re.findall(rf"^{key}=(.*)$", self.text, re.M)
@@ -40,9 +40,9 @@ class Unit:
         return (self.all(key) or [default])[-1]
 
     def process(self):
-        """Its main process, if that runs."""
+        """Returns the PID of the unit's main process, or None if it is not running."""
         try:
-            pid = int(self.note.read_text())
+            pid = int(self.pid_file.read_text())
             state = pathlib.Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()[0]
             return pid if state != "Z" else None
         except (OSError, ValueError):
@@ -60,8 +60,8 @@ class Unit:
 
     def start(self):
         if self.name.endswith(".timer"):
-            Unit(self.one("Unit", self.name.replace(".timer", ".service")))  # which must exist
-            self.note.write_text("waiting")
+            Unit(self.one("Unit", self.name.replace(".timer", ".service")))  # Exits if the service is missing.
+            self.pid_file.write_text("waiting")
         elif self.one("Type") == "oneshot":
             for line in self.all("ExecStart"):
                 if self.spawn(line).wait() != 0:
@@ -78,14 +78,14 @@ class Unit:
 
     def start_daemon(self):
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as ready:
-            path = f"{self.note}.notify"
+            path = f"{self.pid_file}.notify"
             pathlib.Path(path).unlink(missing_ok=True)
             ready.bind(path)
             os.chmod(path, 0o666)
-            with open(f"{self.note}.output", "ab") as output:
+            with open(f"{self.pid_file}.output", "ab") as output:
                 process = self.spawn(self.one("ExecStart"), environment={"NOTIFY_SOCKET": path}, stdout=output,
                                      stderr=output)
-            self.note.write_text(str(process.pid))
+            self.pid_file.write_text(str(process.pid))
             ready.settimeout(0.1)
             while process.poll() is None:
                 try:
@@ -94,7 +94,7 @@ class Unit:
                 except TimeoutError:
                     pass
         sys.exit(f"Job for {self.name} failed: exit code {process.returncode}\n"
-                 + pathlib.Path(f"{self.note}.output").read_text()[-2000:])
+                 + pathlib.Path(f"{self.pid_file}.output").read_text()[-2000:])
 
     def stop(self):
         for unit in self.wanted_services():
@@ -104,11 +104,11 @@ class Unit:
             os.kill(pid, signal.SIGTERM)
             while self.process():
                 time.sleep(0.02)
-        self.note.unlink(missing_ok=True)
+        self.pid_file.unlink(missing_ok=True)
 
 
 def systemctl(words):
-    """enable, disable, start, stop, restart, reload, is-active; a pattern means units that run."""
+    """Supports enable, disable, start, stop, restart, reload and is-active. A pattern matches running units."""
     RUNNING.mkdir(exist_ok=True)
     flags, (verb, *names) = {word for word in words if word[0] == "-"}, [word for word in words if word[0] != "-"]
     units = []
@@ -121,7 +121,7 @@ def systemctl(words):
         if verb in ("start", "restart") or (verb == "enable" and "--now" in flags):
             unit.start()
         if verb == "reload":
-            os.kill(unit.process(), signal.SIGHUP)  # as the members' ExecReload
+            os.kill(unit.process(), signal.SIGHUP)  # Matches ExecReload in raftd@.service.
         if verb == "enable" and "[Install]" not in unit.text:
             sys.exit(f"The unit files have no installation config: {unit.name}")
     if verb == "is-active" and not all(unit.process() for unit in units):
@@ -131,7 +131,7 @@ def systemctl(words):
 
 
 def apt(words):
-    """install FILE.deb NAME...: a name must be of a package that the host has already."""
+    """Supports `install FILE.deb NAME...`. Each named package must already be installed."""
     if words[0] != "install":
         sys.exit(f"stand-in for apt: no {words[0]}")
     for word in words[1:]:
@@ -141,20 +141,20 @@ def apt(words):
 
 
 def scp(words):
-    """-r FOLDER USER@HOST: into that user's home, by a tar through the host's port 22."""
-    flag, folder, target = words
+    """Supports `-r DIRECTORY USER@HOST:`. Sends the directory as a tar stream to port 22."""
+    flag, directory, target = words
     if flag != "-r" or not target.endswith(":"):
-        sys.exit("stand-in for scp: only -r FOLDER USER@HOST:")
+        sys.exit("stand-in for scp: only -r DIRECTORY USER@HOST:")
     with socket.create_connection((target[:-1].split("@")[1], 22)) as line:
         with line.makefile("wb") as into, tarfile.open(fileobj=into, mode="w|") as tar:
-            tar.add(folder, os.path.basename(os.path.normpath(folder)))
+            tar.add(directory, os.path.basename(os.path.normpath(directory)))
         line.shutdown(socket.SHUT_WR)
         if line.recv(2) != b"ok":
             sys.exit("scp: lost connection")
 
 
 def sshd(_):
-    """Takes what scp sends. The files belong to who receives them, and keep no more than their modes."""
+    """Receives tar streams from scp() and extracts them into INBOX."""
     os.makedirs(INBOX, exist_ok=True)
     with socket.create_server(("", 22)) as server:
         while True:
@@ -165,7 +165,7 @@ def sshd(_):
                         tar.extractall(INBOX, numeric_owner=True)
                     line.sendall(b"ok")
                 except (tarfile.TarError, OSError):
-                    continue  # somebody looked whether the port is open
+                    continue  # The connection was a port scan.
 
 
 if __name__ == "__main__":

@@ -159,7 +159,7 @@ word_rule("threads", "one loop thread runs all logic; threads and locks live in 
 
 word_rule("foreign", "raftctl may run as root among another user's symbolic links, so use cli/files/files.h",
           {"cli/a.cpp": "// A.\nvoid f(const char* p) { ::chmod(p, 0600); }\n"},
-          r"\bofstream\b|::(l?chown|chmod|unlink|rename|mkdir|link|symlink|remove_all|create_dir\w*|permissions)\("
+          r"\bofstream\b|(?<!DirectoryBuilder)::(l?chown|chmod|unlink|rename|mkdir|link|symlink|remove_all|create_dir\w*|permissions)\("
           r"|\bfs::remove\(|\b(O_CREAT|PosixFiles|DirectoryLock::(take|acquire))\b",
           inside=["cli/*"], outside=["cli/files/files.*", "cli/files/directories.*"])
 
@@ -238,7 +238,8 @@ def function_length(tree):
 @rule("columns", "two files should fit side by side",
       {"scripts/a": "#!/usr/bin/env bash\n# A. --help\nset -euo pipefail\n# " + "x" * COLUMNS_MAX + "\n"})
 def columns(tree):
-    for path, text in tree.matching("*.h", "*.cpp", "*.py", "*.cmake", "*CMakeLists.txt", "scripts/*", "*.proto", "*.md"):
+    for path, text in tree.matching("*.h", "*.cpp", "*.py", "*.cmake", "*CMakeLists.txt", "scripts/*", "*.proto",
+                                    "*.md"):
         for number, line in enumerate(text.splitlines(), 1):
             if len(line) > COLUMNS_MAX:
                 yield path, number, f"{len(line)} columns, at most {COLUMNS_MAX}"
@@ -300,7 +301,7 @@ def target_of(path):
         if path.startswith("tests/") else layer_of(path)
 
 
-@rule("names", "a unity build compiles the files of a target together, so their file-scope names must differ",
+@rule("names", "a unity build compiles a target's files together, so file-scope names must differ",
       {"wal/a.cpp": "// A.\nnamespace {\nconstexpr int kBytes = 1;\n}  // namespace\n",
        "wal/sub/b.cpp": "// B.\nnamespace {\nconstexpr int kBytes = 2;\n}  // namespace\n"})
 def names(tree):

@@ -29,9 +29,9 @@ import threading
 import time
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
-CHANGED_MAX = 10  # of files that were changed: a commit that moves everything isn't held up
-TIMEOUT_SECONDS = 240  # seconds; a test that takes longer isn't the quickest
-# Where --shrink looks for a failure, unless the mutant names a batch of the simulator itself.
+CHANGED_MAX = 10  # Limits the mutants that --always adds for changed files.
+TIMEOUT_SECONDS = 240  # Each mutant should name a fast test.
+# The simulator batch that --shrink runs, unless the mutant's test is itself a simulator batch.
 BATCH = "raftsim --profile swarm --seeds 40"
 SIMULATED = ("raft/", "wal/", "snapshot/", "daemon/", "client/")
 
@@ -41,7 +41,7 @@ class MutantError(Exception):
 
 
 class Mutant:
-    """A row of a table."""
+    """A change to one source file, and the test that must detect the change."""
 
     def __init__(self, block):
         lines = block.splitlines()
@@ -50,14 +50,14 @@ class Mutant:
         self.name, _, self.why = head.lstrip("* ").partition(": ")
         good = all((line + " ")[:2] in ("- ", "+ ", "  ") for line in body)
         if not self.why or not test.startswith("> ") or not good:
-            raise MutantError(f"can't read the mutant that begins with: {head}")
+            raise MutantError(f"cannot parse the mutant that starts with: {head}")
         if not self.file.endswith(".cpp"):
-            raise MutantError(f"{self.name}: {self.file} isn't compiled by itself, so no line of it can be broken")
+            raise MutantError(f"{self.name}: {self.file} is not a .cpp file, so it cannot be mutated")
         self.test = test[2:]
         self.before = [line[2:].strip() for line in body if line[0] != "+"]
         self.after = [line[2:] for line in body if line[0] != "-"]
 
-    def broken(self):
+    def mutated_source(self):
         """Returns the text of the source file with the mutation applied."""
         text = (ROOT / self.file).read_text()
         tokens = code_tokens(text)
@@ -89,7 +89,7 @@ def e2e_script(name):
 
 
 def table():
-    """All mutants, in the order of their files."""
+    """Returns all mutants in file order."""
     mutants = []
     for path in sorted(ROOT.glob("tests/mutants/*.txt")):
         text = re.sub(r"^#.*\n", "", path.read_text(), flags=re.M)
@@ -101,36 +101,36 @@ def table():
 
 
 class Build:
-    """What the build folder knows of compiling and linking."""
+    """Compiles and links mutants with the commands of an existing build directory."""
 
-    def __init__(self, folder):
-        self.folder = pathlib.Path(folder).resolve()
+    def __init__(self, directory):
+        self.directory = pathlib.Path(directory).resolve()
         self.compile, self.linked = {}, {}
-        for entry in json.loads((self.folder / "compile_commands.json").read_text()):
+        for entry in json.loads((self.directory / "compile_commands.json").read_text()):
             source = pathlib.Path(entry["file"])
-            both = "/Unity/" in entry["file"]  # several files compiled as one
-            for file in re.findall(r'^#include "(.*)"', source.read_text(), re.M) if both else [str(source)]:
+            is_unity = "/Unity/" in entry["file"]
+            for file in re.findall(r'^#include "(.*)"', source.read_text(), re.M) if is_unity else [str(source)]:
                 self.compile.setdefault(file, shlex.split(entry["command"]))
 
     def ninja(self, *arguments):
-        return subprocess.run(["ninja", "-C", self.folder, "-t", *arguments], check=True, capture_output=True,
+        return subprocess.run(["ninja", "-C", self.directory, "-t", *arguments], check=True, capture_output=True,
                               text=True).stdout
 
     def compiled(self, mutant, into):
-        """The object of the broken copy, and that of which it takes the place."""
+        """Compiles the mutated file. Returns the new object file and the object file that it overrides."""
         command = list(self.compile[str(ROOT / mutant.file)])
         copy, made = into / pathlib.Path(mutant.file).name, into / "mutant.o"
-        copy.write_text(mutant.broken())
+        copy.write_text(mutant.mutated_source())
         output, source = command.index("-o") + 1, command.index("-c") + 1
         replaced, command[output], command[source] = command[output], str(made), str(copy)
         command = [word for word in command if word != "-Werror"] + ["-w"]
-        done = subprocess.run(command, cwd=self.folder, capture_output=True, text=True, check=False)
+        done = subprocess.run(command, cwd=self.directory, capture_output=True, text=True, check=False)
         if done.returncode != 0:
             raise MutantError(f"{mutant.name} doesn't compile:\n{done.stderr[:2000]}")
         return made, replaced
 
     def link(self, program, made, replaced, into):
-        """The program with that object before all others, whose own of these functions are then left out."""
+        """Links `program` with the mutated object first. Returns False if the program does not use the file."""
         if program not in self.linked:
             self.linked[program] = (self.ninja("inputs", program).splitlines(),
                                     self.ninja("commands", program).splitlines()[-1])
@@ -141,74 +141,75 @@ class Build:
         first = next(at for at, word in enumerate(words) if word.endswith(".o"))
         words[words.index("-o") + 1] = str(into / program)
         words[first:first] = [str(made), "-Wl,--allow-multiple-definition"]
-        done = subprocess.run(words, cwd=self.folder, capture_output=True, text=True, check=False)
+        done = subprocess.run(words, cwd=self.directory, capture_output=True, text=True, check=False)
         if done.returncode != 0:
             raise MutantError(f"{program} doesn't link:\n{done.stderr[:2000]}")
         return True
 
 
 class Runs:
-    """Runs tests: on the code as it is, once each, and on broken copies."""
+    """Runs tests against mutants, and runs each test once against the unmodified code."""
 
     def __init__(self, build):
         self.build = build
-        self.sound, self.lock = {}, threading.Lock()
+        self.baseline, self.lock = {}, threading.Lock()
         self.default_ports = threading.Lock()  # held by the tests that run commands from the documentation
 
-    def run(self, test, folder):
-        """None: it took too long. Else its exit code and the end of what it printed."""
+    def run(self, test, directory):
+        """Returns the test's exit code and the end of its output, or None if the test timed out."""
         words = shlex.split(test)
-        environment = dict(os.environ, RAFTD_BUILD=str(folder), PYTHONDONTWRITEBYTECODE="1")
+        environment = dict(os.environ, RAFTD_BUILD=str(directory), PYTHONDONTWRITEBYTECODE="1")
         if words[0] == "e2e":
             words = [sys.executable, str(e2e_script(words[1])), *words[2:]]
         else:
-            words[0] = str(folder / words[0])
+            words[0] = str(directory / words[0])
         with self.default_ports if test.startswith(("e2e running", "e2e transcript")) else threading.Lock():
             try:
-                done = subprocess.run(words, cwd=self.build.folder, env=environment, capture_output=True, text=True,
+                done = subprocess.run(words, cwd=self.build.directory, env=environment, capture_output=True, text=True,
                                       errors="replace", timeout=TIMEOUT_SECONDS, stdin=subprocess.DEVNULL, check=False)
             except subprocess.TimeoutExpired:
                 return None
         return done.returncode, (done.stdout + done.stderr)[-600:]
 
     def passes(self, test):
-        """Whether it does so on the code as it is: a test that always fails notices nothing."""
+        """Returns the cached result of run() for the unmodified code. A test that always fails detects nothing."""
         with self.lock:
-            if test not in self.sound:
-                self.sound[test] = self.run(test, self.build.folder)
-            return self.sound[test]
+            if test not in self.baseline:
+                self.baseline[test] = self.run(test, self.build.directory)
+            return self.baseline[test]
 
-    def notices(self, mutant):
-        """(whether its test fails, what else is to be said). None: this machine can't run the test."""
+    def detects(self, mutant):
+        """Returns (is_detected, details). is_detected is None if this machine cannot run the test."""
         with tempfile.TemporaryDirectory(prefix="raftd-mutant-") as temporary:
-            folder = pathlib.Path(temporary)
-            made, replaced = self.build.compiled(mutant, folder)
+            directory = pathlib.Path(temporary)
+            made, replaced = self.build.compiled(mutant, directory)
             programs = programs_of([mutant])
-            if not [program for program in programs if self.build.link(program, made, replaced, folder)]:
-                raise MutantError(f"{mutant.name}: {mutant.file} is no part of {' or '.join(programs)}")
-            for program in programs:  # raftctl starts the raftd that lies beside it, and looks through links
-                if not (folder / program).exists():
-                    shutil.copy2(self.build.folder / program, folder)
-            for other in self.build.folder.iterdir():
-                if not (folder / other.name).exists():
-                    (folder / other.name).symlink_to(other)
-            sound = self.passes(mutant.test)
-            if sound is None or sound[0] != 0:
-                return False, f"its test fails without it: {sound}"
-            if "NOT TESTED: " in sound[1]:
+            if not [program for program in programs if self.build.link(program, made, replaced, directory)]:
+                raise MutantError(f"{mutant.name}: {mutant.file} is not linked into {' or '.join(programs)}")
+            for program in programs:  # raftctl resolves symbolic links to find raftd, so copy the programs.
+                if not (directory / program).exists():
+                    shutil.copy2(self.build.directory / program, directory)
+            for other in self.build.directory.iterdir():
+                if not (directory / other.name).exists():
+                    (directory / other.name).symlink_to(other)
+            baseline = self.passes(mutant.test)
+            if baseline is None or baseline[0] != 0:
+                return False, f"the test also fails on the unmodified code: {baseline}"
+            if "NOT TESTED: " in baseline[1]:
                 return None, ""
-            ended = self.run(mutant.test, folder)
-        return (False, f"no end after {TIMEOUT_SECONDS} s") if ended is None else (ended[0] != 0, "")
+            ended = self.run(mutant.test, directory)
+        return (False, f"timed out after {TIMEOUT_SECONDS} s") if ended is None else (ended[0] != 0, "")
 
 
 def smallest(build, mutant, into):
-    """Writes the smallest scenario in which the simulator notices the mutant. Returns its number of events, or None,
-    and what there is to say."""
+    """Writes the smallest scenario in which the simulator detects the mutant.
+
+    Returns the number of events (None if there is no scenario) and a message."""
     scenario = into / f"{mutant.name}.txt"
     with tempfile.TemporaryDirectory(prefix="raftd-mutant-") as temporary:
-        folder = pathlib.Path(temporary)
-        if not build.link("raftsim", *build.compiled(mutant, folder), folder):
-            return None, "it is no part of the simulator"
+        directory = pathlib.Path(temporary)
+        if not build.link("raftsim", *build.compiled(mutant, directory), directory):
+            return None, "the file is not linked into the simulator"
 
         def raftsim(place, *arguments):
             return subprocess.run([place / "raftsim", *arguments], capture_output=True, text=True, errors="replace",
@@ -216,40 +217,40 @@ def smallest(build, mutant, into):
 
         batch = mutant.test if mutant.test.startswith("raftsim ") else BATCH
         try:
-            done = raftsim(folder, "--shrink", *batch.split()[1:])
+            done = raftsim(directory, "--shrink", *batch.split()[1:])
         except subprocess.TimeoutExpired:
-            return None, "the simulator doesn't end"
+            return None, "the simulator timed out"
         if not done.stdout:
             return None, "no run fails" if done.returncode == 0 else "the simulator crashes"
         scenario.write_text(done.stdout)
-        if raftsim(folder, "--scenario", scenario).returncode != done.returncode:
-            raise MutantError(f"{scenario} doesn't repeat the failure")
-        if raftsim(build.folder, "--scenario", scenario).returncode != 0:
+        if raftsim(directory, "--scenario", scenario).returncode != done.returncode:
+            raise MutantError(f"{scenario} does not reproduce the failure")
+        if raftsim(build.directory, "--scenario", scenario).returncode != 0:
             raise MutantError(f"{scenario} fails without the mutant, too")
     return done.stdout.count("\nat "), done.stderr.splitlines()[-1]
 
 
 def shrink(build, mutants):
-    into = build.folder / "shrunk"
+    into = build.directory / "shrunk"
     into.mkdir(exist_ok=True)
-    sizes, wrongs = [], []
+    sizes, errors = [], []
 
-    def look(mutant):
+    def try_mutant(mutant):
         try:
             return smallest(build, mutant, into)
-        except MutantError as wrong:
-            wrongs.append(wrong)
-            return None, f"WRONG: {wrong}"
+        except MutantError as error:
+            errors.append(error)
+            return None, f"WRONG: {error}"
 
     mutants = [mutant for mutant in mutants if mutant.file.startswith(SIMULATED)]
     with concurrent.futures.ThreadPoolExecutor(os.cpu_count()) as pool:
-        for mutant, (events, said) in zip(mutants, pool.map(look, mutants)):
-            print(f"{mutant.file}  {mutant.name}: {said}", flush=True)
+        for mutant, (events, message) in zip(mutants, pool.map(try_mutant, mutants)):
+            print(f"{mutant.file}  {mutant.name}: {message}", flush=True)
             sizes += [] if events is None else [events]
     if sizes:
         print(f"{len(sizes)} scenarios in {into}: the median has {statistics.median(sizes):g} events, "
               f"the largest {max(sizes)}")
-    return 1 if wrongs or not sizes else 0
+    return 1 if errors or not sizes else 0
 
 
 def programs_of(mutants):
@@ -261,7 +262,7 @@ def programs_of(mutants):
 
 
 def changed():
-    """Files of the last commit and of the working tree."""
+    """Returns the files that changed in the last commit or in the working tree."""
     found = set()
     for command in (["diff", "--name-only", "HEAD"], ["show", "--name-only", "--format=", "HEAD"]):
         done = subprocess.run(["git", *command], cwd=ROOT, capture_output=True, text=True, check=False)
@@ -273,7 +274,7 @@ def chosen(options):
     mutants = table()
     stale = []
     for mutant in mutants:
-        mutant.broken()
+        mutant.mutated_source()
         if mutant.test.startswith("e2e "):
             e2e_script(mutant.test.split()[1])
     if options.always:
@@ -304,25 +305,25 @@ def main():
         return shrink(Build(options.build), mutants)
     runs, begun, missed, skipped = Runs(Build(options.build)), time.monotonic(), 0, 0
 
-    def look(mutant):
+    def try_mutant(mutant):
         since = time.monotonic()
         try:
-            noticed, why = runs.notices(mutant)
-        except MutantError as wrong:
-            noticed, why = False, str(wrong)
-        return mutant, noticed, why, time.monotonic() - since
+            is_detected, why = runs.detects(mutant)
+        except MutantError as error:
+            is_detected, why = False, str(error)
+        return mutant, is_detected, why, time.monotonic() - since
 
     with concurrent.futures.ThreadPoolExecutor(os.cpu_count()) as pool:
-        for mutant, noticed, why, took in pool.map(look, mutants):
-            if noticed is None:
+        for mutant, is_detected, why, took in pool.map(try_mutant, mutants):
+            if is_detected is None:
                 skipped += 1
                 print(f"NOT TESTED: the mutant {mutant.name} (its test can't run here: {mutant.test})", flush=True)
                 continue
-            missed += not noticed
-            print(f"{'noticed ' if noticed else 'SURVIVED'} {took:6.1f} s  {mutant.file}  {mutant.name}"
-                  + ("" if noticed else f"\n    {mutant.why}; {mutant.test}\n    {why}"), flush=True)
+            missed += not is_detected
+            print(f"{'detected' if is_detected else 'SURVIVED'} {took:6.1f} s  {mutant.file}  {mutant.name}"
+                  + ("" if is_detected else f"\n    {mutant.why}; {mutant.test}\n    {why}"), flush=True)
     tried = len(mutants) - skipped
-    print(f"{tried - missed} of {tried} mutants were noticed, in {time.monotonic() - begun:.0f} s")
+    print(f"{tried - missed} of {tried} mutants were detected in {time.monotonic() - begun:.0f} s")
     return 1 if missed or not mutants else 0
 
 
