@@ -112,7 +112,7 @@ def check_link(package, loads):
         there = dict(os.environ, LD_LIBRARY_PATH=str(SHARED.parent))
         subprocess.run([f"{PREFIX}/bin/raftctl", "init", "demo", "--tls"], cwd=into, capture_output=True, check=True)
         done = subprocess.run([asio, f"{into}/demo/tls"], text=True, capture_output=True, check=False, env=there)
-        assert (done.returncode, done.stdout) == (0, "timer\n"), f"application with its own Asio, built with {package}: {done}"
+        assert (done.returncode, done.stdout) == (0, "timer\n"), f"Asio application with {package}: {done}"
         for nowhere in ("nowhere", "127.0.0.1", "127.0.0.1:0", "127.0.0.1:x", "::1:7201", "unix:"):
             done = subprocess.run([program, nowhere, "x"], text=True, capture_output=True, check=False, env=there)
             assert done.returncode == 2 and "is not HOST:PORT" in done.stderr, f"{nowhere}: {done}"

@@ -234,9 +234,9 @@ def main():
     if skip_reason:
         print(f"NOT TESTED: docs/three-machines.md ({skip_reason})")
         return
-    with tempfile.TemporaryDirectory(dir="/var/tmp") as folder:
+    with tempfile.TemporaryDirectory(dir="/var/tmp") as directory:
         step("package")
-        packages = [f"{folder}/{name}" for name in package(folder) if name.startswith("raftd_")]
+        packages = [f"{directory}/{name}" for name in package(directory) if name.startswith("raftd_")]
         names = ["n1", "n2", "n3", "n4", "n5", "app", "monitoring"]
         try:
             with namespaces.Hosts(names, "10.0.0") as hosts, Machines(hosts, packages) as machines:

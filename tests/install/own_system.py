@@ -83,7 +83,8 @@ class OwnSystem:
         network = ["ip", "netns", "exec", self.network, "unshare"] if self.network else ["unshare", "--net"]
         apart = ["--mount", "--pid", "--fork", "--uts", "--ipc", "--cgroup", "--kill-child"]
         self.outside = subprocess.Popen(  # --pdeathsig stops the system if the test dies.
-            ["setpriv", "--pdeathsig", "KILL", *network, *apart, "bash", "-c", BOOT, "bash", self.directory, *self.first],
+            ["setpriv", "--pdeathsig", "KILL", *network, *apart, "bash", "-c", BOOT, "bash", self.directory,
+             *self.first],
             start_new_session=True, text=True, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL,
             stderr=subprocess.PIPE)
         try:

@@ -75,13 +75,16 @@ class Members:
 def check_members(members):
     system = members.system
     assert members.raftctl("append", "hello") == "1\n"
-    until(lambda: any(members.show(n, "StatusText").startswith("leads term ") for n in (1, 2, 3)), "the leader reports its role")
-    until(lambda: any(members.show(n, "StatusText").startswith("follows n") for n in (1, 2, 3)), "a follower reports its role")
+    until(lambda: any(members.show(n, "StatusText").startswith("leads term ") for n in (1, 2, 3)),
+          "the leader reports its role")
+    until(lambda: any(members.show(n, "StatusText").startswith("follows n") for n in (1, 2, 3)),
+          "a follower reports its role")
     assert system.run("stat", "-c", "%U %a", f"{HOME}/n1/raftd.log").stdout == "raftd 600\n"
 
     step("each member has a gateway, which runs as a separate user")
     ask = "import raftd; print(next(iter(raftd.Log('http://127.0.0.1:7301').tail('first'))).data)"
-    until(lambda: "hello" in system.run("/usr/bin/python3", "-c", ask, check=False).stdout, "the gateway of n1 responds")
+    until(lambda: "hello" in system.run("/usr/bin/python3", "-c", ask, check=False).stdout,
+          "the gateway of n1 responds")
     gateways = [f"raftgate@demo-n{n}" for n in (1, 2, 3)]
     until(lambda: system.run("systemctl", "is-active", *gateways, check=False).stdout == "active\n" * 3,
           "all gateways are active")

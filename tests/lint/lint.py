@@ -159,7 +159,8 @@ word_rule("threads", "one loop thread runs all logic; threads and locks live in 
 
 word_rule("foreign", "raftctl may run as root among another user's symbolic links, so use cli/files/files.h",
           {"cli/a.cpp": "// A.\nvoid f(const char* p) { ::chmod(p, 0600); }\n"},
-          r"\bofstream\b|(?<!DirectoryBuilder)::(l?chown|chmod|unlink|rename|mkdir|link|symlink|remove_all|create_dir\w*|permissions)\("
+          r"\bofstream\b|(?<!DirectoryBuilder)::"
+          r"(l?chown|chmod|unlink|rename|mkdir|link|symlink|remove_all|create_dir\w*|permissions)\("
           r"|\bfs::remove\(|\b(O_CREAT|PosixFiles|DirectoryLock::(take|acquire))\b",
           inside=["cli/*"], outside=["cli/files/files.*", "cli/files/directories.*"])
 
