@@ -21,4 +21,5 @@ raftd_add_library(raftd_proto PCH raftd_std_pch
         errors.h
         frame.h
         peer.h
+        reply.h
     LINK raftd_base raftd_pb)

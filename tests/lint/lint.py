@@ -53,8 +53,7 @@ INSTALLED = ["lib/base/*", "lib/io/*", "lib/proto/*", "client/*", "raft/*"]
 HEAVY = {
     "boost/beast": ["lib/io/asio/http_parser.cpp"],
     "boost/asio": ["lib/io/asio/*", "client/asio_runner*"],
-    "CLI/": ["cli/framework/flags.cpp", "sim/*main.cpp", "daemon/main.cpp", "gateway/main.cpp",
-             "examples/kv/*main.cpp"],
+    "CLI/": ["cli/framework/flags.cpp", "conf/argument_parser.h", "examples/kv/*main.cpp"],
     "toml++/": ["conf/*", "examples/kv/cluster_file.cpp"],
     "nlohmann/": ["snapshot/*", "daemon/*", "cli/*", "examples/kv/*"],
     "openssl/": ["snapshot/*", "lib/base/*", "lib/io/asio/tls*", "cli/files/authority.cpp", "conf/tokens.cpp",
