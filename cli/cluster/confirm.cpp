@@ -6,13 +6,14 @@
 #include <filesystem>
 #include <iostream>
 
+#include "base/format.h"
 #include "cli/cluster/connect.h"
 
 namespace raftd::cli {
 namespace {
 
-/// Asks the cluster itself if only addresses of members were given. Nothing if it can't be asked: then the
-/// command fails anyway.
+/// Returns the cluster ID from cluster.toml, or from a member if only endpoints were given. Returns
+/// std::nullopt if no member can be reached, in which case the command fails later anyway.
 std::optional<ClusterId> query_cluster_id(const Context& context, const LocatedCluster& cluster) {
     if (cluster.spec) return cluster.spec->id;
     OutputCapture capture;
@@ -28,12 +29,12 @@ bool read_confirmation(const std::string& expected) {
 
 Error ambiguous_target_error(const Context& context, const std::string& subject,
                              const LocatedCluster& local) {
-    return error(Errc::bad_input, subject + " than " + local.file + ", and nothing says which is meant",
+    return error(Errc::bad_input, fmt::format("ambiguous target: {} than {}", subject, local.file),
                  context.command_line + " --cluster " + shell_quote(local.dir));
 }
 
-/// Commands for processes and files find them by folder. A flag or a variable may name other members, to
-/// which all other commands would go.
+/// Fails if a flag or an environment variable names the endpoints of a cluster other than `local`. Commands
+/// that manage processes and files would then act on a different cluster than all other commands.
 Result<void> check_endpoints_match(const Context& context, const LocatedCluster& local) {
     auto target = find_cluster(context);
     if (!target || target->spec) return {};
@@ -41,7 +42,7 @@ Result<void> check_endpoints_match(const Context& context, const LocatedCluster&
         if (std::find(local.endpoints.begin(), local.endpoints.end(), endpoint) != local.endpoints.end())
             return {};
     if (query_cluster_id(context, *target) == local.spec->id) return {};
-    return ambiguous_target_error(context, target->origin + " names members of another cluster", local);
+    return ambiguous_target_error(context, target->origin + " names members of a different cluster", local);
 }
 
 }  // namespace
@@ -58,7 +59,7 @@ Result<void> check_unambiguous_target(const Context& context, const LocatedClust
             ? std::filesystem::equivalent(local->file, cluster.file, ec)
             : query_cluster_id(context, cluster).value_or(local->spec->id) == local->spec->id;
     if (is_same) return {};
-    return ambiguous_target_error(context, cluster.origin + " names another cluster", *local);
+    return ambiguous_target_error(context, cluster.origin + " names a different cluster", *local);
 }
 
 std::optional<ExitCode> confirm(const Context& context, const LocatedCluster& cluster,
@@ -75,14 +76,15 @@ std::optional<ExitCode> confirm(const Context& context, const LocatedCluster& cl
     }
     if (loss.empty() || confirm_options.yes) return std::nullopt;
     if (::isatty(STDIN_FILENO) != 1 || ::isatty(STDERR_FILENO) != 1)
-        return fail(context, error(Errc::bad_input, "this would " + loss + "; nothing was done",
+        return fail(context, error(Errc::bad_input, fmt::format("this would {}; nothing was done", loss),
                                    command_line_with_flag(context, "--yes")));
-    // Also with -q: the user must see the question.
+    // The prompt is printed even with --quiet.
     std::cerr << "This would " << loss << ". "
-              << (expected == "y" ? "Go on? [y/N] " : "Type " + expected + " to go on: ") << std::flush;
+              << (expected == "y" ? "Continue? [y/N] " : fmt::format("Type {} to continue: ", expected))
+              << std::flush;
     if (read_confirmation(expected)) return std::nullopt;
     if (is_interrupted()) return ExitCode::interrupted;
-    return fail(context, error(Errc::failed, "nothing was done"));
+    return fail(context, error(Errc::failed, "canceled; nothing was done"));
 }
 
 }  // namespace raftd::cli

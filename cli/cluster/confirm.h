@@ -1,6 +1,5 @@
-// Asks before something is lost for good: every command that removes something calls refused() first. At a
-// terminal it asks the user; elsewhere --yes is needed, and --dry-run only says what would happen. It doesn't
-// ask when nothing would be lost.
+// Confirmation of destructive operations. Every command that permanently removes something calls confirm()
+// first.
 #pragma once
 
 #include <optional>
@@ -11,16 +10,25 @@
 
 namespace raftd::cli {
 
-/// What is compared: clusters, or also whose folder it is.
-enum class Scope : uint8_t { cluster, directory };
-/// Fails if a variable names another cluster than the working folder's: the user forgot one of the two. What
-/// the command line names is always meant. Errors: bad_input.
+/// Selects how check_unambiguous_target() compares two clusters.
+enum class Scope : uint8_t {
+    cluster,    // the cluster IDs must match
+    directory,  // the cluster.toml must be the same file; for commands that manage local processes and files
+};
+/// Returns a `bad_input` error if an environment variable selects a different cluster than the working
+/// directory does, because the user has probably forgotten one of the two. An explicit --cluster is never
+/// ambiguous.
 Result<void> check_unambiguous_target(const Context& context, const LocatedCluster& cluster,
                                       Scope scope = Scope::cluster);
 
-/// Nothing: go on. Else the command ends here with this exit code; the reason has been printed. `loss`:
-/// "remove about 193 MiB, LSN 1 to 2013"; empty: nothing is lost. `word`: what the user types at a terminal
-/// to go on.
+/// Asks the user to confirm a destructive operation. On a terminal, the user must type `expected`; without a
+/// terminal, --yes is required. With --dry-run, only prints the effect of the operation.
+///
+/// `loss` completes the sentence "This would ...", as in "remove about 193 MiB, LSN 1 to 2013". If `loss` is
+/// empty, no confirmation is needed.
+///
+/// Returns std::nullopt if the command may proceed. Otherwise prints the reason and returns the command's
+/// exit code.
 std::optional<ExitCode> confirm(const Context& context, const LocatedCluster& cluster,
                                 const ConfirmOptions& confirm_options, const std::string& loss,
                                 const std::string& expected = "y");

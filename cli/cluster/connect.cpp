@@ -5,6 +5,7 @@
 
 #include <algorithm>
 
+#include "base/format.h"
 #include "cli/cluster/observe.h"
 #include "view/diagnosis.h"
 
@@ -14,22 +15,22 @@ namespace {
 
 constexpr Duration kLeaderCheckTimeout = seconds(1);
 
-/// A step that may change the outcome.
+/// Returns a hint for a failure to connect, or an empty string if there is none.
 std::string connect_error_hint(const LocatedCluster& cluster, const Error& failure) {
     const Errc code = failure.code;
     if (failure.reason == Reason::name_unresolved)
-        return "check the spelling of the name, and that this machine knows it: getent hosts NAME";
+        return "check the spelling of the host name, and that it resolves on this machine: getent hosts NAME";
     if (code == Errc::conflict)
-        return "compare the id in cluster.toml with that of the cluster at these addresses";
+        return "check that the id in cluster.toml matches the cluster at these addresses";
     if (code == Errc::denied)
         return cluster.tls_dir.empty() || failure.reason == Reason::tls_unsupported
                    ? access_denied_hint(failure.reason)
                    : "raftctl tls show";
     if (code != Errc::unreachable) return {};
     if (const std::string step = next_step_hint({}, cluster); !step.empty())
-        return step;  // they may run, and hang
+        return step;  // the processes may be running but hung
     if (!cluster.dir.empty()) return "raftctl start";
-    return "start that member, or name one that runs, by the `client` that it has in cluster.toml";
+    return "start that member, or use the `client` address of a running member from cluster.toml";
 }
 
 }  // namespace
@@ -48,7 +49,7 @@ boost::system::result<ClusterConnection, ExitCode> connect(const Context& contex
     auto client = client::Client::open(std::move(options));
     if (!client) return fail(context, client.error());
     ClusterConnection connection{std::move(*cluster), std::move(*client), requirement};
-    // In short waits, so that Ctrl-C works. A member that is down doesn't hold up the others.
+    // Wait in short steps so that Ctrl-C is noticed. A member that is down does not delay the others.
     Instant deadline = connection.client.now() + context.timeout;
     for (;;) {
         auto result = connection.client.connect(milliseconds(100));
@@ -57,7 +58,7 @@ boost::system::result<ClusterConnection, ExitCode> connect(const Context& contex
             continue;
         Error failure = result.error();
         failure.hint = connect_error_hint(connection.cluster, failure);
-        return fail_with_cluster(context, connection, failure, "no member of the cluster answered: ");
+        return fail_with_cluster(context, connection, failure, "no member of the cluster responded: ");
     }
     if (requirement == Requirement::leader && !connection.client.connect_leader(kLeaderCheckTimeout) &&
         is_election_impossible(connection.cluster))
@@ -86,14 +87,14 @@ ExitCode fail_with_cluster(const Context& context, const ClusterConnection& conn
 Result<void> check_member_running(const ClusterConnection& connection, const std::string& node) {
     for (const auto& member : connection.client.cluster().members)
         if (member.name == node && member.connected) return {};
-    Error failure = error(Errc::unreachable, node + " isn't running");
+    Error failure = error(Errc::unreachable, node + " is not running");
     const bool is_up =
         poll_briefly_until(connection.cluster, [&](const ClusterView& view, const DownPredicate& is_down) {
             const MemberView* member = view.find(node);
-            if (member == nullptr) return true;  // the tail says who there is
-            failure =
-                error(Errc::unreachable, node + " isn't running: " + member->client + ": " + member->failure,
-                      "raftctl start " + node + "; without --node, any member answers");
+            if (member == nullptr) return true;  // the read itself reports an unknown member
+            failure = error(Errc::unreachable,
+                            fmt::format("{} is not running: {}: {}", node, member->client, member->failure),
+                            fmt::format("raftctl start {}; or omit --node to read from any member", node));
             return !is_down(*member);
         });
     return is_up ? Result<void>() : failure;

@@ -1,4 +1,4 @@
-// Connects a command to its cluster, and reports the cluster's errors.
+// Connects a command to its cluster and reports errors from the cluster.
 #pragma once
 
 #include <string_view>
@@ -9,32 +9,38 @@
 
 namespace raftd::cli {
 
-/// What a command can't do without.
+/// Whether a command can work with any reachable member or needs a leader.
 enum class Requirement : uint8_t { member, leader };
+/// A connected client and the cluster that it is connected to.
 struct ClusterConnection {
     LocatedCluster cluster;
     client::Client client;
     Requirement requirement = Requirement::leader;
 };
-/// Finds the cluster and shakes hands with a member. `options`: what differs from the defaults; endpoints,
-/// cluster and timeout are filled in. Ends early where waiting for what it needs is vain. On failure the
-/// error has been printed, and the exit code is returned.
+/// Locates the cluster and completes the handshake with a member. The endpoints, TLS directory, cluster ID
+/// and timeout in `options` are filled in from `context`. If a leader is required but too many voters are
+/// down to elect one, fails without waiting for the timeout.
+///
+/// On failure, prints the error and returns the exit code.
 boost::system::result<ClusterConnection, ExitCode> connect(const Context& context,
                                                            client::ClientOptions options = {},
                                                            Requirement requirement = Requirement::leader);
 
-/// fail() with a hint for the cluster's errors, and with what each endpoint said. If nobody leads and that is
-/// needed, it is the reason, whatever the last member that was asked said. `before` stands before it.
+/// Prints `error` after `prefix`, with a hint and the result of the last attempt on each endpoint, and
+/// returns the exit code. If the command needs a leader and the cluster has none, an `unavailable` error is
+/// replaced by a summary of the cluster's state.
 ExitCode fail_with_cluster(const Context& context, const ClusterConnection& connection, Error error,
                            const std::string& prefix = {});
 
-/// For a read from one member alone: that it runs. Errors: unreachable.
+/// Checks that the member named `node` is running, before a read that must be served by that member. Returns
+/// an `unreachable` error if the member is down and does not come back within the time of a restart.
 Result<void> check_member_running(const ClusterConnection& connection, const std::string& node);
 
+/// Whether wait_for_activity() returned normally or after an interrupt such as Ctrl-C.
 enum class WaitResult : uint8_t { ready, interrupted };
-/// Waits, at most 100 ms, until the client, `input` (-1: none) or an interrupt has something. `input_ready`
-/// says whether it was the input. `unread` becomes true once nobody reads standard output any more, which is
-/// then no longer looked at.
+/// Waits up to 100 ms for activity on the client, for input on `input_fd` (-1 for none) or for an interrupt.
+/// Sets `input_ready` to whether `input_fd` is ready. Sets `output_closed` once the reader of standard output
+/// has gone; standard output is not polled while that flag is set.
 WaitResult wait_for_activity(client::Client& client, int input_fd, bool& input_ready, bool& output_closed);
 
 }  // namespace raftd::cli

@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <map>
 
+#include "base/format.h"
 #include "base/uuid.h"
 #include "cli/framework/command.h"
 
@@ -11,9 +12,8 @@ namespace {
 
 constexpr size_t kArchiveNameHashDigits = 32;
 
-std::string decimal(uint64_t value) { return std::to_string(value); }
-
-/// The log of one member against that of another.
+/// Compares the log of one member with that of a reference member, and finds the first difference by
+/// bisecting the hash chain.
 class ChainBisection {
 public:
     ChainBisection(const MemberReport& reference, const MemberReport& member, const ChainQuery& query,
@@ -42,14 +42,15 @@ private:
         result_.not_compared.push_back({member_.name, "log", reason});
     }
 
-    /// The entry on both members; nothing if one doesn't answer, which is then reported.
+    /// Queries entry `index` on both members. If either query fails, records the reason and returns
+    /// std::nullopt.
     std::optional<ChainPair> query_both(uint64_t index) {
         pb::ChainRequest request;
         request.set_index(index);
         ChainPair pair;
         for (const MemberReport* source : {&reference_, &member_}) {
             pb::Chain& chain = source == &reference_ ? pair.reference : pair.member;
-            if (index == 0) {  // before the first entry there is the genesis
+            if (index == 0) {  // the genesis precedes the first entry
                 chain = *source->chain;
                 chain.set_chain(chain.base_chain());
                 continue;
@@ -66,15 +67,14 @@ private:
     }
     bool check_usable(const MemberReport& source, const pb::Chain& chain) {
         if (chain.availability() == pb::Chain::AVAILABLE) return true;
-        const std::string label = "entry " + decimal(chain.index());
         if (chain.availability() == pb::Chain::CORRUPT)
             result_.differences.push_back(
                 {"damage", source.name, "", chain.index(), 0, chain.file(), chain.message()});
         else if (chain.availability() == pb::Chain::TRIMMED)
-            report_not_compared(source.name + " has no " + label + " any more");
+            report_not_compared(fmt::format("{} no longer has entry {}", source.name, chain.index()));
         else
-            report_not_compared(source.name + " can't report " + label +
-                                (chain.message().empty() ? "" : ": " + chain.message()));
+            report_not_compared(fmt::format("{} cannot report entry {}{}", source.name, chain.index(),
+                                            chain.message().empty() ? "" : ": " + chain.message()));
         return false;
     }
     uint64_t index_before(uint64_t lsn) {
@@ -84,33 +84,36 @@ private:
         return response && response->availability() == pb::Chain::AVAILABLE ? response->index() - 1 : 0;
     }
 
-    /// Invariant: at `same` both logs are the same, at `differs` they aren't.
+    /// Invariant: the chains match at `last_equal` and differ at `index`, the entry in `first_different`.
     void bisect(uint64_t last_equal, ChainPair first_different) {
         uint64_t index = std::min(reference_.chain->commit_index(), member_.chain->commit_index());
         while (index - last_equal > 1) {
             const uint64_t middle = last_equal + (index - last_equal) / 2;
             auto pair = query_both(middle);
             if (!pair) return;
-            if (pair->is_equal())
+            if (pair->is_equal()) {
                 last_equal = middle;
-            else
-                index = middle, first_different = std::move(*pair);
+            } else {
+                index = middle;
+                first_different = std::move(*pair);
+            }
         }
         report_difference(first_different, false);
     }
     void report_difference(const ChainPair& pair, bool or_before) {
         const pb::Chain& entry = pair.member;
-        std::string message = member_.name + " has " + describe_entry(entry) + ", " + reference_.name +
-                              " has " + describe_entry(pair.reference);
-        if (or_before) message += "; it and the entries before it can't be compared any more";
+        std::string message = fmt::format("{} has {}, {} has {}", member_.name, describe_entry(entry),
+                                          reference_.name, describe_entry(pair.reference));
+        if (or_before) message += "; the difference may begin earlier, in entries that cannot be compared";
         result_.differences.push_back({"chain", member_.name, reference_.name, entry.index(),
                                        entry.lsn_first(), entry.file(), std::move(message)});
     }
     static std::string describe_entry(const pb::Chain& entry) {
-        std::string text = "term " + decimal(entry.term()) + ", ";
-        text += entry.records() == 0 ? "no record"
-                                     : decimal(entry.records()) + " from LSN " + decimal(entry.lsn_first());
-        return text + ", body " + to_hex(entry.body_checksum()) + ", chain " + to_hex(entry.chain());
+        const std::string records = entry.records() == 0
+                                        ? "no records"
+                                        : fmt::format("{} from LSN {}", entry.records(), entry.lsn_first());
+        return fmt::format("term {}, {}, body {}, chain {}", entry.term(), records,
+                           to_hex(entry.body_checksum()), to_hex(entry.chain()));
     }
 
     const MemberReport& reference_;
@@ -119,7 +122,7 @@ private:
     Comparison& result_;
 };
 
-/// The member that is furthest ahead in the largest group that agrees.
+/// Returns the member with the highest commit index in the largest group of members whose chains match.
 const MemberReport* choose_reference(const std::vector<const MemberReport*>& members,
                                      const std::map<const MemberReport*, uint64_t>& chains) {
     const MemberReport* best = nullptr;
@@ -137,7 +140,7 @@ const MemberReport* choose_reference(const std::vector<const MemberReport*>& mem
     return best;
 }
 
-/// Members grouped by their value of one thing.
+/// Groups members by a value that they report.
 template <class Value>
 struct ValueGroups {
     std::map<Value, std::vector<const MemberReport*>> groups;
@@ -167,14 +170,15 @@ void compare_states(const std::vector<MemberReport>& members, uint64_t (*index)(
                 if (value == digest(*reference->read_back)) continue;
                 result.differences.push_back(
                     {"state", member->name, reference->name, entry, 0,
-                     std::string(source) == "snapshot" ? "snapshot/state-" + decimal(entry) : "",
-                     "its replicated state at entry " + decimal(entry) + " has digest " + to_hex(value) +
-                         ", that of " + reference->name + " " + to_hex(digest(*reference->read_back))});
+                     std::string(source) == "snapshot" ? fmt::format("snapshot/state-{}", entry) : "",
+                     fmt::format("its replicated state at entry {} has digest {}, but {} has {}", entry,
+                                 to_hex(value), reference->name, to_hex(digest(*reference->read_back)))});
             }
     }
 }
 
-/// Sorts by how far the logs reach. A log that ends before another one begins has nothing in common with it.
+/// Sorts `members` by commit index, and removes each member whose log ends before another member's log
+/// begins, because the two have no entry to compare.
 void drop_lagging_members(std::vector<const MemberReport*>& members, Comparison& result) {
     std::sort(members.begin(), members.end(), [](const auto* a, const auto* b) {
         return a->chain->commit_index() < b->chain->commit_index();
@@ -188,10 +192,10 @@ void drop_lagging_members(std::vector<const MemberReport*>& members, Comparison&
         const MemberReport* member = members.front();
         auto other = find_disjoint(member);
         if (other == members.end()) return;
-        result.not_compared.push_back({member->name, "log",
-                                       "it ends at entry " + decimal(member->chain->commit_index()) +
-                                           ", and " + (*other)->name + " begins after " +
-                                           decimal((*other)->chain->base_index())});
+        result.not_compared.push_back(
+            {member->name, "log",
+             fmt::format("its log ends at entry {}, but the log of {} begins after entry {}",
+                         member->chain->commit_index(), (*other)->name, (*other)->chain->base_index())});
         members.erase(members.begin());
     }
 }
@@ -209,8 +213,8 @@ void compare_chains(const std::vector<MemberReport>& members, uint64_t from_lsn,
     for (const MemberReport* member : reachable)
         if (member->chain->commit_index() < result.target_index)
             result.not_compared.push_back({member->name, "log",
-                                           "it knows " + decimal(member->chain->commit_index()) + " of " +
-                                               decimal(result.target_index) + " entries to be committed"});
+                                           fmt::format("it has committed only {} of {} entries",
+                                                       member->chain->commit_index(), result.target_index)});
     const MemberReport* slowest = reachable.front();
     result.index = slowest->chain->commit_index();
     result.lsn = slowest->chain->commit_lsn();
@@ -227,7 +231,7 @@ void compare_chains(const std::vector<MemberReport>& members, uint64_t from_lsn,
 }
 
 void compare_archives(const std::vector<MemberReport>& members, uint64_t from_lsn, Comparison& result) {
-    using Archive = std::pair<uint64_t, std::string>;  // its last entry, its hash
+    using Archive = std::pair<uint64_t, std::string>;  // last index and hash
     std::map<uint64_t, ValueGroups<Archive>> by_first;
     std::map<uint64_t, uint64_t> lsns;
     for (const MemberReport& member : members) {
@@ -239,8 +243,8 @@ void compare_archives(const std::vector<MemberReport>& members, uint64_t from_ls
         }
     }
     auto name = [](uint64_t first, const Archive& archive) {
-        return decimal(first) + "-" + decimal(archive.first) + "-" +
-               archive.second.substr(0, kArchiveNameHashDigits);
+        return fmt::format("{}-{}-{}", first, archive.first,
+                           archive.second.substr(0, kArchiveNameHashDigits));
     };
     for (const auto& [first, tally] : by_first) {
         if (tally.groups.size() < 2) continue;
@@ -252,10 +256,11 @@ void compare_archives(const std::vector<MemberReport>& members, uint64_t from_ls
         for (const auto& [archive, group] : tally.groups)
             for (const MemberReport* member : group)
                 if (archive != reference_group->first)
-                    result.differences.push_back({"archive", member->name, reference->name, first,
-                                                  lsns[first], "snapshot/" + name(first, archive) + ".zst",
-                                                  "it has " + name(first, archive) + ", " + reference->name +
-                                                      " has " + name(first, reference_group->first)});
+                    result.differences.push_back(
+                        {"archive", member->name, reference->name, first, lsns[first],
+                         "snapshot/" + name(first, archive) + ".zst",
+                         fmt::format("it has {}, {} has {}", name(first, archive), reference->name,
+                                     name(first, reference_group->first))});
     }
 }
 
@@ -277,10 +282,11 @@ void compare_read_back(const std::vector<MemberReport>& members, Comparison& res
         [](const pb::VerifyProgress& v) { return v.applied_digest(); }, "memory", compared, result);
     for (const MemberReport& member : members)
         if (member.read_back && !compared[member.name] && read_count > 1)
-            result.not_compared.push_back({member.name, "state",
-                                           "no other member's was at the same entry (its snapshot is at " +
-                                               decimal(member.read_back->state_index()) + ")",
-                                           false});
+            result.not_compared.push_back(
+                {member.name, "state",
+                 fmt::format("no other member has a state at the same entry (its snapshot is at entry {})",
+                             member.read_back->state_index()),
+                 false});
 }
 
 bool Comparison::compared_nothing() const { return target_index != 0 && (member_count < 2 || index == 0); }

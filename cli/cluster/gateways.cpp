@@ -5,6 +5,7 @@
 #include <cerrno>
 #include <filesystem>
 
+#include "base/format.h"
 #include "base/log.h"
 #include "cli/files/initial_members.h"
 #include "cli/files/owner.h"
@@ -28,7 +29,7 @@ constexpr Duration kGatewayStartTimeout = seconds(5), kGatewayPollInterval = mil
 constexpr Duration kProbeInterval = milliseconds(1), kSilentMachineTimeout = milliseconds(250);
 constexpr size_t kGatewayLogLines = 5;
 
-/// Returns the member's directory of certificates, or an empty string if the member does not use TLS.
+/// Returns the member's TLS directory, or an empty string if the member does not use TLS.
 std::string tls_directory(const LocalMember& member) {
     const auto settings = conf::load_node_settings(member.config_file());
     return settings ? settings->tls.folder : std::string();
@@ -66,7 +67,7 @@ void probe_gateways(std::vector<GatewayView>& gateways,
     }
 }
 
-/// Returns true if `process` listens on `address`, as opposed to another host with the same port.
+/// Returns true if process `pid` listens on `address`, as opposed to another host with the same port.
 bool is_bound_to(pid_t pid, const std::string& address) {
     const auto bound = bound_address(pid, address);
     io::asio::Address parsed;
@@ -129,7 +130,7 @@ Result<std::vector<std::string>> prepare_gateway(const Context& context, const L
                                                  const LocalMember& member) {
     const LocalMember gateway = gateway_process_of(member);
     TRY(program, find_program(gateway.program));
-    // A running gateway is better than none, so it is not stopped if its successor could not start.
+    // Keep the running gateway if its replacement would be unable to start.
     if (running_pid(gateway) != 0) TRY_VOID(check_gateway_address(cluster, member.spec, member.spec.http));
     TRY_VOID(provide_gateway_certificate(context, cluster, member));
     TRY_VOID(stop_members(context, {gateway}));
@@ -161,11 +162,12 @@ Result<void> start_gateway(const Context& context, const LocatedCluster& cluster
     }
 }
 
-/// Prints a warning if `result` is an error. Returns true otherwise.
+/// Returns true if `result` is a success. Otherwise prints a warning and returns false.
 template <class Value>
 bool warn_if_failed(const Context& context, const LocalMember& member, const Result<Value>& result) {
     if (result) return true;
-    print_note(context, "warning: " + gateway_process_of(member).spec.name + ": " + result.error().message);
+    print_note(context,
+               fmt::format("warning: {}: {}", gateway_process_of(member).spec.name, result.error().message));
     if (!result.error().hint.empty()) print_hint(context, result.error().hint);
     return false;
 }
@@ -206,7 +208,7 @@ void print_gateway_urls(const Context& context, const GatewayUrls& urls) {
 void supervise_gateway(const Context& context, const LocatedCluster& cluster, const LocalMember& member) {
     if (!conf::has_gateway(member.spec)) return;
     const auto unit = find_unit(gateway_process_of(member));
-    if (unit && *unit) return;  // the gateway has a unit of its own
+    if (unit && *unit) return;  // the gateway has its own systemd unit
     const auto args = prepare_gateway(context, cluster, member);
     if (warn_if_failed(context, member, args))
         warn_if_failed(context, member, launch_supervised(*args, gateway_process_of(member)));
@@ -263,10 +265,11 @@ Result<void> check_gateway_address(const LocatedCluster& cluster, const conf::Me
     const std::optional<LocalMember> local = find_local_member(cluster, member.name);
     if (!conf::is_loopback(address) && (local ? tls_directory(*local) : cluster.tls_dir).empty())
         return error(Errc::bad_input,
-                     "the gateway cannot listen on " + address +
-                         ": without TLS it cannot authenticate callers, so it needs a loopback address",
-                     "raftctl tls init && raftctl tls gate " + member.name + " --host HOST");
-    const std::string hint = "raftctl member set " + member.name + " --http HOST:PORT";
+                     fmt::format("the gateway cannot listen on {}: without TLS it cannot authenticate "
+                                 "callers, so it needs a loopback address",
+                                 address),
+                     fmt::format("raftctl tls init && raftctl tls gate {} --host HOST", member.name));
+    const std::string hint = fmt::format("raftctl member set {} --http HOST:PORT", member.name);
     const bool is_per_machine =
         conf::is_loopback(address) || conf::is_wildcard_host(conf::parse_host_port(address)->host);
     for (const conf::MemberSpec& other :
@@ -274,7 +277,8 @@ Result<void> check_gateway_address(const LocatedCluster& cluster, const conf::Me
         if (is_per_machine && !conf::is_loopback(other.peer)) continue;
         if (other.peer == address || other.client == address ||
             (other.http == address && other.name != member.name))
-            return error(Errc::conflict, address + " is already an address of " + other.name, hint);
+            return error(Errc::conflict, fmt::format("{} is already an address of {}", address, other.name),
+                         hint);
     }
     if (member.data.empty() || (member.id != NodeId{} && !local)) return {};
     const int err = probe_listen_errno(address);

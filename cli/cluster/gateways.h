@@ -11,38 +11,42 @@ namespace raftd::cli {
 /// The URLs of gateways.
 using GatewayUrls = std::vector<std::string>;
 
+/// The timeout of one gateway health check.
 inline constexpr Duration kGatewayCheckTimeout = seconds(2);
 
-/// Starts the gateways of the named local members (of all, if `names` is empty), and restarts those that do
-/// not serve as configured. Returns the gateways that serve. A failure only prints a warning. Prints a note
-/// for each gateway that is started for one of the `running` members.
+/// Starts the gateways of the named local members (of all local members if `names` is empty), and restarts
+/// any gateway that is not serving as configured. Returns the URLs of the gateways that are serving. A
+/// failure only prints a warning. Prints a note for each gateway that is started for a member listed in
+/// `running`.
 GatewayUrls start_gateways(const Context& context, const LocatedCluster& cluster,
                            const std::vector<std::string>& names, const std::vector<std::string>& running);
-/// Prints the URLs, unless there are none.
+/// Prints the gateway URLs as a note. Prints nothing if `urls` is empty.
 void print_gateway_urls(const Context& context, const GatewayUrls& urls);
-/// Runs the member's gateway for as long as this process lives. A failure only prints a warning.
+/// Runs the member's gateway until this process exits. A failure only prints a warning.
 void supervise_gateway(const Context& context, const LocatedCluster& cluster, const LocalMember& member);
 /// Starts, moves or stops the gateways of the named running members (of all, if `names` is empty) to match
 /// the current contents of cluster.toml.
 void reconcile_gateways(const Context& context, LocatedCluster cluster,
                         const std::vector<std::string>& names);
 
-/// Stops the gateways of `members` and returns the names of those that ran. Fails like stop_members().
+/// Stops the gateways of `members` and returns the names of the gateways that were running. Returns the
+/// errors of stop_members().
 Result<std::vector<std::string>> stop_gateways(const Context& context,
                                                const std::vector<LocalMember>& members, bool kill = false);
 
-/// Returns true if the local member's gateway runs and passes a health check at its configured address.
+/// Returns true if the local member's gateway is running and passes a health check at its configured address.
 bool is_gateway_serving(const LocatedCluster& cluster, const LocalMember& member);
-/// Returns the address on which the local member's gateway listens, or "off" if it does not run. The address
-/// is spelled as in cluster.toml if the two match.
+/// Returns the address on which the local member's gateway listens, spelled as in cluster.toml if the two
+/// match. Returns "off" if the gateway is not running, "starting" if it is not listening yet, and "unknown"
+/// if the address cannot be determined.
 std::string actual_http_address(const LocalMember& member);
 /// Checks that the gateway of `member` may listen on `address` and, if the member's `data` is set, that the
 /// address is available on this machine.
 Result<void> check_gateway_address(const LocatedCluster& cluster, const conf::MemberSpec& member,
                                    const std::string& address);
 
-/// Returns those `members` on other machines that have no `http` in cluster.toml but a gateway at the default
-/// address, with `http` set to that address.
+/// Probes the default gateway address of each remote member in `members` that has no `http` in cluster.toml.
+/// Returns the members whose gateway responded, with `http` set to that address.
 std::vector<conf::MemberSpec> discover_gateways(const LocatedCluster& cluster,
                                                 std::vector<conf::MemberSpec> members);
 /// Checks the health of all gateways in cluster.toml in parallel, and adds the results to `view`.

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "base/format.h"
 #include "cli/cluster/observe.h"
 #include "cli/cluster/query.h"
 #include "view/text.h"
@@ -17,7 +18,8 @@ using BucketCounts = google::protobuf::RepeatedField<uint64_t>;
 void add_difference(Histogram<3>& histogram, const BucketCounts& before, const BucketCounts& now) {
     for (int i = 0; i < now.size(); ++i) {
         const uint64_t old = i < before.size() ? before[i] : 0;
-        histogram.add_bucket(static_cast<size_t>(i), now[i] - std::min(now[i], old));  // less after a restart
+        // A member's counts start from zero again if it restarts.
+        histogram.add_bucket(static_cast<size_t>(i), now[i] - std::min(now[i], old));
     }
 }
 
@@ -39,8 +41,8 @@ std::string format_quantile(const Histogram<3>& times, double fraction) {
 
 }  // namespace
 
-LatencyBreakdown::LatencyBreakdown(const LocatedCluster& match) {
-    for (const MemberView& member : observe(match, kLatencyQueryTimeout).members)
+LatencyBreakdown::LatencyBreakdown(const LocatedCluster& cluster) {
+    for (const MemberView& member : observe(cluster, kLatencyQueryTimeout).members)
         if (member.status) members_.push_back({member.id, member.name, member.client});
     const auto readings = query_members();
     for (size_t i = 0; i < members_.size(); ++i) members_[i].baseline = readings[i];
@@ -72,7 +74,7 @@ void LatencyBreakdown::add_reading(MemberLatencies& member, const pb::Times& now
     add_difference(member.steps[queue], before.log_waits(), now.log_waits());
     add_difference(member.steps[sync], before.log_syncs(), now.log_syncs());
     add_difference(member.steps[commit], before.commits(), now.commits());
-    // A follower is timed by the members that led it.
+    // A follower's latencies are measured by whichever member was its leader.
     for (MemberLatencies& other : members_) {
         const pb::Times::Follower &old = find_follower_times(before, other.id),
                                   &current = find_follower_times(now, other.id);
@@ -90,8 +92,9 @@ std::string LatencyBreakdown::to_text() const {
             for (const double fraction : {0.5, 0.99})
                 rows[step + 1].push_back(format_quantile(member.steps[step], fraction));
     }
-    return "client   p50 " + format_quantile(client_, 0.5) + "  p99 " + format_quantile(client_, 0.99) +
-           "\n" + format_table(rows, "l" + std::string(2 * members_.size(), 'r'));
+    return fmt::format("client   p50 {}  p99 {}\n{}", format_quantile(client_, 0.5),
+                       format_quantile(client_, 0.99),
+                       format_table(rows, "l" + std::string(2 * members_.size(), 'r')));
 }
 
 void LatencyBreakdown::add_to_json(Json& json) const {

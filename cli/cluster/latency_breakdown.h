@@ -1,6 +1,5 @@
-// Where the time of appends went during a measurement, step by step and member by member, so that a user sees
-// whose disk or network is slow. It is the difference of two readings of the histograms that members keep
-// anyway. docs/running.md explains the steps.
+// Breaks down append latency by step and by member, so that the user can see which disk or network link is
+// slow. docs/running.md explains the steps.
 #pragma once
 
 #include <array>
@@ -15,14 +14,20 @@
 
 namespace raftd::cli {
 
+/// Measures the latency of each step of an append over an interval, as the difference between two readings of
+/// the histograms that every member maintains.
 class LatencyBreakdown {
 public:
-    /// Takes the first reading, of the members that answer.
-    explicit LatencyBreakdown(const LocatedCluster& match);
-    /// Takes the second one. `client`: what the client measured beyond the leader's time.
+    /// Takes the baseline reading. Members that do not respond are left out of the breakdown.
+    explicit LatencyBreakdown(const LocatedCluster& cluster);
+    /// Takes the final reading. `client` holds the latency that the client measured in excess of the leader's
+    /// own time.
     void finish(const Histogram<3>& client);
 
+    /// Returns a table of the median and the 99th percentile for each step and member. Call finish() first.
     std::string to_text() const;
+    /// Adds the client's and the members' percentiles, in milliseconds, to the object `json`. Call finish()
+    /// first.
     void add_to_json(Json& json) const;
 
 private:

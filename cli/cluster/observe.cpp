@@ -4,6 +4,7 @@
 #include <filesystem>
 #include <set>
 
+#include "base/format.h"
 #include "cli/framework/deadline.h"
 #include "cli/local/local_member.h"
 #include "conf/load.h"
@@ -40,8 +41,8 @@ ClusterView observe(const LocatedCluster& cluster, const StatusQuery& query) {
     }
     query_also(more);
 
-    // While we waited for members that hang, the others, which answered at the beginning, may have elected
-    // another leader, or have noticed that too few are left.
+    // The early responses may be stale after a wait for hung members: the others may since have elected a new
+    // leader or noticed the loss of the quorum.
     if (const ClusterView first = build_cluster_view(replies, cluster.spec);
         first.leader == nullptr || first.count_up() * 2 <= first.members.size()) {
         std::vector<std::string> up;
@@ -50,7 +51,7 @@ ClusterView observe(const LocatedCluster& cluster, const StatusQuery& query) {
         query_also(up);
     }
     ClusterView view = build_cluster_view(replies, cluster.spec);
-    // A leader that was elected just now knows in a moment how far the log is committed.
+    // A newly elected leader needs a moment to learn the commit index.
     Deadline deadline(kNewTermTimeout);
     while (view.refusal() == Reason::new_term && deadline.wait_to_poll(kNewTermPollInterval)) {
         std::vector<std::string> endpoints;
@@ -73,7 +74,7 @@ ClusterView observe(const LocatedCluster& cluster, Duration timeout) {
 
 bool poll_briefly_until(const LocatedCluster& cluster,
                         const std::function<bool(const ClusterView&, const DownPredicate&)>& condition) {
-    std::set<std::string> running;  // perhaps without listening yet: they read their log
+    std::set<std::string> running;  // includes members that are still reading their log and not yet listening
     if (cluster.spec)
         if (auto local = local_members(cluster, {}))
             for (const LocalMember& member : *local)
@@ -87,7 +88,8 @@ bool poll_briefly_until(const LocatedCluster& cluster,
 }
 
 bool is_election_impossible(const LocatedCluster& cluster) {
-    const auto reaches_leader = [](const MemberView& member) {  // though we may not: through a tunnel, say
+    // A member may be connected to a leader that this client cannot reach, for example through a tunnel.
+    const auto reaches_leader = [](const MemberView& member) {
         return member.status && std::ranges::any_of(member.status->links(), [&](const pb::LinkStatus& link) {
                    return link.id() == member.status->leader() && link.connected();
                });
@@ -165,12 +167,16 @@ NextStep choose_next_step(const ClusterView& view, const LocatedCluster& cluster
         if (!is_member || running_pid(member) != 0) continue;
         std::error_code ec;
         if (!std::filesystem::exists(member.data_dir + "/identity.toml", ec)) return {"raftctl why"};
-        names += " " + member.spec.name, ++down;
+        names += " " + member.spec.name;
+        ++down;
     }
     for (const GatewayView* gateway : failed_gateways(view))
-        if (std::ranges::any_of(
-                *local, [&](const LocalMember& candidate) { return candidate.spec.name == gateway->member; }))
-            names += " " + gateway->member, ++down;
+        if (std::ranges::any_of(*local, [&](const LocalMember& candidate) {
+                return candidate.spec.name == gateway->member;
+            })) {
+            names += " " + gateway->member;
+            ++down;
+        }
     if (down == 0) return {"raftctl why"};
     return {down == cluster.spec->members.size() ? "raftctl start" : "raftctl start" + names, true};
 }
@@ -183,9 +189,8 @@ Error unknown_member_error(const ClusterView& view, const std::string& node) {
     std::vector<std::string_view> names;
     for (const MemberView& member : view.members) names.push_back(member.name);
     auto closest = conf::closest_match(node, names);
-    return error(
-        Errc::not_found, Reason::unknown_member, "no member is called `" + node + "`",
-        closest ? "did you mean " + std::string(*closest) + "?" : "raftctl status lists the members");
+    return error(Errc::not_found, Reason::unknown_member, fmt::format("no member is named `{}`", node),
+                 closest ? fmt::format("did you mean {}?", *closest) : "raftctl status lists the members");
 }
 
 Result<std::string> find_client_address(const Context& context, const LocatedCluster& cluster,

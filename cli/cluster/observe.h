@@ -1,4 +1,4 @@
-// A look at the cluster: asks its members, and says what to do next.
+// Builds a ClusterView from the members' status responses, and derives errors and hints from that view.
 #pragma once
 
 #include <functional>
@@ -11,21 +11,24 @@
 
 namespace raftd::cli {
 
-/// Asks for the status of the members at these endpoints; one answer each.
+/// Requests the status of the members at `endpoints`, and returns one MemberResponse per endpoint.
 using StatusQuery = std::function<std::vector<MemberResponse>(const std::vector<std::string>& endpoints)>;
-/// Asks the endpoints, then the members that they name; if none leads, asks those that answered once more.
-/// Waits a moment for a new leader that doesn't know yet how far the log is committed.
+/// Returns the current state of the cluster. Queries the known endpoints and then any other members that the
+/// responses name. If there is no leader or no majority responded, queries the responsive members again.
+/// Waits up to one second for a new leader to learn the commit index.
 ClusterView observe(const LocatedCluster& cluster, const StatusQuery& query);
-/// The same over the network; `timeout` is of each round.
+/// Returns the current state of the cluster, queried over the network. `timeout` applies to each round of
+/// requests.
 ClusterView observe(const LocatedCluster& cluster, Duration timeout);
 
-/// Whether a member's process has ended, as far as one can tell from here.
+/// Returns true if a member's process has exited, as far as this machine can tell.
 using DownPredicate = std::function<bool(const MemberView&)>;
-/// Looks for as long as a restart takes, until it is so.
+/// Observes the cluster repeatedly for up to two seconds, about the duration of a restart. Returns true as
+/// soon as `condition` holds or the command is interrupted, and false if the time runs out.
 bool poll_briefly_until(const LocatedCluster& cluster,
                         const std::function<bool(const ClusterView&, const DownPredicate&)>& condition);
-/// Whether waiting for a leader is vain: the machines of too many voters answer, and no process listens
-/// there.
+/// Returns true if so many voters are known to be stopped that no leader can be elected. A voter counts as
+/// stopped only if its machine is reachable but refuses the connection. May block for about two seconds.
 bool is_election_impossible(const LocatedCluster& cluster);
 
 /// Returns why `member` cannot help to commit an append, such as "n2 is not connected to the leader", or an
@@ -36,23 +39,27 @@ std::string describe_impairment(const ClusterView& view, const MemberView& membe
 /// enough that no voter is impaired or behind.
 std::string restart_obstacle(const ClusterView& view, uint64_t id, bool can_pause);
 
-/// What the state is as an error; ok: healthy.
+/// Returns the error code that corresponds to the cluster's state, or Errc::ok if the cluster is healthy.
 Errc cluster_error_code(const ClusterView& view);
 /// Returns Reason::no_leader if members respond but none is the leader, and otherwise Reason::none.
 Reason error_reason(const ClusterView& view);
 
+/// The action that is recommended to the user for the cluster's current state.
 struct NextStep {
     std::string hint{};             // empty if the cluster needs no attention
     bool is_start_command = false;  // `hint` is a command that starts local members
 };
 /// Returns the command that starts the local members that are down, or else a hint that leads to the cause.
 NextStep choose_next_step(const ClusterView& view, const LocatedCluster& cluster);
-/// Returns the hint of choose_next_step().
+/// Returns the recommended action for the cluster's state, or an empty string if none is needed. See
+/// choose_next_step().
 std::string next_step_hint(const ClusterView& view, const LocatedCluster& cluster);
 
-/// The error for a name that no member has, with the nearest one.
+/// Returns a `not_found` error for the unknown member name `node`. The hint suggests the closest existing
+/// name.
 Error unknown_member_error(const ClusterView& view, const std::string& node);
-/// The client address of the member of that name, by the file or by what members say. Errors: not_found.
+/// Returns the client address of the member named `node`, from cluster.toml or else from the running members.
+/// Returns a `not_found` error if there is no such member.
 Result<std::string> find_client_address(const Context& context, const LocatedCluster& cluster,
                                         const std::string& node);
 

@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <map>
 
+#include "base/format.h"
 #include "cli/cluster/observe.h"
 #include "cli/framework/command.h"
 #include "cli/framework/deadline.h"
@@ -20,9 +21,10 @@ namespace {
 constexpr Duration kLeaderWaitBeforeCheck = milliseconds(500), kHungTimeout = milliseconds(250);
 constexpr Duration kFirstConnectTimeout = seconds(1), kHungExpiry = seconds(10);
 
-std::optional<Error> last_denial;  // the last one
-/// A member that let a whole time-out pass, and what was said of it. A command with many questions waits that
-/// long once. One that goes on looking tries again: a member far away may need more than kHungTimeout.
+std::optional<Error> last_denial;  // the most recent `denied` error in this process
+/// An endpoint whose request timed out. Later requests use kHungTimeout, so that a command with many requests
+/// waits for the full timeout only once. The entry expires because a distant member may need longer than
+/// kHungTimeout.
 struct HungEndpoint {
     explicit HungEndpoint(Error cause) : failure(std::move(cause)) {}
     Error failure;
@@ -32,8 +34,8 @@ std::map<std::string, HungEndpoint> hung_endpoints;  // by endpoint
 
 client::Client make_client(const std::vector<std::string>& endpoints, std::optional<ClusterId> cluster_id,
                            Duration timeout) {
-    auto runner =
-        client::make_asio_runner(current_credentials(), timeout * 2);  // the client's own time-out counts
+    // The runner's timeout is longer so that the client's timeout expires first.
+    auto runner = client::make_asio_runner(current_credentials(), timeout * 2);
     client::ClientOptions options;
     options.endpoints = endpoints;
     options.cluster = cluster_id;
@@ -55,7 +57,7 @@ Error timeout_error(const std::string& endpoint, const std::string& failure, Dur
             return error(Errc::unavailable, Reason::name_unresolved,
                          std::string(io::text_of(io::CloseReason::unresolved)) + ": " + resolution.error);
     return error(Errc::unavailable, Reason::response_timeout,
-                 failure + " within " + format_duration(timeout));
+                 fmt::format("{} within {}", failure, format_duration(timeout)));
 }
 
 /// Converts `reply`, and remembers a timeout or a denial for the later requests of this command.
@@ -90,7 +92,7 @@ std::vector<MemberResponse> query_each(const std::vector<std::string>& endpoints
                                        Duration timeout, std::optional<ClusterId> cluster_id) {
     std::vector<MemberResponse> results(endpoints.size());
     std::erase_if(hung_endpoints, [](const auto& entry) { return entry.second.expiry.has_expired(); });
-    std::vector<size_t> order[2];  // places of the others, and of those that hung
+    std::vector<size_t> order[2];  // indexes of the responsive endpoints, then of the hung ones
     for (size_t i = 0; i < endpoints.size(); ++i) order[hung_endpoints.contains(endpoints[i])].push_back(i);
     for (const std::vector<size_t>& indexes : order) {
         if (indexes.empty()) continue;
@@ -142,9 +144,9 @@ Result<pb::Response> receive_response(MemberConnection& connection) {
         record_reply(connection.call->endpoint(), std::move(reply), connection.call->timeout());
     if (result.response) return std::move(*result.response);
     if (code == Errc::denied) return *last_denial;
-    return error(
-        code, result.reason,
-        result.endpoint + (result.is_wrong_cluster ? " is of another cluster: " : ": ") + result.failure);
+    return error(code, result.reason,
+                 result.endpoint + (result.is_wrong_cluster ? " belongs to another cluster: " : ": ") +
+                     result.failure);
 }
 
 Result<std::string> find_responsive_endpoint(const std::vector<std::string>& endpoints,
@@ -190,11 +192,11 @@ Result<pb::Response> query_leader(const std::vector<std::string>& endpoints, con
         return error(Errc::conflict, format_summary(view), kWrongClusterHint);
     if (view.state == ClusterState::unknown && view.reported_leader.empty())
         return denial_or(wrap_error(response.error(), Errc::unreachable,
-                                    "no member of the cluster answered: " + response.error().message,
+                                    "no member of the cluster responded: " + response.error().message,
                                     "raftctl start"));
     if (view.leader == nullptr)
         return error(Errc::unavailable, error_reason(view), format_summary(view), "raftctl why");
-    // The one that was asked hangs, and this one was elected meanwhile.
+    // The previous leader may be hung, and this leader was elected in the meantime.
     response = query({view.leader->client});
     if (response) return response;
     if (is_interrupted()) return change_interrupted_error();

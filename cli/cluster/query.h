@@ -1,5 +1,5 @@
-// Asks all members at the same time: `status` and `wait` need what each of them says, or why it says nothing,
-// and not one answer for the whole cluster. Also asks the leader alone. Blocking, over client::Client.
+// Blocking requests to all members in parallel, to one member or to the leader, built on client::Client.
+// Commands such as `status` and `wait` need each member's own response or failure.
 #pragma once
 
 #include <functional>
@@ -22,26 +22,32 @@ using view::MemberResponse;
 /// The timeout of the status queries that a command sends while it waits for a change.
 inline constexpr Duration kChangeQueryTimeout = seconds(3);
 
-/// For a command that got no useful answer: the denial, if a member denied this client in this run, else
-/// `otherwise`.
+/// Returns the most recent `denied` error that this process received from a member, or `fallback` if there
+/// was none.
 Error denial_or(Error fallback);
 
-/// Answers come in the order of the endpoints. With `cluster`, a member of another cluster is a failure. A
-/// member that let a whole time-out pass just before gets a quarter of a second.
+/// Sends `request` to all `endpoints` in parallel and returns the responses or failures in the same order. If
+/// `cluster_id` is set, a member of another cluster counts as a failure. An endpoint that timed out within
+/// the last 10 seconds is given only 250 ms.
 std::vector<MemberResponse> query_each(const std::vector<std::string>& endpoints, const pb::Request& request,
                                        Duration timeout, std::optional<ClusterId> cluster_id = {});
-/// The leader's answer, which may be an error; waits for a leader, until `vain` says that none will come: it
-/// is asked once, after a while without an answer. Errors: unavailable, unreachable, denied.
+/// Sends `request` to the leader and returns the response, which may contain an error. Waits up to `timeout`
+/// for a leader. After 500 ms without a response, calls `should_give_up` once, and stops waiting if that
+/// returns true. Errors: unavailable, unreachable, denied.
 Result<pb::Response> send_to_leader(const std::vector<std::string>& endpoints, const pb::Request& request,
                                     Duration timeout, std::optional<ClusterId> cluster_id,
                                     const std::function<bool()>& should_give_up);
 
-/// Asks the leader; waits until there is one, at most the global time-out. Errors: unavailable, unreachable,
-/// and what the leader answers.
+/// Sends `request` to the leader and returns the response, which may contain an error. Waits up to
+/// `context.timeout` for a leader. On failure, observes the cluster to explain the cause, or retries once if
+/// a leader is found. Errors: unavailable, unreachable, denied, conflict (wrong cluster), failed
+/// (interrupted).
 Result<pb::Response> query_leader(const Context& context, const LocatedCluster& cluster,
                                   const pb::Request& request);
-/// The same with any way to ask the leader by these endpoints, and to look at all members.
+/// Sends a request to the leader, starting the search at `endpoints`, and returns the response.
 using LeaderQuery = std::function<Result<pb::Response>(const std::vector<std::string>& endpoints)>;
+/// Returns the leader's response from `query`. If `query` fails, calls `observe_cluster` and either retries
+/// at the leader that was found or returns an error that describes the cluster's state.
 Result<pb::Response> query_leader(const std::vector<std::string>& endpoints, const LeaderQuery& query,
                                   const std::function<view::ClusterView()>& observe_cluster);
 
@@ -62,10 +68,11 @@ Result<MemberConnection> connect_to_member(const std::string& endpoint, std::opt
 /// Waits for the next response, in the order of the requests. Errors: unavailable (the connection closed or
 /// timed out), failed (interrupted).
 Result<pb::Response> receive_response(MemberConnection& connection);
-/// Sends `request` and returns the result of receive_response().
+/// Sends `request` on `connection` and waits for the next response. Returns the errors of receive_response().
 Result<pb::Response> query_member(MemberConnection& connection, const pb::Request& request);
-/// The first of these endpoints at which a member answers. One that hangs gets the whole time-out only if no
-/// other answers. Errors: those of connect_to_member().
+/// Returns the first of `endpoints` at which a member responds. Each endpoint first gets at most one second,
+/// and the full `timeout` only if none responds. If all attempts fail, returns the first error from
+/// connect_to_member().
 Result<std::string> find_responsive_endpoint(const std::vector<std::string>& endpoints,
                                              std::optional<ClusterId> cluster_id, Duration timeout);
 

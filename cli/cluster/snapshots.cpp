@@ -1,5 +1,6 @@
 #include "cli/cluster/snapshots.h"
 
+#include "base/format.h"
 #include "cli/cluster/observe.h"
 #include "cli/framework/deadline.h"
 #include "proto/errors.h"
@@ -16,7 +17,7 @@ pb::Request make_snapshots_request(uint64_t from) {
     return request;
 }
 
-/// The first entry of the archives that weren't named yet; 0: all were.
+/// Returns the index at which the next page of archives starts, or 0 if the list is complete.
 uint64_t next_page_start(const MemberResponse& reply) {
     if (!reply.response || reply.response->snapshots().archives().empty()) return 0;
     const pb::Snapshots& page = reply.response->snapshots();
@@ -28,7 +29,7 @@ uint64_t next_page_start(const MemberResponse& reply) {
 
 std::string snapshot_query_failure(const MemberResponse& reply) {
     if (!reply.response) return reply.failure;
-    return reply.response->has_error() ? reply.response->error().message() : "doesn't support snapshots";
+    return reply.response->has_error() ? reply.response->error().message() : "does not support snapshots";
 }
 
 std::vector<std::string> find_archive_differences(const std::vector<pb::Snapshots>& members) {
@@ -36,8 +37,8 @@ std::vector<std::string> find_archive_differences(const std::vector<pb::Snapshot
     std::map<uint64_t, Seen> seen;
     std::vector<std::string> differences;
     auto describe_archive = [](const pb::Snapshots& member, const pb::Archive& archive) {
-        return member.name() + " has " + std::to_string(archive.first()) + "-" +
-               std::to_string(archive.last()) + " " + archive.hash().substr(0, kDifferenceHashDigits);
+        return fmt::format("{} has {}-{} {}", member.name(), archive.first(), archive.last(),
+                           archive.hash().substr(0, kDifferenceHashDigits));
     };
     for (const pb::Snapshots& member : members) {
         for (const pb::Archive& archive : member.archives()) {
@@ -60,7 +61,7 @@ std::vector<MemberResponse> query_snapshots(const std::vector<std::string>& endp
             MemberResponse next_page =
                 query_each({reply.endpoint}, make_snapshots_request(next), timeout, cluster_id).front();
             if (!next_page.response || next_page.response->snapshots().archives().empty()) {
-                reply = std::move(next_page);  // it says why it names no more
+                reply = std::move(next_page);  // report the failure instead of a partial list
                 break;
             }
             reply.response->mutable_snapshots()->mutable_archives()->MergeFrom(
@@ -87,10 +88,10 @@ Result<uint64_t> begin_snapshot(const Context& context, const LocatedCluster& cl
         const pb::SnapshotStarted& begun = response.snapshot_started();
         if (response.has_error()) return decode_error(response.error());
         if (begun.wait_ms() == 0) return begun.index();
-        // A snapshot that another client asked for will do, if it covers this.
+        // The request was rate limited. A snapshot that another client requests in the meantime is sufficient
+        // if it reaches `covers`.
         const Duration wait = milliseconds(static_cast<int64_t>(begun.wait_ms()));
-        print_note(context,
-                   "many snapshots were taken recently: the next one is taken in " + format_duration(wait));
+        print_note(context, "too many snapshots were taken recently; retrying in " + format_duration(wait));
         request.mutable_take_snapshot()->set_covers(begun.covers());
         if (!sleep_interruptibly(wait)) return error(Errc::failed, "interrupted");
     }

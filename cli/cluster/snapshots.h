@@ -1,4 +1,4 @@
-// What the members say of their snapshots.
+// Requests snapshots, and lists and compares the members' archives.
 #pragma once
 
 #include <map>
@@ -10,19 +10,21 @@
 
 namespace raftd::cli {
 
-/// What each of these members has, with its archives, beginning with the one that holds entry `from`. A
-/// member names a few thousand at once, and is asked until it has named all.
+/// Returns each member's snapshot and its list of archives, starting with the archive that contains entry
+/// `from`. Members send the list in pages, which this function fetches and merges.
 std::vector<MemberResponse> query_snapshots(const std::vector<std::string>& endpoints, uint64_t from,
                                             Duration timeout, std::optional<ClusterId> cluster_id = {});
-/// Why an answer has no snapshots in it.
+/// Returns the reason why `reply`, a result of query_snapshots(), contains no snapshot list.
 std::string snapshot_query_failure(const MemberResponse& reply);
-/// Archives that begin at one entry and aren't the same on all of these members (H13), one line each:
-/// "n1 has 1-20 35c4…, n2 has 1-20 77aa…".
+/// Returns one line for each archive that begins at the same entry on two members but differs between them
+/// (H13), such as "n1 has 1-20 35c4…, n2 has 1-20 77aa…".
 std::vector<std::string> find_archive_differences(const std::vector<pb::Snapshots>& members);
-/// Members that can't write now, and so get no new snapshot, by name: "n3 has too little disk space left".
+/// Returns the members that currently cannot write and therefore cannot take a snapshot. Maps each name to a
+/// reason, such as "n3 has too little disk space left".
 std::map<std::string, std::string> find_unwritable_members(const LocatedCluster& cluster);
-/// Asks the leader to end the open archive on all members, and again later if it says that this was done too
-/// often lately. Returns the entry that snapshots will then reach, at least; 0: nothing was appended yet.
+/// Asks the leader to close the open archive on all members, and waits and retries if the request is rate
+/// limited. Returns the index that every member's snapshot will reach at least, or 0 if nothing has been
+/// appended yet.
 Result<uint64_t> begin_snapshot(const Context& context, const LocatedCluster& cluster);
 
 }  // namespace raftd::cli

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "base/format.h"
 #include "cli/cluster/confirm.h"
 #include "cli/cluster/gateways.h"
 #include "cli/framework/deadline.h"
@@ -31,7 +32,7 @@ public:
           list_(list),
           edit_(std::move(edit)),
           options_(options) {
-        // The file may have addresses at which nobody listens yet.
+        // cluster.toml may contain new addresses that are not in use yet, so add the current addresses.
         for (const pb::MemberInfo& member : list.members())
             if (std::ranges::find(cluster_.endpoints, member.client()) == cluster_.endpoints.end())
                 cluster_.endpoints.push_back(member.client());
@@ -84,14 +85,14 @@ private:
     }
 
     bool is_joining(const conf::MemberSpec& member) const { return find_by_id(list_, member.id) == nullptr; }
-    /// It takes the place of one that is still there.
+    /// Returns true if `member` replaces a current member with the same name.
     bool is_replacement(const conf::MemberSpec& member) const {
         return std::ranges::any_of(list_.members(), [&](const pb::MemberInfo& other) {
             return other.name() == member.name && edit_.removals.contains(NodeId{other.id()});
         });
     }
 
-    /// A new member that has the name of others takes their place.
+    /// Adds to the removals every current member whose name is taken over by a new member.
     void remove_replaced_members() {
         for (const conf::MemberSpec& member : edit_.upserts)
             for (const pb::MemberInfo& other : list_.members()) {
@@ -111,20 +112,20 @@ private:
         remove_replaced_members();
         const uint32_t max = list_.max_members();
         if (max != 0 && names.size() > max && names.size() > static_cast<size_t>(list_.members_size()))
-            return error(Errc::conflict,
-                         format_count(names.size(), "member") +
-                             " are more than this cluster may have: it was made with "
-                             "--max-members " +
-                             std::to_string(max) + "; nothing was changed",
-                         "raftctl member remove makes room for another one");
+            return error(
+                Errc::conflict,
+                fmt::format(
+                    "cannot have {}: the cluster was created with --max-members {}; nothing was changed",
+                    format_count(names.size(), "member"), max),
+                "remove a member first: raftctl member remove NAME");
         if (!is_resumed_)
             for (const conf::MemberSpec& member : edit_.upserts)
                 TRY_VOID(check_new_addresses(cluster_, list_, member));
         return check_editable(cluster_, list_, edit_);
     }
 
-    /// Data that is still there can't be used again once its member was replaced. Asks only once: not for
-    /// what an earlier call began.
+    /// Returns the text for the confirmation prompt, or an empty string if none is needed. Replacing a member
+    /// makes its remaining data unusable. A resumed replacement was already confirmed by the earlier run.
     std::string describe_loss() const {
         for (const conf::MemberSpec& member : edit_.upserts) {
             if (!is_replacement(member) || is_resumed_) continue;
@@ -134,7 +135,7 @@ private:
             std::error_code ec;
             const bool has_data = local && fs::exists(fs::path(local->data_dir) / "identity.toml", ec);
             if (listed != nullptr && !listed->data.empty() && !has_data) continue;
-            return "remove " + member.name + " for good; its data directory can't be used again";
+            return fmt::format("permanently remove {}; its data directory cannot be used again", member.name);
         }
         return describe_tolerance_loss(list_, edit_, impaired_);
     }
@@ -144,18 +145,20 @@ private:
         const pb::MemberInfo* existing = find_by_id(list_, id);
         if (existing == nullptr && raw(id) < list_.next_id())
             return error(Errc::conflict,
-                         member.client + " is the former " + member.name + " (id " + std::to_string(raw(id)) +
-                             "), which was removed; nothing was changed",
-                         "stop it there, and move its folder away; then give the same command again");
+                         fmt::format("{} is the former {} (id {}), which was removed; nothing was changed",
+                                     member.client, member.name, id),
+                         "stop that member and move its directory away, then run the same command again");
         if (existing == nullptr || existing->name() == member.name) return id;
-        return error(Errc::conflict,
-                     "the folder of " + member.name + " was made for a member with id " +
-                         std::to_string(raw(id)) + ", which " + existing->name() +
-                         " has by now; nothing was changed",
-                     "stop it, and remove that folder; then give the same command again");
+        return error(
+            Errc::conflict,
+            fmt::format(
+                "the directory of {} was created with id {}, which now belongs to {}; nothing was changed",
+                member.name, id, existing->name()),
+            "stop that member and remove its directory, then run the same command again");
     }
 
-    /// False: only a folder was made, as asked.
+    /// Identifies the new remote members, and creates and starts the new local members. Returns false if the
+    /// command should stop because it has created a directory for --make-folder.
     Result<bool> provision() {
         std::optional<Result<bool>> remote_result;
         for (conf::MemberSpec& member : edit_.upserts) {
@@ -167,10 +170,10 @@ private:
             }
             TRY(known_id, std::move(id));
             if (!options_.make_folder.empty() && find_by_id(list_, known_id) != nullptr)
-                return error(
-                    Errc::conflict,
-                    member.name + " runs at " + member.client + ", so no folder was made for another",
-                    "stop it there if it is to be replaced; then give the same command again");
+                return error(Errc::conflict,
+                             fmt::format("{} is already running at {}, so no directory was created",
+                                         member.name, member.client),
+                             "to replace that member, stop it and then run the same command again");
             member.id = known_id;
         }
         if (remote_result) return *remote_result;
@@ -184,7 +187,7 @@ private:
         return true;
     }
 
-    /// It may take a moment to come up, or end at once.
+    /// Waits until a newly started local member responds. Fails early if its daemon exits.
     Result<void> wait_until_up(const conf::MemberSpec& member) const {
         for (Deadline deadline(context_.timeout);;) {
             auto id = identify(member, kLocalProbeTimeout);
@@ -196,51 +199,54 @@ private:
         }
     }
 
-    /// Why a daemon that was just started here doesn't answer.
+    /// Returns an error that explains why a newly started daemon exited, or `failure` if its log gives no
+    /// reason.
     static Error explain_exit(const LocalMember& member, const Error& failure) {
         const ExitReason exit_reason = find_exit_reason(read_log_tail(member, kJoinLogLines));
         if (exit_reason.message.empty()) return failure;
-        return error(
-            Errc::failed,
-            member.spec.name + " ended at once: " + exit_reason.message + "; the members were not changed",
-            exit_reason.hint.empty() ? "see " + log_location(member) : exit_reason.hint);
+        return error(Errc::failed,
+                     fmt::format("{} exited immediately: {}; the membership was not changed",
+                                 member.spec.name, exit_reason.message),
+                     exit_reason.hint.empty() ? "see " + log_location(member) : exit_reason.hint);
     }
 
     Result<bool> prepare_remote_member(const conf::MemberSpec& member, const Error& failure) const {
         const bool is_requested = !options_.make_folder.empty();
         if (!is_requested && !options_.show_plan)
-            return wrap_error(
-                failure, failure.code, failure.message,
-                "the same command with --make-folder DIR makes its folder: move it there, start it, and "
-                "give the command again");
+            return wrap_error(failure, failure.code, failure.message,
+                              "add --make-folder DIR to create the member's directory, move the directory to "
+                              "its machine, start the member, and then run the command again");
         const fs::path dir =
             is_requested ? fs::path(options_.make_folder) : fs::path(cluster_.dir) / ("for-" + member.name);
         const std::string host = conf::parse_host_port(member.peer)->host;
         std::error_code ec;
         const bool exists = fs::exists(dir / member.name / "data", ec);
-        TRY_VOID(create_remote_member_dir(context_, cluster_, list_, member,
-                                          dir));  // the addresses may be others by now
+        // An existing directory is updated too, because the addresses may have changed.
+        TRY_VOID(create_remote_member_dir(context_, cluster_, list_, member, dir));
         if (!exists) {
-            print_note(context_, "made " + (dir / member.name).string() + " and " +
-                                     (dir / "cluster.toml").string() + ": move both into one folder on " +
-                                     host);
+            print_note(context_,
+                       fmt::format("created {} and {}: move both into one directory on {}",
+                                   (dir / member.name).string(), (dir / "cluster.toml").string(), host));
             if (cluster_.spec && !is_requested && conf::is_loopback(member.peer))
-                print_note(context_, "or, if " + member.name + " is to run on this machine: add data = \"" +
-                                         member.name + "\" to its block in " + cluster_.file);
+                print_note(
+                    context_,
+                    fmt::format("or, to run {0} on this machine, add data = \"{0}\" to its block in {1}",
+                                member.name, cluster_.file));
         }
-        const std::string next = "there: raftctl start --wait ready; then here the same command again";
+        const std::string next =
+            "on that machine: raftctl start --wait ready; then run the same command here again";
         if (!is_requested)
             return wrap_error(failure, failure.code, failure.message,
-                              "move " + dir.string() + " to " + host + "; " + next);
+                              fmt::format("move {} to {}; {}", dir.string(), host, next));
         print_hint(context_, next + ", without --make-folder");
         return false;
     }
 
-    /// Returns false if only a folder was to be made.
+    /// Performs the change. Returns false if the command only created a directory for --make-folder.
     Result<bool> execute() {
         TRY(is_provisioned, provision());
         if (!is_provisioned) return false;
-        lock_.reset();  // the rest may take long, and others may start and stop members meanwhile
+        lock_.reset();  // the rest can be slow and must not block commands that start or stop members
         defer_readdressing();
         TRY_VOID(readdress_members(false));
         if (std::ranges::any_of(edit_.upserts,
@@ -256,8 +262,8 @@ private:
             if (const pb::MemberInfo* current = find_by_id(list_, member.id);
                 current != nullptr && !current->voter() && !member.learner)
                 TRY_VOID(wait_caught_up(context_, cluster_, raw(member.id), member.name));
-        // Once the change is in the log, the cluster finishes it also without this call: so cluster.toml has
-        // it by then.
+        // Once the change is in the log, the cluster completes it even if this process exits. Therefore
+        // update cluster.toml as soon as the leader accepts the change.
         ClusterAccess access = make_cluster_access(context_, cluster_);
         access.query = [&, query = access.query](const pb::Request& request) {
             auto response = query(request);
@@ -278,20 +284,21 @@ private:
         return true;
     }
 
-    /// The file gets what the cluster has by now. Its failure isn't the change's.
+    /// Writes the `current` membership to cluster.toml. A failure only prints a warning.
     void record_members(const pb::MemberList& current) {
-        pb::MemberList for_file = current;  // a new member is to vote, though it doesn't yet
+        pb::MemberList for_file = current;  // records the intended roles, even before promotion
         for (pb::MemberInfo& info : *for_file.mutable_members())
             for (const conf::MemberSpec& member : edit_.upserts)
                 if (info.id() == raw(member.id)) info.set_voter(!member.learner);
         if (auto updated = update_cluster_file(cluster_, list_, for_file, edit_.upserts); !updated) {
-            print_note(context_, "warning: the members changed, and " + updated.error().message);
-            print_hint(context_, "raftctl member apply --rebase writes cluster.toml as the cluster is");
+            print_note(context_, "warning: the membership changed, but " + updated.error().message);
+            print_hint(context_, "raftctl member apply --rebase updates cluster.toml to match the cluster");
         }
         list_ = current;
     }
 
-    /// Addresses change by themselves, one member after the other.
+    /// Moves address changes out of the edit into readdressed_, because they are applied one member at a
+    /// time.
     void defer_readdressing() {
         for (conf::MemberSpec& member : edit_.upserts) {
             const pb::MemberInfo* current = find_by_id(list_, member.id);
@@ -303,7 +310,8 @@ private:
         }
     }
 
-    /// `last`: what can't be done now is an error.
+    /// Applies the pending address changes. If a member cannot move yet, the change stays pending, or fails
+    /// if `is_last_attempt` is true.
     Result<void> readdress_members(bool is_last_attempt) {
         for (auto member = readdressed_.begin(); member != readdressed_.end();) {
             const bool is_local = find_local_member(cluster_, member->name).has_value();
@@ -318,16 +326,21 @@ private:
                 }
             }
             cluster_.endpoints.push_back(member->client);
-            TRY(changed, change_members(
-                             context_, cluster_, [&](const pb::MemberList& current) -> Result<TargetMembers> {
-                                 TargetMembers target = copy_members(current);
-                                 for (pb::MemberInfo& info : target)
-                                     if (info.id() == raw(member->id))
-                                         info.set_peer(member->peer), info.set_client(member->client);
-                                 return target;
-                             }));
+            TRY(changed, change_members(context_, cluster_,
+                                        [&](const pb::MemberList& current) -> Result<TargetMembers> {
+                                            TargetMembers target = copy_members(current);
+                                            for (pb::MemberInfo& info : target)
+                                                if (info.id() == raw(member->id)) {
+                                                    info.set_peer(member->peer);
+                                                    info.set_client(member->client);
+                                                }
+                                            return target;
+                                        }));
             for (conf::MemberSpec& staged : edit_.upserts)
-                if (staged.id == member->id) staged.peer = member->peer, staged.client = member->client;
+                if (staged.id == member->id) {
+                    staged.peer = member->peer;
+                    staged.client = member->client;
+                }
             record_members(changed);
             member = readdressed_.erase(member);
         }
@@ -336,30 +349,32 @@ private:
 
     static Error not_readdressed_error(const conf::MemberSpec& member) {
         return error(Errc::unavailable,
-                     member.name + " doesn't listen at " + member.client + " yet, and stays where it is",
-                     "on its machine: raftctl member apply --rebase; set its address in cluster.toml; "
-                     "raftctl restart " +
-                         member.name + "; then here the same command again");
+                     fmt::format("{} is not listening at {} yet, so it keeps its old address", member.name,
+                                 member.client),
+                     fmt::format("on its machine: raftctl member apply --rebase; set its address in "
+                                 "cluster.toml; raftctl restart {}; then run the same command here again",
+                                 member.name));
     }
 
-    /// `stop` wouldn't find the daemon of a replacement that didn't come to its end.
+    /// Reports a failure during the change. Stops the daemon of an unfinished replacement, because
+    /// cluster.toml does not list that daemon and `raftctl stop` would not find it.
     ExitCode fail_midway(const Error& failure) const {
         const ExitCode exit = fail_change(context_, failure);
-        if (is_accepted_) {  // the former member is needed until that is done
+        if (is_accepted_) {  // the old member is needed until the change completes
             print_note(context_,
-                       "the change is in the log, and the cluster finishes it: raftctl member list");
+                       "the change is in the log, and the cluster will complete it: raftctl member list");
             return exit;
         }
         for (const conf::MemberSpec& member : edit_.upserts) {
             if (member.data.empty() || !is_replacement(member)) continue;
             stop_unlisted_daemons(context_, cluster_, member.name);
-            print_note(context_,
-                       member.name + " wasn't replaced; the same command goes on where this one ended");
+            print_note(context_, member.name + " was not replaced; run the same command again to resume");
         }
         return exit;
     }
 
-    /// A demotion isn't asked about, since its member can vote again. But who does it may not have counted.
+    /// Warns if the change used up the cluster's fault tolerance. A demotion is reversible and needs no
+    /// confirmation, so this warning may be the user's only notice.
     void warn_of_few_voters() const {
         const std::string warning = tolerance_warning(base_, copy_members(list_), impaired_);
         if (!warning.empty()) print_note(context_, "warning: with " + warning);
@@ -370,7 +385,8 @@ private:
         if (context_.output != Output::text && plan) print_plan(context_, *plan);
         const ExitCode exit = finish_change(context_, cluster_, list_, !plan);
         if (exit != ExitCode::success) return exit;
-        // `member apply` carries out the whole file, and the other commands only their own edit.
+        // `member apply` reconciles all gateways in the file. Other commands affect only the members they
+        // edit.
         std::vector<std::string> names;
         for (const conf::MemberSpec& member : edit_.upserts)
             if (!member.http.empty()) names.push_back(member.name);
@@ -382,14 +398,14 @@ private:
     const Context& context_;
     LocatedCluster& cluster_;
     std::optional<ClusterDirLock>& lock_;
-    const pb::MemberList base_;  // from which the edit was worked out
-    pb::MemberList list_;        // the newest one
+    const pb::MemberList base_;  // the membership on which the edit is based
+    pb::MemberList list_;        // the latest known membership
     MemberEdit edit_;
-    std::vector<conf::MemberSpec> readdressed_;  // present members, at the addresses that they are to have
+    std::vector<conf::MemberSpec> readdressed_;  // existing members with their pending new addresses
     Impairments impaired_;                       // as observed before the change
     const ChangeOptions& options_;
-    bool is_resumed_ = false;   // by an earlier call
-    bool is_accepted_ = false;  // the last step, by the leader
+    bool is_resumed_ = false;   // an earlier run began this change
+    bool is_accepted_ = false;  // the leader has accepted the final step
 };
 
 }  // namespace
@@ -398,7 +414,7 @@ Result<LockedCluster> begin_change(const Context& context) {
     TRY(cluster, find_cluster(context));
     if (!cluster.spec) return LockedCluster{std::move(cluster), std::nullopt};
     TRY(lock, ClusterDirLock::acquire(cluster.dir, context.timeout));
-    TRY(reloaded, find_cluster(context));  // another call may have changed the file while this one waited
+    TRY(reloaded, find_cluster(context));  // the file may have changed during the wait for the lock
     TRY_VOID(check_member_dirs(reloaded, {}));
     return LockedCluster{std::move(reloaded), std::move(lock)};
 }

@@ -1,7 +1,8 @@
-// Carries out a change of the members: the one way for `member apply`, `add`, `remove`, `replace`, `set`,
-// `promote` and `demote`. New members are made, started and caught up; then the votes move; members whose
-// address changed are restarted, one at a time and never below a quorum; daemons here that left are stopped.
-// The same command finishes what was interrupted.
+// Performs membership changes for `member apply`, `add`, `remove`, `replace`, `set`, `promote` and `demote`.
+//
+// New members are created, started and caught up before the set of voters changes. Members with new addresses
+// are restarted one at a time, while the others keep a quorum. Finally, the local daemons of removed members
+// are stopped. Running the same command again resumes an interrupted change.
 #pragma once
 
 #include "cli/files/directories.h"
@@ -11,29 +12,35 @@
 
 namespace raftd::cli {
 
+/// Options for run_change().
 struct ChangeOptions {
     ConfirmOptions confirm;
-    bool show_plan = false;    // show the plan first, and refuse what it finds impossible
-    bool is_own_file = false;  // the wish stands in the cluster's own cluster.toml
-    bool creates_dir = false;  // a folder, certainly: fails at once where none can be signed for
-    std::string make_folder;   // for members of another machine: make their folder in there if nobody answers
+    bool show_plan = false;    // print the leader's plan first, and fail if the plan is refused
+    bool is_own_file = false;  // the edit comes from the cluster's own cluster.toml
+    bool creates_dir = false;  // a member directory is needed, so fail early if the CA is on another machine
+    std::string make_folder;   // where to create the directory of a remote member that is not running yet
 };
 
-/// The cluster and its folder, locked: two calls at once would choose the same id, ports and folder.
+/// A cluster and the lock on its directory. The lock keeps concurrent commands from choosing the same ID,
+/// ports and directory for a new member.
 struct LockedCluster {
     LocatedCluster cluster;
-    std::optional<ClusterDirLock> lock;
+    std::optional<ClusterDirLock> lock;  // empty if the cluster was located without a cluster.toml
 };
+/// Locates the cluster, locks its directory and rereads cluster.toml. Waits up to `context.timeout` for the
+/// lock.
 Result<LockedCluster> begin_change(const Context& context);
 
-/// `list`: the members that `edit` was worked out from. Prints how it went and returns the command's exit
-/// code.
+/// Applies `edit`, which was computed from the membership `list`. Releases the lock in `locked` once the new
+/// members are running. Prints the outcome and returns the command's exit code.
 ExitCode run_change(const Context& context, LockedCluster& locked, const pb::MemberList& list,
                     MemberEdit edit, const ChangeOptions& options);
 
-/// The same edit on the members' present list, for commands that name members.
+/// Computes an edit from the current membership `list`.
 using EditFactory =
     std::function<Result<MemberEdit>(const LocatedCluster& cluster, const pb::MemberList& list)>;
+/// Locks the cluster directory, waits for any membership change in progress, and applies the edit that
+/// `make_edit` returns. Prints the outcome and returns the command's exit code.
 ExitCode run_change(const Context& context, const EditFactory& make_edit, const ChangeOptions& options);
 
 }  // namespace raftd::cli

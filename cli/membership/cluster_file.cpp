@@ -19,8 +19,8 @@ bool is_same_spec(const conf::MemberSpec& a, const conf::MemberSpec& b) {
            a.learner == b.learner && a.priority == b.priority;
 }
 
-/// The cluster's own list, as the file would say it. While a member is being replaced its name stands twice.
-/// The file has the old one, which can be started whatever becomes of the change.
+/// Converts `list` to cluster.toml entries. During a replacement, two members have the same name. The file
+/// keeps the old member, which can be started however the change turns out.
 std::vector<conf::MemberSpec> to_member_specs(const pb::MemberList& list) {
     std::vector<conf::MemberSpec> specs;
     for (const pb::MemberInfo& info : list.members()) {
@@ -39,8 +39,8 @@ const conf::MemberSpec* find_spec(const std::vector<conf::MemberSpec>& members, 
     return nullptr;
 }
 
-/// Where a member that is new to the file lives on this machine, if it does. Of two folders one is a copy: it
-/// counts whose daemon runs.
+/// Returns the local directory of a member that is new to the file, or an empty string if there is none. If a
+/// directory was copied, the copy with the running daemon is chosen.
 std::string find_member_dir(const LocatedCluster& cluster, const conf::MemberSpec& member,
                             const std::vector<conf::MemberSpec>& edited_members) {
     if (const conf::MemberSpec* edited = find_spec(edited_members, member.id)) return edited->data;
@@ -92,9 +92,9 @@ Result<void> write_cluster_file(const std::string& path, const ClusterFile& befo
 conf::ClusterSpec merge_change(const LocatedCluster& cluster, const ClusterFile& file,
                                const pb::MemberList& before, const pb::MemberList& after,
                                const std::vector<conf::MemberSpec>& edited_members) {
-    // Of two commands at once, the one whose change came later may write first.
-    const uint64_t index =
-        std::max<uint64_t>(after.config_index(), 1);  // what init writes stands for the first
+    // Concurrent commands may write in a different order than their changes were committed. The index is at
+    // least 1, because the file that `init` writes describes the first configuration.
+    const uint64_t index = std::max<uint64_t>(after.config_index(), 1);
     if (index < file.spec.config_index) return file.spec;
     const bool is_in_sync = file.spec.config_index >= before.config_index();
     const std::vector<conf::MemberSpec> old_specs = to_member_specs(before),
@@ -106,10 +106,10 @@ conf::ClusterSpec merge_change(const LocatedCluster& cluster, const ClusterFile&
         const conf::MemberSpec* old = find_spec(file.spec.members, member.id);
         const conf::MemberSpec* unchanged = find_spec(old_specs, member.id);
         if (is_in_sync && unchanged != nullptr && is_same_spec(*unchanged, member)) {
-            if (old != nullptr) spec.members.push_back(*old);  // else somebody took its block out, for later
+            if (old != nullptr) spec.members.push_back(*old);  // a missing block is an unapplied removal
             continue;
         }
-        if (is_in_sync && unchanged != nullptr && old != nullptr) {  // field by field, too
+        if (is_in_sync && unchanged != nullptr && old != nullptr) {  // keep unapplied edits of fields
             if (unchanged->peer == member.peer) member.peer = old->peer;
             if (unchanged->client == member.client) member.client = old->client;
             if (unchanged->learner == member.learner) member.learner = old->learner;
@@ -123,7 +123,7 @@ conf::ClusterSpec merge_change(const LocatedCluster& cluster, const ClusterFile&
         if (const conf::MemberSpec* edited = find_spec(edited_members, member.id);
             edited != nullptr && !edited->http.empty())
             member.http = edited->http;
-    // Blocks of members that are yet to join.
+    // Keep the blocks of members that have not joined yet.
     for (const conf::MemberSpec& member : file.spec.members) {
         auto has_same_name = [&](const conf::MemberSpec& other) { return other.name == member.name; };
         const bool is_joining = member.id == NodeId{} || raw(member.id) >= after.next_id();
@@ -207,9 +207,8 @@ std::string cluster_file_hint(const LocatedCluster& cluster, const ClusterView& 
     const auto edit = diff_members(current, *cluster.spec);
     if (edit && edit->empty()) return {};
     const bool is_stale = cluster.spec->config_index < view.leader->status->config_index();
-    return is_stale
-               ? cluster.file + " is behind the cluster: raftctl member apply --rebase brings it up to date"
-               : cluster.file + " has changes that aren't applied: raftctl member apply --dry-run shows them";
+    return is_stale ? cluster.file + " is out of date: raftctl member apply --rebase updates it"
+                    : cluster.file + " has unapplied changes: raftctl member apply --dry-run shows them";
 }
 
 Result<std::string> render_cluster_file(const Context& context, const LocatedCluster& cluster,

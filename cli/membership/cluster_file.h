@@ -1,5 +1,5 @@
-// cluster.toml as the cluster's members change: edited as text, so that comments, order and whatever else a
-// person wrote stay.
+// Keeps cluster.toml up to date with the membership. The file is edited as text, which preserves the user's
+// comments, ordering and formatting.
 #pragma once
 
 #include "cli/cluster/observe.h"
@@ -8,33 +8,37 @@
 
 namespace raftd::cli {
 
-/// Puts new members into the file before they join: their daemons find their addresses there, and the same
-/// command finds what it began. One that replaces another gets its block only once it has its place.
+/// Adds the new members of `edit` to cluster.toml and to `cluster.spec` before they join. Their daemons read
+/// their addresses from the file, and a repeated command uses the file to resume. Skips a member that
+/// replaces another, whose block is written when the replacement takes effect.
 Result<void> write_new_members(LocatedCluster& cluster, const pb::MemberList& list, const MemberEdit& edit);
 
-/// Takes a change of the members into the file: from `before` to `after`. Where the file was in step with
-/// `before`, edits that weren't applied yet stay; a file that was behind becomes as the cluster is. `made`:
-/// the edited members, with new folders on this machine or a new `http`. Errors: io, conflict (somebody else
-/// changes it).
+/// Records in cluster.toml that the membership changed from `before` to `after`. If the file was up to date
+/// with `before`, its unapplied edits are preserved; otherwise its members are replaced by `after`.
+/// `edited_members` supplies the local directories and `http` addresses, which the cluster does not store.
+/// Errors: io, conflict (another command holds the lock).
 Result<void> update_cluster_file(const LocatedCluster& cluster, const pb::MemberList& before,
                                  const pb::MemberList& after,
                                  const std::vector<conf::MemberSpec>& edited_members = {});
 
-/// Whether the file can get this change at all: TOML allows forms that can't be edited as text. Errors:
-/// bad_input.
+/// Checks that `edit` can be written to cluster.toml, without changing the file. Returns a `bad_input` error
+/// if the file uses a TOML form that cannot be edited as text.
 Result<void> check_editable(const LocatedCluster& cluster, const pb::MemberList& list,
                             const MemberEdit& edit);
-/// The file's own changes are about to be carried out, so it is in step with `list` but for them.
+/// Raises the configuration index in cluster.toml to that of `list`. Call this function before applying the
+/// file's edits, when they are its only differences from `list`.
 Result<void> mark_cluster_file_current(const LocatedCluster& cluster, const pb::MemberList& list);
-/// Takes the cluster's members into a file that is behind. Each keeps its `data`; blocks of members that are
-/// yet to join stay. A remote member without `http` gets its default address if a gateway responds there.
+/// Rewrites the members in an outdated cluster.toml to match `list`. Preserves each member's `data` and the
+/// blocks of members that have not joined yet. A remote member without `http` gets its default address if a
+/// gateway responds there.
 Result<void> rebase_cluster_file(const LocatedCluster& cluster, const pb::MemberList& list);
 /// Returns the text that rebase_cluster_file() would write, without changing the file.
 Result<std::string> render_rebased_file(const LocatedCluster& cluster, const pb::MemberList& list);
-/// For `status`: whether this machine's file is behind, or has edits that wait, and the command for it. Else
-/// empty.
+/// Returns a hint for `status` if the local cluster.toml is out of date or has unapplied edits. Otherwise
+/// returns an empty string.
 std::string cluster_file_hint(const LocatedCluster& cluster, const ClusterView& view);
-/// The file for a machine that has none. Errors: as ask_leader().
+/// Returns the text of a new cluster.toml for the membership `list`. If there is no local file, queries the
+/// members for the cluster's name and ID, and returns an `unavailable` error if none responds.
 Result<std::string> render_cluster_file(const Context& context, const LocatedCluster& cluster,
                                         const pb::MemberList& list);
 

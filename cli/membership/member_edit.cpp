@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "base/format.h"
 #include "view/text.h"
 
 namespace raftd::cli {
@@ -9,7 +10,8 @@ namespace {
 
 const char* role_name(bool learner) { return learner ? "learner" : "voter"; }
 
-/// The leader's own promotion of a learner: the change goes on without raftctl.
+/// Returns true if the edit adds exactly one voter and removes no member. The leader then promotes the
+/// learner automatically, even if raftctl exits.
 bool is_auto_promoted(const pb::MemberList& list, const MemberEdit& edit) {
     const auto joining_voters =
         std::count_if(edit.upserts.begin(), edit.upserts.end(), [&](const conf::MemberSpec& member) {
@@ -60,19 +62,20 @@ Result<MemberEdit> diff_members(const pb::MemberList& list, const conf::ClusterS
         const pb::MemberInfo* same_name = find_by_name(list, member.name);
         if (current == nullptr && member.id != NodeId{} && same_name != nullptr)
             return error(Errc::bad_input,
-                         member.name + " has the id " + std::to_string(same_name->id()) + ", not " +
-                             std::to_string(raw(member.id)) + "; nothing was changed",
-                         "correct it in cluster.toml; raftctl member replace " + member.name +
-                             " is for a lost disk, and chooses the id itself");
+                         fmt::format("{} has id {}, not {}; nothing was changed", member.name,
+                                     same_name->id(), member.id),
+                         fmt::format("correct the id in cluster.toml; after a disk loss, raftctl member "
+                                     "replace {} assigns a new id automatically",
+                                     member.name));
         if (current == nullptr) {
             edit.upserts.push_back(member);
             continue;
         }
         if (current->name() != member.name)
             return error(Errc::bad_input,
-                         "member " + std::to_string(current->id()) + " is called " + current->name() +
-                             ", not " + member.name + ": a member keeps its name",
-                         "leave out the id of " + member.name + " if it is a new member");
+                         fmt::format("member {} is named {}, not {}: members cannot be renamed",
+                                     current->id(), current->name(), member.name),
+                         fmt::format("omit the id of {} if it is a new member", member.name));
         member.id = NodeId{current->id()};
         edit.removals.erase(member.id);
         const conf::MemberSpec current_spec = to_member_spec(*current);
@@ -104,11 +107,13 @@ std::vector<std::string> find_reverted_changes(const TargetMembers& before,
         };
         if (changed(old.peer, current_spec.peer, desired->peer) ||
             changed(old.client, current_spec.client, desired->client))
-            reverted.push_back(current_spec.name + " moved to " + current_spec.peer);
+            reverted.push_back(fmt::format("{} moved to {}", current_spec.name, current_spec.peer));
         if (changed(old.learner, current_spec.learner, desired->learner))
-            reverted.push_back(current_spec.name + " became a " + role_name(current_spec.learner));
+            reverted.push_back(
+                fmt::format("{} became a {}", current_spec.name, role_name(current_spec.learner)));
         if (changed(old.priority, current_spec.priority, desired->priority))
-            reverted.push_back(current_spec.name + " got priority " + std::to_string(current_spec.priority));
+            reverted.push_back(
+                fmt::format("{} changed to priority {}", current_spec.name, unsigned{current_spec.priority}));
     }
     for (const pb::MemberInfo& previous : before)
         if (find_by_id(current_list, NodeId{previous.id()}) == nullptr && find_in_file(previous) != nullptr)
@@ -121,14 +126,14 @@ std::vector<std::string> describe_edit(const pb::MemberList& list, const MemberE
     for (const conf::MemberSpec& member : edit.upserts) {
         const pb::MemberInfo* current = find_by_id(list, member.id);
         if (current == nullptr) {
-            lines.push_back("+ " + member.name + " (" + role_name(member.learner) + ", peer " + member.peer +
-                            ")");
+            lines.push_back(
+                fmt::format("+ {} ({}, peer {})", member.name, role_name(member.learner), member.peer));
             continue;
         }
         const conf::MemberSpec current_spec = to_member_spec(*current);
         auto compare = [&](const char* field, const std::string& from, const std::string& to) {
             if (from != to)
-                lines.push_back("~ " + current_spec.name + ": " + field + " " + from + " -> " + to);
+                lines.push_back(fmt::format("~ {}: {} {} -> {}", current_spec.name, field, from, to));
         };
         compare("peer", current_spec.peer, member.peer);
         compare("client", current_spec.client, member.client);
@@ -137,8 +142,8 @@ std::vector<std::string> describe_edit(const pb::MemberList& list, const MemberE
     }
     for (const pb::MemberInfo& member : list.members())
         if (edit.removals.contains(NodeId{member.id()}))
-            lines.push_back("- " + member.name() + " (id " + std::to_string(member.id()) + ", " +
-                            role_name(!member.voter()) + ")");
+            lines.push_back(
+                fmt::format("- {} (id {}, {})", member.name(), member.id(), role_name(!member.voter())));
     lines.insert(lines.end(), edit.gateway_changes.begin(), edit.gateway_changes.end());
     return lines;
 }
@@ -163,8 +168,9 @@ std::string tolerance_warning(const pb::MemberList& list, const TargetMembers& a
     const bool is_too_small = voters < kVotersToSurviveOne;
     const bool loses_spare = able < able_before && able <= voters / 2 + 1;
     if (voters_before < kVotersToSurviveOne || !(is_too_small || loses_spare)) return {};
-    if (!causes.empty()) causes = ", of which " + std::to_string(able) + " can accept appends" + causes + ")";
-    return view::format_count(voters, "voter") + causes + ": the cluster no longer survives the loss of one";
+    if (!causes.empty()) causes = fmt::format(", of which {} can accept appends{})", able, causes);
+    return fmt::format("{}{}: the cluster no longer survives the loss of one",
+                       view::format_count(voters, "voter"), causes);
 }
 
 std::string describe_tolerance_loss(const pb::MemberList& list, const MemberEdit& edit,
@@ -187,9 +193,9 @@ Result<MemberEdit> rebase_edit(const pb::MemberList& base, const pb::MemberList&
         if (current == nullptr) continue;
         if (current->name() != member.name)
             return error(Errc::conflict,
-                         current->name() + " got the id " + std::to_string(raw(member.id)) + " of " +
-                             member.name + " meanwhile",
-                         "give the same command again, after: raftctl stop " + member.name);
+                         fmt::format("the id {} of {} was assigned to {} in the meantime", member.id,
+                                     member.name, current->name()),
+                         fmt::format("raftctl stop {}, then run the same command again", member.name));
         if (before == nullptr) continue;
         const conf::MemberSpec previous = to_member_spec(*before), current_spec = to_member_spec(*current);
         if (member.peer == previous.peer) member.peer = current_spec.peer;
@@ -208,8 +214,8 @@ TargetMembers members_after_joins(const pb::MemberList& list, const MemberEdit& 
             return other.id() == raw(member.id);
         });
         if (existing == target.end()) {
-            // Learners of its name go: one that is to be replaced, or that an earlier call made and that is
-            // lost.
+            // Remove learners with the same name. Such a learner is either being replaced or was left over by
+            // an earlier run.
             std::erase_if(target, [&](const pb::MemberInfo& other) {
                 return other.name() == member.name && !other.voter();
             });

@@ -1,6 +1,6 @@
-// What a command wants changed in the members, and the two steps that lead there: new members join as
-// learners, then the votes move in one joint change (thesis 4.3). Whatever interrupts a change, the same edit
-// leads on from where it stopped. Pure.
+// Describes a requested membership change and computes its two steps: new members join as learners, and then
+// the voters change in one joint consensus step (thesis 4.3). Edits are idempotent, so applying the same edit
+// again resumes an interrupted change. This file performs no I/O.
 #pragma once
 
 #include <map>
@@ -16,27 +16,35 @@ namespace raftd::cli {
 using client::copy_members;
 using client::TargetMembers;
 
+/// The members that a command adds, modifies and removes.
 struct MemberEdit {
-    std::vector<conf::MemberSpec> upserts;  // new members, and present ones as they shall be
+    std::vector<conf::MemberSpec> upserts;  // new members, and the desired state of modified members
     std::set<NodeId> removals;
-    /// Lines for describe() about gateways, which are not part of the membership.
+    /// Lines for describe_edit() about gateways, which are not part of the membership.
     std::vector<std::string> gateway_changes = {};
     bool empty() const { return upserts.empty() && removals.empty(); }
 };
 
+/// Converts `member` to its cluster.toml form, without `data` and `http`. A learner that awaits promotion
+/// counts as a voter.
 conf::MemberSpec to_member_spec(const pb::MemberInfo& member);
+/// Returns the member of `list` with the given ID, or nullptr if there is none.
 const pb::MemberInfo* find_by_id(const pb::MemberList& list, NodeId id);
+/// Returns the first member of `list` with the given name, or nullptr if there is none.
 const pb::MemberInfo* find_by_name(const pb::MemberList& list, const std::string& name);
 
-/// From the cluster's members to those of a file. A block without an id is of the member that has its name,
-/// else of a new one. Errors: bad_input (a member would get another name).
+/// Returns the edit that turns the membership `list` into the members of `file`. A block without an ID refers
+/// to the member with the same name, or else to a new member. Returns a `bad_input` error if the file changes
+/// a member's name or ID.
 Result<MemberEdit> diff_members(const pb::MemberList& list, const conf::ClusterSpec& file);
-/// What others changed since the file was in step with the members `before`: applying the file would undo it.
-/// Steps of an interrupted change to this very file aren't that.
+/// Returns a description, such as "n4 joined", of each change between `before` and `current_list` that
+/// applying `file` would undo. `before` is the membership when the file was last updated. Changes that agree
+/// with the file, such as the steps of an interrupted apply, are not reported.
 std::vector<std::string> find_reverted_changes(const TargetMembers& before,
                                                const pb::MemberList& current_list,
                                                const conf::ClusterSpec& file);
-/// One line for each difference: "~ n2: peer 127.0.0.1:7102 -> 10.0.0.2:7102".
+/// Returns one line for each change that `edit` makes to `list`, such as "~ n2: peer 127.0.0.1:7102 ->
+/// 10.0.0.2:7102".
 std::vector<std::string> describe_edit(const pb::MemberList& list, const MemberEdit& edit);
 /// For each member that cannot help to commit an append, a sentence that says why.
 using Impairments = std::map<NodeId, std::string>;
@@ -50,21 +58,22 @@ std::string tolerance_warning(const pb::MemberList& list, const TargetMembers& a
 std::string describe_tolerance_loss(const pb::MemberList& list, const MemberEdit& edit,
                                     const Impairments& impaired = {});
 
-/// The edit for a list that others changed meanwhile: of present members only the fields that it was about.
-/// `base`: the list that it was worked out from. Errors: conflict (somebody else has a new member's id by
-/// now).
+/// Adapts `edit`, which was computed from `base`, to `current_list`, so that concurrent changes to fields
+/// that the edit does not modify are preserved. Returns a `conflict` error if the ID of a new member has
+/// since been assigned to another member.
 Result<MemberEdit> rebase_edit(const pb::MemberList& base, const pb::MemberList& current_list,
                                const MemberEdit& edit);
 
-/// The steps. All members have ids by then.
-/// First: addresses and priorities are changed, and new members receive the log. If one voter joins and
-/// nobody leaves, the leader makes it a voter by itself, so that needs no second step.
+/// Returns the membership after the first step of `edit`, which changes addresses and priorities and adds the
+/// new members as learners. If exactly one voter joins and no member leaves, that learner is marked for
+/// automatic promotion, and no second step is needed. Every member in `edit` must have an ID.
 TargetMembers members_after_joins(const pb::MemberList& list, const MemberEdit& edit);
-/// Second: the members as wanted.
+/// Returns the membership after the second and final step of `edit`, which removes members and changes roles.
+/// Every member in `edit` must have an ID.
 TargetMembers members_after_edit(const pb::MemberList& list, const MemberEdit& edit);
 
-/// Whether `made`, whose data directory is here, is what an earlier call made for this new member and didn't
-/// bring to its end. `listed`: the id that cluster.toml has under its name.
+/// Returns true if `on_disk`, the member found in a local data directory, was created by an earlier run that
+/// did not finish adding it. `listed_id` is the ID that cluster.toml lists for the same name.
 bool is_unfinished_join(const pb::MemberList& list, const conf::MemberSpec& on_disk, NodeId listed_id);
 
 }  // namespace raftd::cli

@@ -1,12 +1,13 @@
 #include "cli/membership/member_plan.h"
 
+#include "base/format.h"
 #include "cli/framework/deadline.h"
 #include "proto/errors.h"
 
 namespace raftd::cli {
 namespace {
 
-// A member that was just started, or a leader that was just elected, isn't heard by all yet.
+// A plan with missing members is retried, because connections take a moment after a start or an election.
 constexpr Duration kPlanRetryTimeout = seconds(3), kPlanPollInterval = milliseconds(100);
 
 Result<pb::MemberPlan> query_plan(const Context& context, const LocatedCluster& cluster,
@@ -26,9 +27,10 @@ Result<pb::MemberPlan> query_plan(const Context& context, const LocatedCluster& 
 }
 
 std::string format_plan_step(const pb::MemberPlanStep& step) {
-    std::string text = step.kind() + ": " + step.members() + "  (needs ";
-    for (int i = 0; i < step.needs_size(); ++i) text += (i == 0 ? "" : " and ") + step.needs(i);
-    return text + ", survives the loss of any " + std::to_string(step.failures()) + ")";
+    std::string needs;
+    for (int i = 0; i < step.needs_size(); ++i) needs += (i == 0 ? "" : " and ") + step.needs(i);
+    return fmt::format("{}: {}  (needs {}, survives the loss of any {})", step.kind(), step.members(), needs,
+                       step.failures());
 }
 
 }  // namespace
@@ -40,7 +42,10 @@ Result<MemberPlan> request_plan(const Context& context, const LocatedCluster& cl
     if (edit.empty()) return plan;
     TargetMembers target = members_after_edit(list, edit);
     for (pb::MemberInfo& member : target)
-        if (member.promote()) member.set_voter(true), member.set_promote(false);
+        if (member.promote()) {
+            member.set_voter(true);
+            member.set_promote(false);
+        }
     for (Deadline deadline(std::min(context.timeout, kPlanRetryTimeout));;) {
         TRY(steps, query_plan(context, cluster, list, target));
         plan.steps = std::move(steps);
@@ -52,7 +57,7 @@ void print_plan(const Context& context, const MemberPlan& plan) {
     if (context.output == Output::text) {
         for (const std::string& change : plan.changes) write_text(change + "\n");
         for (int i = 0; i < plan.steps.steps_size(); ++i)
-            write_text(std::to_string(i + 1) + ". " + format_plan_step(plan.steps.steps(i)) + "\n");
+            write_text(fmt::format("{}. {}\n", i + 1, format_plan_step(plan.steps.steps(i))));
         return;
     }
     Json steps = Json::array();
@@ -73,16 +78,14 @@ void print_plan(const Context& context, const MemberPlan& plan) {
 std::optional<Error> plan_refusal(const MemberPlan& plan, bool is_printed) {
     if (plan.steps.refused().empty()) return std::nullopt;
     std::string message = plan.steps.refused() + "; nothing was changed", missing;
-    if (is_printed)
-        message = "step " + std::to_string(plan.steps.steps_size()) + " can't be taken: " + message;
+    if (is_printed) message = fmt::format("cannot perform step {}: {}", plan.steps.steps_size(), message);
     for (const std::string& name : plan.steps.missing()) missing += (missing.empty() ? "" : ", ") + name;
     if (missing.empty())
-        return error(Errc::conflict, message, "correct the file, or change the members in smaller steps");
-    return error(
-        Errc::conflict, message,
-        "start or repair " + missing +
-            " (raftctl why shows how) and try again; if a member is lost, run raftctl member replace " +
-            plan.steps.missing(0));
+        return error(Errc::conflict, message, "correct the file, or change the membership in smaller steps");
+    return error(Errc::conflict, message,
+                 fmt::format("start or repair {} (raftctl why shows how) and try again; if a member is lost, "
+                             "run raftctl member replace {}",
+                             missing, plan.steps.missing(0)));
 }
 
 }  // namespace raftd::cli

@@ -1,4 +1,4 @@
-// What a change of the members will go through, as the leader works it out before anything is done.
+// Requests and prints the plan for a membership change, which the leader computes in a dry run.
 #pragma once
 
 #include "cli/membership/member_edit.h"
@@ -6,17 +6,20 @@
 
 namespace raftd::cli {
 
+/// The differences that a membership change makes, and the steps in which the leader would make them.
 struct MemberPlan {
-    std::vector<std::string> changes;  // describe()
+    std::vector<std::string> changes;  // the lines from describe_edit()
     pb::MemberPlan steps;
 };
 
-/// New members are taken for running ones: they will be, by then. Errors: those of the leader.
+/// Asks the leader for the steps that `edit` would take, without changing anything. The plan assumes that the
+/// new members are running. Returns the errors of query_leader() and any error in the leader's response.
 Result<MemberPlan> request_plan(const Context& context, const LocatedCluster& cluster,
                                 const pb::MemberList& list, const MemberEdit& edit);
+/// Prints `plan` to standard output as text or JSON.
 void print_plan(const Context& context, const MemberPlan& plan);
-/// Returns why the last step of `plan` cannot be taken, or std::nullopt if all steps can. The message refers
-/// to the step's number if `is_printed` says that the user sees the plan.
+/// Returns why the last step of `plan` cannot be performed, or std::nullopt if all steps can. If `is_printed`
+/// is true, the user has seen the plan, and the message refers to the step by number.
 std::optional<Error> plan_refusal(const MemberPlan& plan, bool is_printed);
 
 }  // namespace raftd::cli

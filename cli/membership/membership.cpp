@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <optional>
 
+#include "base/format.h"
 #include "cli/framework/deadline.h"
 #include "proto/errors.h"
 #include "view/diagnosis.h"
@@ -12,7 +13,7 @@ namespace {
 
 constexpr Duration kChangePollInterval = milliseconds(50);
 
-/// What moves while a change goes on: the configuration, or a member's progress.
+/// Returns a value that changes whenever the configuration, the term or a follower's match index advances.
 uint64_t change_progress(const ClusterView& view) {
     if (view.leader == nullptr) return 0;
     uint64_t sum = view.leader->status->config_index() * 1'000'003 + view.leader->status->term();
@@ -22,17 +23,20 @@ uint64_t change_progress(const ClusterView& view) {
 
 /// Returns the error for a change that has timed out, and names any learner that cannot be promoted.
 Error change_timeout_error(const ClusterView& view, const TargetMembers& target) {
-    const std::string message = "the change has begun and isn't done yet";
+    const std::string message = "the change has begun but is not complete yet";
     for (const MemberView& member : view.members) {
         const auto info = std::ranges::find(target, member.id, &pb::MemberInfo::id);
         if (view.leader == nullptr || info == target.end() || !info->promote()) continue;
         if (const std::string cause = describe_impairment(view, member); !cause.empty())
-            return error(Errc::unavailable, message + ": " + cause,
-                         "start or repair " + member.name +
-                             " (raftctl why shows how); the leader then promotes it automatically");
+            return error(
+                Errc::unavailable, message + ": " + cause,
+                fmt::format(
+                    "start or repair {} (raftctl why shows how); the leader then promotes it automatically",
+                    member.name));
     }
-    return error(Errc::unavailable, message,
-                 "raftctl wait members-stable waits for it; raftctl status shows who is behind");
+    return error(
+        Errc::unavailable, message,
+        "raftctl wait members-stable waits for the change; raftctl status shows which members are behind");
 }
 
 void print_catch_up_progress(const Context& context, const ClusterView& view, const TargetMembers& target,
@@ -41,8 +45,8 @@ void print_catch_up_progress(const Context& context, const ClusterView& view, co
     for (const auto& follower : view.leader->status->followers())
         for (const pb::MemberInfo& member : target) {
             if (member.id() != follower.id() || !member.promote()) continue;
-            std::string line = member.name() + ": entry " + std::to_string(follower.match_index()) + " of " +
-                               std::to_string(view.leader->status->last_index());
+            std::string line = fmt::format("{}: entry {} of {}", member.name(), follower.match_index(),
+                                           view.leader->status->last_index());
             if (line != last_line) print_note(context, line);
             last_line = line;
         }
@@ -63,7 +67,7 @@ Result<pb::MemberList> query_member_list(const ClusterAccess& access) {
     TRY(response, access.query(request));
     if (!response.has_member_list())
         return denial_or(error(Errc::failed,
-                               "the leader doesn't support this request: " + response.error().message(),
+                               "the leader does not support this request: " + response.error().message(),
                                "compare the versions: raftctl version, raftctl status -o json"));
     return response.member_list();
 }
@@ -75,9 +79,9 @@ Result<pb::MemberList> poll_until_stable(const Context& context, const ClusterAc
         if (list.settled()) return list;
         stall.restart_on_progress(change_progress(access.observe()));
         if (stall.has_expired())
-            return error(
-                Errc::unavailable, "a membership change is in progress and doesn't finish",
-                "raftctl status shows who is missing; a joint configuration needs a majority of both halves");
+            return error(Errc::unavailable, "a membership change is in progress but has stalled",
+                         "raftctl status shows which members are missing; a joint configuration needs a "
+                         "majority of both the old and the new voters");
         if (!sleep_interruptibly(kChangePollInterval)) return change_interrupted_error();
     }
 }
@@ -107,21 +111,22 @@ Result<pb::MemberList> change_members(
     const std::function<Result<TargetMembers>(const pb::MemberList&)>& make_target) {
     Deadline stall(context.timeout);
     std::string last_line;
-    std::optional<std::pair<uint64_t, Error>> conflict;  // with the configuration that it was about
+    std::optional<std::pair<uint64_t, Error>> conflict;  // the configuration index and the error
     for (;;) {
         TRY(list, poll_until_stable(context, access));
         if (conflict && conflict->first == list.config_index()) return conflict->second;
         conflict.reset();
         TRY(target, make_target(list));
         if (client::has_reached_target(list, target)) return list;
-        bool has_begun =
-            client::has_same_members(list, target);  // a learner to be promoted isn't a voter yet
+        // The members already match if only a learner's promotion is outstanding.
+        bool has_begun = client::has_same_members(list, target);
         if (!has_begun) {
             TRY(response, access.query(make_change_request(list, target)));
             if (response.has_error()) {
                 Error failure = raftd::decode_error(response.error());
                 if (failure.code != Errc::conflict) return failure;
-                // Perhaps it was done and only the answer was lost: the list shows that once it is settled.
+                // An earlier attempt may have succeeded although its response was lost. Report the conflict
+                // only if the configuration is unchanged once it is stable.
                 conflict = {list.config_index(), std::move(failure)};
             }
         }
@@ -136,8 +141,8 @@ Result<pb::MemberList> change_members(
 Result<void> wait_caught_up(const Context& context, const LocatedCluster& cluster, uint64_t id,
                             const std::string& name) {
     Deadline stall(context.timeout);
-    std::optional<uint64_t>
-        target_index;  // the log grows on meanwhile: what was committed at first is enough
+    // The log keeps growing, so the target is the commit index at the first observation.
+    std::optional<uint64_t> target_index;
     for (;;) {
         ClusterView view = observe(cluster, kChangeQueryTimeout);
         if (view.leader != nullptr) {
@@ -150,7 +155,7 @@ Result<void> wait_caught_up(const Context& context, const LocatedCluster& cluste
         }
         stall.restart_on_progress(change_progress(view));
         if (stall.has_expired())
-            return error(Errc::unavailable, name + " doesn't catch up",
+            return error(Errc::unavailable, name + " is not catching up",
                          "raftctl status; raftctl logs " + name);
         if (!sleep_interruptibly(kChangePollInterval)) return change_interrupted_error();
     }

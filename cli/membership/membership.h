@@ -1,6 +1,5 @@
-// The cluster's members as its leader has them, and the one way to change them: from the present list to the
-// members wanted, across leader changes, until the change is settled. The `member ...` commands are built on
-// this.
+// Reads the membership from the leader and drives it to a target configuration, across leader changes. The
+// `member` commands are built on these functions.
 #pragma once
 
 #include <functional>
@@ -14,40 +13,47 @@
 
 namespace raftd::cli {
 
-/// Once no change is under way. Returns the errors of query_leader().
+/// Waits until no membership change is in progress, and returns the membership. Returns an `unavailable`
+/// error if a change makes no progress for `context.timeout`, and the errors of query_leader().
 Result<pb::MemberList> wait_for_stable_members(const Context& context, const LocatedCluster& cluster);
 
-/// Changes the members to what `target_of` makes of the present list. `target_of` is called again if the list
-/// has changed meanwhile (by another client, or by our request whose answer was lost); an empty change is
-/// done at once. A promotion is done once the learner votes. Errors: what `target_of` or the leader says;
-/// unavailable after a time-out without progress.
+/// Changes the membership to the target that `make_target` computes from the current list, and returns the
+/// resulting list. `make_target` is called again after every poll, because another client, or a request whose
+/// response was lost, may have changed the list. Returns immediately if the target has already been reached.
+/// A promotion is complete when the learner has become a voter.
+///
+/// Returns any error from `make_target` or the leader, or `unavailable` after `context.timeout` without
+/// progress.
 Result<pb::MemberList> change_members(
     const Context& context, const LocatedCluster& cluster,
     const std::function<Result<TargetMembers>(const pb::MemberList&)>& make_target);
-/// What a change asks of the cluster: the leader's answer, as ask_leader(), and a look at all members.
+/// The operations that a membership change performs on the cluster. Callers can substitute or wrap them.
 struct ClusterAccess {
-    std::function<Result<pb::Response>(const pb::Request&)> query;
-    std::function<ClusterView()> observe;
+    std::function<Result<pb::Response>(const pb::Request&)> query;  // sends a request to the leader
+    std::function<ClusterView()> observe;                           // queries the status of all members
 };
-/// Of this one; both arguments must outlive it.
+/// Returns a ClusterAccess that reaches `cluster` over the network. Both arguments must outlive the result.
 ClusterAccess make_cluster_access(const Context& context, const LocatedCluster& cluster);
-/// The same over any cluster.
+/// Changes the membership to the target that `make_target` computes, and returns the resulting list. Behaves
+/// like the overload for a LocatedCluster, but reaches the cluster through `access`.
 Result<pb::MemberList> change_members(
     const Context& context, const ClusterAccess& access,
     const std::function<Result<TargetMembers>(const pb::MemberList&)>& make_target);
-/// Waits until the member holds all that was committed when this began, and is fit to vote. Errors:
-/// unavailable.
+/// Waits until member `id` is caught up and has every entry that was committed when the wait began. `name` is
+/// used in messages. Returns an `unavailable` error after `context.timeout` without progress.
 Result<void> wait_caught_up(const Context& context, const LocatedCluster& cluster, uint64_t id,
                             const std::string& name);
 
-/// The list on standard output, as text or one document.
+/// Prints `list` to standard output as text or as one JSON document.
 void print_members(const Context& context, const pb::MemberList& list);
-/// How a command that changed the members ends: one line, and the list for programs if it `prints`. Daemons
-/// here that are no members any more are stopped.
+/// Completes a command that changed the membership, and returns its exit code. Prints a summary line, and
+/// also `list` if `print_list` is true and the output is JSON. Stops the local daemons and gateways of
+/// removed members.
 ExitCode finish_change(const Context& context, const LocatedCluster& cluster, const pb::MemberList& list,
                        bool print_list);
-/// fail(), or 130 after Ctrl-C.
+/// Prints `failure` and returns its exit code, or exit code 130 if the command was interrupted.
 ExitCode fail_change(const Context& context, const Error& failure);
+/// Returns a `not_found` error for the unknown member `name`. The hint suggests the closest name in `list`.
 Error no_such_member_error(const pb::MemberList& list, const std::string& name);
 
 }  // namespace raftd::cli

@@ -1,9 +1,10 @@
-// How lists and changes of members are shown.
+// Prints member lists and the outcome of a membership change, and stops the processes of removed members.
 #include "cli/membership/membership.h"
 
 #include <algorithm>
 #include <filesystem>
 
+#include "base/format.h"
 #include "cli/cluster/gateways.h"
 #include "cli/cluster/observe.h"
 #include "cli/files/owner.h"
@@ -16,7 +17,7 @@ namespace raftd::cli {
 namespace {
 
 std::string member_role_text(const pb::MemberInfo& member) {
-    return member.voter() ? "voter" : member.promote() ? "learner, to vote" : "learner";
+    return member.voter() ? "voter" : member.promote() ? "learner, to be promoted" : "learner";
 }
 
 std::string format_member_summary(const pb::MemberList& list) {
@@ -26,8 +27,8 @@ std::string format_member_summary(const pb::MemberList& list) {
         voters += member.voter();
         text += (text.empty() ? "" : ", ") + member.name() + (member.voter() ? "" : " (learner)");
     }
-    return format_count(static_cast<uint64_t>(list.members_size()), "member") + ", " +
-           format_count(voters, "voter") + ": " + text;
+    return fmt::format("{}, {}: {}", format_count(static_cast<uint64_t>(list.members_size()), "member"),
+                       format_count(voters, "voter"), text);
 }
 
 }  // namespace
@@ -35,10 +36,9 @@ std::string format_member_summary(const pb::MemberList& list) {
 void print_members(const Context& context, const pb::MemberList& list) {
     if (context.output == Output::text) {
         for (const pb::MemberInfo& member : list.members())
-            write_text(std::to_string(member.id()) + "  " + member.name() + "  " + member_role_text(member) +
-                       "  peer " + member.peer() + "  client " + member.client() + "  priority " +
-                       std::to_string(member.priority()) + (member.id() == list.leader() ? "  leads" : "") +
-                       "\n");
+            write_text(fmt::format("{}  {}  {}  peer {}  client {}  priority {}{}\n", member.id(),
+                                   member.name(), member_role_text(member), member.peer(), member.client(),
+                                   member.priority(), member.id() == list.leader() ? "  leader" : ""));
         return;
     }
     Json members = Json::array();
@@ -69,8 +69,8 @@ Error no_such_member_error(const pb::MemberList& list, const std::string& name) 
     for (const pb::MemberInfo& member : list.members()) known.push_back(member.name());
     auto closest = conf::closest_match(name, known);
     return error(
-        Errc::not_found, Reason::unknown_member, "no member is called `" + name + "`",
-        closest ? "did you mean " + std::string(*closest) + "?" : "raftctl member list shows the members");
+        Errc::not_found, Reason::unknown_member, fmt::format("no member is named `{}`", name),
+        closest ? fmt::format("did you mean {}?", *closest) : "raftctl member list shows the members");
 }
 
 namespace {
@@ -102,8 +102,8 @@ Result<void> stop_former_gateways(const Context& context, const LocatedCluster& 
     return {};
 }
 
-/// Daemons here that are no members any more have nothing left to do, and cluster.toml doesn't lead to them.
-/// An id that no member had yet is of one that is about to join.
+/// Stops the local daemons of removed members, which cluster.toml no longer lists. A daemon whose ID has not
+/// been assigned yet is about to join and keeps running.
 Result<void> stop_former_members(const Context& context, const LocatedCluster& cluster,
                                  const pb::MemberList& list) {
     if (!cluster.spec) return {};
@@ -115,8 +115,8 @@ Result<void> stop_former_members(const Context& context, const LocatedCluster& c
         TRY(stopped, stop_members(context, {member}));
         TRY_VOID(stop_gateways(context, {member}));
         if (!stopped.empty())
-            print_note(context, "the former " + member.spec.name + " is stopped; its folder " + member.dir +
-                                    " is left as it is");
+            print_note(context, fmt::format("stopped the former {}; its directory {} was kept",
+                                            member.spec.name, member.dir));
         print_disable_unit_hint(context, member);
     }
     return stop_former_gateways(context, cluster, list);

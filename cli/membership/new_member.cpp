@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "base/format.h"
 #include "cli/cluster/query.h"
 #include "cli/files/directory_builder.h"
 #include "cli/files/initial_members.h"
@@ -20,9 +21,9 @@ namespace {
 
 constexpr Duration kJoinQueryTimeout = seconds(3), kJoinPollInterval = milliseconds(50);
 constexpr uint32_t kFirstPort = 7101;
-constexpr uint64_t kIdGapMax = 1000;  // as the leader has it
+constexpr uint64_t kIdGapMax = 1000;  // must match the leader's limit
 
-/// What an earlier call made here for this member and didn't bring into the cluster.
+/// Returns the local member called `name` that an earlier run created but did not finish adding.
 std::optional<LocalMember> find_unfinished_member(const LocatedCluster& cluster, const pb::MemberList& list,
                                                   const std::string& name) {
     if (!cluster.spec) return std::nullopt;
@@ -34,10 +35,12 @@ std::optional<LocalMember> find_unfinished_member(const LocatedCluster& cluster,
     return std::nullopt;
 }
 
-/// Above all that were used, and all that are half made: the cluster hasn't heard of those.
+/// Returns an ID above every ID that the cluster has used and above those of partly created members, which
+/// the cluster does not know yet.
 NodeId next_free_id(const LocatedCluster& cluster, const pb::MemberList& list) {
     NodeId id{list.next_id()};
-    auto skip_past = [&](const conf::MemberSpec& other) {  // a mistyped one would use up all others
+    // Ignore IDs that are far too high, so that a typo does not use up the ID range.
+    auto skip_past = [&](const conf::MemberSpec& other) {
         if (raw(other.id) < list.next_id() + kIdGapMax) id = std::max(id, other.id + 1);
     };
     if (cluster.spec) std::ranges::for_each(cluster.spec->members, skip_past);
@@ -46,7 +49,8 @@ NodeId next_free_id(const LocatedCluster& cluster, const pb::MemberList& list) {
     return id;
 }
 
-/// A folder of its own: not the cluster's, nor in another member's, nor around one.
+/// Checks that the member's directory does not contain the cluster directory and does not overlap another
+/// member's directory.
 Result<void> check_dir_exclusive(const LocatedCluster& cluster, conf::MemberSpec& member) {
     const fs::path member_dir =
         fs::path(conf::resolve_relative_to_file(cluster.file, member.data)).lexically_normal();
@@ -62,13 +66,13 @@ Result<void> check_dir_exclusive(const LocatedCluster& cluster, conf::MemberSpec
         if (is_inside(dir, member_dir) || (dir != used_dirs.front() && is_inside(member_dir, dir)) ||
             member.data.ends_with('/'))
             return error(Errc::bad_input,
-                         "data = \"" + member.data + "\" of " + member.name +
-                             " isn't a folder of its own; nothing was changed",
-                         "data = \"" + member.name + "\" is usual");
+                         fmt::format("data = \"{}\" of {} is not a separate directory; nothing was changed",
+                                     member.data, member.name),
+                         fmt::format("the usual setting is data = \"{}\"", member.name));
     return {};
 }
 
-/// Free ports of this machine, above those of the members that are here.
+/// Assigns free ports to `member`, above the ports of the other local members.
 Result<void> choose_ports(const LocatedCluster& cluster, conf::MemberSpec& member) {
     std::string host = "127.0.0.1";
     uint32_t first = kFirstPort;
@@ -110,7 +114,7 @@ Result<snapshot::Genesis> query_genesis(const Context& context, const LocatedClu
     request.mutable_genesis();
     TRY(response, query_leader(context, cluster, request));
     if (!response.has_genesis())
-        return error(Errc::failed, "the leader didn't send the genesis: " + response.error().message());
+        return error(Errc::failed, "the leader did not send the genesis: " + response.error().message());
     return snapshot::parse_genesis(response.genesis().manifest());
 }
 
@@ -119,7 +123,7 @@ Result<void> create_joining_member_dir(const fs::path& dir, const conf::MemberSp
     return create_member_dir(builder, dir, member, genesis, {random_number(), random_number()});
 }
 
-/// Does nothing if the member has its certificate, or the cluster has none.
+/// Issues the member's certificate, unless it already exists or the certificate authority is not local.
 Result<void> set_up_tls_if_enabled(const LocatedCluster& cluster, const fs::path& dir,
                                    const conf::MemberSpec& member, DirectoryBuilder& builder) {
     if (!cluster.spec || locate_ca(cluster.dir, *cluster.spec) != CaLocation::local) return {};
@@ -127,7 +131,8 @@ Result<void> set_up_tls_if_enabled(const LocatedCluster& cluster, const fs::path
     return set_up_member_tls(builder, cas, dir / member.data, *cluster.spec, member);
 }
 
-/// A daemon whose data was removed while it ran: the new one takes its folder.
+/// Stops the daemon of member `name` if its data was deleted while it was running, so that the replacement
+/// can reuse its directory.
 Result<void> stop_if_data_lost(const Context& context, const LocatedCluster& cluster,
                                const std::string& name) {
     if (conf::find_member(*cluster.spec, name) == nullptr) return {};
@@ -138,8 +143,8 @@ Result<void> stop_if_data_lost(const Context& context, const LocatedCluster& clu
     return {};
 }
 
-/// The cluster.toml that is to be made must not take the place of one that somebody uses: only of one that an
-/// earlier call made for the same member.
+/// Fails if `dir` already contains a cluster.toml, unless an earlier run created that file for the same
+/// member.
 Result<void> check_no_other_cluster_file(const LocatedCluster& cluster, ClusterId cluster_id,
                                          const fs::path& dir, const std::string& name) {
     const std::string file = (dir / "cluster.toml").string();
@@ -156,18 +161,17 @@ Result<void> check_no_other_cluster_file(const LocatedCluster& cluster, ClusterI
         std::ranges::none_of(existing->members, is_other_local))
         return {};
     return error(Errc::conflict,
-                 dir.string() + " has a cluster.toml already, and what is made here needs one of its own",
-                 "name a new folder: --make-folder " + shell_quote(name));
+                 dir.string() + " already contains a cluster.toml, and the new member needs its own",
+                 "specify a new directory: --make-folder " + shell_quote(name));
 }
 
 }  // namespace
 
 Result<void> check_can_sign(const LocatedCluster& cluster) {
     if (!cluster.spec || locate_ca(cluster.dir, *cluster.spec) != CaLocation::remote) return {};
-    return remote_ca_error(
-        cluster.dir,
-        "run raftctl member add NAME --peer HOST:PORT --make-folder DIR there, and move here what "
-        "it makes");
+    return remote_ca_error(cluster.dir,
+                           "on that machine, run raftctl member add NAME --peer HOST:PORT --make-folder DIR, "
+                           "and then move DIR to this machine");
 }
 
 Result<bool> fill_member_defaults(const LocatedCluster& cluster, const pb::MemberList& list,
@@ -177,32 +181,39 @@ Result<bool> fill_member_defaults(const LocatedCluster& cluster, const pb::Membe
     for (conf::MemberSpec& member : edit.upserts) {
         if (find_by_id(list, member.id) != nullptr) continue;
         if (!conf::is_valid_name(member.name))
-            return error(Errc::bad_input,
-                         conf::toml_quote(member.name) + " is not a name of letters, digits, . _ -");
+            return error(
+                Errc::bad_input,
+                fmt::format("invalid member name {}: expected only letters, digits, `.`, `_` and `-`",
+                            conf::toml_quote(member.name)));
         const bool is_local = !member.data.empty();
         if (is_local && !cluster.spec)
-            return error(Errc::bad_input,
-                         "a member of this machine needs the cluster's cluster.toml, and none was found",
-                         "raftctl --cluster PATH member add " + member.name + " --local");
+            return error(Errc::bad_input, "cannot add a local member: no cluster.toml was found",
+                         fmt::format("raftctl --cluster PATH member add {} --local", member.name));
         if (const auto local = is_local ? find_unfinished_member(cluster, list, member.name) : std::nullopt) {
             is_resumed = true;
             member.id = local->spec.id;
             member.data = local->spec.data;
-            if (const pb::MemberInfo* joined = find_by_id(list, member.id))
-                member.peer = joined->peer(), member.client = joined->client();
+            if (const pb::MemberInfo* joined = find_by_id(list, member.id)) {
+                member.peer = joined->peer();
+                member.client = joined->client();
+            }
         }
         if (is_local) TRY_VOID(check_dir_exclusive(cluster, member));
         if (raw(member.id) >= list.next_id() + kIdGapMax)
-            return error(Errc::bad_input,
-                         member.name + ": the id " + std::to_string(raw(member.id)) + " is too far above " +
-                             std::to_string(list.next_id()) + ", the next free one; nothing was changed",
-                         "leave out id: it is filled in");
+            return error(
+                Errc::bad_input,
+                fmt::format("{}: the id {} is too far above the next free id, {}; nothing was changed",
+                            member.name, member.id, list.next_id()),
+                "omit the id to have one assigned automatically");
         if (member.id == NodeId{}) member.id = next_id;
         next_id = std::max(next_id, member.id + 1);
-        const pb::MemberInfo* old = find_by_name(list, member.name);  // its addresses, if it runs no more
+        // A replacement reuses the addresses of its predecessor if they are free.
+        const pb::MemberInfo* old = find_by_name(list, member.name);
         if (member.peer.empty() && old != nullptr && probe_listen_errno(old->peer()) == 0 &&
-            probe_listen_errno(old->client()) == 0)
-            member.peer = old->peer(), member.client = old->client();
+            probe_listen_errno(old->client()) == 0) {
+            member.peer = old->peer();
+            member.client = old->client();
+        }
         if (member.peer.empty()) TRY_VOID(choose_ports(cluster, member));
         if (member.http.empty()) member.http = choose_http(cluster, member, edit);
     }
@@ -216,13 +227,15 @@ Result<void> create_local_member(const Context& context, const LocatedCluster& c
         TRY_VOID(check_can_sign(cluster));
         TRY_VOID(stop_if_data_lost(context, cluster, member.name));
         std::error_code ec;
-        // What a former member left stays; a folder whose data is gone is used again.
+        // Never overwrite a former member's data. A directory without data is reused.
         const std::string requested_dir = member.data;
         for (int suffix = 2; fs::exists(fs::path(cluster.dir) / member.data / "data", ec); ++suffix)
             member.data = requested_dir + "-" + std::to_string(suffix);
         if (member.data != requested_dir)
-            print_note(context, "the folder " + requested_dir + " has the data of a former member; " +
-                                    member.name + " gets " + member.data);
+            print_note(
+                context,
+                fmt::format("the directory {} contains the data of a former member; {} uses {} instead",
+                            requested_dir, member.name, member.data));
         TRY(genesis, query_genesis(context, cluster));
         DirectoryBuilder builder;
         TRY_VOID(create_joining_member_dir(cluster.dir, member, genesis, builder));
@@ -230,21 +243,21 @@ Result<void> create_local_member(const Context& context, const LocatedCluster& c
         builder.commit();
         local = find_unfinished_member(cluster, list, member.name);
         if (!local)
-            return error(Errc::failed,
-                         "the folder " + cluster.dir + "/" + member.data + " was changed meanwhile");
+            return error(Errc::failed, fmt::format("the directory {}/{} was modified concurrently",
+                                                   cluster.dir, member.data));
     }
     DirectoryBuilder tls_builder;
-    TRY_VOID(set_up_tls_if_enabled(cluster, cluster.dir, member,
-                                   tls_builder));  // an earlier call may have ended before that
+    // An earlier run may have exited before it issued the certificate.
+    TRY_VOID(set_up_tls_if_enabled(cluster, cluster.dir, member, tls_builder));
     tls_builder.commit();
     const bool has_joined = find_by_id(list, member.id) != nullptr;
     if (running_pid(*local) != 0 && has_joined) return {};
-    TRY_VOID(stop_members(context, {*local}));  // it may listen at addresses that an earlier call chose
+    TRY_VOID(stop_members(context, {*local}));  // an earlier run may have chosen different addresses
     local->spec = member;
     TRY(unit, find_unit(*local));
     TRY(daemon, find_daemon());
     TRY(launched, launch_joining_member(daemon, *local));
-    print_note(context, member.name + " started (pid " + std::to_string(launched.pid) + ")");
+    print_note(context, fmt::format("{} started (pid {})", member.name, launched.pid));
     const auto others = local_members(cluster, {});
     print_enable_unit_hint(context, *local, others ? *others : std::vector<LocalMember>{}, unit);
     return {};
@@ -261,24 +274,24 @@ Result<void> create_remote_member_dir(const Context& context, const LocatedClust
     DirectoryBuilder builder;
     TRY_VOID(builder.create_dir(dir));
     if (auto identity_text = conf::read_text_file((dir / remote.data / "data" / "identity.toml").string())) {
-        const auto identity = snapshot::parse_identity(*identity_text);  // of an earlier call
+        const auto identity = snapshot::parse_identity(*identity_text);  // written by an earlier run
         const char* problem = nullptr;
         const pb::MemberInfo* current = identity ? find_by_id(list, identity->id) : nullptr;
         if (identity && identity->cluster_id != genesis.cluster_id)
-            problem = " was made for another cluster";
+            problem = " was created for another cluster";
         else if (identity && raw(identity->id) < list.next_id() &&
                  (current == nullptr || current->name() != member.name))
-            problem = " was made for an id that another member has by now";
+            problem = " was created with an id that has since been assigned to another member";
         if (problem != nullptr)
             return error(Errc::conflict, dir.string() + problem,
-                         "rm -r " + shell_quote(dir.string()) + ", then give the same command again");
+                         fmt::format("rm -r {}, then run the same command again", shell_quote(dir.string())));
         if (identity) remote.id = identity->id;
     } else {
         TRY_VOID(create_joining_member_dir(dir, remote, genesis, builder));
     }
     TRY_VOID(set_up_tls_if_enabled(cluster, dir, remote, builder));
-    if (cluster.spec &&
-        locate_ca(cluster.dir, *cluster.spec) == CaLocation::local) {  // raftctl there needs one, too
+    // raftctl on the other machine needs a certificate too.
+    if (cluster.spec && locate_ca(cluster.dir, *cluster.spec) == CaLocation::local) {
         TRY(cas, load_cas(cluster.dir, cluster.spec->name));
         WrittenPaths written;
         TRY_VOID(ensure_certificate(builder, cas, admin_holder(dir, *cluster.spec), {}, written));
@@ -289,7 +302,7 @@ Result<void> create_remote_member_dir(const Context& context, const LocatedClust
     spec.name = genesis.cluster_name;
     spec.id = genesis.cluster_id;
     spec.config_index = list.config_index();
-    for (const pb::MemberInfo& info : list.members())  // it may take the place of one
+    for (const pb::MemberInfo& info : list.members())  // omit the member that is being replaced
         if (info.name() != member.name) spec.members.push_back(to_member_spec(info));
     for (conf::MemberSpec& other : spec.members)
         if (const conf::MemberSpec* listed =
@@ -312,22 +325,22 @@ Result<NodeId> probe_identity(const conf::MemberSpec& member, const LocatedClust
             query_each({member.client}, request, kJoinQueryTimeout, cluster_id).front();
         if (reply.has_status()) {
             if (reply.response->status().name() == member.name) return NodeId{reply.node_id};
-            return error(
-                Errc::conflict,
-                member.client + " is member " + reply.response->status().name() + ", not " + member.name,
-                "check the addresses");
+            return error(Errc::conflict,
+                         fmt::format("{} is member {}, not {}", member.client,
+                                     reply.response->status().name(), member.name),
+                         "check the addresses");
         }
         if (deadline.has_expired() || is_interrupted())
-            return error(Errc::unreachable, member.name + " at " + member.client + ": " + reply.failure +
-                                                "; the members were not changed");
+            return error(Errc::unreachable, fmt::format("{} at {}: {}; the membership was not changed",
+                                                        member.name, member.client, reply.failure));
         if (!sleep_interruptibly(kJoinPollInterval))
-            return error(Errc::failed, "interrupted; the same command goes on from here");
+            return error(Errc::failed, "interrupted; run the same command again to resume");
     }
 }
 
 void stop_unlisted_daemons(const Context& context, const LocatedCluster& cluster, const std::string& name) {
     if (!cluster.spec) return;
-    const auto file = conf::load_cluster_spec(cluster.file);  // the change may be in it by now
+    const auto file = conf::load_cluster_spec(cluster.file);  // the change may have updated the file
     const conf::MemberSpec* listed = file ? conf::find_member(*file, name) : nullptr;
     for (const LocalMember& local : scan_member_dirs(cluster))
         if (local.spec.name == name && listed != nullptr && local.spec.data != listed->data)

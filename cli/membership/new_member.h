@@ -1,5 +1,5 @@
-// A member that is to join: an id, addresses, a data directory, and a daemon that answers. Everything here
-// happens before the cluster is changed, and a call that was interrupted is continued by the next one.
+// Provisions a new member with an ID, addresses, a data directory and a running daemon. These steps precede
+// the membership change, and a repeated command resumes them after an interruption.
 #pragma once
 
 #include <filesystem>
@@ -10,34 +10,36 @@
 
 namespace raftd::cli {
 
-/// Fills in what new members leave out: an id that no member had or is about to have, a gateway, and, for one
-/// of this machine, free ports. True if an earlier call has made a folder for one of them here, which is used
-/// again. Errors: bad_input, conflict.
+/// Fills in the missing fields of the new members in `edit`: an unused ID, a gateway address and, for a local
+/// member, free ports. Returns true if an earlier run already created a local directory for one of the
+/// members; that directory is reused. Errors: bad_input, conflict.
 Result<bool> fill_member_defaults(const LocatedCluster& cluster, const pb::MemberList& list,
                                   MemberEdit& edit);
 
-/// A member without a certificate could never join, so its folder is made on the machine that signs them.
-/// Errors: conflict (that is another one).
+/// Returns a `conflict` error if the cluster's certificate authority is on another machine. A new member
+/// cannot join without a certificate, so its directory must be created on that machine.
 Result<void> check_can_sign(const LocatedCluster& cluster);
 
-/// Of this machine (`data` is set): its folder is made if need be, with a certificate if the cluster has
-/// them, and its daemon runs. `data` may change: what a former member left stays. Errors: conflict, io, and
-/// those of the leader.
+/// Creates the directory of a new local member if necessary, issues its certificate if the cluster uses TLS,
+/// and starts its daemon. `member.data` must be set, and gets a numeric suffix if that directory holds a
+/// former member's data. Errors: conflict, io and the errors of query_leader().
 Result<void> create_local_member(const Context& context, const LocatedCluster& cluster,
                                  const pb::MemberList& list, conf::MemberSpec& member);
 
-/// A folder for another machine: `folder`/NAME and `folder`/cluster.toml, to be moved there.
+/// Creates `dir`/NAME and `dir`/cluster.toml for a new member on another machine, for the user to move there.
+/// Reuses the result of an earlier run for the same member. Returns a `conflict` error if `dir` belongs to
+/// another cluster or member.
 Result<void> create_remote_member_dir(const Context& context, const LocatedCluster& cluster,
                                       const pb::MemberList& list, const conf::MemberSpec& member,
                                       const std::filesystem::path& dir);
 
-/// Asks the member's client listener who it is, for up to `patience`. Errors: unreachable, conflict (somebody
-/// else).
+/// Returns the ID of the daemon at `member.client`, retrying for up to `timeout`. Errors: unreachable,
+/// conflict (the daemon has a different name), failed (interrupted).
 Result<NodeId> probe_identity(const conf::MemberSpec& member, const LocatedCluster& cluster,
                               Duration timeout);
 
-/// Ends daemons that an earlier call started for this name and that cluster.toml doesn't lead to: `stop`
-/// wouldn't find them.
+/// Stops the local daemons called `name` that run in a directory other than the one in cluster.toml. An
+/// unfinished replacement leaves such daemons behind, and `raftctl stop` would not find them.
 void stop_unlisted_daemons(const Context& context, const LocatedCluster& cluster, const std::string& name);
 
 }  // namespace raftd::cli

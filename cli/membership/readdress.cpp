@@ -3,6 +3,7 @@
 #include <array>
 #include <cerrno>
 
+#include "base/format.h"
 #include "cli/cluster/gateways.h"
 #include "cli/files/ports.h"
 #include "cli/framework/deadline.h"
@@ -19,7 +20,8 @@ namespace {
 constexpr Duration kReaddressQueryTimeout = seconds(2);
 constexpr Duration kReconnectTimeout = seconds(10), kReconnectPollInterval = milliseconds(100);
 
-/// What a daemon of this machine would open: its raftd.toml may name something else.
+/// Checks that a local member could listen on `address`, given the TLS and exposure settings in its
+/// raftd.toml. `local` is null for a new member.
 Result<void> check_new_address(const LocatedCluster& cluster, const LocalMember* local,
                                const conf::MemberSpec& member, const std::string& address) {
     const bool is_exposed = cluster.tls_dir.empty() && !conf::is_loopback(address);
@@ -32,24 +34,29 @@ Result<void> check_new_address(const LocatedCluster& cluster, const LocalMember*
         !settings.tls.folder.empty() || settings.listen_exposure != conf::NodeSettings().listen_exposure;
     if (is_exposed && !allowed)
         return error(Errc::bad_input,
-                     address + " isn't loopback, and " + member.name +
-                         " has no certificate: it wouldn't start there; nothing was changed",
-                     "raftctl tls init makes certificates; or, where the network is trusted, set exposure = "
-                     "\"unencrypted\" in [listen] of its raftd.toml");
+                     fmt::format("{} cannot listen on {}: it has no certificate, and the address is not a "
+                                 "loopback address; nothing was changed",
+                                 member.name, address),
+                     "raftctl tls init creates certificates; or, on a trusted network, set exposure = "
+                     "\"unencrypted\" in the [listen] section of the member's raftd.toml");
     if (const std::string reason = lookup_error(address, io::asio::kBlockingLookupWait); !reason.empty())
-        return error(Errc::conflict, "cannot resolve " + address + ": " + reason + "; nothing was changed",
+        return error(Errc::conflict,
+                     fmt::format("cannot resolve {}: {}; nothing was changed", address, reason),
                      "check the name, the name server and /etc/hosts");
     const int err = probe_listen_errno(address);
     if (err == EADDRNOTAVAIL)
         return error(
             Errc::conflict,
-            address + " is no address of this machine, where " + member.name + " runs; nothing was changed",
-            "raftctl member replace " + member.name + " --peer HOST:PORT moves it");
+            fmt::format("{} is not an address of this machine, where {} runs; nothing was changed", address,
+                        member.name),
+            fmt::format("raftctl member replace {} --peer HOST:PORT moves the member to another machine",
+                        member.name));
     if (err == 0 || is_at_new_address(cluster, member)) return {};
-    const pid_t own_pid = local == nullptr ? 0 : running_pid(*local);  // `localhost` for 127.0.0.1, say
+    // The member itself may be listening there under another name, such as `localhost` for 127.0.0.1.
+    const pid_t own_pid = local == nullptr ? 0 : running_pid(*local);
     if (own_pid > 0 && find_listener(std::array{own_pid}, address) != 0) return {};
     return error(Errc::conflict, describe_listen_error(address, err) + "; nothing was changed",
-                 "give " + member.name + " another address");
+                 "choose another address for " + member.name);
 }
 
 }  // namespace
@@ -84,7 +91,7 @@ Result<bool> restart_at_new_address(const Context& context, const LocatedCluster
                                     bool is_last_attempt) {
     const std::optional<LocalMember> local = find_local_member(cluster, member.name);
     const bool is_running = running_pid(*local) != 0;
-    // The one before was restarted just now, and may not be linked again.
+    // The previous member was just restarted and may not have reconnected yet.
     const Deadline deadline(is_last_attempt ? kReconnectTimeout : Duration{});
     while (is_running) {
         const std::string obstacle =
@@ -94,17 +101,19 @@ Result<bool> restart_at_new_address(const Context& context, const LocatedCluster
         if (deadline.has_expired())
             return error(
                 Errc::unavailable,
-                member.name +
-                    " stays at its old address: it has to be restarted, and without it too few voters are "
-                    "connected and able to write: " +
-                    obstacle,
+                fmt::format("{} stays at its old address: it has to be restarted, and without it too few "
+                            "voters are connected and able to write: {}",
+                            member.name, obstacle),
                 "start or repair those members (raftctl why shows how), then run the same command again");
         if (!sleep_interruptibly(kReconnectPollInterval)) return error(Errc::failed, "interrupted");
     }
     pb::MemberList moved = list;
     for (pb::MemberInfo& info : *moved.mutable_members())
-        if (info.id() == raw(member.id)) info.set_peer(member.peer), info.set_client(member.client);
-    TRY_VOID(update_cluster_file(cluster, list, moved));  // from which it takes its addresses
+        if (info.id() == raw(member.id)) {
+            info.set_peer(member.peer);
+            info.set_client(member.client);
+        }
+    TRY_VOID(update_cluster_file(cluster, list, moved));  // the daemon reads its addresses from the file
     if (is_running) TRY_VOID(stop_members(context, {*local}));
     TRY_VOID(stop_gateways(context, {*local}));  // the old address may be the only one that the gateway knows
     Context quiet_context = context;
@@ -114,11 +123,12 @@ Result<bool> restart_at_new_address(const Context& context, const LocatedCluster
     quiet_context.endpoints.clear();
     if (quiet_context.raftctl->run(quiet_context, {"start", member.name, "--wait", "ready"}) !=
         ExitCode::success)
-        return error(Errc::failed, member.name + " doesn't start at " + member.peer + " and " + member.client,
+        return error(Errc::failed,
+                     fmt::format("cannot start {} at {} and {}", member.name, member.peer, member.client),
                      "raftctl start " + member.name);
     if (!is_at_new_address(cluster, member))
-        return error(Errc::failed, member.name + " was restarted, and still listens at its old address",
-                     "give the same command again");
+        return error(Errc::failed, member.name + " was restarted but is still listening at its old address",
+                     "run the same command again");
     print_note(context, member.name + " was restarted at its new address");
     return true;
 }

@@ -1,5 +1,5 @@
-// Members at new addresses. Each is first restarted there, and only then is the cluster told: so no client is
-// ever sent to an address where nobody listens.
+// Moves members to new addresses. A member is restarted at its new addresses before the membership changes,
+// so that clients are never redirected to an address that is not in use yet.
 #pragma once
 
 #include "cli/local/local_member.h"
@@ -8,18 +8,19 @@
 
 namespace raftd::cli {
 
-/// A member of this machine could start at these addresses. Errors: bad_input (not loopback, and no
-/// certificate), conflict (in use, or another machine's).
+/// Checks that a local member could listen on its new or changed addresses. Always succeeds for a remote
+/// member. Errors: bad_input (a non-loopback address without a certificate), conflict (the address is in use,
+/// cannot be resolved or belongs to another machine).
 Result<void> check_new_addresses(const LocatedCluster& cluster, const pb::MemberList& list,
                                  const conf::MemberSpec& member);
 
-/// Whether `member` listens at its new addresses by now.
+/// Returns true if the member's daemon responds and reports the peer and client addresses given in `member`.
 bool is_at_new_address(const LocatedCluster& cluster, const conf::MemberSpec& member);
 
-/// Restarts a member of this machine at its new addresses, unless appends would stop meanwhile. In that case
-/// it returns false if `last` is false, and otherwise an `unavailable` error that names the cause. If `last`
-/// is true, a healthy cluster of one or two voters may pause. Also returns the errors of stopping and
-/// starting.
+/// Restarts a local member at its new addresses and returns true, unless the restart would pause appends. In
+/// that case, returns false, or an `unavailable` error that names the cause if `is_last_attempt` is true. On
+/// the last attempt, a healthy cluster of one or two voters is allowed to pause. Also returns errors from
+/// stopping and starting the member.
 Result<bool> restart_at_new_address(const Context& context, const LocatedCluster& cluster,
                                     const pb::MemberList& list, const conf::MemberSpec& member,
                                     bool is_last_attempt);

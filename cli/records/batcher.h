@@ -1,4 +1,4 @@
-// How `append` makes batches of records.
+// Groups the records of `raftctl append` into batches.
 #pragma once
 
 #include <string>
@@ -8,33 +8,38 @@
 
 namespace raftd::cli {
 
-/// Records on their way into batches: the bytes are copied once, since the input's buffer is used again.
+/// Accumulates records and submits them to a client as one batch. Records are copied, because the caller
+/// reuses its input buffer.
 class Batcher {
 public:
     struct Options {
-        uint32_t records_max = 0;  // of one batch; 0: no limit but that of the cluster
-        Duration linger{};         // how long a batch that isn't full waits for more
-        Lsn expect{};              // of the first record; 0: any
+        uint32_t records_max = 0;  // the maximum records per batch; 0 applies only the cluster's size limit
+        Duration linger{};         // how long a partial batch waits for more records
+        Lsn expect{};              // the log sequence number (LSN) that the first record must get; 0 for any
     };
     Batcher(client::Client& client, Options options)
         : client_(client), options_(options), bytes_max_(client.cluster().limits.batch_bytes_max) {}
 
-    /// No room for this record: flush() first.
+    /// Returns true if `record` does not fit in the current batch, in which case the caller must flush()
+    /// first.
     bool is_full_for(ByteView record) const {
         if (record_ends_.empty()) return false;
         return bytes_.size() + record.size() + (record_ends_.size() + 1) * 4 > bytes_max_ || is_full();
     }
+    /// Returns true if the current batch has reached Options::records_max.
     bool is_full() const { return options_.records_max != 0 && record_ends_.size() >= options_.records_max; }
+    /// Copies `record` into the current batch. Check is_full_for() first.
     void add(ByteView record) {
         if (record_ends_.empty()) first_record_at_ = client_.now();
         bytes_ += as_text(record);
         record_ends_.push_back(bytes_.size());
     }
-    /// A batch that isn't full may still wait for more.
+    /// Returns true if the current batch is not full and its linger time has not expired.
     bool can_linger() const {
         return options_.linger.ns > 0 && !is_full() && client_.now() < first_record_at_ + options_.linger;
     }
-    /// False when the window is full: nothing was submitted then.
+    /// Submits the current batch, if any, and returns true. If the client's send window is full, keeps the
+    /// batch and returns false.
     bool flush() {
         if (record_ends_.empty()) return true;
         std::vector<std::string_view> records;

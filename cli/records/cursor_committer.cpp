@@ -6,6 +6,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "base/format.h"
 #include "cli/framework/command.h"
 
 namespace raftd::cli {
@@ -13,7 +14,7 @@ namespace {
 
 constexpr Duration kCursorCommitInterval = seconds(1);
 
-/// Bytes that nobody has read yet from the pipe or socket at standard output; 0 for a file or a terminal.
+/// Returns the number of unread bytes in the pipe or socket on standard output, or 0 for a file or terminal.
 uint64_t unconsumed_stdout_bytes() {
     struct stat output {};
     int bytes = 0;
@@ -55,7 +56,7 @@ Result<Lsn> CursorCommitter::load_position() {
     if (cursor.error().code != Errc::not_found) return cursor.error();
     if (should_commit_) return Lsn{};
     return error(Errc::not_found, "there is no cursor " + name_,
-                 "raftctl tail --cursor " + shell_quote(name_) + " --commit");
+                 fmt::format("raftctl tail --cursor {} --commit", shell_quote(name_)));
 }
 
 Result<void> CursorCommitter::commit(bool force) {
@@ -63,7 +64,8 @@ Result<void> CursorCommitter::commit(bool force) {
     if (!should_commit_ || next_ == committed_ ||
         (!force && client_.now() < committed_at_ + kCursorCommitInterval))
         return {};
-    // What it has read may have been trimmed by now. Its next step passes that, and nothing was missed.
+    // Ignore `not_found`: the position may have been trimmed since it was read. No record was missed, and a
+    // later commit moves the cursor past the trimmed range.
     if (auto result = client_.advance_cursor(name_, next_); !result && result.error().code != Errc::not_found)
         return result;
     committed_ = next_;

@@ -1,6 +1,4 @@
-// Moves a cursor past the records that a tail has printed and the other end has taken out of the pipe: at
-// most once a second, and at the end. After a crash a reader sees the last ones again but misses none, as far
-// as a program can know what another one has done with them.
+// Commits the cursor of `raftctl tail --cursor` as its output is consumed.
 #pragma once
 
 #include <deque>
@@ -11,20 +9,26 @@
 
 namespace raftd::cli {
 
+/// Advances a cursor past the records that the downstream process has read from standard output. Delivery is
+/// at least once: after a crash the last records may be repeated, but none is skipped. A record counts as
+/// consumed when it leaves the pipe, whether or not the downstream process has handled it.
 class CursorCommitter {
 public:
-    /// `commit`: the cursor moves, and is made if it isn't there.
+    /// Tracks the cursor `name`. If `should_commit` is true, commit() advances the cursor and creates it if
+    /// necessary. Otherwise the cursor is only read.
     CursorCommitter(client::Client& client, std::string name, bool should_commit)
         : client_(client), name_(std::move(name)), should_commit_(should_commit) {}
 
-    /// Where to begin; 0: at the first record there is. Errors: not_found, and those of the cluster.
+    /// Returns the cursor's log sequence number (LSN). If the cursor does not exist, returns 0 (start at the
+    /// oldest record) when committing is enabled, and otherwise a `not_found` error. Also returns errors from
+    /// the client.
     Result<Lsn> load_position();
-    /// Records up to `last` have been written to standard output, in `bytes` bytes.
+    /// Notes that the records through `last` were written to standard output, adding `bytes` bytes of output.
     void on_written(Lsn last, uint64_t bytes);
-    /// Moves the cursor if that is due; with `now`, whenever there are new records. Errors: those of the
-    /// cluster.
+    /// Advances the cursor past the consumed records, at most once per second unless `force` is true. Returns
+    /// errors from the client.
     Result<void> commit(bool force);
-    /// Written records are still in the pipe, and its reader may still take them.
+    /// Returns true if written records are still in the pipe and the reading end is still open.
     bool has_unconsumed_output();
 
 private:
@@ -34,8 +38,8 @@ private:
     void advance_consumed();
 
     struct PendingOutput {
-        uint64_t end_offset;  // bytes
-        Lsn next;
+        uint64_t end_offset;  // the total bytes written, including this chunk
+        Lsn next;             // the cursor position once this chunk is consumed
     };
     std::deque<PendingOutput> in_pipe_;
     uint64_t bytes_ = 0;

@@ -6,6 +6,8 @@
 #include <cerrno>
 #include <cstring>
 
+#include "base/format.h"
+
 namespace raftd::cli {
 
 Result<uint64_t> total_input_bytes(const std::vector<std::string>& files) {
@@ -19,7 +21,7 @@ Result<uint64_t> total_input_bytes(const std::vector<std::string>& files) {
         }
         const bool is_readable = ::access(file.c_str(), R_OK) == 0 && ::stat(file.c_str(), &st) == 0;
         if (!is_readable || S_ISDIR(st.st_mode))
-            return os_error(Errc::bad_input, "can't read " + file, is_readable ? EISDIR : errno);
+            return os_error(Errc::bad_input, "cannot read " + file, is_readable ? EISDIR : errno);
         is_size_known &= S_ISREG(st.st_mode);
         bytes += static_cast<uint64_t>(st.st_size);
     }
@@ -30,7 +32,7 @@ void warn_if_record_is_filename(const Context& context, const std::vector<std::s
     for (const std::string& record : records) {
         struct stat st {};
         if (::stat(record.c_str(), &st) != 0 || !S_ISREG(st.st_mode)) continue;
-        print_note(context, "the name " + record + " was appended, not what is in that file");
+        print_note(context, fmt::format("appended the name {}, not the contents of that file", record));
         return print_hint(context, "raftctl append --file " + shell_quote(record));
     }
 }

@@ -1,4 +1,4 @@
-// The files that `append` reads records from.
+// Checks the input files of `raftctl append`.
 #pragma once
 
 #include <string>
@@ -8,9 +8,12 @@
 
 namespace raftd::cli {
 
-/// Of all files together; 0: not known. Errors: bad_input, before anything is appended.
+/// Returns the total size of `files` in bytes, or 0 if any is standard input ("-") or not a regular file.
+/// Returns a `bad_input` error if a file is unreadable, so that the command can fail before appending
+/// anything.
 Result<uint64_t> total_input_bytes(const std::vector<std::string>& files);
-/// `append f.txt` appends the name, which isn't what everybody expects: a hint, if there is such a file.
+/// Prints a hint about --file if one of `records` is the name of an existing file. Users may expect `raftctl
+/// append f.txt` to append the file's contents.
 void warn_if_record_is_filename(const Context& context, const std::vector<std::string>& records);
 
 }  // namespace raftd::cli

@@ -1,5 +1,6 @@
 #include "cli/records/resume_skipper.h"
 
+#include "base/format.h"
 #include "client/batch.h"
 #include "view/text.h"
 
@@ -11,8 +12,8 @@ ResumeSkipper::ResumeSkipper(uint64_t records, std::vector<client::BatchInfo> ba
 }
 
 std::string ResumeSkipper::describe_shortfall(const std::string& producer) const {
-    return view::format_count(skipped_, "record") + ", and " + producer + " has appended " +
-           std::to_string(records_) + " before";
+    return fmt::format("{}, but {} has already appended {}", view::format_count(skipped_, "record"), producer,
+                       records_);
 }
 
 Result<void> ResumeSkipper::skip(ByteView record) {
@@ -23,14 +24,14 @@ Result<void> ResumeSkipper::skip(ByteView record) {
     std::vector<ByteView> views;
     for (const std::string& text : partial_batch_) views.push_back(as_bytes(text));
     if (client::Batch::encode(views).body_checksum() != expected.body_checksum) {
-        const std::string last = std::to_string(skipped_), lsn = std::to_string(raw(expected.first_lsn));
         if (expected.count == 1)
             return error(
                 Errc::bad_input,
-                "record " + last + " of the input isn't the one that was appended before, as LSN " + lsn);
-        return error(Errc::bad_input, "records " + std::to_string(compared_ + 1) + " to " + last +
-                                          " of the input aren't those that were appended before, from LSN " +
-                                          lsn + " on");
+                fmt::format("record {} of the input differs from the record previously appended at LSN {}",
+                            skipped_, expected.first_lsn));
+        return error(Errc::bad_input, fmt::format("records {} to {} of the input differ from the records "
+                                                  "previously appended starting at LSN {}",
+                                                  compared_ + 1, skipped_, expected.first_lsn));
     }
     compared_ = skipped_;
     partial_batch_.clear();

@@ -1,5 +1,4 @@
-// The part of an input that a producer has appended before: `append --resume` skips it, and compares it with
-// what the cluster remembers of the last batches, so that another input isn't taken for the same one.
+// Skips the part of the input that `raftctl append --resume` finds already in the log.
 #pragma once
 
 #include <string>
@@ -9,25 +8,30 @@
 
 namespace raftd::cli {
 
+/// Counts off the input records that a producer has already appended. Verifies them against the checksums of
+/// the producer's most recent batches, to detect an attempt to resume with different input.
 class ResumeSkipper {
 public:
     ResumeSkipper() = default;
-    /// `records`: that the producer has appended. `batches`: its last ones, newest first.
+    /// `records` is the number of records that the producer has appended. `batches` are its most recent
+    /// batches, newest first.
     ResumeSkipper(uint64_t records, std::vector<client::BatchInfo> batches);
 
     uint64_t skipped() const { return skipped_; }
+    /// Returns the number of input records that still have to be skipped.
     uint64_t remaining() const { return records_ - skipped_; }
-    /// Returns the end of a message, such as "3 records, and job has appended 10 before".
+    /// Returns the end of the error message for an input that is too short, such as "3 records, but job has
+    /// already appended 10".
     std::string describe_shortfall(const std::string& producer) const;
-    /// The next record of the input, which is in the log already. Requires: left() > 0. Errors: bad_input,
-    /// when something else is.
+    /// Skips the next input record. Requires remaining() > 0. Returns a `bad_input` error if the record
+    /// completes a batch whose checksum differs from that of the appended batch.
     Result<void> skip(ByteView record);
 
 private:
     uint64_t records_ = 0, skipped_ = 0;
-    uint64_t compared_ = 0;  // records before the oldest of `batches_`, and in those that are done
-    std::vector<client::BatchInfo> batches_;  // newest first; those to come
-    std::vector<std::string> partial_batch_;  // what has come of the next one
+    uint64_t compared_ = 0;                   // the number of records before the next batch to verify
+    std::vector<client::BatchInfo> batches_;  // the batches still to verify, newest first
+    std::vector<std::string> partial_batch_;  // the records seen so far of the next batch
 };
 
 }  // namespace raftd::cli

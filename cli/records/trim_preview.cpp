@@ -2,10 +2,12 @@
 
 #include <algorithm>
 
+#include "base/format.h"
+
 namespace raftd::cli {
 namespace {
 
-/// The first record stamped at `time_ms` or later; `end`: there is none.
+/// Returns the LSN of the first record with a timestamp of `time_ms` or later, or `end` if there is none.
 Result<Lsn> first_lsn_since(client::Client& client, uint64_t time_ms, Lsn end) {
     client::Tail tail = client.tail({.from = client::StartPosition::time_ms, .value = time_ms});
     client::Record record;
@@ -41,10 +43,12 @@ Result<std::string> preview_trim(client::Client& client, const ProposedTrim& tri
     TRY(cursors, client.cursors());
     for (const client::Cursor& cursor : cursors) {
         if (!cursor.hold || cursor.hold_expired) continue;
-        if (cursor.name == trim.released_cursor)
-            from = cursor.lsn, is_released = true;
-        else
+        if (cursor.name == trim.released_cursor) {
+            from = cursor.lsn;
+            is_released = true;
+        } else {
             before = std::min(before, cursor.lsn);
+        }
     }
     TRY(retention, client.retention(before));
     before = std::min(before, retention.last_lsn + 1);
@@ -55,23 +59,23 @@ Result<std::string> preview_trim(client::Client& client, const ProposedTrim& tri
         TRY(kept, client.retention(from));
         bytes -= std::min(bytes, kept.trimmable_bytes);
     }
-    std::string loss = "remove about " + format_bytes(bytes) + ", LSN " + std::to_string(raw(from)) + " to " +
-                       std::to_string(raw(before) - 1);
+    std::string loss =
+        fmt::format("remove about {}, LSN {} to {}", format_bytes(bytes), from, raw(before) - 1);
     TRY(checkpoints, client.checkpoints());
     Lsn newest = trim.checkpoint;
     for (const client::Checkpoint& checkpoint : checkpoints)
         if (checkpoint.is_complete) newest = std::max(newest, checkpoint.upto);
-    // A reader that began with it would miss records.
+    // The checkpoint becomes useless if the records that directly follow it are trimmed.
     if (newest != Lsn{} && newest + 1 < before)
-        loss += ", and the newest checkpoint, for LSN " + std::to_string(raw(newest));
+        loss += fmt::format(", and the newest checkpoint, for LSN {}", newest);
     return loss;
 }
 
 std::optional<ExitCode> confirm(const Context& context, const ClusterConnection& connection,
                                 const ConfirmOptions& confirm_options, const Result<std::string>& loss) {
     if (loss) return confirm(context, connection.cluster, confirm_options, *loss);
-    // A client that may not even read may change nothing either, and the change itself explains better what
-    // it needs.
+    // A client without read permission cannot make the change either. Proceed, because the error from the
+    // change itself names the required permission.
     if (loss.error().code == Errc::denied && !confirm_options.dry_run) return std::nullopt;
     return fail_with_cluster(context, connection, loss.error());
 }

@@ -1,5 +1,5 @@
-// Which records a trim, a bound or the end of a hold would remove, worded for a question. The cluster is
-// asked beforehand, so records that are appended meanwhile don't count.
+// Previews the records that a trim, a retention policy or the release of a hold would remove, for a
+// confirmation prompt. The preview does not account for records that are appended afterwards.
 #pragma once
 
 #include <string>
@@ -9,18 +9,23 @@
 
 namespace raftd::cli {
 
-/// The first record that `bounds` keep. Records in the same archive stay as long as it does.
+/// Returns the log sequence number (LSN) of the first record that `policy` would retain. Earlier records in
+/// the same archive remain for as long as that record does.
 Result<Lsn> first_retained_lsn(client::Client& client, const client::RetentionPolicy& policy);
 
+/// A trim whose effect preview_trim() describes.
 struct ProposedTrim {
-    Lsn before{};
-    std::string released_cursor{};  // a cursor whose hold ends: only what that kept is counted
-    Lsn checkpoint{};               // one that will be there by then
+    Lsn before{};                   // remove the records before this LSN, as far as holds allow
+    std::string released_cursor{};  // if set, count only the records that this cursor's hold retains
+    Lsn checkpoint{};               // the LSN of a checkpoint that will exist by the time of the trim
 };
-/// "remove about 193 MiB, LSN 1 to 2013"; empty: every record stays.
+/// Returns a description of the records that `trim` would remove, such as "remove about 193 MiB, LSN 1 to
+/// 2013", or an empty string if no record would be removed.
 Result<std::string> preview_trim(client::Client& client, const ProposedTrim& trim);
 
-/// As refused() of confirm.h, also if `loss` couldn't be found out.
+/// Asks the user to confirm `loss`, the result of preview_trim(). Returns std::nullopt if the command may
+/// proceed, and otherwise its exit code. If the preview failed, prints the error, except that a `denied`
+/// error outside a dry run is left for the operation itself to report.
 std::optional<ExitCode> confirm(const Context& context, const ClusterConnection& connection,
                                 const ConfirmOptions& confirm_options, const Result<std::string>& loss);
 
