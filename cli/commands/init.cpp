@@ -1,10 +1,11 @@
-// `raftctl init`: makes a cluster: cluster.toml and, for each member, a folder with settings and a complete
-// data directory.
+// `raftctl init`: creates a cluster, which consists of cluster.toml and, for each member, a directory with
+// its settings and an initialized data directory.
 #include <algorithm>
 #include <cerrno>
 #include <filesystem>
 
 #include "base/features.h"
+#include "base/format.h"
 #include "base/uuid.h"
 #include "cli/files/directory_builder.h"
 #include "cli/files/initial_members.h"
@@ -22,17 +23,17 @@ namespace {
 
 struct InitOptions {
     std::string dir;
-    InitialMembers local;              // on this machine
-    std::vector<std::string> members;  // NAME=HOST:PORT; then `local` is void
-    uint32_t min_members = 0;          // known before the first election; 0: no such rule
-    uint32_t max_members = 0;          // that there may ever be; 0: no such rule
-    bool tls = false;                  // with certificates from the start
+    InitialMembers local;              // describes the members to create on this machine
+    std::vector<std::string> members;  // NAME=HOST:PORT; if not empty, `local` is ignored
+    uint32_t min_members = 0;          // members required for the first election; 0 for no minimum
+    uint32_t max_members = 0;          // permanent limit on the number of members; 0 for no limit
+    bool tls = false;                  // create certificates and enable TLS
     bool has_no_gateways = false;
 };
 
 constexpr Duration kInitLockTimeout = seconds(10);
 
-/// A folder's name, made fit to be a cluster's.
+/// Derives a valid cluster name from the last component of `dir`.
 std::string cluster_name_from_dir(const fs::path& dir) {
     std::string name = fs::absolute(dir).lexically_normal().filename().string();
     if (name.empty()) name = fs::absolute(dir).lexically_normal().parent_path().filename().string();
@@ -48,7 +49,8 @@ Result<void> add_named_members(const InitOptions& options, conf::ClusterSpec& sp
         std::string name = text.substr(0, equals), address = text.substr(std::min(equals + 1, text.size()));
         auto peer = conf::parse_host_port(address);
         if (!conf::is_valid_name(name) || !peer || peer->port > 65535 - kClientPortOffset)
-            return error(Errc::bad_input, "--member `" + text + "` is not NAME=HOST:PORT",
+            return error(Errc::bad_input,
+                         fmt::format("invalid value `{}` for --member: expected NAME=HOST:PORT", text),
                          "raftctl init DIR --member n1=10.0.0.1:7101 --member n2=10.0.0.2:7101");
         conf::MemberSpec member;
         member.id = NodeId{spec.members.size() + 1};
@@ -79,42 +81,46 @@ snapshot::Genesis make_genesis(const conf::ClusterSpec& spec, const InitOptions&
     return manifest;
 }
 
-/// Rules that this cluster could never meet, or breaks from the start.
+/// Fails if the initial number of members violates --min-members or --max-members.
 Result<void> check_member_limits(const InitOptions& options, const conf::ClusterSpec& spec) {
     const size_t count = spec.members.size();
-    std::string detail =
-        ": the cluster begins with " + std::to_string(count) + (count == 1 ? " member" : " members");
     if (options.min_members > count)
-        return error(Errc::bad_input,
-                     "--min-members " + std::to_string(options.min_members) + detail +
-                         ", so it would never have a leader",
-                     "raise --nodes; members can be added only once there is a leader");
+        return error(
+            Errc::bad_input,
+            fmt::format(
+                "--min-members is {}, but the cluster starts with {}, so it could never elect a leader",
+                options.min_members, format_count(count, "member")),
+            "increase --nodes; members can be added only after a leader is elected");
     if (options.max_members != 0 && options.max_members < count)
-        return error(Errc::bad_input, "--max-members " + std::to_string(options.max_members) + detail);
+        return error(Errc::bad_input, fmt::format("--max-members is {}, but the cluster starts with {}",
+                                                  options.max_members, format_count(count, "member")));
     return {};
 }
 
 Result<void> check_dir_unused(const fs::path& dir, const conf::ClusterSpec& spec) {
     std::error_code ec;
     if (fs::exists(dir / "raftd.toml", ec))
-        return error(Errc::conflict, dir.string() + " is the folder of a member (it has a raftd.toml)",
-                     "choose another folder; raftctl member add NAME --local adds a member to its cluster");
+        return error(Errc::conflict, dir.string() + " is a member's directory (it contains raftd.toml)",
+                     "choose another directory, or add a member to the existing cluster with raftctl member "
+                     "add NAME --local");
     if (fs::exists(dir / "cluster.toml", ec))
-        return error(Errc::conflict,
-                     dir.string() + " has a cluster already (" + (dir / "cluster.toml").string() + ")",
-                     "raftctl --cluster " + shell_quote(dir.string()) +
-                         " status shows it; choose another folder for a new one");
+        return error(
+            Errc::conflict,
+            fmt::format("{} already contains a cluster ({})", dir.string(), (dir / "cluster.toml").string()),
+            fmt::format(
+                "choose another directory, or inspect the existing cluster with raftctl --cluster {} status",
+                shell_quote(dir.string())));
     if (fs::exists(dir, ec) && !fs::is_directory(dir, ec))
-        return error(Errc::conflict, dir.string() + " is not a folder");
+        return error(Errc::conflict, dir.string() + " is not a directory");
     for (const conf::MemberSpec& member : spec.members)
         if (fs::exists(dir / member.data, ec))
             return error(Errc::conflict,
-                         (dir / member.data).string() + " exists already, without a cluster.toml",
-                         "look at it; if it is what an interrupted init left, remove it and run init again");
+                         (dir / member.data).string() + " already exists, but there is no cluster.toml",
+                         "if an interrupted init left the directory behind, remove it and run init again");
     return {};
 }
 
-/// With the folders above it that are missing, as `git init` does.
+/// Creates `dir` and any missing parent directories.
 Result<void> create_with_parents(DirectoryBuilder& builder, const fs::path& dir) {
     std::error_code ec;
     fs::path prefix;
@@ -125,7 +131,7 @@ Result<void> create_with_parents(DirectoryBuilder& builder, const fs::path& dir)
     return {};
 }
 
-/// `[::1]` is how an address looks in front of a port.
+/// Removes the brackets around an IPv6 address, so that `[::1]` becomes `::1`.
 std::string strip_brackets(const std::string& host) {
     const bool has_brackets = host.size() > 2 && host.front() == '[' && host.back() == ']';
     return has_brackets ? host.substr(1, host.size() - 2) : host;
@@ -133,7 +139,7 @@ std::string strip_brackets(const std::string& host) {
 
 Result<conf::ClusterSpec> create_cluster(const InitOptions& options) {
     if (options.dir.empty())
-        return error(Errc::bad_input, "DIR is empty: a cluster needs a folder", "raftctl init demo");
+        return error(Errc::bad_input, "DIR must not be an empty string", "raftctl init demo");
     fs::path dir = options.dir;
     conf::ClusterSpec spec;
     spec.name = cluster_name_from_dir(dir);
@@ -157,33 +163,33 @@ Result<conf::ClusterSpec> create_cluster(const InitOptions& options) {
     conf::parse_cluster_spec(cluster_toml, "cluster.toml", problems);
     if (!problems.empty()) return error(Errc::bad_input, problems.front().message, problems.front().hint);
 
-    std::optional<ClusterDirLock> lock;  // released last, so that the clean-up removes nobody else's files
+    std::optional<ClusterDirLock> lock;  // outlives `builder`, so that rollback runs under the lock
     DirectoryBuilder builder;
     TRY_VOID(create_with_parents(builder, dir));
     TRY(acquired, ClusterDirLock::acquire(dir, kInitLockTimeout));
     lock.emplace(std::move(acquired));
     TRY_VOID(check_dir_unused(dir, spec));
     std::error_code ec;
-    if (options.tls && fs::exists(dir / "tls", ec))  // never reuse or overwrite somebody's keys
-        return error(Errc::conflict, (dir / "tls").string() + " exists already", "choose another folder");
+    if (options.tls && fs::exists(dir / "tls", ec))  // never reuse or overwrite existing keys
+        return error(Errc::conflict, (dir / "tls").string() + " already exists", "choose another directory");
 
     snapshot::Genesis manifest = make_genesis(spec, options);
     for (const conf::MemberSpec& member : spec.members) {
         TRY_VOID(create_member_dir(builder, dir, member, manifest,
                                    snapshot::genesis_incarnation(spec.id, member.id)));
-        if (is_interrupted()) return error(Errc::failed, "interrupted; nothing was made");
+        if (is_interrupted()) return error(Errc::failed, "interrupted; no cluster was created");
     }
     if (options.tls) {
         TRY(setup, set_up_cluster_tls(builder, dir, spec, {}));
         TRY_VOID(write_tls_settings(builder, setup));
     }
-    // Last, as the sign that all is there.
+    // cluster.toml is written last, because its presence marks the cluster as complete.
     TRY_VOID(builder.write_file(dir, "cluster.toml", cluster_toml));
     builder.commit();
     return spec;
 }
 
-/// "7101-7103", or with gaps "7101,7104".
+/// Formats the members' ports as ranges, such as "7101-7103" or "7101,7104".
 std::string format_port_ranges(const conf::ClusterSpec& spec, std::string conf::MemberSpec::*address) {
     std::string text;
     uint32_t first = 0, last = 0;
@@ -226,55 +232,60 @@ void print_created_json(const conf::ClusterSpec& spec, const std::string& dir) {
                    .add("members", members));
 }
 
-/// Without it a member with such an address would end right after its start.
+/// Prints a hint if a member has a non-loopback address. Without TLS, such a member refuses to start unless
+/// unencrypted exposure is enabled.
 void print_exposure_hint(const Context& context, const conf::ClusterSpec& spec) {
     for (const conf::MemberSpec& member : spec.members)
         if (!conf::is_loopback(member.peer) || !conf::is_loopback(member.client))
             return print_hint(
                 context,
-                "members listen beyond this machine only with exposure = \"unencrypted\" under "
-                "[listen] in each raftd.toml: anyone who reaches their ports can then read and append");
+                "to listen on a non-loopback address, set exposure = \"unencrypted\" under [listen] in each "
+                "raftd.toml; anyone who can reach the ports can then read and append");
 }
 
-/// A majority of two is both.
+/// Warns if the cluster has exactly two voters, in which case a quorum requires both.
 void warn_of_two_voters(const Context& context, const conf::ClusterSpec& spec) {
     if (std::ranges::count(spec.members, false, &conf::MemberSpec::learner) != 2) return;
-    print_note(context, "2 voters survive no failure: while either is down, appends wait; 3 survive one");
+    print_note(context,
+               "2 voters cannot tolerate a failure: appends block while either is down. Use 3 voters to "
+               "tolerate one failure");
 }
 
 ExitCode run_init(const Context& context, const InitOptions& options) {
     auto spec = create_cluster(options);
-    if (!spec)
-        return is_interrupted() ? (fail(context, spec.error()), ExitCode::interrupted)
-                                : fail(context, spec.error());
+    if (!spec) {
+        const ExitCode exit = fail(context, spec.error());
+        return is_interrupted() ? ExitCode::interrupted : exit;
+    }
     if (context.output != Output::text) {
         print_created_json(*spec, options.dir);
         return finish_output(context, ExitCode::success);
     }
-    size_t count = spec->members.size();
-    print_note(context, "created " + spec->name + ": " + std::to_string(count) +
-                            (count == 1 ? " member" : " members") + " in " + display_path(options.dir) +
-                            " (peers " + format_port_ranges(*spec, &conf::MemberSpec::peer) + ", clients " +
-                            format_port_ranges(*spec, &conf::MemberSpec::client) + ")");
+    print_note(context, fmt::format("created {}: {} in {} (peers {}, clients {})", spec->name,
+                                    format_count(spec->members.size(), "member"), display_path(options.dir),
+                                    format_port_ranges(*spec, &conf::MemberSpec::peer),
+                                    format_port_ranges(*spec, &conf::MemberSpec::client)));
     warn_of_two_voters(context, *spec);
     if (!options.tls) print_exposure_hint(context, *spec);
     std::vector<conf::MemberSpec> remote_members = spec->members;
     std::erase_if(remote_members,
                   [](const auto& member) { return probe_listen_errno(member.peer) != EADDRNOTAVAIL; });
     if (remote_members.empty()) {
-        print_hint(context, "cd " + shell_quote(options.dir) + " && raftctl start");
+        print_hint(context, fmt::format("cd {} && raftctl start", shell_quote(options.dir)));
         return ExitCode::success;
     }
     for (const conf::MemberSpec& member : remote_members)
-        print_note(context, member.name + ": move " + (fs::path(options.dir) / member.data).string() +
-                                " and a copy of " + (fs::path(options.dir) / "cluster.toml").string() +
-                                " into one folder on " + conf::parse_host_port(member.peer)->host);
+        print_note(context, fmt::format("{}: move {} and a copy of {} into one directory on {}", member.name,
+                                        (fs::path(options.dir) / member.data).string(),
+                                        (fs::path(options.dir) / "cluster.toml").string(),
+                                        conf::parse_host_port(member.peer)->host));
     if (options.tls) {
         const fs::path tls = fs::path(options.dir) / "tls";
-        print_note(context, "raftctl needs a copy of " + tls.string() + " there too, except " +
-                                (tls / "authority").string() + ": it signs certificates, and must stay here");
+        print_note(context, fmt::format("also copy {} to each machine, except for {}, which holds the "
+                                        "signing keys and must stay here",
+                                        tls.string(), (tls / "authority").string()));
     }
-    print_hint(context, "in that folder on each machine: raftctl start --wait ready");
+    print_hint(context, "in that directory on each machine, run raftctl start --wait ready");
     return ExitCode::success;
 }
 
@@ -285,26 +296,26 @@ void add_init(Command& raftctl) {
         {.name = "init",
          .arguments = "DIR",
          .group = "everyday",
-         .summary = "create a cluster: cluster.toml and a folder for each member",
+         .summary = "create cluster.toml and a directory for each member",
          .examples = "raftctl init demo\nraftctl init demo --nodes 5 --base-port 9100"});
     InitOptions& options = command.set_handler(run_init);
-    command.add_string("DIR", options.dir, "folder for the new cluster").required();
-    Flag nodes = command.add_number("--nodes N", options.local.voters, "voters, 1 to 9; default 3");
-    command.add_number("--learners N", options.local.learners, "members that receive the log but never vote");
+    command.add_string("DIR", options.dir, "directory for the new cluster").required();
+    Flag nodes = command.add_number("--nodes N", options.local.voters, "number of voters, 1 to 9; default 3");
+    command.add_number("--learners N", options.local.learners, "number of non-voting members");
     command.add_number("--base-port N", options.local.base_port,
                        "first peer port, default 7101; clients use +100, HTTP +200", {1024, 32000});
     command.add_string("--host HOST", options.local.host, "address of all members; default 127.0.0.1");
     command
         .add_string("--member NAME=HOST:PORT", options.members,
-                    "a member on any machine; its client port is PORT + 100")
+                    "add a member at this address; its client port is PORT + 100")
         .excludes(nodes);
     command.add_number("--min-members N", options.min_members,
-                       "hold the first election only once this many members are up", {1, 16});
-    command.add_number("--max-members N", options.max_members,
-                       "never let the cluster grow beyond this many members", {1, 16});
-    command.add_flag("--no-http", options.has_no_gateways, "do not give the members HTTP gateways");
+                       "delay the first election until this many members are up", {1, 16});
+    command.add_number("--max-members N", options.max_members, "limit the cluster to this many members",
+                       {1, 16});
+    command.add_flag("--no-http", options.has_no_gateways, "disable the members' HTTP gateways");
     command.add_flag("--tls", options.tls,
-                     "encrypt all connections, and admit only members and clients with a certificate");
+                     "encrypt all connections and require certificates from members and clients");
 }
 
 }  // namespace raftd::cli

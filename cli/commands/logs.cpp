@@ -1,4 +1,4 @@
-// `raftctl logs`: the daemons' logs of this machine's members, merged by time.
+// `raftctl logs`: prints the daemon logs of the local members, merged by time.
 #include <sys/stat.h>
 #include <unistd.h>
 
@@ -27,7 +27,7 @@ struct MemberLogLine {
     std::string time, member, line;
 };
 
-/// Reads on from where it stopped; starts at the beginning of a new file after a rotation.
+/// Reads a member's log file or systemd journal incrementally. Follows the file across rotations.
 class MemberLogReader {
 public:
     MemberLogReader(const LocalMember& member, const std::optional<SystemdUnit>& unit)
@@ -35,18 +35,20 @@ public:
         if (file_.empty()) journal_.emplace(*unit);
     }
 
-    /// The first time at least the last `count` lines. Errors: denied.
+    /// Appends the lines logged since the previous call to `out`. The first call yields at least the last
+    /// `count` lines, if that many exist. Fails with Errc::denied if the log is not readable.
     Result<void> read(std::vector<MemberLogLine>& out, size_t count) {
         if (journal_) return read_journal(out, count);
-        if (::access(file_.c_str(), R_OK) != 0) return os_error(Errc::denied, "can't read " + file_, errno);
+        if (::access(file_.c_str(), R_OK) != 0) return os_error(Errc::denied, "cannot read " + file_, errno);
         struct stat current {};
         if (::stat(file_.c_str(), &current) != 0 || !S_ISREG(current.st_mode)) return {};
         if (current.st_ino != inode_ || current.st_size < offset_) {
-            struct stat rotated {};  // raftd has begun a new file, and this is the one before
+            struct stat rotated {};  // the previous file, if raftd has rotated the log
             const std::string rotated_path = file_ + ".1";
             if (::stat(rotated_path.c_str(), &rotated) == 0 && (inode_ == 0 || rotated.st_ino == inode_))
                 read_new_lines(rotated_path, out);
-            offset_ = 0, inode_ = current.st_ino;
+            offset_ = 0;
+            inode_ = current.st_ino;
         }
         read_new_lines(file_, out);
         return {};
@@ -62,7 +64,7 @@ private:
         }
     }
 
-    /// Each look is a process of its own, so there is one a second.
+    /// Polls the journal at most once per second, because each poll spawns a process.
     Result<void> read_journal(std::vector<MemberLogLine>& out, size_t count) {
         if (polls_to_skip_-- > 0) return {};
         polls_to_skip_ = static_cast<int>(seconds(1).ns / kLogPollInterval.ns);
@@ -104,8 +106,9 @@ void print_log_lines(const Context& context, std::vector<MemberLogLine>& entries
 
 ExitCode run_logs(const Context& context, const LogsOptions& options) {
     if (context.output == Output::json)
-        return fail(context, error(Errc::bad_input, "logs are printed as a stream, not as one JSON document",
-                                   "raftctl logs -o jsonl"));
+        return fail(context,
+                    error(Errc::bad_input, "-o json is not supported because logs are printed as a stream",
+                          "raftctl logs -o jsonl"));
     auto cluster = find_local_cluster(context);
     if (!cluster) return fail(context, cluster.error());
     auto members = local_members(*cluster, options.nodes);
@@ -133,12 +136,12 @@ void add_logs(Command& raftctl) {
     Command& command = raftctl.add_subcommand({.name = "logs",
                                                .arguments = "[NODE...]",
                                                .group = "running",
-                                               .summary = "show the daemons' logs, merged by time",
+                                               .summary = "show the daemon logs, merged by time",
                                                .examples = "raftctl logs -f\nraftctl logs n1 -n 100"});
     LogsOptions& options = command.set_handler(run_logs);
-    command.add_string("NODE", options.nodes, "members; default: all on this machine");
-    command.add_flag("-f,--follow", options.follow, "keep showing lines as they arrive");
-    command.add_number("-n,--lines N", options.lines, "how many of the last lines; default 20");
+    command.add_string("NODE", options.nodes, "members to show; default: all on this machine");
+    command.add_flag("-f,--follow", options.follow, "print new lines as they arrive");
+    command.add_number("-n,--lines N", options.lines, "number of recent lines to show; default 20");
 }
 
 }  // namespace raftd::cli

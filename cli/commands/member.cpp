@@ -1,7 +1,8 @@
-// `raftctl member`: the members as they are, and changes of them by name. Each is a short way to what `member
-// apply` does with a whole file: cli/membership/change.h.
+// `raftctl member`: lists the members and changes individual members by name. Each change is a shortcut for
+// editing cluster.toml and running `member apply`. See cli/membership/change.h.
 #include <algorithm>
 
+#include "base/format.h"
 #include "cli/cluster/gateways.h"
 #include "cli/framework/flags.h"
 #include "cli/membership/change.h"
@@ -20,21 +21,21 @@ struct MemberListOptions {
 
 struct MemberNamesOptions {
     std::vector<std::string> names;
-    ConfirmOptions confirm;  // remove
+    ConfirmOptions confirm;  // used only by `remove`
 };
 
 struct MemberAddOptions {
     std::string name, peer, client, http;
     bool learner = false;
-    int priority = -1;        // -1: as the one that is replaced, else 0
-    bool local = false;       // make its folder beside cluster.toml, and start it
-    std::string make_folder;  // only make its folder, there, to be moved to its machine
-    ConfirmOptions confirm;   // replace
+    int priority = -1;        // -1 selects the replaced member's priority, or 0 for `add`
+    bool local = false;       // create the member's directory next to cluster.toml and start the member
+    std::string make_folder;  // only create the member's directory, at this path, for another machine
+    ConfirmOptions confirm;   // used only by `replace`
 };
 
 struct MemberSetOptions {
     std::string name, peer, client, http;
-    int priority = -1;  // -1: as it is
+    int priority = -1;  // -1 leaves the priority unchanged
 };
 
 ExitCode member_list(const Context& context, const MemberListOptions& options) {
@@ -45,7 +46,8 @@ ExitCode member_list(const Context& context, const MemberListOptions& options) {
     auto response = query_leader(context, *cluster, request);
     if (!response) return fail_change(context, response.error());
     if (!response->has_member_list())
-        return fail(context, denial_or(error(Errc::failed, "the leader: " + response->error().message())));
+        return fail(context, denial_or(error(Errc::failed,
+                                             "cannot list the members: " + response->error().message())));
     if (!options.toml) {
         print_members(context, response->member_list());
         return finish_output(context, ExitCode::success);
@@ -56,7 +58,8 @@ ExitCode member_list(const Context& context, const MemberListOptions& options) {
     return finish_output(context, ExitCode::success);
 }
 
-/// Edits one member after the other. `edit_one` gets each as it is.
+/// Runs a membership change. Builds the change by calling `edit_member` with the current spec of each member
+/// in `names`.
 ExitCode change_named_members(const Context& context, const std::vector<std::string>& names,
                               const ConfirmOptions& confirm_options,
                               const std::function<void(MemberEdit&, conf::MemberSpec)>& edit_member) {
@@ -94,8 +97,8 @@ ExitCode member_demote(const Context& context, const MemberNamesOptions& options
 
 Result<void> check_address_flag(const char* flag, const std::string& address) {
     if (address.empty() || conf::parse_host_port(address)) return {};
-    return error(Errc::bad_input, std::string(flag) + " `" + address + "` is not HOST:PORT",
-                 "an address is like 10.0.0.4:7101");
+    return error(Errc::bad_input, fmt::format("invalid value `{}` for {}: expected HOST:PORT", address, flag),
+                 "use an address such as 10.0.0.4:7101");
 }
 
 /// Checks the value of --http for `member`, whose `data` is set if it runs on this machine.
@@ -112,8 +115,8 @@ ExitCode member_set(const Context& context, const MemberSetOptions& options) {
         if (auto checked = check_address_flag(flag, address); !checked) return fail(context, checked.error());
     if (options.peer.empty() && options.client.empty() && options.http.empty() && options.priority < 0)
         return fail(context,
-                    error(Errc::bad_input, "nothing to set: give --peer, --client, --http or --priority",
-                          "raftctl member set " + options.name + " --priority 5"));
+                    error(Errc::bad_input, "nothing to set: specify --peer, --client, --http or --priority",
+                          fmt::format("raftctl member set {} --priority 5", options.name)));
     const EditFactory make_edit = [&](const LocatedCluster& cluster,
                                       const pb::MemberList& list) -> Result<MemberEdit> {
         const pb::MemberInfo* current = find_by_name(list, options.name);
@@ -138,7 +141,7 @@ ExitCode member_set(const Context& context, const MemberSetOptions& options) {
     return run_change(context, make_edit, {.confirm = {}, .make_folder = {}});
 }
 
-/// The new member as the flags describe it; what they leave out is chosen later.
+/// Builds the new member's spec from the flags. Fields that the flags omit are filled in later.
 Result<conf::MemberSpec> member_from_flags(const MemberAddOptions& options) {
     TRY_VOID(check_address_flag("--peer", options.peer));
     TRY_VOID(check_address_flag("--client", options.client));
@@ -153,10 +156,11 @@ Result<conf::MemberSpec> member_from_flags(const MemberAddOptions& options) {
     if (member.client.empty() && !member.peer.empty()) {
         member.client = conf::default_client_address(*conf::parse_host_port(member.peer));
         if (member.client.empty())
-            return error(Errc::bad_input,
-                         "there is no port " + std::to_string(conf::kClientPortOffset) +
-                             " above that of --peer " + member.peer,
-                         "--client HOST:PORT says where clients reach it");
+            return error(
+                Errc::bad_input,
+                fmt::format("cannot derive a client port from --peer {}: adding {} to the port exceeds 65535",
+                            member.peer, conf::kClientPortOffset),
+                "specify the client address with --client HOST:PORT");
     }
     return member;
 }
@@ -165,15 +169,17 @@ bool needs_new_dir(const MemberAddOptions& options) { return options.local || !o
 
 ExitCode member_add(const Context& context, const MemberAddOptions& options) {
     if (!options.local && options.peer.empty())
-        return fail(context, error(Errc::bad_input, "say where " + options.name + " will run",
-                                   "--local for this machine, else --peer HOST:PORT"));
+        return fail(
+            context,
+            error(Errc::bad_input, "no address was specified for " + options.name,
+                  "use --local to run the member on this machine, or --peer HOST:PORT for another machine"));
     const EditFactory make_edit = [&](const LocatedCluster& cluster,
                                       const pb::MemberList& list) -> Result<MemberEdit> {
         TRY(member, member_from_flags(options));
         TRY_VOID(check_http_flag(cluster, member, options.http));
         const pb::MemberInfo* existing = find_by_name(list, options.name);
         if (existing == nullptr) return MemberEdit{{member}, {}};
-        if (existing->promote()) {  // an earlier call was interrupted
+        if (existing->promote()) {  // resume an interrupted `member add`
             member = to_member_spec(*existing);
             if (const conf::MemberSpec* listed =
                     cluster.spec ? conf::find_member(*cluster.spec, member.name) : nullptr)
@@ -181,17 +187,18 @@ ExitCode member_add(const Context& context, const MemberAddOptions& options) {
             return MemberEdit{{member}, {}};
         }
         const bool promotable = !existing->voter() && !options.learner;
-        return error(Errc::conflict, options.name + " is a member already",
+        return error(Errc::conflict, options.name + " is already a member",
                      promotable
-                         ? "raftctl member promote " + options.name + " makes it a voter"
-                         : "raftctl member replace " + options.name + " puts a new directory in its place");
+                         ? "to make it a voter, run raftctl member promote " + options.name
+                         : "to replace it with a new member, run raftctl member replace " + options.name);
     };
     return run_change(
         context, make_edit,
         {.confirm = {}, .creates_dir = needs_new_dir(options), .make_folder = options.make_folder});
 }
 
-/// The new member takes the place of all that have its name. Without flags it runs where the old one did.
+/// Replaces all members named `options.name` with one new member. By default, the new member runs in the same
+/// place as the old member.
 ExitCode member_replace(const Context& context, const MemberAddOptions& options) {
     const EditFactory make_edit = [&](const LocatedCluster& cluster,
                                       const pb::MemberList& list) -> Result<MemberEdit> {
@@ -201,10 +208,12 @@ ExitCode member_replace(const Context& context, const MemberAddOptions& options)
         const conf::MemberSpec* listed =
             cluster.spec ? conf::find_member(*cluster.spec, options.name) : nullptr;
         if (!options.local && options.peer.empty()) {
-            if (listed != nullptr && !listed->data.empty())
+            if (listed != nullptr && !listed->data.empty()) {
                 member.data = member.name;
-            else
-                member.peer = old->peer(), member.client = old->client();
+            } else {
+                member.peer = old->peer();
+                member.client = old->client();
+            }
         }
         TRY_VOID(check_http_flag(cluster, member, options.http));
         if (options.priority < 0) member.priority = static_cast<uint8_t>(old->priority());
@@ -219,22 +228,22 @@ ExitCode member_replace(const Context& context, const MemberAddOptions& options)
                        .make_folder = options.make_folder});
 }
 
-/// Flags of a member that is to be made or found.
+/// Adds the flags that `member add` and `member replace` share.
 void add_new_member_flags(Command& command, MemberAddOptions& options) {
     command.add_string("NAME", options.name, "name of the member").required();
-    Flag local =
-        command.add_flag("--local", options.local, "create its folder here, pick ports and start it");
-    command.add_string("--peer HOST:PORT", options.peer, "where the other members reach it").excludes(local);
+    Flag local = command.add_flag("--local", options.local, "create and start the member on this machine");
+    command.add_string("--peer HOST:PORT", options.peer, "address for connections from other members")
+        .excludes(local);
     command.add_string("--client HOST:PORT", options.client,
-                       "where clients reach it; default: 100 above the peer port");
+                       "address for client connections; default: peer port + 100");
     command.add_string("--http HOST:PORT", options.http,
-                       "address of its gateway, or `off`; default: 100 above the client port");
-    command.add_flag("--learner", options.learner, "it receives the log but never votes");
-    command.add_number("--priority N", options.priority, "members with a higher one are preferred as leader",
+                       "gateway address, or `off`; default: client port + 100");
+    command.add_flag("--learner", options.learner, "replicate the log to the member, but do not let it vote");
+    command.add_number("--priority N", options.priority, "leadership priority; higher values are preferred",
                        {0, 255});
     command
         .add_string("--make-folder DIR", options.make_folder,
-                    "only create its folder in DIR, to be moved to its machine")
+                    "only create the member's directory in DIR, for use on another machine")
         .excludes(local);
 }
 
@@ -249,19 +258,18 @@ void add_member(Command& raftctl) {
                                 .examples = "raftctl member list\nraftctl member add n4 --local"});
     Command& list = member.add_subcommand(
         {.name = "list",
-         .summary = "list the members, as the leader knows them",
+         .summary = "list the members as reported by the leader",
          .examples = "raftctl member list\n"
                      "raftctl --endpoint 10.0.0.1:7201 member list --toml >cluster.toml"});
-    list.add_flag("--toml", list.set_handler(member_list).toml,
-                  "as a cluster.toml, for a machine that has none");
+    list.add_flag("--toml", list.set_handler(member_list).toml, "print the members in cluster.toml format");
     Command& add = member.add_subcommand({.name = "add",
-                                          .summary = "add a member; it votes once it has caught up",
+                                          .summary = "add a member, which becomes a voter after catching up",
                                           .examples = "raftctl member add n4 --local\n"
                                                       "raftctl member add n4 --peer 10.0.0.4:7101"});
     add_new_member_flags(add, add.set_handler(member_add));
     Command& replace =
         member.add_subcommand({.name = "replace",
-                               .summary = "replace a member whose disk was lost; the new one gets a new id",
+                               .summary = "replace a member that lost its disk; assigns a new ID",
                                .examples = "raftctl member replace n2\n"
                                            "raftctl member replace n2 --peer 10.0.0.4:7101"});
     MemberAddOptions& replace_options = replace.set_handler(member_replace);
@@ -269,31 +277,31 @@ void add_member(Command& raftctl) {
     replace.add_confirm_flags(replace_options.confirm);
     Command& remove =
         member.add_subcommand({.name = "remove",
-                               .summary = "remove members; their folders stay",
+                               .summary = "remove members, but keep their directories",
                                .examples = "raftctl member remove n3\nraftctl member remove n4 n5"});
     MemberNamesOptions& remove_options = remove.set_handler(member_remove);
-    remove.add_string("NAME", remove_options.names, "members").required();
+    remove.add_string("NAME", remove_options.names, "members to remove").required();
     remove.add_confirm_flags(remove_options.confirm);
     Command& promote =
         member.add_subcommand({.name = "promote",
-                               .summary = "make learners voters, once they have caught up",
+                               .summary = "promote learners to voters after they catch up",
                                .examples = "raftctl member promote n4\nraftctl member promote n4 n5"});
-    promote.add_string("NAME", promote.set_handler(member_promote).names, "members").required();
+    promote.add_string("NAME", promote.set_handler(member_promote).names, "learners to promote").required();
     Command& demote =
         member.add_subcommand({.name = "demote",
-                               .summary = "make voters learners",
+                               .summary = "demote voters to learners",
                                .examples = "raftctl member demote n3\nraftctl member demote n2 n3"});
-    demote.add_string("NAME", demote.set_handler(member_demote).names, "members").required();
+    demote.add_string("NAME", demote.set_handler(member_demote).names, "voters to demote").required();
     Command& set = member.add_subcommand({.name = "set",
                                           .summary = "change a member's address or priority",
                                           .examples = "raftctl member set n2 --priority 5\n"
                                                       "raftctl member set n2 --peer 10.0.0.7:7101"});
     MemberSetOptions& options = set.set_handler(member_set);
-    set.add_string("NAME", options.name, "member").required();
-    set.add_string("--peer HOST:PORT", options.peer, "where the other members reach it");
-    set.add_string("--client HOST:PORT", options.client, "where clients reach it");
-    set.add_string("--http HOST:PORT", options.http, "address of its gateway, or `off`");
-    set.add_number("--priority N", options.priority, "members with a higher one are preferred as leader",
+    set.add_string("NAME", options.name, "member to change").required();
+    set.add_string("--peer HOST:PORT", options.peer, "address for connections from other members");
+    set.add_string("--client HOST:PORT", options.client, "address for client connections");
+    set.add_string("--http HOST:PORT", options.http, "gateway address, or `off`");
+    set.add_number("--priority N", options.priority, "leadership priority; higher values are preferred",
                    {0, 255});
     add_member_apply(member);
 }

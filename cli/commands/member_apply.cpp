@@ -1,7 +1,9 @@
-// `raftctl member diff` and `member apply`: from the members as they are to those of a cluster.toml.
+// `raftctl member diff` and `member apply`: compare the current membership with a cluster.toml, and change
+// the membership to match the file.
 #include <algorithm>
 #include <filesystem>
 
+#include "base/format.h"
 #include "base/uuid.h"
 #include "cli/cluster/gateways.h"
 #include "cli/framework/flags.h"
@@ -17,12 +19,13 @@ namespace raftd::cli {
 namespace {
 
 struct MemberFileOptions {
-    std::string file;  // empty: the cluster's own
+    std::string file;  // if empty, the cluster's own cluster.toml is used
     ConfirmOptions confirm;
     bool rebase = false;
 };
 
-/// A file and the cluster that it is of.
+/// A cluster.toml (`spec`), the current membership (`list`), and the change that would make them match
+/// (`edit`).
 struct DesiredState {
     LocatedCluster cluster;
     std::string path;
@@ -64,14 +67,17 @@ Result<DesiredState> load_desired_state(const Context& context, LocatedCluster l
     LocatedCluster& cluster = desired.cluster;
     desired.path = file.empty() ? cluster.file : file;
     if (desired.path.empty())
-        return error(Errc::bad_input, "which file? " + cluster.origin + " names members, not a cluster.toml",
+        return error(Errc::bad_input,
+                     fmt::format("FILE is required because {} specifies endpoints instead of a cluster.toml",
+                                 cluster.origin),
                      context.command_line + " cluster.toml");
     TRY(spec, conf::load_cluster_spec(desired.path));
     desired.spec = std::move(spec);
     if (cluster.spec && cluster.spec->id != desired.spec.id)
-        return error(Errc::conflict, desired.path + " is of cluster " + to_hex(desired.spec.id) +
-                                         ", this is " + to_hex(cluster.spec->id));
-    if (!cluster.spec) {  // asked by address alone: then this is the file
+        return error(Errc::conflict,
+                     fmt::format("{} belongs to cluster {}, but this is cluster {}", desired.path,
+                                 to_hex(desired.spec.id), to_hex(cluster.spec->id)));
+    if (!cluster.spec) {  // only endpoints were given, so treat FILE as the cluster's own file
         cluster.file = desired.path;
         cluster.dir = std::filesystem::absolute(desired.path).parent_path().lexically_normal().string();
         cluster.spec = desired.spec;
@@ -80,35 +86,38 @@ Result<DesiredState> load_desired_state(const Context& context, LocatedCluster l
     TRY(list, wait_for_stable_members(context, cluster));
     desired.list = std::move(list);
     warn_of_missing_dirs(context, cluster);
-    if (rebase) return desired;  // whatever the file says of the members is replaced
+    if (rebase) return desired;  // the file's members will be overwritten, so skip the diff
     auto edit = diff_members(desired.list, desired.spec);
     if (!edit && desired.spec.config_index < desired.list.config_index())
         return wrap_error(edit.error(), edit.error().code,
-                          desired.path + " is behind the cluster: " + edit.error().message,
-                          "raftctl member apply --rebase takes the cluster's members into the file");
+                          fmt::format("{} is out of date: {}", desired.path, edit.error().message),
+                          "run raftctl member apply --rebase to update the file with the current members");
     TRY(diff, std::move(edit));
     desired.edit = std::move(diff);
     add_gateway_changes(desired);
     return desired;
 }
 
-/// Nothing unless others changed the members since the file was in step, and it would undo that.
+/// Fails if applying the file would undo a membership change made after the file was last updated.
 Result<void> check_file_not_stale(const Context& context, const DesiredState& desired) {
     if (desired.edit.empty() || desired.spec.config_index >= desired.list.config_index()) return {};
     pb::Request request;
     request.mutable_list_members()->set_since(desired.spec.config_index);
     TRY(response, query_leader(context, desired.cluster, request));
     const auto& before = response.member_list().before();
-    std::vector<std::string> reverted{"the cluster doesn't remember what was changed since"};
+    std::vector<std::string> reverted{"the cluster no longer has the history of later changes"};
     if (!before.empty())
         reverted = find_reverted_changes({before.begin(), before.end()}, desired.list, desired.spec);
     if (reverted.empty()) return {};
-    std::string message = desired.path + " is behind the cluster: ", effects;
-    for (const std::string& change : reverted) message += (change == reverted.front() ? "" : ", ") + change;
+    std::string effects;
     for (const std::string& line : describe_edit(desired.list, desired.edit)) effects += "\n    " + line;
     return error(
-        Errc::conflict, message + "; nothing was changed. Applied, it would mean:" + effects,
-        "raftctl member apply --rebase takes the cluster's members into the file; then edit it again");
+        Errc::conflict,
+        fmt::format(
+            "{} is out of date: {}; nothing was changed. Applying the file would make these changes:{}",
+            desired.path, fmt::join(reverted, ", "), effects),
+        "run raftctl member apply --rebase to update the file with the current members, then repeat your "
+        "edit");
 }
 
 /// Prints the contents that --rebase would give the file.
@@ -119,7 +128,7 @@ ExitCode preview_rebase(const Context& context, const DesiredState& desired) {
         write_stdout(*text);
     else
         print_json(Json::object().add("dry_run", true).add("file", desired.path).add("contents", *text));
-    print_note(context, "dry run: " + desired.path + " was not changed");
+    print_note(context, fmt::format("dry run: {} was not changed", desired.path));
     return finish_output(context, ExitCode::success);
 }
 
@@ -128,7 +137,7 @@ ExitCode run_rebase(const Context& context, DesiredState& desired, bool is_dry_r
     if (is_dry_run) return preview_rebase(context, desired);
     if (auto written = rebase_cluster_file(desired.cluster, desired.list); !written)
         return fail(context, written.error());
-    print_note(context, desired.path + " has the cluster's members now");
+    print_note(context, fmt::format("updated {} with the current members", desired.path));
     if (context.output != Output::text) print_members(context, desired.list);
     return finish_output(context, ExitCode::success);
 }
@@ -141,14 +150,14 @@ ExitCode member_diff(const Context& context, const MemberFileOptions& options) {
     if (auto filled = fill_member_defaults(desired->cluster, desired->list, desired->edit); !filled)
         return fail(context, filled.error());
     auto plan = request_plan(context, desired->cluster, desired->list, desired->edit);
-    if (!plan) {  // the members can't become those of the file at all; what differs is still worth knowing
+    if (!plan) {  // the file cannot be applied, but the differences are still useful
         const std::string reason = plan.error().message;
         plan = MemberPlan{describe_edit(desired->list, desired->edit), {}};
         plan->steps.set_refused(reason);
     }
     print_plan(context, *plan);
     if (!plan->steps.refused().empty())
-        print_note(context, "warning: it can't be applied: " + plan->steps.refused());
+        print_note(context, "warning: the file cannot be applied: " + plan->steps.refused());
     if (auto checked = check_file_not_stale(context, *desired); !checked)
         print_hint(context, checked.error().hint);
     const ExitCode exit = finish_output(context, ExitCode::success);
@@ -178,21 +187,20 @@ void add_member_apply(Command& member) {
     Command& diff =
         member.add_subcommand({.name = "diff",
                                .arguments = "[FILE]",
-                               .summary = "show how the members differ from cluster.toml; exit 8 if they do",
+                               .summary = "compare the members with cluster.toml; exit code 8 if they differ",
                                .examples = "raftctl member diff\nraftctl member diff wanted.toml -o json"});
-    diff.add_string("FILE", diff.set_handler(member_diff).file, "another file of that form");
-    Command& apply = member.add_subcommand(
-        {.name = "apply",
-         .arguments = "[FILE]",
-         .summary = "make the members those of cluster.toml: new ones are made and started",
-         .examples = "raftctl member apply --dry-run\nraftctl member apply"});
+    diff.add_string("FILE", diff.set_handler(member_diff).file, "file to use instead of cluster.toml");
+    Command& apply =
+        member.add_subcommand({.name = "apply",
+                               .arguments = "[FILE]",
+                               .summary = "change the membership to match cluster.toml, starting new members",
+                               .examples = "raftctl member apply --dry-run\nraftctl member apply"});
     MemberFileOptions& options = apply.set_handler(member_apply);
-    apply.add_string("FILE", options.file, "another file of that form");
+    apply.add_string("FILE", options.file, "file to use instead of cluster.toml");
     apply.add_flag("--dry-run", options.confirm.dry_run,
                    "change nothing; show the steps or, with --rebase, the resulting file");
-    apply.add_flag("--yes", options.confirm.yes,
-                   "don't ask for confirmation; needed where there is no terminal");
-    apply.add_flag("--rebase", options.rebase, "change only the file: take the cluster's members into it");
+    apply.add_flag("--yes", options.confirm.yes, "do not ask for confirmation; required without a terminal");
+    apply.add_flag("--rebase", options.rebase, "update the file to match the cluster instead");
 }
 
 }  // namespace raftd::cli

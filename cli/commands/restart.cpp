@@ -1,6 +1,7 @@
 // `raftctl restart`: stops and starts this machine's members.
 #include <optional>
 
+#include "base/format.h"
 #include "cli/cluster/confirm.h"
 #include "cli/cluster/gateways.h"
 #include "cli/cluster/observe.h"
@@ -15,12 +16,12 @@ namespace {
 
 struct RestartOptions {
     std::vector<std::string> nodes;
-    bool rolling = false;  // one at a time; wait until the cluster is healthy before the next
+    bool rolling = false;  // restart one member at a time
 };
 
 constexpr Duration kRestartQueryTimeout = milliseconds(500), kRestartPollInterval = milliseconds(20);
 
-/// Of the members that were stopped, or of all that are named.
+/// Runs `raftctl start` for `members` in this process.
 ExitCode invoke_start(const Context& context, const std::vector<LocalMember>& members) {
     std::vector<std::string> args{"start"};
     for (const LocalMember& member : members) args.push_back(member.spec.name);
@@ -29,14 +30,14 @@ ExitCode invoke_start(const Context& context, const std::vector<LocalMember>& me
 
 ExitCode stop_and_start(const Context& context, const std::vector<LocalMember>& members) {
     auto stopped = stop_members(context, members);
-    if (stopped) stopped = stop_gateways(context, members);  // perhaps there is a newer program, too
+    if (stopped) stopped = stop_gateways(context, members);  // the gateway binary may have been upgraded too
     if (!stopped) {
         Error failure = stopped.error();
         std::string names;
         for (const LocalMember& member : members) names += (names.empty() ? "" : " ") + member.spec.name;
         if (failure.hint.empty()) failure.hint = "raftctl start";
         if (failure.reason == Reason::stop_timeout)
-            failure.hint = "raftctl stop --kill " + names + " && raftctl start " + names;
+            failure.hint = fmt::format("raftctl stop --kill {0} && raftctl start {0}", names);
         const ExitCode exit = fail(context, failure);
         return is_interrupted() ? ExitCode::interrupted : exit;
     }
@@ -65,23 +66,26 @@ Result<void> wait_until_safe_to_stop(const Context& context, const LocatedCluste
             restart_obstacle(observe(cluster, kRestartQueryTimeout), raw(member.spec.id), true);
         if (obstacle.empty()) return {};
         if (!deadline.wait_to_poll(kRestartPollInterval))
-            return error(Errc::degraded,
-                         "not restarting " + member.spec.name + " because appends would stop: " + obstacle,
-                         "raftctl status shows the progress; run the same command again when all voters have "
-                         "caught up");
+            return error(
+                Errc::degraded,
+                fmt::format("not restarting {} because appends would stop: {}", member.spec.name, obstacle),
+                "raftctl status shows the progress; run the same command again when all voters have "
+                "caught up");
     }
 }
 
-/// One document for all of them: what is printed of each is shown only if it is an error.
+/// Performs one step of a rolling restart. With JSON output, prints only errors, because the caller prints a
+/// single document for all members.
 ExitCode restart_member(const Context& context, const LocatedCluster& cluster, const LocalMember& member) {
     const ClusterView before = observe(cluster, kRestartQueryTimeout);
     if (before.state != ClusterState::healthy) {
         const NextStep step = choose_next_step(before, cluster);
-        return fail(context, error(Errc::degraded,
-                                   "not restarting " + member.spec.name + ": " + format_summary(before),
-                                   before.count_up() == 0  ? "raftctl restart"
-                                   : step.is_start_command ? step.hint + " && raftctl wait healthy"
-                                                           : step.hint));
+        return fail(context,
+                    error(Errc::degraded,
+                          fmt::format("not restarting {}: {}", member.spec.name, format_summary(before)),
+                          before.count_up() == 0  ? "raftctl restart"
+                          : step.is_start_command ? step.hint + " && raftctl wait healthy"
+                                                  : step.hint));
     }
     if (auto ready = wait_until_safe_to_stop(context, cluster, member); !ready)
         return is_interrupted() ? ExitCode::interrupted : fail(context, ready.error());
@@ -104,7 +108,8 @@ ExitCode restart_member(const Context& context, const LocatedCluster& cluster, c
         if (after.state == ClusterState::healthy && !has_lost_gateway) return ExitCode::success;
         if (deadline.has_expired()) {
             const std::string problem = has_lost_gateway ? "its gateway is down" : format_summary(after);
-            return fail(context, error(Errc::degraded, member.spec.name + " was restarted, but " + problem,
+            return fail(context, error(Errc::degraded,
+                                       fmt::format("{} was restarted, but {}", member.spec.name, problem),
                                        "raftctl why"));
         }
         if (!sleep_interruptibly(kRestartPollInterval)) return ExitCode::interrupted;
@@ -131,9 +136,9 @@ void add_restart(Command& raftctl) {
                                                .summary = "stop and start this machine's members",
                                                .examples = "raftctl restart\nraftctl restart --rolling"});
     RestartOptions& options = command.set_handler(run_restart);
-    command.add_string("NODE", options.nodes, "members; default: all on this machine");
+    command.add_string("NODE", options.nodes, "members to restart; default: all on this machine");
     command.add_flag("--rolling", options.rolling,
-                     "one at a time; wait until the cluster is healthy before the next");
+                     "restart one member at a time, waiting for a healthy cluster in between");
 }
 
 }  // namespace raftd::cli

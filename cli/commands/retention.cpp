@@ -1,4 +1,5 @@
-// `raftctl retention`: what the cluster drops by itself.
+// `raftctl retention`: shows and sets the limits beyond which the cluster deletes records automatically.
+#include "base/format.h"
 #include "cli/framework/flags.h"
 #include "cli/records/trim_preview.h"
 #include "conf/units.h"
@@ -6,21 +7,20 @@
 namespace raftd::cli {
 namespace {
 
-/// Texts as on the line; empty: not given.
+/// Holds the unparsed flag values. An empty string means that the flag was not given.
 struct RetentionOptions {
     std::string bytes;       // --bytes SIZE|off
     std::string age;         // --age DUR|off
     std::string records;     // --records N|off
-    ConfirmOptions confirm;  // set
+    ConfirmOptions confirm;  // used only by `set`
 };
-
-std::string format_lsn(Lsn lsn) { return std::to_string(raw(lsn)); }
 
 std::string format_limit_line(const char* name, uint64_t value, const std::string& text) {
     return std::string(name) + (value == 0 ? "off" : text) + "\n";
 }
 
-/// `loss`: what the bounds remove from now on; then what is there at the moment won't stay.
+/// Prints the retention policy. If `loss` is not empty, it describes the records that the policy is about to
+/// delete, and is printed instead of the amount currently retained.
 void print_retention(const Context& context, const client::RetentionInfo& retention,
                      const std::string& loss = {}) {
     const client::RetentionPolicy& policy = retention.policy;
@@ -41,8 +41,8 @@ void print_retention(const Context& context, const client::RetentionInfo& retent
                  format_limit_line("age      ", policy.age_ms, format_duration(age)) +
                  format_limit_line("records  ", policy.records, std::to_string(policy.records)));
     if (!loss.empty()) return print_note(context, "this will " + loss);
-    print_note(context, "kept: " + format_count(records, "record") + " from LSN " +
-                            format_lsn(retention.first_lsn) + ", " + format_bytes(retention.kept_bytes));
+    print_note(context, fmt::format("retained: {} from LSN {}, {}", format_count(records, "record"),
+                                    retention.first_lsn, format_bytes(retention.kept_bytes)));
 }
 
 Result<std::optional<uint64_t>> parse_size_limit(const char* flag, const std::string& text) {
@@ -50,7 +50,8 @@ Result<std::optional<uint64_t>> parse_size_limit(const char* flag, const std::st
     if (text == "off") return std::optional<uint64_t>(0);
     auto bytes = conf::parse_bytes(text);
     if (bytes && *bytes != 0) return bytes;
-    return error(Errc::bad_input, std::string(flag) + " needs a size or off, not \"" + text + "\"",
+    return error(Errc::bad_input,
+                 fmt::format("invalid value `{}` for {}: expected a size or `off`", text, flag),
                  std::string(flag) + " 10GiB");
 }
 
@@ -63,8 +64,10 @@ Result<client::RetentionChange> parse_retention_change(const RetentionOptions& o
     } else if (!options.age.empty()) {
         auto age = conf::parse_duration(options.age);
         if (!age || age->ns < 1'000'000)
-            return error(Errc::bad_input, "--age needs a duration or off, not \"" + options.age + "\"",
-                         "--age 7d");
+            return error(
+                Errc::bad_input,
+                fmt::format("invalid value `{}` for --age: expected a duration or `off`", options.age),
+                "--age 7d");
         change.age_ms = static_cast<uint64_t>(age->ns / 1'000'000);
     }
     if (options.records == "off") {
@@ -74,16 +77,18 @@ Result<client::RetentionChange> parse_retention_change(const RetentionOptions& o
                                 options.records.find_first_not_of("0123456789") == std::string::npos;
         change.records = is_numeric ? std::stoull(options.records) : 0;
         if (change.records == 0)
-            return error(Errc::bad_input, "--records needs a number or off, not \"" + options.records + "\"",
+            return error(Errc::bad_input,
+                         fmt::format("invalid value `{}` for --records: expected a positive number or `off`",
+                                     options.records),
                          "--records 1000000");
     }
     if (!change.bytes && !change.age_ms && !change.records)
-        return error(Errc::bad_input, "nothing to set: give --bytes, --age or --records",
+        return error(Errc::bad_input, "nothing to set: specify --bytes, --age or --records",
                      "raftctl retention set --bytes 10GiB");
     return change;
 }
 
-/// What the present policy keeps and the new one doesn't.
+/// Describes the records that the current policy retains but that `change` would delete.
 Result<std::string> preview_retention_change(client::Client& client, const client::RetentionChange& change) {
     TRY(retention, client.retention());
     const client::RetentionPolicy& current = retention.policy;
@@ -126,11 +131,11 @@ void add_retention(Command& raftctl) {
         {.name = "retention",
          .arguments = "show|set",
          .group = "retention",
-         .summary = "choose which records the cluster deletes by itself",
+         .summary = "configure automatic deletion of old records",
          .examples = "raftctl retention set --bytes 10GiB\nraftctl retention set --age 7d --dry-run"});
     command
         .add_subcommand({.name = "show",
-                         .summary = "show the limits in force, and what is kept",
+                         .summary = "show the current limits and the amount of data retained",
                          .examples = "raftctl retention show\nraftctl retention show -o json"})
         .set_handler(retention_show);
     Command& set = command.add_subcommand(

@@ -1,6 +1,8 @@
-// `raftctl snapshot`: takes one on all members and compares them, and lists what a member has.
+// `raftctl snapshot take` and `list`: take and compare snapshots on all members, and list a member's
+// archives.
 #include <algorithm>
 
+#include "base/format.h"
 #include "cli/cluster/observe.h"
 #include "cli/cluster/query.h"
 #include "cli/cluster/snapshots.h"
@@ -17,11 +19,11 @@ void add_snapshot_restore(Command& snapshot);
 namespace {
 
 struct SnapshotTakeOptions {
-    std::vector<std::string> nodes;  // empty: all
+    std::vector<std::string> nodes;  // empty selects all members
 };
 
 struct SnapshotListOptions {
-    std::string node;  // empty: one that answers
+    std::string node;  // empty selects any member that responds
 };
 
 constexpr Duration kSnapshotPollInterval = milliseconds(100), kSnapshotQueryTimeout = seconds(2);
@@ -29,12 +31,12 @@ constexpr size_t kListedHashDigits = 32;
 
 struct MemberSnapshots {
     std::string name, client;
-    std::string failure;  // why it doesn't say
+    std::string failure;  // why the query failed, if `snapshots` is empty
     std::optional<pb::Snapshots> snapshots;
-    const pb::Archive* archive = nullptr;  // the one that ends at the index
+    const pb::Archive* archive = nullptr;  // the archive that ends at the requested index
 };
 
-/// The members that are to have it: those named, or all.
+/// Returns the members listed in `names`, or all members if `names` is empty.
 Result<std::vector<MemberSnapshots>> select_snapshot_members(const Context& context,
                                                              const LocatedCluster& cluster,
                                                              const std::vector<std::string>& names) {
@@ -46,13 +48,13 @@ Result<std::vector<MemberSnapshots>> select_snapshot_members(const Context& cont
     for (const std::string& name : names)
         if (std::none_of(members.begin(), members.end(),
                          [&](const MemberSnapshots& m) { return m.name == name; }))
-            return error(Errc::not_found, Reason::unknown_member, "no member is called `" + name + "`",
+            return error(Errc::not_found, Reason::unknown_member, fmt::format("no member named `{}`", name),
                          "raftctl member list");
     return members;
 }
 
-/// True when every member that answers has a snapshot at `index` or later. Archives below `from` aren't asked
-/// for.
+/// Refreshes `members`, omitting archives before index `from`. Returns true if every member that responds has
+/// a snapshot at `index` or later.
 bool poll_snapshots(std::vector<MemberSnapshots>& members, uint64_t index, uint64_t from, Duration timeout) {
     std::vector<std::string> endpoints;
     for (const MemberSnapshots& member : members) endpoints.push_back(member.client);
@@ -103,16 +105,17 @@ void print_snapshot_results(const Context& context, const std::vector<MemberSnap
     }
     for (const MemberSnapshots& member : members) {
         if (!member.snapshots) continue;
-        std::string line = member.name + "  index " + std::to_string(member.snapshots->index()) + "  LSN " +
-                           std::to_string(member.snapshots->lsn());
+        std::string line = fmt::format("{}  index {}  LSN {}", member.name, member.snapshots->index(),
+                                       member.snapshots->lsn());
         if (member.archive != nullptr)
-            line += "  " + format_bytes(member.archive->bytes()) + "  " +
-                    member.archive->hash().substr(0, kListedHashDigits);
+            line += fmt::format("  {}  {}", format_bytes(member.archive->bytes()),
+                                member.archive->hash().substr(0, kListedHashDigits));
         write_summary(context, line + "\n");
     }
 }
 
-/// `named`: only some of the members were asked for.
+/// Compares the members' archives and prints the result. `is_subset` is true if the user named specific
+/// members.
 ExitCode finish_snapshot_take(const Context& context, const std::vector<MemberSnapshots>& members,
                               bool is_subset) {
     std::vector<pb::Snapshots> reports;
@@ -124,22 +127,24 @@ ExitCode finish_snapshot_take(const Context& context, const std::vector<MemberSn
     print_snapshot_results(context, members, differences.empty() && missing == 0);
     if (!differences.empty()) {
         const Error failure = error(Errc::damaged, "members have different archives: " + differences.front(),
-                                    "raftctl snapshot verify on each machine shows whose files are damaged");
+                                    "run raftctl snapshot verify on each machine to find the corrupt files");
         return finish_output(context,
                              context.output == Output::text ? fail(context, failure) : ExitCode::damaged);
     }
     if (missing == 0) {
         if (context.output == Output::text)
             write_summary(context, members.size() == 1
-                                       ? "taken on " + members.front().name + "; nothing was compared\n"
+                                       ? fmt::format("snapshot taken on {}; nothing was compared\n",
+                                                     members.front().name)
                                    : is_subset ? "identical on these members\n"
                                                : "identical on all members\n");
         return finish_output(context, ExitCode::success);
     }
     for (const MemberSnapshots& member : members)
-        if (!member.snapshots) print_note(context, "warning: " + member.name + ": " + member.failure);
+        if (!member.snapshots)
+            print_note(context, fmt::format("warning: {}: {}", member.name, member.failure));
     if (const size_t responded = members.size() - missing; responded > 1)
-        print_note(context, "identical on the " + std::to_string(responded) + " members that answer");
+        print_note(context, fmt::format("identical on the {} members that responded", responded));
     else
         print_note(context, "nothing was compared");
     return finish_output(context, ExitCode::degraded);
@@ -150,12 +155,10 @@ std::string format_archive_table(const pb::Snapshots& snapshots) {
     std::vector<std::vector<std::string>> rows{{"FIRST", "LAST", "LSN", "BYTES", "FILE", "HASH"}};
     for (const pb::Archive& archive : snapshots.archives()) {
         const bool is_empty = archive.lsn_next() == archive.lsn_first();
-        rows.push_back(
-            {std::to_string(archive.first()), std::to_string(archive.last()),
-             is_empty ? "-"
-                      : std::to_string(archive.lsn_first()) + "-" + std::to_string(archive.lsn_next() - 1),
-             format_bytes(archive.bytes()), format_bytes(archive.file_bytes()),
-             archive.hash().substr(0, kListedHashDigits)});
+        rows.push_back({std::to_string(archive.first()), std::to_string(archive.last()),
+                        is_empty ? "-" : fmt::format("{}-{}", archive.lsn_first(), archive.lsn_next() - 1),
+                        format_bytes(archive.bytes()), format_bytes(archive.file_bytes()),
+                        archive.hash().substr(0, kListedHashDigits)});
     }
     return format_table(rows, "rrlrrl");
 }
@@ -190,7 +193,7 @@ ExitCode snapshot_take(const Context& context, const SnapshotTakeOptions& option
     auto index = begin_snapshot(context, *cluster);
     if (!index) return fail(context, index.error());
     if (*index == 0) {
-        print_note(context, "nothing has been appended yet, so there is nothing to take");
+        print_note(context, "no snapshot was taken because the log is empty");
         for (MemberSnapshots& member : *members) member.snapshots.emplace();
         print_snapshot_results(context, *members, true);
         return finish_output(context, ExitCode::success);
@@ -216,12 +219,13 @@ ExitCode snapshot_take(const Context& context, const SnapshotTakeOptions& option
             if (const auto match = unwritable.find(member.name); match != unwritable.end())
                 reasons += ": " + match->second;
         }
-        return fail(context, error(Errc::unavailable,
-                                   "no snapshot at entry " + std::to_string(*index) + " on " + names +
-                                       (is_blocked ? reasons : " after " + format_duration(context.timeout)),
-                                   "raftctl why"));
+        return fail(context,
+                    error(Errc::unavailable,
+                          fmt::format("no snapshot at entry {} on {}{}", *index, names,
+                                      is_blocked ? reasons : " after " + format_duration(context.timeout)),
+                          "raftctl why"));
     }
-    poll_snapshots(*members, *index, 0, query_timeout);  // all archives are compared
+    poll_snapshots(*members, *index, 0, query_timeout);  // fetch the full archive lists for the comparison
     return finish_snapshot_take(context, *members, !options.nodes.empty());
 }
 
@@ -248,7 +252,7 @@ ExitCode snapshot_list(const Context& context, const SnapshotListOptions& option
         if (snapshots.archives().empty()) print_note(context, snapshots.name() + " has no snapshot yet");
         return finish_output(context, ExitCode::success);
     }
-    return fail(context, denial_or(error(Errc::unreachable, "no member answered", "raftctl status")), tried);
+    return fail(context, denial_or(error(Errc::unreachable, "no member responded", "raftctl status")), tried);
 }
 
 }  // namespace
@@ -262,7 +266,7 @@ void add_snapshot(Command& raftctl) {
                                 .examples = "raftctl snapshot take\nraftctl snapshot save backup.tar"});
     Command& take =
         snapshot.add_subcommand({.name = "take",
-                                 .summary = "take a snapshot on all members, and compare them",
+                                 .summary = "take a snapshot on all members and compare them",
                                  .examples = "raftctl snapshot take\nraftctl snapshot take n2 -o json"});
     take.add_string("NODE", take.set_handler(snapshot_take).nodes, "wait only for these members");
     Command& list =
@@ -270,7 +274,7 @@ void add_snapshot(Command& raftctl) {
                                  .summary = "list a member's archives",
                                  .examples = "raftctl snapshot list\nraftctl snapshot list --node n2"});
     list.add_string("--node NAME", list.set_handler(snapshot_list).node,
-                    "of this member; default: the first that answers");
+                    "member to query; default: the first to respond");
     add_snapshot_files(snapshot);
     add_snapshot_save(snapshot);
     add_snapshot_restore(snapshot);

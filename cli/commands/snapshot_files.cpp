@@ -1,10 +1,11 @@
-// `raftctl snapshot inspect` and `verify`: archives, backups and data directories as files: what they say of
-// themselves, and whether it is true.
+// `raftctl snapshot inspect` and `verify`: print the metadata of archives, backups and data directories, and
+// verify their contents. Both commands read the files directly.
 #include <sys/stat.h>
 
 #include <algorithm>
 #include <filesystem>
 
+#include "base/format.h"
 #include "base/uuid.h"
 #include "cli/files/files.h"
 #include "cli/framework/flags.h"
@@ -18,7 +19,7 @@ namespace raftd::cli {
 namespace {
 
 struct SnapshotFilesOptions {
-    std::vector<std::string> files;  // empty: those of all local members
+    std::vector<std::string> files;  // empty selects the data directories of all local members
 };
 
 using snapshot::ArchiveInfo;
@@ -26,7 +27,7 @@ using snapshot::ArchiveInfo;
 struct Inspection {
     std::string path;
     Result<ArchiveInfo> info;
-    std::optional<snapshot::SnapshotManifest> backup{};  // of a whole backup; then there is no info
+    std::optional<snapshot::SnapshotManifest> backup{};  // set instead of `info` for a backup file
 };
 
 std::string archive_dir(const std::string& path) {
@@ -34,7 +35,8 @@ std::string archive_dir(const std::string& path) {
     return dir.empty() ? "." : dir;
 }
 
-/// One archive: its index alone, or all of it.
+/// Reads the index of the archive at `path`. If `verify_contents` is true, reads and verifies the entire
+/// archive.
 Inspection inspect_archive(io::Files& files, const std::string& path, bool verify_contents) {
     if (verify_contents)
         return {path, snapshot::verify_archive(files, archive_dir(path),
@@ -44,7 +46,7 @@ Inspection inspect_archive(io::Files& files, const std::string& path, bool verif
     return {path, reader->info()};
 }
 
-/// A backup: what it is, then each archive in it.
+/// Returns one result for the backup itself, followed by one for each archive in the backup.
 std::vector<Inspection> inspect_backup(io::Files& files, const std::string& path, bool verify_contents) {
     auto backup = snapshot::BackupReader::open(files, path);
     if (!backup) return {{path, backup.error()}};
@@ -69,7 +71,7 @@ std::vector<Inspection> inspect_backup(io::Files& files, const std::string& path
     return inspections;
 }
 
-/// All that CURRENT of a data directory leads to, each compared with what the manifest says of it.
+/// Inspects the files of the snapshot that CURRENT refers to, and checks each file against the manifest.
 std::vector<Inspection> inspect_data_dir(io::Files& files, const std::string& data_dir,
                                          bool verify_contents) {
     const std::string snapshot_dir = data_dir + "/snapshot";
@@ -82,7 +84,7 @@ std::vector<Inspection> inspect_data_dir(io::Files& files, const std::string& da
         Inspection& inspection = inspections.back();
         if (inspection.info && *inspection.info != archive)
             inspection.info =
-                error(Errc::damaged, inspection.path + " at byte 0: not what the manifest names");
+                error(Errc::damaged, inspection.path + " at byte 0: the archive does not match the manifest");
     }
     if (!verify_contents) return inspections;
     auto state = snapshot::StateFile::open(files, snapshot_dir, current->snapshot->state);
@@ -98,7 +100,7 @@ Result<std::vector<Inspection>> inspect_all(const Context& context, const Snapsh
     auto add = [&inspections](std::vector<Inspection>&& more) {
         std::move(more.begin(), more.end(), std::back_inserter(inspections));
     };
-    std::error_code ec;  // what can't be looked at is an archive that can't be read
+    std::error_code ec;  // a path that cannot be examined is reported as an unreadable archive
     for (const std::string& argument : options.files) {
         TRY(file, resolve_data_path(context, argument));
         if (std::filesystem::is_directory(file, ec))
@@ -107,7 +109,7 @@ Result<std::vector<Inspection>> inspect_all(const Context& context, const Snapsh
             add(inspect_backup(files, file, verify_contents));
         else if (auto opened = snapshot::ArchiveReader::open(files, file);
                  !opened && opened.error().code == Errc::damaged && !file.ends_with(".zst"))
-            return error(Errc::bad_input, file + " is neither an archive nor a backup nor a data directory",
+            return error(Errc::bad_input, file + " is not an archive, a backup or a data directory",
                          "raftctl snapshot verify --help");
         else
             inspections.push_back(inspect_archive(files, file, verify_contents));
@@ -142,20 +144,18 @@ Json inspection_to_json(const Inspection& inspection) {
 
 std::string format_inspection(const Inspection& inspection) {
     if (inspection.backup)
-        return inspection.path + "\n  cluster  " + inspection.backup->cluster_name + " (" +
-               to_hex(inspection.backup->cluster_id) + ")\n  up to    entry " +
-               std::to_string(raw(inspection.backup->at.index)) + ", LSN " +
-               std::to_string(raw(inspection.backup->at.lsn_next) - 1) + "\n  archives " +
-               std::to_string(inspection.backup->archives.size()) + "\n";
+        return fmt::format("{}\n  cluster  {} ({})\n  up to    entry {}, LSN {}\n  archives {}\n",
+                           inspection.path, inspection.backup->cluster_name,
+                           to_hex(inspection.backup->cluster_id), inspection.backup->at.index,
+                           raw(inspection.backup->at.lsn_next) - 1, inspection.backup->archives.size());
     const ArchiveInfo& info = *inspection.info;
-    std::string text = inspection.path + "\n  entries  " + std::to_string(raw(info.first())) + "-" +
-                       std::to_string(raw(info.last())) + "\n  records  " +
-                       std::to_string(info.record_count());
+    std::string text = fmt::format("{}\n  entries  {}-{}\n  records  {}", inspection.path, info.first(),
+                                   info.last(), info.record_count());
     if (info.record_count() != 0)
-        text += " (LSN " + std::to_string(raw(info.before.lsn_next)) + "-" +
-                std::to_string(raw(info.end.lsn_next) - 1) + ")";
-    return text + "\n  bytes    " + format_bytes(info.content_bytes) + ", " + format_bytes(info.file_bytes) +
-           " in the file\n  sha256   " + snapshot::to_hex(info.hash) + "\n";
+        text += fmt::format(" (LSN {}-{})", info.before.lsn_next, raw(info.end.lsn_next) - 1);
+    return text + fmt::format("\n  bytes    {}, {} on disk\n  sha256   {}\n",
+                              format_bytes(info.content_bytes), format_bytes(info.file_bytes),
+                              snapshot::to_hex(info.hash));
 }
 
 ExitCode report_inspections(const Context& context, const std::vector<Inspection>& inspections,
@@ -179,7 +179,7 @@ ExitCode report_inspections(const Context& context, const std::vector<Inspection
     const auto archives =
         static_cast<uint64_t>(std::count_if(inspections.begin(), inspections.end(),
                                             [](const Inspection& inspection) { return !inspection.backup; }));
-    if (inspections.empty()) print_note(context, "no snapshot was taken yet");
+    if (inspections.empty()) print_note(context, "no snapshot has been taken yet");
     if (inspections.empty() && verify_contents) return finish_output(context, ExitCode::degraded);
     if (verify_contents && !inspections.empty())
         print_note(context, format_count(archives, "archive") + " verified");
@@ -207,12 +207,12 @@ void add_snapshot_files(Command& snapshot) {
         "archives, backups, data directories or member names; default: all members on this machine";
     Command& inspect = snapshot.add_subcommand(
         {.name = "inspect",
-         .summary = "show what archives contain, from their index",
+         .summary = "show the metadata of archives and backups",
          .examples = "raftctl snapshot inspect\nraftctl snapshot inspect n1/data/snapshot/*.zst"});
     inspect.add_string("FILE", inspect.set_handler(snapshot_inspect).files, files);
     Command& verify =
         snapshot.add_subcommand({.name = "verify",
-                                 .summary = "read archives back, and check every entry, chain and hash",
+                                 .summary = "read archives and verify every entry, chain and hash",
                                  .examples = "raftctl snapshot verify\nraftctl snapshot verify n1/data"});
     verify.add_string("FILE", verify.set_handler(snapshot_verify).files, files);
 }

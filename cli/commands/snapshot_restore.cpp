@@ -1,9 +1,10 @@
-// `raftctl snapshot restore`: a new cluster, on this machine or several, that begins with a backup or with
-// what a stopped member holds. `raftctl recover --force-new-cluster` is the same under the name that is
-// looked for when the quorum is lost for good; it also compares survivors.
+// `raftctl snapshot restore`: creates a new cluster, on one or more machines, from a backup or from the data
+// directory of a stopped member. `raftctl recover --force-new-cluster` runs the same code under the name that
+// operators look for after a permanent loss of quorum, and also helps to compare the surviving members.
 #include <algorithm>
 #include <filesystem>
 
+#include "base/format.h"
 #include "base/uuid.h"
 #include "cli/cluster/confirm.h"
 #include "cli/cluster/observe.h"
@@ -26,13 +27,13 @@ namespace {
 
 struct RestoreOptions {
     std::string from{}, dir{};
-    uint32_t nodes = 0;      // 0: as many voters as there were, unless `config` says
-    std::string config{};    // a cluster.toml
-    std::string to{};        // LSN or @TIME; empty: all
-    uint16_t base_port = 0;  // 0: the default
+    uint32_t nodes = 0;      // 0 keeps the original number of voters; unused with `config`
+    std::string config{};    // path of the new cluster's cluster.toml
+    std::string to{};        // LSN or @TIME; empty restores everything
+    uint16_t base_port = 0;  // 0 selects the default
     bool yes = false;
     bool dry_run = false;
-    // Of `recover`, which without `nodes` and `config` makes a cluster of that member alone:
+    // Set by `recover`, which creates a single-member cluster unless `nodes` or `config` is given.
     bool recover = false, force_new_cluster = false;
     bool is_single_member() const { return recover && nodes == 0 && config.empty(); }
 };
@@ -41,12 +42,12 @@ using snapshot::RestoreTarget;
 
 constexpr Duration kLostClusterQueryTimeout = seconds(2);
 
-/// Members on this machine.
+/// Returns the spec of a new cluster whose members all run on this machine.
 Result<conf::ClusterSpec> make_local_spec(const RestoreSource& source, const RestoreOptions& options,
                                           const fs::path& directory) {
     conf::ClusterSpec spec;
     spec.name = source.dir.genesis.cluster_name;
-    spec.id = {random_number(), random_number()};  // two survivors make two clusters
+    spec.id = {random_number(), random_number()};  // random, so that two recoveries never share an ID
     if (options.is_single_member()) {
         const snapshot::MemberInfo& self = source.self();
         spec.members.push_back({.id = NodeId{1},
@@ -69,10 +70,12 @@ Result<conf::ClusterSpec> make_local_spec(const RestoreSource& source, const Res
 }
 
 Error same_cluster_id_error(const RestoreSource& source, const std::string& config) {
-    return error(Errc::conflict,
-                 config + " has the id of the cluster that was saved, " +
-                     to_hex(source.dir.genesis.cluster_id) + ": the same LSNs would name different records",
-                 "give [cluster] id another 32 hex digits, the same on all machines");
+    return error(
+        Errc::conflict,
+        fmt::format("{} has the same ID as the original cluster ({}), so the same LSN could refer to "
+                    "different records",
+                    config, to_hex(source.dir.genesis.cluster_id)),
+        "set id under [cluster] to a new value of 32 hex digits, and use that value on all machines");
 }
 
 Result<conf::NodeSettings> load_member_settings(const RestoreSource& source) {
@@ -96,28 +99,32 @@ conf::NodeSettings make_restored_settings(const RestoreSource& source, const Res
     conf::NodeSettings settings;
     if (source.has_log)
         if (auto old = load_member_settings(source)) settings = std::move(*old);
-    if (!options.is_single_member()) settings.listen_peer.clear(), settings.listen_client.clear();
+    if (!options.is_single_member()) {
+        settings.listen_peer.clear();
+        settings.listen_client.clear();
+    }
     if (!source_uses_tls(source).value_or(false)) return settings;
-    // Certificates name their cluster, so the new one needs its own: until it has them, it doesn't start. The
-    // setting for a time without TLS no longer applies.
+    // Certificates contain the cluster ID, so the new cluster cannot start until it has its own. Reset the
+    // exposure setting, which applies only without TLS.
     settings.listen_exposure = conf::NodeSettings().listen_exposure;
     settings.tls.folder = "tls";
     return settings;
 }
 
-/// All that would be found only at the end, when everything has been written beside the folder.
+/// Checks the target directory in advance. Otherwise, these problems would appear only after the entire
+/// staging directory has been written.
 Result<void> check_restore_target(const RestoreSource& source, const RestoredCluster& cluster) {
     const std::string& dir = cluster.dir;
     std::error_code ec;
     if (fs::exists(dir, ec) && !(fs::is_directory(dir, ec) && fs::is_empty(dir, ec)))
-        return error(Errc::conflict, dir + " exists already",
-                     "choose another folder: a restore never overwrites anything");
+        return error(Errc::conflict, dir + " already exists",
+                     "choose another directory; a restore never overwrites existing files");
     const auto mounts = conf::read_text_file("/proc/self/mountinfo");
     const auto mount = mounts ? find_mount(*mounts, fs::weakly_canonical(dir, ec).string()) : std::nullopt;
     if (mount && fs::exists(dir, ec) && fs::equivalent(mount->point, dir, ec))
-        return error(Errc::conflict, dir + " is a mount point, which can't be replaced by a new folder",
-                     "choose a folder in it: " + shell_quote(dir + "/new"));
-    uint64_t bytes = 0;  // at the least, for each member here
+        return error(Errc::conflict, dir + " is a mount point, which cannot be replaced by a new directory",
+                     "choose a subdirectory, such as " + shell_quote(dir + "/new"));
+    uint64_t bytes = 0;  // lower bound on the space that each local member needs
     if (source.backup)
         for (const auto& archive : source.backup->snapshot().archives) bytes += archive.file_bytes;
     const auto local_count =
@@ -142,8 +149,8 @@ Result<RestoredCluster> plan_restore(const RestoreSource& source, const RestoreO
             return same_cluster_id_error(source, options.config);
         for (const conf::MemberSpec& member : cluster.spec.members)
             if (member.id == NodeId{})
-                return error(Errc::bad_input, options.config + ": " + member.name + " has no id",
-                             "number the members from 1 on, the same on all machines");
+                return error(Errc::bad_input, fmt::format("{}: {} has no id", options.config, member.name),
+                             "number the members starting at 1, and use the same IDs on all machines");
         TRY_VOID(check_cluster_id_unused(options.config, cluster.spec));
         if (!renumber_members(cluster.spec, source.next_id)) cluster.cluster_toml = text;
     }
@@ -168,57 +175,66 @@ Result<std::optional<RestoreTarget>> parse_restore_limit(const RestoreOptions& o
     const LogPosition& position = *parsed;
     if (position.kind == LogPosition::Kind::lsn)
         return std::optional(RestoreTarget{RestoreTarget::By::lsn, position.value});
-    // With --config other machines read it too, and must end at the same record.
+    // With --config, the restore also runs on other machines, and all of them must stop at the same record.
     if (position.is_local_time && !options.config.empty())
-        return error(
-            Errc::bad_input,
-            "--to " + options.to + " has no time zone, so it may mean another time on another machine",
-            "for what it means here: --to @" + std::to_string(position.value / 1000) +
-                "; or add the zone, as in @2026-11-20T10:00Z");
+        return error(Errc::bad_input,
+                     fmt::format("--to {} has no time zone, so other machines may interpret it differently",
+                                 options.to),
+                     fmt::format("use --to @{} for this machine's interpretation, or add a time zone, as in "
+                                 "@2026-11-20T10:00Z",
+                                 position.value / 1000));
     if (position.kind == LogPosition::Kind::time && !position.is_relative)
         return std::optional(RestoreTarget{RestoreTarget::By::time_ms, position.value});
-    return error(Errc::bad_input, "--to " + options.to + " is neither an LSN nor @TIME", kUsageHint);
+    return error(Errc::bad_input,
+                 fmt::format("invalid value `{}` for --to: expected an LSN or @TIME", options.to),
+                 kUsageHint);
 }
 
 std::string format_names_with_ids(const conf::ClusterSpec& spec) {
     std::string names;
     for (const conf::MemberSpec& member : spec.members)
-        names += (names.empty() ? "" : ", ") + member.name + " (id " + std::to_string(raw(member.id)) + ")";
+        names += fmt::format("{}{} (id {})", names.empty() ? "" : ", ", member.name, member.id);
     return names;
 }
 
-/// A backup, or the data directory of a member, which `lock` then keeps from being started.
+/// Opens a backup or a member's data directory. For a data directory, also acquires `lock`, which prevents
+/// the member from starting.
 Result<RestoreSource> open_restore_source(const RestoreOptions& options, io::Files& files,
                                           std::optional<io::asio::DirectoryLock>& lock) {
     if (options.from.empty() || (options.dir.empty() && !options.recover))
-        return error(Errc::bad_input, "the name of a file or folder is empty",
+        return error(Errc::bad_input, "a file or directory name is empty",
                      "raftctl snapshot restore backup.tar fresh");
     std::error_code ec;
     const fs::path path =
         resolve_data_dir((fs::absolute(options.from).lexically_normal() / "").parent_path().string());
-    const fs::path real = fs::canonical(path, ec);  // links are fine
+    const fs::path real = fs::canonical(path, ec);  // symbolic links are allowed
     const std::string command =
         options.recover ? "raftctl recover --force-new-cluster " : "raftctl snapshot restore ";
     const std::string dir_argument = options.recover ? "" : " DIR";
-    // What is made of it belongs to the owner of the folder.
+    // The restored files will belong to the directory's owner, so a symbolic link must not expose another
+    // user's data.
     if (!ec && !can_redirect_to(path.parent_path(), real))
-        return error(Errc::denied,
-                     options.from + " leads to " + real.string() + ", which its owner doesn't own",
-                     command + shell_quote(real.string()) + dir_argument + ", if that is the one");
+        return error(
+            Errc::denied,
+            fmt::format("{} resolves to {}, which belongs to a different user", options.from, real.string()),
+            fmt::format("if you intended to use that path, run {}{}{}", command, shell_quote(real.string()),
+                        dir_argument));
     if (!options.recover && !fs::is_directory(path, ec))
         return open_backup_source(files, real.empty() ? options.from : real.string());
     auto acquired = lock_data_dir(path.string());
     if (!acquired) {
         Error failure = acquired.error();
         if (failure.code == Errc::conflict)
-            failure.hint = "while a member runs, its cluster isn't lost: raftctl status";
+            failure.hint =
+                "the member is running, so the cluster may not need recovery; check with raftctl status";
         return failure;
     }
     lock.emplace(std::move(*acquired));
     return open_member_source(files, path.string());
 }
 
-/// Two clusters would go on from the same records, and the new one may take over the member's addresses.
+/// Fails if the original cluster still has a leader and a quorum. Restoring would then fork the log, and the
+/// new cluster might take over the member's addresses.
 Result<void> check_cluster_is_lost(const Context& context, const RestoreSource& member) {
     LocatedCluster cluster;
     cluster.spec.emplace().id = member.dir.identity.cluster_id;
@@ -228,17 +244,19 @@ Result<void> check_cluster_is_lost(const Context& context, const RestoreSource& 
     if (auto spec = conf::load_cluster_spec(file.string());
         spec && spec->id == member.dir.identity.cluster_id)
         for (const conf::MemberSpec& listed : spec->members) cluster.endpoints.push_back(listed.client);
-    // Without a certificate nobody answers who asks for one; then the user alone knows.
+    // Without credentials, members that require TLS do not respond, and this check cannot detect a live
+    // cluster.
     (void)load_credentials(context, member_dir.parent_path().string());
     const ClusterView view = observe(cluster, std::min(context.timeout, kLostClusterQueryTimeout));
     if (view.leader == nullptr || !view.count_voters(&MemberView::is_connected).has_quorum()) return {};
-    return error(Errc::conflict, "the cluster isn't lost: " + format_summary(view),
-                 "raftctl start " + shell_quote(member.dir.identity.name) +
-                     " brings this member back; raftctl snapshot save FILE saves what the cluster has");
+    return error(Errc::conflict, "the original cluster is still available: " + format_summary(view),
+                 fmt::format("restart this member with raftctl start {}, or back up the cluster with raftctl "
+                             "snapshot save FILE",
+                             shell_quote(member.dir.identity.name)));
 }
 
-/// What is applied is committed, and all of a snapshot. The state is only a cache, so it is no error if it
-/// can't be read.
+/// Returns a lower bound on the member's commit index, based on its snapshot and its applied index, or
+/// std::nullopt if neither is available. The state store is only a cache, so read errors are ignored.
 std::optional<uint64_t> known_commit_index(const RestoreSource& member) {
     std::optional<uint64_t> committed;
     if (const auto& latest = member.dir.current.snapshot) committed = raw(latest->at.index);
@@ -248,7 +266,7 @@ std::optional<uint64_t> known_commit_index(const RestoreSource& member) {
     return mark && *mark ? std::max(committed, std::optional(raw((*mark)->applied.index))) : committed;
 }
 
-/// What survivors are compared by.
+/// Returns the values that an operator needs to compare surviving members.
 Json survivor_to_json(const RestoreSource& member) {
     return Json::object()
         .add("name", member.dir.identity.name)
@@ -263,15 +281,16 @@ Json survivor_to_json(const RestoreSource& member) {
 
 std::string format_survivor(const RestoreSource& member) {
     const uint64_t first = raw(member.first_lsn), next = raw(member.last.lsn_next);
-    const std::string line = member.dir.identity.name + " of " + member.dir.identity.cluster_name +
-                             ": term " + std::to_string(raw(member.last.term)) + ", last entry " +
-                             std::to_string(raw(member.last.index)) + ", " + format_record_range(first, next);
+    const std::string line = fmt::format("{} of {}: term {}, last entry {}, {}", member.dir.identity.name,
+                                         member.dir.identity.cluster_name, member.last.term,
+                                         member.last.index, format_record_range(first, next));
     const auto committed = known_commit_index(member);
-    if (!committed) return line + ", committed as far as the others know\n";
-    return line + ", committed at least up to entry " + std::to_string(*committed) + "\n";
+    if (!committed) return line + ", commit index unknown\n";
+    return fmt::format("{}, committed at least up to entry {}\n", line, *committed);
 }
 
-/// Shows what the member has, and asks: only the cluster itself could say what it lacks. Nothing: go on.
+/// Prints the extent of the member's log and asks for confirmation, because the member may lack committed
+/// records. Returns std::nullopt to proceed, or the exit code otherwise.
 std::optional<ExitCode> confirm_recovery(const Context& context, const RestoreSource& member,
                                          const RestoreOptions& options, const std::string& dir) {
     const bool is_summary = options.yes && !options.dry_run;  // otherwise the user decides based on this line
@@ -281,15 +300,17 @@ std::optional<ExitCode> confirm_recovery(const Context& context, const RestoreSo
         return finish_output(context, ExitCode::success);
     }
     print_hint(context,
-               "compare the other survivors by raftctl recover --force-new-cluster DATA_DIR --dry-run: the "
-               "one "
-               "with the highest term, then the highest last entry, has the most");
-    return confirm(context, LocatedCluster{}, {options.yes},
-                   "make a new cluster from it, in " + dir + ", without what only the other members have");
+               "compare the surviving members with raftctl recover --force-new-cluster DATA_DIR --dry-run, "
+               "and choose the member with the highest term, then the highest last entry");
+    return confirm(
+        context, LocatedCluster{}, {options.yes},
+        fmt::format(
+            "create a new cluster in {} from this member, without any records that only other members have",
+            dir));
 }
 
 Json restore_result_to_json(const RestoreSource& source, const RestoredCluster& cluster, bool is_recovery) {
-    if (is_recovery)  // there `cluster_id` is the old one's
+    if (is_recovery)  // for `recover`, `cluster_id` identifies the original cluster
         return survivor_to_json(source)
             .add("new_cluster_id", to_hex(cluster.spec.id))
             .add("new_id", raw(cluster.spec.members.front().id));
@@ -330,11 +351,10 @@ void print_restore_result(const Context& context, const RestoreSource& source, c
         print_json(json.add("folder", cluster.dir).add("genesis", genesis).add("members", members));
         return warn_about_tls(context, source);
     }
-    print_note(context, "made " + cluster.dir + ": a new cluster, id " + to_hex(cluster.spec.id) + ", of " +
-                            format_names_with_ids(cluster.spec) + ", with " +
-                            format_record_range(raw(source.first_lsn), raw(source.last.lsn_next)) + " of " +
-                            source.dir.genesis.cluster_name + " (" + to_hex(source.dir.genesis.cluster_id) +
-                            ")");
+    print_note(context, fmt::format("created {}: new cluster {} with members {} and {} from {} ({})",
+                                    cluster.dir, to_hex(cluster.spec.id), format_names_with_ids(cluster.spec),
+                                    format_record_range(raw(source.first_lsn), raw(source.last.lsn_next)),
+                                    source.dir.genesis.cluster_name, to_hex(source.dir.genesis.cluster_id)));
     warn_about_tls(context, source);
     const auto enclosing = find_enclosing_cluster();
     const bool needs_tls = !cluster.settings.tls.folder.empty() ||
@@ -342,19 +362,20 @@ void print_restore_result(const Context& context, const RestoreSource& source, c
                             locate_ca(enclosing->dir, *enclosing->spec) != CaLocation::none);
     std::string hint = "cd " + shell_quote(cluster.dir) +
                        (needs_tls ? " && raftctl tls init && raftctl start" : " && raftctl start");
-    if (options.is_single_member()) hint += "; then raftctl member add for each further member";
+    if (options.is_single_member()) hint += "; then run raftctl member add for each additional member";
     const auto& members = cluster.spec.members;
     if (std::ranges::any_of(members, [](const auto& member) { return member.data.empty(); }))
         hint +=
-            " --wait ready; do the same on the other machines, which must print the same genesis " + genesis;
+            " --wait ready; repeat the restore on the other machines, and check that each prints genesis " +
+            genesis;
     print_hint(context, hint);
 }
 
 Result<void> verify_with_progress(const Context& context, io::Files& files, const RestoreSource& source) {
     return verify_source(files, source, [&](size_t archive) {
         if (is_progress_enabled(context))
-            print_note(context, "archive " + std::to_string(archive + 1) + " of " +
-                                    std::to_string(source.backup->snapshot().archives.size()));
+            print_note(context, fmt::format("archive {} of {}", archive + 1,
+                                            source.backup->snapshot().archives.size()));
         return !is_interrupted();
     });
 }
@@ -365,7 +386,7 @@ Result<ExitCode> execute_restore(const Context& context, const RestoreOptions& o
     TRY(source, open_restore_source(options, files, lock));
     if (lock) TRY_VOID(check_cluster_is_lost(context, source));
     RestoredCluster cluster;
-    if (!options.dry_run || !options.recover) {  // before the long part
+    if (!options.dry_run || !options.recover) {  // fail early, before the slow verification
         TRY(planned, plan_restore(source, options));
         cluster = std::move(planned);
     }
@@ -377,9 +398,9 @@ Result<ExitCode> execute_restore(const Context& context, const RestoreOptions& o
     if (upto) TRY_VOID(truncate_source(files, source, *upto));
     if (const uint64_t last = raw(source.last.lsn_next) - 1;
         upto && upto->by == RestoreTarget::By::lsn && last < upto->value)
-        print_note(context, "warning: record " + options.to +
-                                " is in a batch that goes on after it, and a batch is " +
-                                "restored whole or not at all: the last record is " + std::to_string(last));
+        print_note(context, fmt::format("warning: LSN {} is not the end of its batch, and batches are "
+                                        "restored atomically; the last restored record is LSN {}",
+                                        options.to, last));
     if (lock)
         if (auto exit = confirm_recovery(context, source, options, cluster.dir)) return *exit;
     if (options.dry_run) return *confirm(context, LocatedCluster{}, {.dry_run = true}, "");
@@ -389,9 +410,9 @@ Result<ExitCode> execute_restore(const Context& context, const RestoreOptions& o
     if (!genesis && has_staging_dir) remove_tree(staging_dir_path(cluster.dir));
     if (!genesis) return genesis.error();
     if (!options.config.empty() && cluster.cluster_toml.empty())
-        print_note(context, "ids of the members in " + cluster.dir +
-                                "/cluster.toml begin after those already used: " +
-                                format_names_with_ids(cluster.spec));
+        print_note(context,
+                   fmt::format("renumbered the members in {}/cluster.toml to avoid previously used IDs: {}",
+                               cluster.dir, format_names_with_ids(cluster.spec)));
     print_restore_result(context, source, cluster, *genesis, options);
     return finish_output(context, ExitCode::success);
 }
@@ -414,13 +435,13 @@ void add_restore_flags(Command& command, RestoreOptions& options, const std::str
                                     "create this many voters on this machine; default: " + voters, {1});
     command
         .add_string("--config FILE", options.config,
-                    "the new cluster's cluster.toml, the same on all machines")
+                    "cluster.toml of the new cluster; must be identical on all machines")
         .excludes(nodes);
     command.add_string(
         "--to LSN|@TIME", options.to,
-        "only whole batches up to this LSN or @TIME; of a backup without producers and cursors");
+        "restore only complete batches up to this point; drops a backup's producers and cursors");
     command.add_number("--base-port N", options.base_port, "first port to try for --nodes", {1});
-    command.add_flag("--yes", options.yes, "don't ask for confirmation");
+    command.add_flag("--yes", options.yes, "do not ask for confirmation");
 }
 
 }  // namespace
@@ -435,32 +456,34 @@ void add_snapshot_restore(Command& snapshot) {
     RestoreOptions& options = restore.set_handler(snapshot_restore);
     restore
         .add_string("FILE", options.from,
-                    "a file made by snapshot save, or a stopped member's data directory")
+                    "a backup from `snapshot save`, or a stopped member's data directory")
         .required();
-    restore.add_string("DIR", options.dir, "folder for the new cluster; nothing may be in it").required();
-    restore.add_flag("--dry-run", options.dry_run, "only check FILE, and show what a stopped member has");
-    add_restore_flags(restore, options, "as many as there were");
+    restore.add_string("DIR", options.dir, "new or empty directory for the cluster").required();
+    restore.add_flag("--dry-run", options.dry_run,
+                     "only verify FILE; for a stopped member, also summarize its log");
+    add_restore_flags(restore, options, "the original number");
 }
 
 void add_recover(Command& raftctl) {
-    Command& recover = raftctl.add_subcommand(
-        {.name = "recover",
-         .arguments = "DATA_DIR",
-         .group = "running",
-         .summary = "create a new cluster from one member, when the quorum is lost for good",
-         .examples = "raftctl recover --force-new-cluster n1/data --dry-run\n"
-                     "raftctl recover --force-new-cluster n1/data --nodes 3 --yes"});
+    Command& recover =
+        raftctl.add_subcommand({.name = "recover",
+                                .arguments = "DATA_DIR",
+                                .group = "running",
+                                .summary = "create a new cluster from one member after permanent quorum loss",
+                                .examples = "raftctl recover --force-new-cluster n1/data --dry-run\n"
+                                            "raftctl recover --force-new-cluster n1/data --nodes 3 --yes"});
     RestoreOptions& options = recover.set_handler(snapshot_restore, {.recover = true});
-    recover.add_string("DATA_DIR", options.from, "of a stopped member, such as n1/data").required();
+    recover.add_string("DATA_DIR", options.from, "data directory of a stopped member, such as n1/data")
+        .required();
     recover
         .add_flag("--force-new-cluster", options.force_new_cluster,
-                  "accept that what only the lost members had is gone, and that clients must reconnect")
+                  "acknowledge that records may be lost and that clients must reconnect")
         .required();
     recover.add_string("--into DIR", options.dir,
-                       "folder for the new cluster; default: the old one's name with -recovered");
+                       "directory for the new cluster; default: the old directory plus -recovered");
     recover.add_flag("--dry-run", options.dry_run,
-                     "only show term, last entry and commit, to compare survivors");
-    add_restore_flags(recover, options, "that member alone, at its old addresses");
+                     "only show the term, last entry and commit index, to compare survivors");
+    add_restore_flags(recover, options, "only this member, at its old addresses");
 }
 
 }  // namespace raftd::cli

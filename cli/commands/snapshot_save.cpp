@@ -1,8 +1,9 @@
-// `raftctl snapshot save`: a snapshot of everything that was committed, from one member, as one file.
+// `raftctl snapshot save`: downloads a snapshot of all committed entries from one member into a backup file.
 #include <unistd.h>
 
 #include <filesystem>
 
+#include "base/format.h"
 #include "base/uuid.h"
 #include "cli/cluster/observe.h"
 #include "cli/cluster/snapshots.h"
@@ -22,14 +23,14 @@ namespace raftd::cli {
 namespace {
 
 struct SaveOptions {
-    std::string file;  // `-`: standard output
-    std::string node;  // of this member; empty: the first that answers
+    std::string file;  // `-` selects standard output
+    std::string node;  // member to download from; empty selects any available member
     bool force = false;
 };
 
 constexpr Duration kBackupPollInterval = milliseconds(100), kFirstBackupTimeout = seconds(2);
 
-/// That of the member named, or all.
+/// Returns the client address of `node`, or all endpoints if `node` is empty.
 Result<std::vector<std::string>> backup_endpoints(const Context& context, const LocatedCluster& cluster,
                                                   const std::string& node) {
     if (node.empty()) return cluster.endpoints;
@@ -37,7 +38,8 @@ Result<std::vector<std::string>> backup_endpoints(const Context& context, const 
     return std::vector{address};
 }
 
-/// Pins the member's snapshot, once that has all that was committed when `index` was asked for.
+/// Waits up to `timeout` for the member to have a snapshot at `index` or later, and pins that snapshot for
+/// download.
 Result<pb::BackupStarted> begin_backup(const LocatedCluster& cluster, MemberConnection& connection,
                                        uint64_t index, const std::string& node, Duration timeout) {
     pb::Request request;
@@ -46,14 +48,14 @@ Result<pb::BackupStarted> begin_backup(const LocatedCluster& cluster, MemberConn
     for (;;) {
         TRY(response, query_member(connection, request));
         if (response.has_backup_started()) return std::move(*response.mutable_backup_started());
-        if (!response.has_error()) return error(Errc::too_new, "the member doesn't support backups");
+        if (!response.has_error()) return error(Errc::too_new, "the member does not support backups");
         const bool is_retryable = static_cast<Errc>(response.error().code()) == Errc::unavailable;
         if (!is_retryable || deadline.has_expired()) return decode_error(response.error());
         const auto unwritable =
             node.empty() ? std::map<std::string, std::string>() : find_unwritable_members(cluster);
         if (const auto match = unwritable.find(node); match != unwritable.end())
             return error(Errc::unavailable, response.error().message() + ": " + match->second,
-                         "raftctl snapshot save without --node takes it from another member");
+                         "omit --node to save the backup from another member");
         if (!sleep_interruptibly(kBackupPollInterval)) return error(Errc::failed, "interrupted");
     }
 }
@@ -63,7 +65,8 @@ struct BackupSession {
     pb::BackupStarted info;
 };
 
-/// Each member has that snapshot in a moment, unless it is in trouble: then another one will do.
+/// Starts a backup on the first member that is ready. A healthy member has the snapshot almost immediately,
+/// so the first pass uses a short timeout to skip unhealthy members.
 Result<BackupSession> begin_backup_on_any(const Context& context, const LocatedCluster& cluster,
                                           uint64_t index, const std::string& node) {
     TRY(endpoints, backup_endpoints(context, cluster, node));
@@ -103,12 +106,13 @@ Result<void> download_backup(const Context& context, MemberConnection& connectio
         TRY_VOID(fetch.on_response(response));
         if (is_progress_enabled(context) && fetch.bytes_received() - reported_bytes > total_bytes / 100) {
             reported_bytes = fetch.bytes_received();
-            print_note(context, format_bytes(reported_bytes) + " of " + format_bytes(total_bytes));
+            print_note(context,
+                       fmt::format("{} of {}", format_bytes(reported_bytes), format_bytes(total_bytes)));
         }
     }
     pb::Request end;
     end.mutable_end_backup()->set_id(fetch.info().id());
-    (void)query_member(connection, end);  // all of it is here
+    (void)query_member(connection, end);  // the download is complete, so a failure is harmless
     return {};
 }
 
@@ -120,7 +124,7 @@ void print_backup_result(const Context& context, const std::string& path, const 
         std::memcpy(hash.data(), bytes.data(), hash.size());
         return snapshot::to_hex(hash);
     }();
-    const uint64_t archives = std::max(info.files(), 3u) - 3;  // the others: manifest, genesis, state
+    const uint64_t archives = std::max(info.files(), 3u) - 3;  // excludes the manifest, genesis and state
     if (context.output != Output::text && path != "-") {
         Json json = Json::object();
         json.add("file", path).add("member", info.member());
@@ -129,10 +133,9 @@ void print_backup_result(const Context& context, const std::string& path, const 
         print_json(json);
         return;
     }
-    const std::string text = path + ": " + format_record_range(info.first_lsn(), info.lsn() + 1) +
-                             ", index " + std::to_string(info.index()) + ", " +
-                             format_count(archives, "archive") + ", " + format_bytes(file.bytes()) +
-                             ", from " + info.member();
+    const std::string text = fmt::format(
+        "{}: {}, index {}, {}, {}, from {}", path, format_record_range(info.first_lsn(), info.lsn() + 1),
+        info.index(), format_count(archives, "archive"), format_bytes(file.bytes()), info.member());
     for (const std::string& line : {text, "sha256 " + digest})
         if (path == "-")
             print_note(context, line);
@@ -150,7 +153,7 @@ ExitCode snapshot_save(const Context& context, const SaveOptions& options) {
     if (!cluster) return fail(context, cluster.error());
     const bool to_stdout = options.file == "-";
     if (to_stdout && ::isatty(STDOUT_FILENO) != 0)
-        return fail(context, error(Errc::bad_input, "a backup can't be written to a terminal",
+        return fail(context, error(Errc::bad_input, "cannot write a backup to a terminal",
                                    "raftctl snapshot save FILE"));
     io::asio::FileTable table;
     OwnerFiles files(table);
@@ -163,15 +166,15 @@ ExitCode snapshot_save(const Context& context, const SaveOptions& options) {
     std::error_code ec;
     if (!to_stdout && std::filesystem::exists(*path, ec)) {
         if (!options.force)
-            return fail(context, error(Errc::conflict, options.file + " exists already",
-                                       "--force replaces an older backup once the new one is complete"));
+            return fail(context, error(Errc::conflict, options.file + " already exists",
+                                       "use --force to replace an existing backup"));
         if (!std::filesystem::is_empty(*path, ec) && !snapshot::looks_like_backup(files, path->string()))
-            return fail(context,
-                        error(Errc::conflict, options.file + " isn't a backup, so --force doesn't replace it",
-                              "raftctl snapshot save FILE with a name that is free"));
+            return fail(context, error(Errc::conflict,
+                                       options.file + " is not a backup, so --force will not replace it",
+                                       "choose a different file name"));
     }
-    // This gives the clearest error. The connection isn't kept: an idle one may be closed while we wait for
-    // the snapshot.
+    // Check reachability first, because that gives the clearest error. Do not keep the connection: the member
+    // may close it as idle during the wait for the snapshot.
     auto endpoints = backup_endpoints(context, *cluster, options.node);
     if (!endpoints) return fail_backup(context, endpoints.error());
     const std::optional<ClusterId> cluster_id = known_cluster_id(*cluster);
@@ -180,9 +183,8 @@ ExitCode snapshot_save(const Context& context, const SaveOptions& options) {
     auto index = begin_snapshot(context, *cluster);
     if (!index) return fail(context, index.error());
     if (*index == 0)
-        return fail(context,
-                    error(Errc::not_found, "nothing has been appended yet, so there is nothing to save",
-                          "raftctl append"));
+        return fail(context, error(Errc::not_found, "cannot save a backup because the log is empty",
+                                   "raftctl append"));
     auto session = begin_backup_on_any(context, *cluster, *index, options.node);
     if (!session) return fail_backup(context, session.error());
     const pb::BackupStarted& info = session->info;
@@ -213,13 +215,13 @@ ExitCode snapshot_save(const Context& context, const SaveOptions& options) {
 void add_snapshot_save(Command& snapshot) {
     Command& info = snapshot.add_subcommand(
         {.name = "save",
-         .summary = "save everything committed as one tar, while the cluster runs",
+         .summary = "back up a running cluster to a tar file",
          .examples = "raftctl snapshot save backup.tar\n"
                      "raftctl snapshot save - --node n2 | ssh vault 'cat > backup.tar'"});
     SaveOptions& options = info.set_handler(snapshot_save);
-    info.add_string("FILE", options.file, "a new file, or `-` for standard output").required();
-    info.add_string("--node NAME", options.node, "save from this member; default: any that has everything");
-    info.add_flag("--force", options.force, "replace FILE, an older backup, once the new one is complete");
+    info.add_string("FILE", options.file, "file to create, or `-` for standard output").required();
+    info.add_string("--node NAME", options.node, "member to download from; default: any up-to-date member");
+    info.add_flag("--force", options.force, "replace an existing backup after the new one is complete");
 }
 
 }  // namespace raftd::cli

@@ -1,6 +1,7 @@
-// `raftctl start`: the daemons of this machine's members.
+// `raftctl start`: starts the daemons and gateways of the local members.
 #include <algorithm>
 
+#include "base/format.h"
 #include "cli/cluster/gateways.h"
 #include "cli/cluster/observe.h"
 #include "cli/cluster/query.h"
@@ -22,7 +23,7 @@ namespace {
 enum class StartWait : uint8_t { leader, ready, none };
 
 struct StartOptions {
-    std::vector<std::string> nodes;  // empty: all that are local
+    std::vector<std::string> nodes;  // empty selects all local members
     StartWait wait = StartWait::leader;
     bool foreground = false;
 };
@@ -34,12 +35,13 @@ constexpr size_t kStartLogLines = 8, kRefusalLogLines = 50;
 struct StartPlan {
     LocatedCluster cluster;
     std::string daemon;
-    std::vector<LocalMember> stopped;                    // to be started
-    std::vector<std::pair<LocalMember, pid_t>> running;  // already so
-    std::optional<ClusterDirLock> lock;  // until all are launched: two at once would start each twice
+    std::vector<LocalMember> stopped;                    // members to start
+    std::vector<std::pair<LocalMember, pid_t>> running;  // members that are already running
+    std::optional<ClusterDirLock> lock;  // prevents concurrent commands from starting a member twice
 };
 
-/// Someone may be known to the cluster, or have a folder here, without being in cluster.toml.
+/// Returns the error for a member that cluster.toml does not list. The message depends on whether the cluster
+/// knows the member and whether the member has a local directory.
 Error unlisted_member_error(const LocatedCluster& cluster, const std::string& name) {
     const std::string& cluster_name = cluster.spec->name;
     const ClusterView view = observe(cluster, kStartQueryTimeout);
@@ -49,26 +51,26 @@ Error unlisted_member_error(const LocatedCluster& cluster, const std::string& na
     for (const MemberView& member : view.members)
         if (member.name == name)
             return error(Errc::not_found,
-                         name + " is a member of " + cluster_name + ", at " + member.client + ", and " +
-                             cluster.file + " doesn't have it",
+                         fmt::format("{} is a member of {} at {}, but is not listed in {}", name,
+                                     cluster_name, member.client, cluster.file),
                          local_match == on_disk.end()
-                             ? "on its machine: raftctl start " + name
+                             ? "on the member's machine, run raftctl start " + name
                              : "raftctl member apply --rebase && raftctl start " + name);
     for (const LocalMember& former : on_disk)
         if (former.spec.name == name)
-            return error(
-                Errc::not_found,
-                name + " was removed from " + cluster_name + ", or never added; its folder is " + former.dir,
-                "raftctl member list");
+            return error(Errc::not_found,
+                         fmt::format("{} was removed from {} or was never added; its directory is {}", name,
+                                     cluster_name, former.dir),
+                         "raftctl member list");
     std::string names;
     for (const conf::MemberSpec& member : cluster.spec->members)
         names += (names.empty() ? "" : ", ") + member.name;
     return error(Errc::not_found,
-                 "no member of " + cluster_name + " is called `" + name + "`; there is " + names,
+                 fmt::format("{} has no member named `{}`; the members are {}", cluster_name, name, names),
                  conf::is_valid_name(name) ? "raftctl member add " + name + " --local" : "raftctl status");
 }
 
-/// Checks everything before anything is started.
+/// Locks the cluster directory and runs all preflight checks. Does not start any process.
 Result<StartPlan> make_start_plan(const Context& context, const StartOptions& options) {
     StartPlan plan;
     TRY(cluster, find_local_cluster(context));
@@ -103,18 +105,18 @@ Result<StartPlan> make_start_plan(const Context& context, const StartOptions& op
 }
 
 Error early_exit_error(const LaunchedProcess& launched) {
-    constexpr int kBadConfiguration = 2;  // the one exit code that both programs share
+    constexpr int kBadConfiguration = 2;  // the only exit code that raftd and raftctl share
     std::vector<std::string> lines = read_log_since_launch(launched, kStartLogLines);
-    std::string text = launched.member.spec.name + " ended at once with exit code " +
-                       std::to_string(*launched.exit_code) + "; the end of " + log_location(launched.member) +
-                       ":";
+    std::string text = fmt::format(
+        "{} exited during startup with exit code {}; last lines of {}:", launched.member.spec.name,
+        *launched.exit_code, log_location(launched.member));
     for (const std::string& line : lines) text += "\n    " + escape_unprintable(line);
     std::string hint = find_exit_reason(lines).hint;
     return error(*launched.exit_code == kBadConfiguration ? Errc::bad_input : Errc::failed, text,
-                 hint.empty() ? "raftctl doctor looks at disk, ports, limits and settings" : hint);
+                 hint.empty() ? "run raftctl doctor to check the disk, ports, limits and settings" : hint);
 }
 
-/// All that have ended, as one error.
+/// Returns one error that describes all launched daemons that have exited, or std::nullopt if none has.
 std::optional<Error> find_early_exits(std::vector<LaunchedProcess>& launched) {
     std::optional<Error> combined;
     for (LaunchedProcess& daemon : launched) {
@@ -129,14 +131,15 @@ std::optional<Error> find_early_exits(std::vector<LaunchedProcess>& launched) {
     return combined;
 }
 
-/// By the leader's configuration.
+/// Returns true if the leader's configuration includes the daemon's member. Requires `view.leader`.
 bool is_in_configuration(const ClusterView& view, const LaunchedProcess& daemon) {
     return std::ranges::any_of(view.leader->status->members(), [&](const pb::MemberInfo& member) {
         return member.id() == raw(daemon.member.spec.id);
     });
 }
 
-/// By its id: the member that it is to replace has its name, too. Null: it doesn't answer.
+/// Returns the daemon's entry in `view`, or nullptr if the daemon did not respond. Matches by ID, because a
+/// replacement has the same name as the member that it replaces.
 const MemberView* find_launched_member(const ClusterView& view, const LaunchedProcess& daemon) {
     for (const auto* list : {&view.members, &view.non_members})
         for (const MemberView& member : *list)
@@ -144,7 +147,7 @@ const MemberView* find_launched_member(const ClusterView& view, const LaunchedPr
     return nullptr;
 }
 
-/// Whether all that was started answers and (if a leader is asked for) is connected to one.
+/// Returns true if all launched daemons respond and, if `needs_leader` is set, have joined a leader.
 bool is_start_complete(const ClusterView& view, const std::vector<LaunchedProcess>& launched,
                        bool needs_leader) {
     if (needs_leader && view.leader == nullptr) return false;
@@ -155,7 +158,7 @@ bool is_start_complete(const ClusterView& view, const std::vector<LaunchedProces
     });
 }
 
-/// Can a leader come from the members of this machine that run, and those elsewhere?
+/// Returns true if the running local voters and all remote voters together form a majority.
 bool can_form_quorum(const StartPlan& plan, const std::vector<LaunchedProcess>& launched) {
     size_t voters = 0, possible = 0;
     auto local = local_members(plan.cluster, {});
@@ -164,7 +167,10 @@ bool can_form_quorum(const StartPlan& plan, const std::vector<LaunchedProcess>& 
         ++voters;
         bool is_local = false, is_running = false;
         for (const LocalMember& candidate : local ? *local : std::vector<LocalMember>{})
-            if (candidate.spec.name == member.name) is_local = true, is_running = running_pid(candidate) != 0;
+            if (candidate.spec.name == member.name) {
+                is_local = true;
+                is_running = running_pid(candidate) != 0;
+            }
         for (const LaunchedProcess& daemon : launched)
             is_running = is_running || daemon.member.spec.name == member.name;
         possible += !is_local || is_running;
@@ -172,7 +178,7 @@ bool can_form_quorum(const StartPlan& plan, const std::vector<LaunchedProcess>& 
     return possible * 2 > voters;
 }
 
-/// A member lets in anyone who may use its socket, whatever certificates the cluster has.
+/// Returns true if the member responds on its admin socket, which does not require a certificate.
 bool is_responding(const LocalMember& member) {
     pb::Request request;
     request.mutable_status();
@@ -180,25 +186,27 @@ bool is_responding(const LocalMember& member) {
     return query_each({socket}, request, kStartQueryTimeout).front().response.has_value();
 }
 
-/// What a daemon refuses, it refuses at once, and then it ends: until it answers, it hasn't started.
+/// Waits until every launched daemon responds or exits, and fails if any has exited. A daemon that rejects
+/// its settings or data exits before it responds.
 Result<void> wait_until_responding(const Context& context, std::vector<LaunchedProcess>& launched) {
     const Deadline deadline(context.timeout);
-    std::optional<Deadline> settling;  // since one ended: others may end in a moment
+    std::optional<Deadline> settling;  // starts at the first exit, to collect further exits
     while (true) {
         const auto exit_error = find_early_exits(launched);
         if (exit_error && !settling) settling.emplace(kSettleTime);
         const bool is_settled = std::ranges::all_of(launched, [](const LaunchedProcess& daemon) {
             return daemon.exit_code || is_responding(daemon.member);
         });
-        // With a long log it takes a while, and that is no failure.
+        // A timeout is not a failure, because opening a large log can take a long time.
         if (is_settled || deadline.has_expired() || (settling && settling->has_expired()))
             return exit_error ? Result<void>(*exit_error) : Result<void>();
         if (!sleep_interruptibly(kStartPollInterval))
-            return error(Errc::failed, "interrupted; the members that were started keep running");
+            return error(Errc::failed, "interrupted; the members that were started are still running");
     }
 }
 
-/// Why a member that runs isn't let in by the others; empty: they haven't refused it.
+/// Returns the reason why the other members reject the running daemon, or std::nullopt if they have not
+/// rejected it.
 std::optional<Error> find_join_refusal(const StartPlan& plan, const ClusterView& view,
                                        const LaunchedProcess& daemon) {
     const std::string &name = daemon.member.spec.name, &cluster_name = plan.cluster.spec->name;
@@ -208,7 +216,8 @@ std::optional<Error> find_join_refusal(const StartPlan& plan, const ClusterView&
             if (finding.cause == "not_a_member" && finding.member == name && member != nullptr &&
                 !was_removed(*member))
                 return error(Errc::conflict, finding.message, finding.hint);
-        return error(Errc::conflict, name + " runs, but was removed from " + cluster_name,
+        return error(Errc::conflict,
+                     fmt::format("{} is running, but was removed from {}", name, cluster_name),
                      "raftctl stop " + name);
     }
     const ExitReason refusal = find_peer_refusal(read_log_since_launch(daemon, kRefusalLogLines));
@@ -216,26 +225,29 @@ std::optional<Error> find_join_refusal(const StartPlan& plan, const ClusterView&
     const auto settings = conf::load_node_settings(daemon.member.config_file());
     if (settings && settings->tls.folder.empty() &&
         locate_ca(plan.cluster.dir, *plan.cluster.spec) != CaLocation::none)
-        return error(Errc::denied,
-                     name + " runs without a certificate, and the others of " + cluster_name +
-                         " let in only who shows one",
-                     "raftctl tls init && raftctl restart " + name);
-    return error(Errc::conflict, name + " runs, but another member refuses it: " + refusal.message,
+        return error(
+            Errc::denied,
+            fmt::format("{} is running without a certificate, but the other members of {} require one", name,
+                        cluster_name),
+            "raftctl tls init && raftctl restart " + name);
+    return error(Errc::conflict,
+                 fmt::format("{} is running, but another member rejects it: {}", name, refusal.message),
                  refusal.hint);
 }
 
-/// What keeps the members from being ready, and will do so for as long as we wait.
+/// Returns a problem that prevents the members from becoming ready and that waiting will not resolve, if
+/// there is one.
 std::optional<Error> find_permanent_failure(const StartPlan& plan, const ClusterView& view,
                                             const std::vector<LaunchedProcess>& launched) {
-    // Members that run without certificates yet are waited for: they may be restarted one after the other.
+    // Keep waiting for members that do not use TLS yet, because they may be restarted one at a time.
     if (Error denied = denial_or({});
         denied.code == Errc::denied && denied.reason != Reason::tls_unsupported) {
-        denied.message = "the members run, but can't be asked whether they are well: " + denied.message;
+        denied.message = "the members are running, but their status cannot be queried: " + denied.message;
         return denied;
     }
     for (const LaunchedProcess& daemon : launched)
         if (auto refusal = find_join_refusal(plan, view, daemon)) return refusal;
-    // A leader that can't write down whom it meets lets nobody in.
+    // A leader that cannot persist the identity of a new peer rejects that peer.
     if (view.leader != nullptr)
         if (const AlarmInfo* alarm = find_write_alarm(*view.leader);
             alarm != nullptr && alarm->kind == AlarmKind::log_removed)
@@ -243,24 +255,28 @@ std::optional<Error> find_permanent_failure(const StartPlan& plan, const Cluster
     for (const auto& [member, process] : plan.running)
         for (const MemberView& observed : view.members)
             if (observed.name == member.spec.name && !observed.status && is_responding(member))
-                return error(Errc::conflict,
-                             observed.name + " runs, but not with what its files say now: " +
-                                 observed.client + ": " + observed.failure,
-                             observed.is_wrong_cluster ? kWrongClusterHint : "raftctl restart");
+                return error(
+                    Errc::conflict,
+                    fmt::format("{} is running, but does not match its current configuration files: {}: {}",
+                                observed.name, observed.client, observed.failure),
+                    observed.is_wrong_cluster ? kWrongClusterHint : "raftctl restart");
     return std::nullopt;
 }
 
-/// The voters that a leader needs and that don't answer: "n2 and n3 (connection refused)"; empty: enough do.
+/// Describes the voters that do not respond, such as "n2, n3 (connection refused)". Returns an empty string
+/// if a quorum responds.
 std::string describe_missing_voters(const ClusterView& view) {
     if (view.count_voters_up().has_quorum()) return "";
     std::string names, reason;
     for (const MemberView& member : view.members)
-        if (member.is_voter && !member.status)
-            names += (names.empty() ? "" : ", ") + member.name, reason = member.failure;
-    return names + " (" + reason + ")";
+        if (member.is_voter && !member.status) {
+            names += (names.empty() ? "" : ", ") + member.name;
+            reason = member.failure;
+        }
+    return fmt::format("{} ({})", names, reason);
 }
 
-/// Whether those that don't answer are members of other machines.
+/// Returns true if no unresponsive member belongs to this machine.
 bool are_missing_members_remote(const StartPlan& plan, const ClusterView& view) {
     return std::ranges::all_of(view.members, [&](const MemberView& member) {
         const conf::MemberSpec* listed = conf::find_member(*plan.cluster.spec, member.name);
@@ -272,7 +288,7 @@ Result<ClusterView> wait_until_started(const Context& context, const StartPlan& 
                                        std::vector<LaunchedProcess>& launched, StartWait wait_mode) {
     const bool needs_leader = wait_mode == StartWait::leader && can_form_quorum(plan, launched);
     const Deadline deadline(context.timeout);
-    std::optional<Deadline> settling;  // since there was a cause; it may be over in a moment
+    std::optional<Deadline> settling;  // grace period, in case an apparent failure is transient
     bool has_announced = false;
     while (true) {
         if (auto exit_error = find_early_exits(launched)) return *exit_error;
@@ -284,19 +300,21 @@ Result<ClusterView> wait_until_started(const Context& context, const StartPlan& 
         if (cause && (settling->has_expired() || deadline.has_expired())) return *cause;
         const std::string missing = describe_missing_voters(view);
         if (!cause && !missing.empty() && !has_announced && is_start_complete(view, launched, false)) {
-            print_note(context,
-                       "waiting for a leader: it needs votes of members that don't answer: " + missing);
+            print_note(
+                context,
+                "waiting for a leader; the election needs votes from members that are not responding: " +
+                    missing);
             has_announced = true;
         }
         if (deadline.has_expired())
             return error(Errc::unavailable, error_reason(view),
-                         (needs_leader ? "no leader within " : "not ready within ") +
-                             format_duration(context.timeout) + ": " + format_summary(view),
+                         fmt::format("{} within {}: {}", needs_leader ? "no leader" : "not ready",
+                                     format_duration(context.timeout), format_summary(view)),
                          has_announced && are_missing_members_remote(plan, view)
-                             ? "on their machines: raftctl start"
+                             ? "run raftctl start on the other machines"
                              : "raftctl why");
         if (!sleep_interruptibly(kStartPollInterval))
-            return error(Errc::failed, "interrupted; the members that were started keep running");
+            return error(Errc::failed, "interrupted; the members that were started are still running");
     }
 }
 
@@ -304,12 +322,12 @@ void print_started_note(const Context& context, const StartPlan& plan,
                         const std::vector<LaunchedProcess>& launched) {
     std::string line;
     for (const auto& [member, pid] : plan.running)
-        line += (line.empty() ? "" : "  ") + member.spec.name + " already runs (pid " +
-                (pid > 0 ? std::to_string(pid) : std::string("unknown")) + ")";
+        line += fmt::format("{}{} is already running (pid {})", line.empty() ? "" : "  ", member.spec.name,
+                            pid > 0 ? std::to_string(pid) : "unknown");
     for (const LaunchedProcess& daemon : launched)
         if (!daemon.exit_code)
-            line += (line.empty() ? "" : "  ") + daemon.member.spec.name + " started (pid " +
-                    std::to_string(daemon.pid) + ")";
+            line += fmt::format("{}{} started (pid {})", line.empty() ? "" : "  ", daemon.member.spec.name,
+                                daemon.pid);
     if (!line.empty()) print_note(context, line);
 }
 
@@ -336,12 +354,15 @@ void print_started_json(const StartPlan& plan, const std::vector<LaunchedProcess
 
 ExitCode run_in_foreground(const Context& context, const StartPlan& plan) {
     if (plan.stopped.empty())
-        return fail(context, error(Errc::conflict, plan.running.front().first.spec.name + " already runs",
-                                   "raftctl stop " + plan.running.front().first.spec.name));
+        return fail(context,
+                    error(Errc::conflict, plan.running.front().first.spec.name + " is already running",
+                          "raftctl stop " + plan.running.front().first.spec.name));
     if (plan.stopped.size() != 1)
-        return fail(context, error(Errc::bad_input,
-                                   "--foreground runs one member, not " + std::to_string(plan.stopped.size()),
-                                   "raftctl start " + plan.stopped.front().spec.name + " --foreground"));
+        return fail(context,
+                    error(Errc::bad_input,
+                          fmt::format("--foreground requires exactly one member, but {} were selected",
+                                      plan.stopped.size()),
+                          "raftctl start " + plan.stopped.front().spec.name + " --foreground"));
     supervise_gateway(context, plan.cluster, plan.stopped.front());
     return fail(context, exec_daemon(plan.daemon, plan.stopped.front()));
 }
@@ -353,7 +374,8 @@ GatewayUrls start_planned_gateways(const Context& context, const StartPlan& plan
     return start_gateways(context, plan.cluster, names, running);
 }
 
-/// Those that run are used meanwhile, also over HTTP.
+/// Reports `failure`. If any member is running, first starts the gateways, so that the member is usable over
+/// HTTP.
 ExitCode fail_start(const Context& context, const StartPlan& plan,
                     const std::vector<LaunchedProcess>& launched, const std::vector<std::string>& names,
                     const Error& failure) {
@@ -378,7 +400,7 @@ ExitCode run_start(const Context& context, const StartOptions& options) {
     }
     plan->lock.reset();
     const auto responded = wait_until_responding(context, launched);
-    std::ranges::for_each(launched, poll_exit);  // by now systemd knows its process, too
+    std::ranges::for_each(launched, poll_exit);  // also picks up the PIDs of daemons started by systemd
     if (context.output == Output::text) print_started_note(context, *plan, launched);
     if (!responded) return fail_start(context, *plan, launched, options.nodes, responded.error());
     if (options.wait == StartWait::none) {
@@ -406,11 +428,11 @@ void add_start(Command& raftctl) {
                                                .summary = "start this machine's members",
                                                .examples = "raftctl start\nraftctl start n2 --wait ready"});
     StartOptions& options = command.set_handler(run_start);
-    command.add_string("NODE", options.nodes, "members; default: all on this machine");
+    command.add_string("NODE", options.nodes, "members to start; default: all on this machine");
     command.add_choice(
         "--wait", options.wait,
         {{"leader", StartWait::leader}, {"none", StartWait::none}, {"ready", StartWait::ready}},
-        "wait until there is a leader (default), until members are ready, or only until they run");
+        "wait for a leader (default), for the members to be ready, or only for startup");
     command.add_flag("--foreground", options.foreground,
                      "run one member in the foreground, together with its gateway");
 }

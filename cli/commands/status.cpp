@@ -1,8 +1,9 @@
-// `raftctl status`: who leads, who is up, and how far each member is.
+// `raftctl status`: shows the leader and each member's state and replication progress.
 #include <unistd.h>
 
 #include <algorithm>
 
+#include "base/format.h"
 #include "cli/cluster/gateways.h"
 #include "cli/cluster/observe.h"
 #include "cli/framework/deadline.h"
@@ -16,7 +17,7 @@ namespace {
 
 struct StatusOptions {
     bool watch = false;
-    bool check = false;  // exit by the state: 10 when a member is missing, too
+    bool check = false;  // also exit with code 10 if the cluster is degraded
 };
 
 constexpr Duration kStatusQueryTimeout = seconds(2), kWatchInterval = seconds(1);
@@ -54,7 +55,7 @@ StatusRow member_status_row(const MemberView& member) {
             {notes, tone}};
 }
 
-/// Lines for people. Where they are too long for the terminal, the notes come below the table.
+/// Formats the status as a table. If the table is wider than `width`, moves the notes below the table.
 std::string format_status(const ClusterView& view, bool color, size_t width) {
     std::vector<StatusRow> rows = {{"MEMBER", "ROLE", "STATE", "TERM", "COMMIT", "LAG", "WAL", "ADDRESS"}};
     for (const MemberView& member : view.members) rows.push_back(member_status_row(member));
@@ -72,7 +73,8 @@ std::string format_status(const ClusterView& view, bool color, size_t width) {
            format_colored_summary(view, color) + "\n";
 }
 
-/// Without --check only what keeps appends from being taken is a failure.
+/// Returns the exit code for `view`. Without --check, the command fails only if the cluster cannot accept
+/// appends.
 ExitCode status_exit_code(const ClusterView& view, bool check) {
     return check || !view.refusal_name.empty() ? to_exit_code(cluster_error_code(view)) : ExitCode::success;
 }
@@ -82,16 +84,17 @@ ExitCode print_status(const Context& context, const LocatedCluster& cluster, con
     if (is_interrupted()) return ExitCode::interrupted;
     if (view.members.empty())
         return fail(context,
-                    denial_or(error(Errc::unreachable,
-                                    "no endpoint answered: " + view.failed_endpoints.front().endpoint + ": " +
-                                        view.failed_endpoints.front().result,
-                                    "raftctl --cluster PATH status asks all members of a cluster.toml")),
+                    denial_or(error(
+                        Errc::unreachable,
+                        fmt::format("no endpoint responded: {}: {}", view.failed_endpoints.front().endpoint,
+                                    view.failed_endpoints.front().result),
+                        "use raftctl --cluster PATH status to query all members in a cluster.toml")),
                     view.failed_endpoints);
     if (context.output != Output::text) {
         print_json(to_json(view));
         return status_exit_code(view, options.check);
     }
-    if (options.check && context.quiet && !options.watch) {  // a job that runs this speaks of trouble alone
+    if (options.check && context.quiet && !options.watch) {  // for cron jobs: print only problems
         const Errc code = cluster_error_code(view);
         return code == Errc::ok ? ExitCode::success
                                 : fail(context, error(code, error_reason(view), format_summary(view),
@@ -127,14 +130,14 @@ void add_status(Command& raftctl) {
     Command& command =
         raftctl.add_subcommand({.name = "status",
                                 .group = "everyday",
-                                .summary = "show who leads, who is up and how far each member is",
+                                .summary = "show the leader and each member's state and progress",
                                 .examples = "raftctl status\n"
                                             "raftctl status --check && echo all members are up"});
     StatusOptions& options = command.set_handler(run_status);
     command.add_flag("--watch", options.watch,
                      "repeat every second; on a terminal, show the live view of `top`");
     command.add_flag("--check", options.check,
-                     "exit with 10 also if a member or gateway is down; with -q, print only trouble");
+                     "exit with code 10 if a member or gateway is down; with -q, print only problems");
 }
 
 }  // namespace raftd::cli

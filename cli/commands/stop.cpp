@@ -1,4 +1,5 @@
-// `raftctl stop`: ends the daemons of this machine's members.
+// `raftctl stop`: stops the daemons and gateways of the local members.
+#include "base/format.h"
 #include "cli/cluster/confirm.h"
 #include "cli/cluster/gateways.h"
 #include "cli/cluster/observe.h"
@@ -16,7 +17,7 @@ struct StopOptions {
     bool kill = false;
 };
 
-/// A majority of the voters has to run, or nothing is committed.
+/// Warns if some voters are still running, but too few to commit appends.
 void warn_if_quorum_lost(const Context& context, const LocatedCluster& cluster) {
     const ClusterView view = observe(cluster, kStopQueryTimeout);
     const VoterCount up = view.count_voters_up();
@@ -31,14 +32,14 @@ void warn_if_quorum_lost(const Context& context, const LocatedCluster& cluster) 
         return print_hint(context, "raftctl why");
     }
     const size_t needed = up.quorum() - up.matching;
-    print_note(context, std::to_string(up.matching) + " of " + std::to_string(up.total) +
-                            (up.matching == 1 ? " voters runs" : " voters run") + ": appends wait until " +
-                            (needed == 1 ? "another one is" : std::to_string(needed) + " more are") +
-                            " started");
+    print_note(context, fmt::format("{} of {} voters {} running; appends will block until {} more {} started",
+                                    up.matching, up.total, up.matching == 1 ? "is" : "are", needed,
+                                    needed == 1 ? "is" : "are"));
     if (const std::string step = next_step_hint(view, cluster); !step.empty()) print_hint(context, step);
 }
 
-/// Those named may have left the cluster, and cluster.toml; or that has their folder wrong.
+/// Returns the local members selected by `names`. Also searches the member directories on disk, because a
+/// named member may have been removed from cluster.toml, or the file may list the wrong directory.
 Result<std::vector<LocalMember>> members_to_stop(const LocatedCluster& cluster,
                                                  std::vector<std::string> names) {
     const std::vector<LocalMember> on_disk = scan_member_dirs(cluster);
@@ -81,7 +82,7 @@ ExitCode run_stop(const Context& context, const StopOptions& options) {
         for (const auto* names : {&*stopped, &*stopped_gateways})
             for (const std::string& name : *names) print_verbose(context, name + " stopped");
         if (stopped->empty() && stopped_gateways->empty())
-            print_note(context, "nothing runs here");
+            print_note(context, "nothing is running on this machine");
         else if (!stopped->empty())
             warn_if_quorum_lost(context, *cluster);
         return ExitCode::success;
@@ -99,8 +100,9 @@ void add_stop(Command& raftctl) {
                                                .summary = "stop this machine's members",
                                                .examples = "raftctl stop\nraftctl stop n2 --kill"});
     StopOptions& options = command.set_handler(run_stop);
-    command.add_string("NODE", options.nodes, "members; default: all on this machine");
-    command.add_flag("--kill", options.kill, "stop at once, like a crash; acknowledged records are safe");
+    command.add_string("NODE", options.nodes, "members to stop; default: all on this machine");
+    command.add_flag("--kill", options.kill,
+                     "stop immediately, as in a crash; acknowledged records are safe");
 }
 
 }  // namespace raftd::cli

@@ -1,8 +1,9 @@
-// `raftctl tail`: the last records, a range of them, or all that come.
+// `raftctl tail`: prints the last records or a range of records, and optionally follows the log.
 #include <unistd.h>
 
 #include <algorithm>
 
+#include "base/format.h"
 #include "cli/cluster/connect.h"
 #include "cli/framework/deadline.h"
 #include "cli/framework/flags.h"
@@ -15,38 +16,38 @@ namespace raftd::cli {
 namespace {
 
 struct TailOptions {
-    std::string lines;                 // -n: a count, or "all"; empty: 10, or all with --from
+    std::string lines;                 // -n: a count or "all"; default 10, or all with --from or --to
     bool follow = false;               // -f
     std::string from, to;              // an LSN, `first`, `end`, `@TIME`, `-2h`; both ends included
-    uint64_t count = UINT64_MAX;       // --count: ends after so many
+    uint64_t count = UINT64_MAX;       // --count: maximum number of records to print
     Framing framing = Framing::lines;  // --format
-    DataEncoding data = DataEncoding::automatic;  // --data, of json and jsonl
+    DataEncoding data = DataEncoding::automatic;  // --data, for json and jsonl output
     bool with_lsn = false;
-    bool local = false;   // --local: what this member has, without asking the leader
-    Duration max_lag{};   // --max-lag, with --local: only if it lacks nothing older; 0: not given
+    bool local = false;   // --local: read from a member without contacting the leader
+    Duration max_lag{};   // --max-lag: staleness bound for --local; 0 if not given
     bool strict = false;  // --strict: trimmed records are an error
-    std::string node;     // --node: ask this member only
-    std::string cursor;   // --cursor: begin where it stands
-    bool commit = false;  // --commit: move it past what was shown
+    std::string node;     // --node: read only from this member
+    std::string cursor;   // --cursor: start at this cursor's position
+    bool commit = false;  // --commit: advance the cursor past the printed records
 };
 
 constexpr uint64_t kDefaultTailRecords = 10;
 constexpr size_t kOutputBufferBytes = 128u << 10;
 
-/// What --from, --to, -n and --count come to.
+/// The range of records selected by --from, --to, -n and --count.
 struct TailRange {
     client::TailOptions tail;
-    uint64_t to_ms = UINT64_MAX;  // --to names a time: the last stamp wanted
+    uint64_t to_ms = UINT64_MAX;  // last timestamp to include, if --to is a time
     uint64_t count = UINT64_MAX;
-    bool counts_back_from_to = false;  // -n with --to: `tail.value` records, of which the last one is there
+    bool counts_back_from_to = false;  // -n with --to: select the `tail.value` records ending at --to
 };
 
 Result<void> set_range_start(const TailOptions& options, int64_t now_ms, TailRange& range) {
     using Kind = LogPosition::Kind;
     if (!options.from.empty()) {
         if (!options.lines.empty() && options.lines != "all")
-            return error(Errc::bad_input, "-n and --from can't be used together",
-                         "use --count to limit what --from shows");
+            return error(Errc::bad_input, "-n and --from cannot be used together",
+                         "use --count to limit the number of records");
         TRY(from, parse_position(options.from, now_ms));
         range.tail.value = from.value;
         range.tail.from = from.kind == Kind::lsn     ? client::StartPosition::lsn
@@ -63,7 +64,8 @@ Result<void> set_range_start(const TailOptions& options, int64_t now_ms, TailRan
         bool is_numeric =
             options.lines.size() < 19 && options.lines.find_first_not_of("0123456789") == std::string::npos;
         if (!is_numeric)
-            return error(Errc::bad_input, "-n needs a number or all, not \"" + options.lines + "\"");
+            return error(Errc::bad_input,
+                         fmt::format("invalid value `{}` for -n: expected a number or `all`", options.lines));
         range.tail.value = std::stoull(options.lines);
         range.counts_back_from_to = !options.to.empty() && options.to != "end" && range.tail.value != 0;
         if (range.tail.value == 0) range.tail.from = client::StartPosition::end;
@@ -73,13 +75,14 @@ Result<void> set_range_start(const TailOptions& options, int64_t now_ms, TailRan
     return {};
 }
 
-/// What would be ignored, or spoil what a program reads.
+/// Rejects output flags that would be ignored or would break machine-readable output.
 Result<void> check_output_flags(const Context& context, const TailOptions& options) {
     TRY_VOID(check_data_flag(context, options.data, "raftctl tail"));
     if (context.output != Output::text && options.framing != Framing::lines)
-        return error(Errc::bad_input, "--format is about text, not about JSON", "leave out one of them");
+        return error(Errc::bad_input, "--format cannot be used with JSON output", "omit --format or -o");
     if (context.output == Output::text && options.with_lsn && options.framing == Framing::length)
-        return error(Errc::bad_input, "--format length has no place for an LSN", "raftctl tail -o jsonl");
+        return error(Errc::bad_input, "--with-lsn cannot be used with --format length",
+                     "raftctl tail -o jsonl");
     return {};
 }
 
@@ -88,10 +91,10 @@ Result<TailRange> parse_tail_range(const Context& context, const TailOptions& op
     range.count = options.count;
     TRY_VOID(check_output_flags(context, options));
     if (options.follow && context.output == Output::json)
-        return error(Errc::bad_input, "-o json is one document, but following never ends",
+        return error(Errc::bad_input, "-f cannot be used with -o json, which prints a single document",
                      "raftctl tail -f -o jsonl");
     if (!options.cursor.empty() && (!options.from.empty() || !options.lines.empty()))
-        return error(Errc::bad_input, "--cursor says where to begin: leave out --from and -n",
+        return error(Errc::bad_input, "--cursor cannot be used with --from or -n",
                      "raftctl tail --cursor " + shell_quote(options.cursor));
     TRY_VOID(set_range_start(options, now_ms, range));
     range.tail.follow = options.follow;
@@ -100,12 +103,11 @@ Result<TailRange> parse_tail_range(const Context& context, const TailOptions& op
     range.tail.max_lag_ms = max_lag;
     range.tail.member = options.node;
     if (options.follow && options.to == "end")
-        return error(Errc::bad_input, "--to end stops at the last record, and -f goes on",
-                     "leave out one of them");
+        return error(Errc::bad_input, "-f cannot be used with --to end", "omit -f or --to");
     if (options.to.empty() || options.to == "end") return range;
     TRY(to, parse_position(options.to, now_ms));
     if (to.kind == LogPosition::Kind::first)
-        return error(Errc::bad_input, "--to needs an LSN, end, or a time");
+        return error(Errc::bad_input, "invalid value for --to: expected an LSN, `end` or a time");
     if (to.kind == LogPosition::Kind::time)
         range.to_ms = to.value;
     else
@@ -118,7 +120,8 @@ Result<TailRange> parse_tail_range(const Context& context, const TailOptions& op
     return range;
 }
 
-/// The first record after the one or the time that --to names; nothing: the log ends before it.
+/// Returns the LSN of the first record after the --to position, or std::nullopt if there is no such record
+/// yet.
 Result<std::optional<Lsn>> first_lsn_after(client::Client& client, const TailRange& range, bool local) {
     client::TailOptions tail_options = range.tail;
     tail_options.follow = false;
@@ -139,7 +142,8 @@ Result<std::optional<Lsn>> first_lsn_after(client::Client& client, const TailRan
     return std::optional(record.lsn);
 }
 
-/// If the log goes on after --to, -n counts back from there, and -f has nothing to wait for.
+/// If the log extends past --to, fixes the end of `range` at an LSN, so that -n counts back from that LSN and
+/// -f does not wait for more records.
 Result<void> resolve_range_end(client::Client& client, TailRange& range, bool local) {
     TRY(after, first_lsn_after(client, range, local));
     if (!after) return {};
@@ -153,7 +157,7 @@ Result<void> resolve_range_end(client::Client& client, TailRange& range, bool lo
 
 class TailCommand {
 public:
-    /// `keeper`: of the cursor that is read from; nothing, there is none.
+    /// `committer` manages the cursor given by --cursor, and is null if there is no cursor.
     TailCommand(const Context& context, const TailOptions& options, ClusterConnection& connection,
                 TailRange range, CursorCommitter* committer)
         : context_(context),
@@ -196,14 +200,15 @@ public:
     }
 
 private:
-    /// Who follows from a number that isn't there yet would see nothing, perhaps for days.
+    /// Prints a note, at most once, when following from an LSN beyond the end of the log. Otherwise, the
+    /// command would appear to hang.
     void note_if_waiting(const client::Tail& tail) {
         if (has_noted_wait_ || !range_.tail.follow || !tail.is_caught_up()) return;
         has_noted_wait_ = true;
         if (printed_ == 0 && range_.tail.from == client::StartPosition::lsn &&
             range_.tail.value > tail.commit_lsn() + 1)
-            print_note(context_, "waiting for record " + std::to_string(range_.tail.value) +
-                                     ": the last one is " + std::to_string(tail.commit_lsn()));
+            print_note(context_, fmt::format("waiting for LSN {}; the last record is LSN {}",
+                                             range_.tail.value, tail.commit_lsn()));
     }
 
     void on_records(std::span<const client::Record> records) {
@@ -238,7 +243,8 @@ private:
     }
 
     bool flush() {
-        // As long as nothing of the document is written, a failure can be a document of its own.
+        // Hold back JSON output as long as possible, so that a failure can still be reported as a separate
+        // document.
         const bool is_deferred =
             context_.output == Output::json && !is_done_ && output_.size() < kOutputBufferBytes;
         if (is_deferred || output_.empty()) return !output_closed_;
@@ -250,7 +256,7 @@ private:
         return !output_closed_;
     }
 
-    /// The error is the last part of a document that has begun.
+    /// Handles Ctrl-C. If a JSON document has been partly written, closes it with an "error" field.
     ExitCode finish_on_interrupt() {
         if (context_.output == Output::json && has_written_) {
             const std::string document = interrupted_json().to_line();
@@ -271,8 +277,8 @@ private:
         return committed ? exit : fail_run(committed.error());
     }
 
-    /// With -o json there is one document: once it has begun, the error is its last part; behind its end, a
-    /// text.
+    /// Reports `failure`. With -o json, the output must remain a single document: a partly written document
+    /// is closed with an "error" field, and an error after a complete document is printed as text.
     ExitCode fail_run(const Error& failure) {
         if (context_.output != Output::json || !has_written_)
             return fail_with_cluster(context_, connection_, failure);
@@ -293,9 +299,10 @@ private:
         return exit;
     }
 
-    /// A cursor that stands after the last record has nothing more to read: that is no failure.
+    /// Returns true if `failure` only means that the range is empty, as when a cursor is just past the last
+    /// record.
     bool is_at_end(const Error& failure, const client::Tail& tail) const {
-        // Of the records up to a time, none is left.
+        // All records up to the --to time have been trimmed.
         if (range_.counts_back_from_to && range_.to_ms != UINT64_MAX && failure.code == Errc::not_found)
             return true;
         return committer_ != nullptr && failure.code == Errc::not_found &&
@@ -303,7 +310,8 @@ private:
                raw(tail.nearest_lsn()) + 1 == range_.tail.value;
     }
 
-    /// Without --strict, a tail that asks for trimmed records begins with the first one that is left.
+    /// If the start of the range was trimmed, moves the start to `first`, the oldest available LSN, and
+    /// returns true. Returns false if `failure` must be reported instead, for example with --strict.
     bool skip_trimmed_records(const Error& failure, Lsn first) {
         bool is_trimmed = failure.code == Errc::not_found && raw(first) > 0 &&
                           range_.tail.from != client::StartPosition::first &&
@@ -311,7 +319,7 @@ private:
         if (!is_trimmed || (options_.strict && !range_.counts_back_from_to) || printed_ > 0) return false;
         if (range_.tail.to && *range_.tail.to < first) return false;
         if (!range_.counts_back_from_to)
-            print_note(context_, "warning: " + failure.message + "; beginning there");
+            print_note(context_, fmt::format("warning: {}; starting from there", failure.message));
         range_.tail.from = client::StartPosition::lsn;
         range_.tail.value = raw(first);
         return true;
@@ -319,11 +327,10 @@ private:
 
     ExitCode fail_tail(Error failure, const client::Tail& tail) {
         if (printed_ > 0 && context_.output == Output::text)
-            failure.message += " (after " + std::to_string(printed_) + " records)";
+            failure.message += fmt::format(" (after {} records)", printed_);
         if (failure.code == Errc::not_found && range_.tail.from == client::StartPosition::lsn) {
             bool is_past_end = raw(tail.nearest_lsn()) < range_.tail.value;
-            if (is_past_end)
-                failure.hint = "raftctl tail --from " + std::to_string(range_.tail.value) + " -f";
+            if (is_past_end) failure.hint = fmt::format("raftctl tail --from {} -f", range_.tail.value);
         }
         return fail_run(failure);
     }
@@ -338,18 +345,18 @@ private:
     std::string output_;
     uint64_t printed_ = 0;
     Lsn last_printed_{};
-    bool is_done_ = false;         // all that was asked for has been shown
-    bool has_written_ = false;     // some of it was written
-    bool output_closed_ = false;   // nobody reads the output
-    bool has_noted_wait_ = false;  // what it waits for
+    bool is_done_ = false;         // no more records will be printed
+    bool has_written_ = false;     // some output has been written to stdout
+    bool output_closed_ = false;   // a write to stdout has failed
+    bool has_noted_wait_ = false;  // note_if_waiting() has made its check
 };
 
 ExitCode run_tail(const Context& context, const TailOptions& options) {
-    // A clock of its own: what is wrong with the line is said before anybody is asked.
+    // Use a separate clock, so that usage errors are reported before connecting.
     auto range = parse_tail_range(context, options, client::make_asio_runner({})->clock().wall_ms());
     if (!range) return fail(context, range.error());
     client::ClientOptions session;
-    session.should_cancel = [] { return false; };  // Ctrl-C ends the tail; then its cursor is moved
+    session.should_cancel = [] { return false; };  // the cursor must still be committed after Ctrl-C
     auto connection =
         connect(context, session, range->tail.linearizable ? Requirement::leader : Requirement::member);
     if (!connection) return connection.error();
@@ -365,10 +372,11 @@ ExitCode run_tail(const Context& context, const TailOptions& options) {
         committer.emplace(connection->client, options.cursor, options.commit);
         auto start = committer->load_position();
         if (!start) return fail_with_cluster(context, *connection, start.error());
-        // It may have been deleted, or the cluster restored up to a record: then all comes a second time.
+        // Tell the user, because if the cursor was deleted or lost in a restore, all records are delivered
+        // again.
         if (*start == Lsn{})
-            print_note(context, "cursor " + escape_unprintable(options.cursor) +
-                                    " doesn't exist yet: creating it at the first record");
+            print_note(context, fmt::format("cursor {} does not exist; creating it at the first record",
+                                            escape_unprintable(options.cursor)));
         range->tail.from = *start == Lsn{} ? client::StartPosition::first : client::StartPosition::lsn;
         range->tail.value = raw(*start);
     }
@@ -384,22 +392,25 @@ void add_tail(Command& raftctl) {
                                 .summary = "show the last records, or follow the log",
                                 .examples = "raftctl tail -f\nraftctl tail -n all --with-lsn"});
     TailOptions& options = command.set_handler(run_tail);
-    command.add_string("-n,--lines N", options.lines, "how many, or all; default 10");
-    command.add_flag("-f,--follow", options.follow, "keep showing records as they arrive");
-    command.add_string("--from P", options.from, "where to begin: an LSN, first, end, @TIME or -2h");
-    command.add_string("--to P", options.to, "where to end, inclusive");
+    command.add_string("-n,--lines N", options.lines, "number of records to show, or `all`; default 10");
+    command.add_flag("-f,--follow", options.follow, "print new records as they arrive");
+    command.add_string("--from P", options.from, "start position: an LSN, first, end, @TIME or -2h");
+    command.add_string("--to P", options.to, "end position, inclusive");
     command.add_number("--count N", options.count, "stop after this many records");
     command.add_choice("--format", options.framing, framing_names(),
                        "output format, as for append; default lines");
     command.add_choice("--data", options.data, encoding_names(),
-                       "how json and jsonl show the data: auto, text or base64");
+                       "data encoding for json and jsonl: auto, text or base64");
     command.add_flag("--with-lsn", options.with_lsn, "show the LSN before each record");
-    command.add_flag("--local", options.local, "read what the member has, without asking the leader");
+    command.add_flag("--local", options.local,
+                     "read from a member without contacting the leader; may be stale");
     command.add_duration("--max-lag DUR", options.max_lag,
-                         "with --local: fail (exit 4) if the member may be further behind than this");
-    command.add_flag("--strict", options.strict, "fail if the first records asked for were trimmed");
-    Flag cursor = command.add_string("--cursor CURSOR", options.cursor, "begin at this cursor");
-    command.add_flag("--commit", options.commit, "move the cursor past what was shown; create it if needed")
+                         "with --local, exit with code 4 if the member may lag by more than this");
+    command.add_flag("--strict", options.strict, "fail if the start of the range was trimmed");
+    Flag cursor = command.add_string("--cursor CURSOR", options.cursor, "start at this cursor");
+    command
+        .add_flag("--commit", options.commit,
+                  "advance the cursor past the printed records, creating it if needed")
         .needs(cursor);
     command.add_string("--node NAME", options.node, "read from this member");
 }

@@ -1,7 +1,8 @@
-// `raftctl tls`: the cluster's own certificates, and tokens for its gates. They are made here, from files
-// alone: no member is asked.
+// `raftctl tls`: manages the cluster's certificates and gateway tokens. These commands work only on local
+// files and do not contact any member.
 #include <algorithm>
 
+#include "base/format.h"
 #include "cli/cluster/confirm.h"
 #include "cli/files/tls_files.h"
 #include "cli/framework/flags.h"
@@ -16,8 +17,8 @@ namespace {
 
 struct TlsOptions {
     int days = kCertificateValidityDays;
-    std::vector<std::string> nodes;  // to be renewed; none: all of this machine, and raftctl's own
-    std::string into;                // folder to be handed on
+    std::vector<std::string> nodes;  // members to renew; empty selects all local members and raftctl
+    std::string into;                // output directory for a remote member's files
 };
 
 std::string relative_to_cluster(const LocatedCluster& cluster, const std::string& file) {
@@ -30,7 +31,7 @@ std::string join_names(const std::vector<std::string>& words, const char* separa
     return text;
 }
 
-/// `tls/authority, tls, n1/tls`: a member has four files, and nobody wants to read them all.
+/// Lists the directories that contain the written files, such as "tls/authority, tls, n1/tls".
 std::string format_written_dirs(const LocatedCluster& cluster, const WrittenPaths& written) {
     std::vector<std::string> dirs;
     for (const std::string& file : written) {
@@ -40,11 +41,12 @@ std::string format_written_dirs(const LocatedCluster& cluster, const WrittenPath
     return join_names(dirs);
 }
 
-/// Processes of members that still use their old certificates: they read the new ones on SIGHUP.
+/// Returns the PIDs of the running members whose files were rewritten. These members need SIGHUP to load
+/// their new certificates.
 std::vector<std::string> pids_to_reload(const LocatedCluster& cluster, const WrittenPaths& written) {
     std::vector<std::string> pids;
     auto members = local_members(cluster, {});
-    if (!members) return pids;  // all are elsewhere
+    if (!members) return pids;  // no local members
     for (const LocalMember& member : *members) {
         auto is_member_file = [&](const std::string& file) { return file.starts_with(member.dir + "/"); };
         const pid_t pid = running_pid(member);
@@ -56,7 +58,7 @@ std::vector<std::string> pids_to_reload(const LocatedCluster& cluster, const Wri
 
 void print_reload_hint(const Context& context, const std::vector<std::string>& pids) {
     if (pids.empty()) return;
-    print_note(context, "running members keep the old ones until SIGHUP makes them read the new ones");
+    print_note(context, "running members use their old certificates until they receive SIGHUP");
     print_hint(context, "kill -HUP " + join_names(pids, " "));
 }
 
@@ -71,9 +73,9 @@ std::vector<std::string> remote_member_names(const LocatedCluster& cluster) {
 
 void print_remote_members_note(const Context& context, const std::vector<std::string>& names) {
     if (names.empty()) return;
-    print_note(context, join_names(names) + (names.size() == 1 ? " isn't" : " aren't") +
-                            " on this machine; for each, here: raftctl tls renew " + names.front() +
-                            " --into for-" + names.front());
+    print_note(context, fmt::format("{0} {1} not on this machine; for each remote member, run a command like "
+                                    "this here: raftctl tls renew {2} --into for-{2}",
+                                    join_names(names), names.size() == 1 ? "is" : "are", names.front()));
 }
 
 void report_tls_init(const Context& context, const LocatedCluster& cluster, const TlsSetup& setup) {
@@ -95,28 +97,29 @@ void report_tls_init(const Context& context, const LocatedCluster& cluster, cons
         return;
     }
     if (!files.empty())
-        print_note(context, "created what was missing in " + format_written_dirs(cluster, setup.written));
+        print_note(context, "created the missing files in " + format_written_dirs(cluster, setup.written));
     if (!changed_settings.empty())
         print_note(context,
                    "set folder = \"tls\" under [tls] in the raftd.toml of " + join_names(changed_settings));
     if (files.empty() && changed_settings.empty())
-        print_note(context, "nothing is missing; raftctl tls show lists what there is");
+        print_note(context, "TLS is already set up; raftctl tls show lists the certificates");
     if (!files.empty()) print_remote_members_note(context, remote);
     if (!needs_restart) return print_reload_hint(context, pids_to_reload(cluster, setup.written));
     print_note(context,
-               "members with and without certificates can't talk to each other: restart all of them at once");
+               "members with and without certificates cannot communicate, so restart all members together");
     print_hint(context, "raftctl stop && raftctl start");
 }
 
-/// For a member of another machine.
+/// Writes new certificates for one remote member to the --into directory.
 Result<WrittenPaths> renew_remote_member(const LocatedCluster& cluster, const ClusterCas& cas,
                                          const TlsOptions& options) {
     if (options.nodes.size() != 1)
-        return error(Errc::bad_input, "--into takes one member at a time",
+        return error(Errc::bad_input, "--into requires exactly one member",
                      "raftctl tls renew n2 --into for-n2");
     const conf::MemberSpec* member = conf::find_member(*cluster.spec, options.nodes.front());
     if (member == nullptr)
-        return error(Errc::bad_input, cluster.spec->name + " has no member `" + options.nodes.front() + "`",
+        return error(Errc::bad_input,
+                     fmt::format("{} has no member named `{}`", cluster.spec->name, options.nodes.front()),
                      "raftctl status lists the members");
     TRY_VOID(check_new_tls_dir(options.into));
     DirectoryBuilder builder;
@@ -136,11 +139,13 @@ Result<WrittenPaths> renew_local_members(const LocatedCluster& cluster, const Cl
     if (!members && !options.nodes.empty()) {
         Error failure = members.error();
         if (failure.code == Errc::not_found)
-            failure.hint = "raftctl tls renew NODE --into DIR makes its files, to be moved there";
+            failure.hint =
+                "for a remote member, run raftctl tls renew NODE --into DIR and move the files to its "
+                "machine";
         return failure;
     }
     WrittenPaths written;
-    DirectoryBuilder builder;  // replaces file by file: what was renewed before an error stays renewed
+    DirectoryBuilder builder;  // replaces files one by one; an error does not undo earlier renewals
     const IssueOptions issue_options{options.days, true};
     if (options.nodes.empty())
         TRY_VOID(ensure_certificate(builder, cas, admin_holder(cluster.dir, *cluster.spec), issue_options,
@@ -156,7 +161,7 @@ Result<WrittenPaths> renew_local_members(const LocatedCluster& cluster, const Cl
 }
 
 std::string format_validity_left(const CertificateInfo& info) {
-    if (info.remaining_s <= 0) return "has expired";
+    if (info.remaining_s <= 0) return "expired";
     return std::to_string(info.days_left()) + (info.days_left() == 1 ? " day" : " days");
 }
 
@@ -184,7 +189,7 @@ void print_certificates(const Context& context, const LocatedCluster& cluster,
             rows.push_back({relative_to_cluster(cluster, certificate.file), certificate.info->subject,
                             format_expiry(*certificate.info).substr(0, 10),
                             format_validity_left(*certificate.info),
-                            certificate.info->uri.empty() ? "signs others" : certificate.info->uri});
+                            certificate.info->uri.empty() ? "certificate authority" : certificate.info->uri});
         else
             rows.push_back({relative_to_cluster(cluster, certificate.file), "-", "-", "-",
                             certificate.info.error().message});
@@ -216,8 +221,8 @@ ExitCode tls_init(const Context& context, const TlsOptions& options) {
     if (locate_ca(cluster->dir, *cluster->spec) == CaLocation::remote)
         return fail(context,
                     remote_ca_error(cluster->dir,
-                                    "raftctl tls init there; if that machine is lost, remove tls/ here "
-                                    "and in each member's folder, and start over"));
+                                    "run raftctl tls init on that machine; if that machine is lost, remove "
+                                    "tls/ here and in each member's directory, and start over"));
     DirectoryBuilder builder;
     auto setup = set_up_cluster_tls(builder, cluster->dir, *cluster->spec, {options.days});
     if (!setup) return fail(context, setup.error());
@@ -232,9 +237,9 @@ ExitCode tls_renew(const Context& context, const TlsOptions& options) {
     if (!cluster) return fail(context, cluster.error());
     auto lock = lock_cluster(context, *cluster);
     if (!lock) return fail(context, lock.error());
-    auto cas =
-        require_local_cas(cluster->dir, *cluster->spec,
-                          "there: raftctl tls renew NODE --into DIR; move what is in DIR into NODE/tls here");
+    auto cas = require_local_cas(cluster->dir, *cluster->spec,
+                                 "run raftctl tls renew NODE --into DIR on that machine, then move the files "
+                                 "from DIR to NODE/tls here");
     if (!cas) return fail(context, cas.error());
     const bool is_remote = !options.into.empty();
     auto written = is_remote ? renew_remote_member(*cluster, *cas, options)
@@ -253,9 +258,10 @@ ExitCode tls_renew(const Context& context, const TlsOptions& options) {
     if (is_remote) {
         print_note(
             context,
-            "made " + options.into + ": move its files into tls/ of " + options.nodes.front() +
-                "'s folder on its machine; with folder = \"tls\" under [tls] in its raftd.toml they count "
-                "from its next start or SIGHUP");
+            fmt::format(
+                "created {}: move the files to tls/ in the directory of {} on its machine, and set folder = "
+                "\"tls\" under [tls] in its raftd.toml. They take effect at the next start or SIGHUP",
+                options.into, options.nodes.front()));
         return ExitCode::success;
     }
     print_note(context, "renewed the certificates in " + format_written_dirs(*cluster, *written));
@@ -265,7 +271,7 @@ ExitCode tls_renew(const Context& context, const TlsOptions& options) {
 
 void print_tokens(const conf::Tokens& tokens) {
     if (tokens.empty()) return;
-    std::vector<std::vector<std::string>> rows{{"TOKEN", "RIGHTS"}};
+    std::vector<std::vector<std::string>> rows{{"TOKEN", "PERMISSIONS"}};
     for (const conf::Token& token : tokens) rows.push_back({token.name, text_of(token.permissions)});
     write_stdout("\n" + format_table(rows, "ll"));
 }
@@ -275,8 +281,9 @@ ExitCode tls_show(const Context& context) {
     if (!cluster) return fail(context, cluster.error());
     const auto certificates = list_certificates(all_tls_dirs(cluster->dir, *cluster->spec));
     if (certificates.empty())
-        return fail(context, error(Errc::not_found, cluster->spec->name + " has no certificates here",
-                                   "raftctl tls init"));
+        return fail(context,
+                    error(Errc::not_found, cluster->spec->name + " has no certificates on this machine",
+                          "raftctl tls init"));
     const auto tokens = load_tokens(cluster->dir);
     if (context.output == Output::text) {
         print_certificates(context, *cluster, certificates);
@@ -295,7 +302,7 @@ ExitCode tls_show(const Context& context) {
 }
 
 void add_days_flag(Command& command, TlsOptions& options) {
-    command.add_number("--days N", options.days, "how long the new certificates are valid; default 365",
+    command.add_number("--days N", options.days, "validity period of the new certificates; default 365",
                        {1, kCaValidityDays});
 }
 
@@ -308,10 +315,9 @@ void add_tls(Command& raftctl) {
                                 .group = "running",
                                 .summary = "create and renew the cluster's certificates",
                                 .examples = "raftctl tls init\nraftctl tls client ingest --rights append"});
-    Command& init =
-        tls.add_subcommand({.name = "init",
-                            .summary = "create what is missing: authorities, certificates, settings",
-                            .examples = "raftctl tls init\nraftctl tls init --days 90"});
+    Command& init = tls.add_subcommand({.name = "init",
+                                        .summary = "create any missing CAs, certificates and TLS settings",
+                                        .examples = "raftctl tls init\nraftctl tls init --days 90"});
     add_days_flag(init, init.set_handler(tls_init));
     Command& renew =
         tls.add_subcommand({.name = "renew",
@@ -319,13 +325,13 @@ void add_tls(Command& raftctl) {
                             .examples = "raftctl tls renew\nraftctl tls renew n2 --into for-n2"});
     TlsOptions& renew_options = renew.set_handler(tls_renew);
     renew.add_string("NODE", renew_options.nodes,
-                     "members; default: all on this machine, and raftctl itself");
+                     "members to renew; default: all on this machine, and raftctl itself");
     renew.add_string("--into DIR", renew_options.into,
-                     "for one member on another machine: write its files here, to be moved there");
+                     "write the files for one remote member to this directory");
     add_days_flag(renew, renew_options);
     add_tls_users(tls);
     tls.add_subcommand({.name = "show",
-                        .summary = "list the cluster's certificates, when they expire, and who has a token",
+                        .summary = "list the certificates, their expiration dates, and the tokens",
                         .examples = "raftctl tls show\nraftctl tls show -o json"})
         .set_handler(tls_show);
 }

@@ -1,4 +1,5 @@
-// `raftctl tls client`, `gate` and `token`: who else gets in, and with which rights.
+// `raftctl tls client`, `gate` and `token`: issue credentials and permissions to clients and gateways.
+#include "base/format.h"
 #include "cli/files/tls_files.h"
 #include "cli/framework/flags.h"
 #include "cli/local/local_member.h"
@@ -9,15 +10,15 @@
 namespace raftd::cli {
 namespace {
 
-constexpr const char* kUserDaysHelp = "how long the certificate is valid; default 365";
+constexpr const char* kUserDaysHelp = "validity period of the certificate; default 365";
 
 struct TlsUserOptions {
     int days = kCertificateValidityDays;
-    std::string user = {};  // a client's name, or the member beside which a gate runs
+    std::string user = {};  // name of the client, or of the gateway's member
     Permissions rights = {};
-    std::string into = {};                // folder to be handed on; empty: ./USER-tls
-    std::vector<std::string> hosts = {};  // of a gate
-    bool revoke = false;                  // a token
+    std::string into = {};                // output directory; default ./USER-tls
+    std::vector<std::string> hosts = {};  // host names for a gateway certificate
+    bool revoke = false;                  // revoke the token instead of creating one
 };
 
 ExitCode tls_client(const Context& context, const TlsUserOptions& options) {
@@ -28,7 +29,7 @@ ExitCode tls_client(const Context& context, const TlsUserOptions& options) {
     if (!uri) return fail(context, uri.error());
     auto lock = lock_cluster(context, *cluster);
     if (!lock) return fail(context, lock.error());
-    auto cas = require_local_cas(cluster->dir, *cluster->spec, "run this command there");
+    auto cas = require_local_cas(cluster->dir, *cluster->spec, "run this command on that machine");
     if (!cas) return fail(context, cas.error());
     const std::string dir = options.into.empty() ? options.user + "-tls" : options.into;
     if (auto checked = check_new_tls_dir(dir); !checked) return fail(context, checked.error());
@@ -41,14 +42,14 @@ ExitCode tls_client(const Context& context, const TlsUserOptions& options) {
         print_json(Json::object().add("folder", dir).add("uri", *uri));
         return finish_output(context, ExitCode::success);
     }
-    print_note(context, "made " + dir + ": anyone with these files can act as " + options.user +
-                            ", with the rights: " + text_of(options.rights));
+    print_note(context, fmt::format("created {}: anyone with these files can act as {} (permissions: {})",
+                                    dir, options.user, text_of(options.rights)));
     print_hint(context, "raftctl --credentials " + shell_quote(dir) +
                             (options.rights.read ? " status" : " append RECORD"));
     return ExitCode::success;
 }
 
-/// The member of that name, if it is on this machine.
+/// Returns the member called `name`, or std::nullopt if there is no such member on this machine.
 std::optional<LocalMember> local_member_named(const LocatedCluster& cluster, const std::string& name) {
     auto members = local_members(cluster, {name});
     if (!members || members->empty()) return std::nullopt;
@@ -64,9 +65,9 @@ ExitCode tls_gateway(const Context& context, const TlsUserOptions& options) {
     if (auto uri = make_principal_uri(principal); !uri) return fail(context, uri.error());
     auto lock = lock_cluster(context, *cluster);
     if (!lock) return fail(context, lock.error());
-    auto cas =
-        require_local_cas(cluster->dir, *cluster->spec,
-                          "run this command there, with --into DIR; move what is in DIR into NODE/tls here");
+    auto cas = require_local_cas(
+        cluster->dir, *cluster->spec,
+        "run this command with --into DIR on that machine, then move the files from DIR to NODE/tls here");
     if (!cas) return fail(context, cas.error());
     const auto member = options.into.empty() ? local_member_named(*cluster, options.user) : std::nullopt;
     const std::string dir = member                 ? member->dir + "/tls"
@@ -82,9 +83,9 @@ ExitCode tls_gateway(const Context& context, const TlsUserOptions& options) {
         if (!has_permissions) holder.principal.permissions = current.principal.permissions;
     }
     if (holder.hosts.empty())
-        return fail(context,
-                    error(Errc::bad_input, "--host is required because " + options.user + " is not a member",
-                          "raftctl tls gate " + options.user + " --host HOST"));
+        return fail(context, error(Errc::bad_input,
+                                   fmt::format("--host is required because {} is not a member", options.user),
+                                   "raftctl tls gate " + options.user + " --host HOST"));
     DirectoryBuilder builder;
     WrittenPaths written;
     auto issued = ensure_certificate(builder, *cas, holder, {options.days, true}, written);
@@ -96,33 +97,33 @@ ExitCode tls_gateway(const Context& context, const TlsUserOptions& options) {
         print_json(Json::object().add("folder", dir).add("hosts", Json::string_array(holder.hosts)));
         return finish_output(context, ExitCode::success);
     }
-    std::string hosts;
-    for (const std::string& host : holder.hosts) hosts += (hosts.empty() ? "" : ", ") + host;
-    print_note(context, "made the certificate of a gate at " + hosts + " in " +
-                            (member ? options.user + "/tls" : dir) +
-                            ", with the rights: " + text_of(holder.principal.permissions));
+    print_note(context, fmt::format("created a gateway certificate for {} in {} (permissions: {})",
+                                    fmt::join(holder.hosts, ", "), member ? options.user + "/tls" : dir,
+                                    text_of(holder.principal.permissions)));
     if (member && (!conf::has_gateway(member->spec) ||
                    (conf::is_loopback(member->spec.http) && !options.hosts.empty())))
         print_hint(context, "raftctl member set " + options.user + " --http 0.0.0.0:7301");
     else if (member)
         print_note(context, "a running gateway loads the certificate within a few seconds");
     else if (listed != nullptr)
-        print_note(context, "move its files into tls/ of " + options.user + "'s folder on its machine");
+        print_note(context,
+                   fmt::format("move the files to tls/ in the directory of {} on its machine", options.user));
     else
         print_hint(context,
                    "raftgate --credentials " + shell_quote(dir) + " --cluster PATH --listen 0.0.0.0:7301");
     return ExitCode::success;
 }
 
-/// The token is shown this once.
+/// Generates a token, adds its hash to `tokens`, and returns the token. The token itself is never stored.
 Result<std::string> add_token(const LocatedCluster& cluster, conf::Tokens& tokens,
                               const TlsUserOptions& options) {
     if (options.rights == Permissions{})
-        return error(Errc::bad_input, "--rights is missing",
+        return error(Errc::bad_input, "--rights is required",
                      "raftctl tls token " + options.user + " --rights read");
     TRY_VOID(make_principal_uri({cluster.spec->id, {}, options.rights, options.user}));
     if (locate_ca(cluster.dir, *cluster.spec) == CaLocation::none)
-        return error(Errc::not_found, cluster.spec->name + " has no certificates, and without them no tokens",
+        return error(Errc::not_found,
+                     fmt::format("tokens require TLS, but {} has no certificates", cluster.spec->name),
                      "raftctl tls init");
     std::string token = "raftd_";
     for (int i = 0; i < 4; ++i) token += to_hex(random_number());
@@ -140,17 +141,20 @@ ExitCode tls_token(const Context& context, const TlsUserOptions& options) {
     const bool had_token =
         std::erase_if(*tokens, [&](const conf::Token& existing) { return existing.name == options.user; });
     if (had_token && !options.revoke)
-        return fail(context, error(Errc::conflict, options.user + " has a token already",
-                                   "raftctl tls token " + options.user + " --revoke ends it"));
+        return fail(context,
+                    error(Errc::conflict, options.user + " already has a token",
+                          fmt::format("revoke it first with raftctl tls token {} --revoke", options.user)));
     if (!had_token && options.revoke)
-        return fail(context, error(Errc::not_found, "there is no token of " + options.user,
-                                   "raftctl tls show lists them"));
+        return fail(context, error(Errc::not_found, options.user + " has no token",
+                                   "raftctl tls show lists the tokens"));
     auto token = options.revoke ? std::string() : add_token(*cluster, *tokens, options);
     if (!token) return fail(context, token.error());
     if (auto saved = save_tokens(cluster->dir, *tokens); !saved) return fail(context, saved.error());
     if (options.revoke) {
-        print_note(context,
-                   "revoked the token of " + options.user + ": the gates of this machine end what it began");
+        print_note(
+            context,
+            fmt::format("revoked the token of {}; the gateways on this machine will close its open streams",
+                        options.user));
         return ExitCode::success;
     }
     if (context.output != Output::text)
@@ -160,14 +164,16 @@ ExitCode tls_token(const Context& context, const TlsUserOptions& options) {
                        .add("token", *token));
     else
         write_stdout(*token + "\n");
-    print_note(context, "shown only this once: anyone with it can act as " + options.user +
-                            ", with the rights: " + text_of(options.rights));
+    print_note(
+        context,
+        fmt::format("this token will not be shown again; anyone who has it can act as {} (permissions: {})",
+                    options.user, text_of(options.rights)));
     return finish_output(context, ExitCode::success);
 }
 
 Flag add_rights_flag(Command& command, TlsUserOptions& options) {
     return command.add_custom("--rights read|append|append+read|admin",
-                              "admin includes the others, and may change the cluster",
+                              "permissions to grant; admin includes the others and allows cluster changes",
                               [&options](const std::string& text) {
                                   const auto permissions = parse_permissions(text);
                                   if (!permissions)
@@ -182,22 +188,24 @@ Flag add_rights_flag(Command& command, TlsUserOptions& options) {
 void add_tls_users(Command& tls) {
     Command& client =
         tls.add_subcommand({.name = "client",
-                            .summary = "create a certificate for a user, with these rights",
+                            .summary = "create a client certificate with the given permissions",
                             .examples = "raftctl tls client ingest --rights append\n"
                                         "raftctl tls client alice --rights append+read --days 90"});
     TlsUserOptions& options = client.set_handler(tls_client);
-    client.add_string("USER", options.user, "name: letters, digits, - _ .").required();
+    client.add_string("USER", options.user, "user name (letters, digits, `-`, `_` and `.`)").required();
     add_rights_flag(client, options).required();
-    client.add_string("--into DIR", options.into, "folder to create; default: USER-tls");
+    client.add_string("--into DIR", options.into, "directory to create; default: USER-tls");
     client.add_number("--days N", options.days, kUserDaysHelp, {1, kCaValidityDays});
-    Command& gateway = tls.add_subcommand(
-        {.name = "gate",
-         .summary = "create the certificate with which a gate serves HTTPS to other machines",
-         .examples = "raftctl tls gate n1 --host log.example.org --host 10.0.0.1\n"
-                     "raftctl tls gate n1 --rights admin\n"
-                     "raftctl tls gate n2 --host log2.example.org --into for-n2"});
+    Command& gateway =
+        tls.add_subcommand({.name = "gate",
+                            .summary = "create a certificate for a gateway to serve HTTPS",
+                            .examples = "raftctl tls gate n1 --host log.example.org --host 10.0.0.1\n"
+                                        "raftctl tls gate n1 --rights admin\n"
+                                        "raftctl tls gate n2 --host log2.example.org --into for-n2"});
     TlsUserOptions& gateway_options = gateway.set_handler(tls_gateway);
-    gateway.add_string("NAME", gateway_options.user, "the member beside which it runs, or any name")
+    gateway
+        .add_string("NAME", gateway_options.user,
+                    "the gateway's member, or any name for a standalone gateway")
         .required();
     gateway.add_string(
         "--host HOST", gateway_options.hosts,
@@ -205,16 +213,16 @@ void add_tls_users(Command& tls) {
         "them)");
     add_rights_flag(gateway, gateway_options);
     gateway.add_string("--into DIR", gateway_options.into,
-                       "folder to create; default: tls/ of the member, or NAME-tls");
+                       "directory to create; default: the member's tls/, or NAME-tls");
     gateway.add_number("--days N", gateway_options.days, kUserDaysHelp, {1, kCaValidityDays});
     Command& token = tls.add_subcommand({.name = "token",
-                                         .summary = "let a user of the gates in by a token, or end it",
+                                         .summary = "create or revoke a gateway access token",
                                          .examples = "raftctl tls token alice --rights read\n"
                                                      "raftctl tls token alice --revoke"});
     TlsUserOptions& token_options = token.set_handler(tls_token);
-    token.add_string("USER", token_options.user, "name: letters, digits, - _ .").required();
+    token.add_string("USER", token_options.user, "user name (letters, digits, `-`, `_` and `.`)").required();
     add_rights_flag(token, token_options);
-    token.add_flag("--revoke", token_options.revoke, "it is let in no more, and what it reads now ends");
+    token.add_flag("--revoke", token_options.revoke, "revoke the token and close its open streams");
 }
 
 }  // namespace raftd::cli

@@ -1,4 +1,5 @@
-// `raftctl top`: a live view of the cluster: rates, lag, disks; refreshed every second, until `q`.
+// `raftctl top`: shows a live view of rates, lag and disk usage, refreshed every second until the user
+// presses `q`.
 #include <unistd.h>
 
 #include "cli/cluster/gateways.h"
@@ -18,8 +19,9 @@ ExitCode run_top(const Context& context) {
     auto cluster = find_cluster(context);
     if (!cluster) return fail(context, cluster.error());
     if (context.output != Output::text || terminal_columns() == 0)
-        return fail(context, error(Errc::bad_input, "top needs a terminal",
-                                   "raftctl status --watch -o jsonl has the numbers, a line a second"));
+        return fail(context,
+                    error(Errc::bad_input, "top requires a terminal",
+                          "use raftctl status --watch -o jsonl to print the status once per second"));
     const bool color = is_color_enabled(context, STDOUT_FILENO);
     RateHistory rates;
     {
@@ -42,7 +44,7 @@ void add_top(Command& raftctl) {
     raftctl
         .add_subcommand({.name = "top",
                          .group = "diagnostics",
-                         .summary = "live view: rates, lag, disks; q leaves it",
+                         .summary = "show live rates, lag and disk usage; press q to quit",
                          .examples = "raftctl top\nraftctl top --cluster demo"})
         .set_handler(run_top);
 }

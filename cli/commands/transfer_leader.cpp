@@ -1,4 +1,5 @@
-// `raftctl transfer-leader`: hands leadership over, to a member that is named, or the most up-to-date voter.
+// `raftctl transfer-leader`: transfers leadership to the named member or to the most up-to-date voter.
+#include "base/format.h"
 #include "cli/cluster/observe.h"
 #include "cli/framework/deadline.h"
 #include "cli/framework/flags.h"
@@ -9,13 +10,13 @@ namespace raftd::cli {
 namespace {
 
 struct TransferOptions {
-    std::string to;  // empty: the most up-to-date voter
+    std::string to;  // empty selects the most up-to-date voter
 };
 
 constexpr Duration kTransferQueryTimeout = seconds(3), kTransferPollInterval = milliseconds(50);
 
 Error transfer_failed_error(const ClusterView& view, uint64_t to) {
-    std::string reason = "the member isn't caught up, or its disk is full or slow";
+    std::string reason = "the member has not caught up, or its disk is full or slow";
     for (const MemberView& member : view.members) {
         if (member.id != to) continue;
         if (const AlarmInfo* alarm = find_write_alarm(member))
@@ -23,7 +24,7 @@ Error transfer_failed_error(const ClusterView& view, uint64_t to) {
         if ((!member.status || !member.is_connected) && !member.failure.empty())
             reason = member.name + ": " + member.failure;
     }
-    return error(Errc::unavailable, "leadership didn't move: " + reason, "raftctl why");
+    return error(Errc::unavailable, "cannot transfer leadership: " + reason, "raftctl why");
 }
 
 ExitCode run_transfer_leader(const Context& context, const TransferOptions& options) {
@@ -47,14 +48,18 @@ ExitCode run_transfer_leader(const Context& context, const TransferOptions& opti
         for (const auto& follower : view.leader->status->followers())
             for (const pb::MemberInfo& member : list->members())
                 if (member.id() == follower.id() && member.voter() && follower.connected())
-                    if (const std::pair rank(is_eligible(member.id()), follower.match_index()); rank >= best)
-                        to = follower.id(), best = rank;
+                    if (const std::pair rank(is_eligible(member.id()), follower.match_index());
+                        rank >= best) {
+                        to = follower.id();
+                        best = rank;
+                    }
     }
     if (to == 0)
         return fail(context, error(Errc::unavailable, "no other voter can take over", "raftctl status"));
     for (const MemberView& member : view.members)
         if (member.id == to && is_stopped(member))
-            return fail(context, error(Errc::unavailable, member.name + " isn't running: " + member.failure,
+            return fail(context, error(Errc::unavailable,
+                                       fmt::format("{} is not running: {}", member.name, member.failure),
                                        "raftctl start " + member.name));
     const auto can_lead = [to](const ClusterView& current, const DownPredicate&) {
         const auto target = std::ranges::find(current.members, to, &MemberView::id);
@@ -90,7 +95,7 @@ void add_transfer_leader(Command& raftctl) {
         raftctl.add_subcommand({.name = "transfer-leader",
                                 .arguments = "[NODE]",
                                 .group = "members",
-                                .summary = "hand leadership to another member",
+                                .summary = "transfer leadership to another member",
                                 .examples = "raftctl transfer-leader\nraftctl transfer-leader n2"});
     command.add_string("NODE", command.set_handler(run_transfer_leader).to,
                        "the new leader; default: the most up-to-date voter");

@@ -1,4 +1,5 @@
-// `raftctl trim`: drops the records below an LSN.
+// `raftctl trim`: deletes the records before a log sequence number (LSN).
+#include "base/format.h"
 #include "cli/framework/flags.h"
 #include "cli/records/trim_preview.h"
 
@@ -13,7 +14,7 @@ struct TrimOptions {
 Result<std::string> preview_trim_before(client::Client& client, Lsn before) {
     TRY(retention, client.retention());
     if (before > retention.last_lsn + 1)
-        return error(Errc::not_found, "the last record is LSN " + std::to_string(raw(retention.last_lsn)));
+        return error(Errc::not_found, fmt::format("the last record is LSN {}", retention.last_lsn));
     return preview_trim(client, ProposedTrim{before});
 }
 
@@ -28,13 +29,14 @@ ExitCode run_trim(const Context& context, const TrimOptions& options) {
     if (result->held_at && raw(*result->held_at) < options.before)
         return fail_with_cluster(
             context, *connection,
-            error(Errc::conflict,
-                  "trimmed only the records before LSN " + std::to_string(raw(result->first_lsn)) +
-                      ": cursor " + result->held_by + " still needs the rest",
-                  "raftctl cursor set " + shell_quote(result->held_by) +
-                      " LSN moves it; without --hold it keeps nothing"));
+            error(
+                Errc::conflict,
+                fmt::format("trimmed only the records before LSN {}: cursor {} holds the rest",
+                            result->first_lsn, result->held_by),
+                fmt::format("move the cursor with raftctl cursor set {} LSN; omit --hold to release its hold",
+                            shell_quote(result->held_by))));
     if (context.output == Output::text)
-        write_summary(context, "the first record is " + std::to_string(raw(result->first_lsn)) + "\n");
+        write_summary(context, fmt::format("the first record is LSN {}\n", result->first_lsn));
     else
         print_json(Json::object().add("first_lsn", raw(result->first_lsn)));
     return finish_output(context, ExitCode::success);

@@ -1,8 +1,9 @@
-// `raftctl verify`: whether all members have the same log, archives and state, and can still read them.
+// `raftctl verify`: checks that all members have the same log, archives and state, and can still read them.
 #include <algorithm>
 #include <map>
 #include <set>
 
+#include "base/format.h"
 #include "cli/cluster/divergence.h"
 #include "cli/cluster/observe.h"
 #include "cli/cluster/query.h"
@@ -16,12 +17,12 @@ namespace raftd::cli {
 namespace {
 
 struct VerifyOptions {
-    uint64_t from = 0;  // LSN; 0: everything
+    uint64_t from = 0;  // first LSN to compare; 0 compares everything
     bool deep = false;
 };
 
 constexpr Duration kVerifyQueryTimeout = seconds(2), kVerifyPollInterval = milliseconds(100);
-constexpr Duration kLagStallTimeout = seconds(2);  // a member that is behind, and gets no further
+constexpr Duration kLagStallTimeout = seconds(2);  // how long to wait for a lagging member to advance
 constexpr size_t kDifferencesShown = 20;
 
 std::string describe_query_failure(const MemberResponse& reply, const char* fallback) {
@@ -39,11 +40,12 @@ public:
             members_.push_back({member.name, member.client, member.status ? "" : member.failure, {}, {}, {}});
             if (member.status)
                 comparison_.target_index = std::max(comparison_.target_index, member.status->last_index());
-            // It still has its files open, and would read them back.
+            // Reading back would not detect a deleted data directory, because the member still has its files
+            // open.
             if (const AlarmInfo* alarm = find_write_alarm(member);
                 alarm != nullptr && alarm->kind == AlarmKind::log_removed)
                 comparison_.differences.push_back(
-                    {"damage", member.name, "", 0, 0, "", "its data directory is gone"});
+                    {"damage", member.name, "", 0, 0, "", "its data directory is missing"});
         }
         const bool has_leader = view.leader != nullptr && view.leader->status->has_committed_in_term();
         if (has_leader) comparison_.target_index = view.leader->status->commit_index();
@@ -59,14 +61,14 @@ public:
             if (member.chain) last = std::max(last, member.chain->commit_lsn());
         return last;
     }
-    /// Nothing is left out that matters.
+    /// Returns true if no required comparison was skipped.
     bool is_complete() const {
         return (is_single_member() || !comparison_.compared_nothing()) &&
                std::none_of(comparison_.not_compared.begin(), comparison_.not_compared.end(),
                             [](const NotCompared& skipped) { return skipped.is_required; });
     }
 
-    /// What the members have: logs, archives.
+    /// Compares the members' log hash chains and archive lists.
     void compare() {
         wait_for_commit_indexes();
         apply_replies(query_snapshots(endpoints(), 0, context_.timeout, cluster_id_),
@@ -86,7 +88,8 @@ public:
         compare_archives(members_, options_.from, comparison_);
     }
 
-    /// Has them read everything back. False: interrupted.
+    /// Makes every member read and verify all its files, then compares the results. Returns false if
+    /// interrupted.
     bool read_back() {
         pb::Request request;
         request.mutable_verify()->set_run(random_number() | 1);
@@ -109,8 +112,8 @@ public:
 private:
     static constexpr uint64_t kAllDone = UINT64_MAX;
 
-    /// Until all that answer know what was committed when this began: after a start a member knows of nothing
-    /// before the leader tells it.
+    /// Waits until every responding member has reached the target commit index, or until progress stalls. A
+    /// member that has just started does not know the commit index until the leader sends it.
     void wait_for_commit_indexes() {
         pb::Request request;
         request.mutable_chain();
@@ -146,7 +149,7 @@ private:
             if (replies[i].response && apply(member, *replies[i].response))
                 member.failure.clear();
             else if (member.failure.empty())
-                member.failure = describe_query_failure(replies[i], "doesn't support this request");
+                member.failure = describe_query_failure(replies[i], "does not support this request");
         }
     }
     Result<pb::Chain> query_chain(const MemberReport& source, const pb::ChainRequest& chain_request) const {
@@ -154,9 +157,10 @@ private:
         *request.mutable_chain() = chain_request;
         MemberResponse reply = query_each({source.client}, request, context_.timeout, cluster_id_).front();
         if (reply.response && reply.response->has_chain()) return reply.response->chain();
-        return error(Errc::unavailable, describe_query_failure(reply, "doesn't support this request"));
+        return error(Errc::unavailable, describe_query_failure(reply, "does not support this request"));
     }
-    /// How many entries all members together have read back; kAllDone: they have finished.
+    /// Polls the members' read-back progress. Returns the total number of entries read, or kAllDone if all
+    /// members have finished.
     uint64_t poll_read_back(const pb::Request& request) {
         std::vector<std::string> endpoints;
         std::vector<MemberReport*> pending;
@@ -173,10 +177,10 @@ private:
         for (size_t i = 0; i < pending.size(); ++i) {
             if (replies[i].response && replies[i].response->has_verify_progress())
                 pending[i]->read_back = replies[i].response->verify_progress();
-            read_failures_[pending[i]->name] = pending[i]->read_back ? "it didn't finish" : "";
+            read_failures_[pending[i]->name] = pending[i]->read_back ? "verification did not finish" : "";
             if (!replies[i].response || !replies[i].response->has_verify_progress())
                 read_failures_[pending[i]->name] =
-                    describe_query_failure(replies[i], "doesn't support this request");
+                    describe_query_failure(replies[i], "does not support this request");
             if (replies[i].response && replies[i].response->has_error() &&
                 static_cast<Errc>(replies[i].response->error().code()) == Errc::denied)
                 refused_.insert(pending[i]->name);
@@ -184,11 +188,13 @@ private:
                         (pending[i]->read_back && pending[i]->read_back->done());
         }
         for (const MemberReport& member : members_)
-            if (member.read_back)
-                entries += member.read_back->entries(), total += member.read_back->entries_total();
+            if (member.read_back) {
+                entries += member.read_back->entries();
+                total += member.read_back->entries_total();
+            }
         if (is_progress_enabled(context_) && total != 0 && entries * 20 / total != last_progress_step_) {
             last_progress_step_ = entries * 20 / total;
-            print_note(context_, "read back: " + std::to_string(entries * 100 / total) + " %");
+            print_note(context_, fmt::format("read back: {}%", entries * 100 / total));
         }
         return all_done ? kAllDone : entries;
     }
@@ -198,8 +204,8 @@ private:
     std::optional<ClusterId> cluster_id_;
     std::vector<MemberReport> members_;
     Comparison comparison_;
-    std::map<std::string, std::string> read_failures_;  // why
-    std::set<std::string> refused_;                     // they won't, however often they are asked
+    std::map<std::string, std::string> read_failures_;  // failure reason by member name
+    std::set<std::string> refused_;                     // members that denied access; not retried
     uint64_t last_progress_step_ = 0;
 };
 
@@ -255,17 +261,17 @@ Json verification_to_json(const Verification& verification, bool deep) {
 std::string difference_location(const Difference& difference) {
     std::string text = difference.member;
     if (!difference.file.empty()) text += ", " + difference.file;
-    if (difference.index != 0) text += ", entry " + std::to_string(difference.index);
-    if (difference.lsn != 0) text += ", LSN " + std::to_string(difference.lsn);
+    if (difference.index != 0) text += fmt::format(", entry {}", difference.index);
+    if (difference.lsn != 0) text += fmt::format(", LSN {}", difference.lsn);
     return text;
 }
 
 void print_verification(const Context& context, const Verification& verification, bool deep) {
     for (const MemberReport& member : verification.members()) {
         if (!member.chain) continue;
-        std::string line = member.name + "  entries " + std::to_string(member.chain->base_index() + 1) + "-" +
-                           std::to_string(member.chain->commit_index()) + "  LSN up to " +
-                           std::to_string(member.chain->commit_lsn());
+        std::string line =
+            fmt::format("{}  entries {}-{}  LSN up to {}", member.name, member.chain->base_index() + 1,
+                        member.chain->commit_index(), member.chain->commit_lsn());
         if (member.snapshots)
             line += "  " + format_count(static_cast<uint64_t>(member.snapshots->archives_size()), "archive");
         if (deep && member.read_back) line += "  " + format_bytes(member.read_back->bytes()) + " read back";
@@ -273,23 +279,24 @@ void print_verification(const Context& context, const Verification& verification
     }
     const auto& differences = verification.comparison().differences;
     for (size_t i = 0; i < std::min(differences.size(), kDifferencesShown); ++i)
-        write_text(std::string(differences[i].kind) + "  " + difference_location(differences[i]) + ": " +
-                   differences[i].what + "\n");
+        write_text(fmt::format("{}  {}: {}\n", differences[i].kind, difference_location(differences[i]),
+                               differences[i].what));
     if (differences.size() > kDifferencesShown)
-        write_stdout("and " + std::to_string(differences.size() - kDifferencesShown) + " more\n");
+        write_stdout(fmt::format("and {} more\n", differences.size() - kDifferencesShown));
     for (const NotCompared& skipped : verification.comparison().not_compared)
-        print_note(context, "not compared: " + skipped.member + ", " + skipped.what + ": " + skipped.why);
+        print_note(context,
+                   fmt::format("not compared: {}, {}: {}", skipped.member, skipped.what, skipped.why));
 }
 
 Error difference_error(const Difference& first, bool is_single_member) {
     const bool is_corruption = std::string(first.kind) == "damage";
     return error(Errc::damaged,
-                 (is_corruption ? "damage in " : "members differ, first at ") + difference_location(first) +
-                     ": " + first.what,
+                 fmt::format("{} {}: {}", is_corruption ? "corruption in" : "members differ, first at",
+                             difference_location(first), first.what),
                  is_corruption
                      ? format_alarm_hint(describe_alarm(AlarmKind::damaged), first.member, is_single_member)
-                     : "nothing is trimmed while members differ; compare the data directories before "
-                       "anything else");
+                     : "trimming is suspended while members differ; compare the data directories before "
+                       "making any changes");
 }
 
 ExitCode report_verification(const Context& context, const Verification& verification, bool deep) {
@@ -304,17 +311,16 @@ ExitCode report_verification(const Context& context, const Verification& verific
     if (!comparison.differences.empty())
         return finish_output(context, fail(context, difference_error(comparison.differences.front(),
                                                                      verification.is_single_member())));
-    const std::string upto =
-        " up to entry " + std::to_string(comparison.index) + ", LSN " + std::to_string(comparison.lsn);
+    const std::string upto = fmt::format("up to entry {}, LSN {}", comparison.index, comparison.lsn);
     if (verification.is_single_member())
-        write_text("one member: there is nothing to compare it with" + upto + "\n");
+        write_text(fmt::format("only one member, so there is nothing to compare; its log runs {}\n", upto));
     else if (comparison.compared_nothing())
         write_text("nothing was compared\n");
     else if (comparison.target_index == 0)
         write_text("the log is empty: there is nothing to compare yet\n");
     else
-        write_text("identical on " + std::to_string(comparison.member_count) + " of " +
-                   format_count(verification.members().size(), "member") + upto + "\n");
+        write_text(fmt::format("identical on {} of {} {}\n", comparison.member_count,
+                               format_count(verification.members().size(), "member"), upto));
     return finish_output(context, verification.is_complete() ? ExitCode::success : ExitCode::degraded);
 }
 
@@ -323,7 +329,7 @@ ExitCode run_verify(const Context& context, const VerifyOptions& options) {
     if (!cluster) return fail(context, cluster.error());
     Verification verification(context, options, *cluster);
     if (verification.members().empty())
-        return fail(context, denial_or(error(Errc::unreachable, "no member of the cluster answered",
+        return fail(context, denial_or(error(Errc::unreachable, "no member of the cluster responded",
                                              "raftctl start")));
     verification.compare();
     if (is_interrupted()) return ExitCode::interrupted;
@@ -334,17 +340,18 @@ ExitCode run_verify(const Context& context, const VerifyOptions& options) {
         std::vector<EndpointAttempt> tried;
         for (const MemberReport& member : verification.members())
             tried.push_back({member.client, member.failure});
-        return fail(context,
-                    denial_or(error(Errc::unreachable, "no member of the cluster answered", "raftctl start")),
-                    tried);
+        return fail(
+            context,
+            denial_or(error(Errc::unreachable, "no member of the cluster responded", "raftctl start")),
+            tried);
     }
     if (const uint64_t last = verification.last_lsn(); last != 0 && options.from > last)
         return fail(context, error(Errc::not_found,
-                                   "nothing was compared: the last record is LSN " + std::to_string(last),
+                                   fmt::format("nothing was compared: the last record is LSN {}", last),
                                    "raftctl verify"));
     if (options.deep && !verification.read_back()) return ExitCode::interrupted;
     if (verification.all_refused())
-        return fail(context, denial_or(error(Errc::denied, "the members refuse")));
+        return fail(context, denial_or(error(Errc::denied, "all members denied access")));
     return report_verification(context, verification, options.deep);
 }
 
@@ -357,9 +364,9 @@ void add_verify(Command& raftctl) {
                                                .summary = "compare the members' logs, archives and states",
                                                .examples = "raftctl verify\nraftctl verify --deep -o json"});
     VerifyOptions& options = command.set_handler(run_verify);
-    command.add_number("--from LSN", options.from, "skip what comes before this record", {1});
+    command.add_number("--from LSN", options.from, "skip the records before this LSN", {1});
     command.add_flag("--deep", options.deep,
-                     "also have each member read back all its files, at 64 MiB/s, and compare the states");
+                     "also read every member's files, at 64 MiB/s, and compare the states");
 }
 
 }  // namespace raftd::cli

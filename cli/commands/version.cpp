@@ -1,4 +1,4 @@
-// `raftctl version`.
+// `raftctl version`: prints the version of raftctl.
 #include "cli/framework/flags.h"
 
 namespace raftd::cli {

@@ -1,4 +1,5 @@
-// `raftctl wait`: until the cluster is as a script needs it, at most the global time-out.
+// `raftctl wait`: blocks until the cluster meets a condition or --timeout expires. Intended for scripts.
+#include "base/format.h"
 #include "cli/cluster/gateways.h"
 #include "cli/cluster/observe.h"
 #include "cli/framework/deadline.h"
@@ -12,8 +13,8 @@ enum class WaitCondition : uint8_t { leader, healthy, lsn, caught_up, members_st
 
 struct WaitOptions {
     WaitCondition condition = WaitCondition::leader;
-    uint64_t lsn = 0;      // committed
-    std::string member{};  // to be caught up
+    uint64_t lsn = 0;      // the LSN that must be committed
+    std::string member{};  // the member that must catch up
 };
 
 constexpr Duration kWaitQueryTimeout = seconds(2), kWaitPollInterval = milliseconds(50);
@@ -23,15 +24,16 @@ bool is_condition_met(const ClusterView& view, const WaitOptions& options) {
         case WaitCondition::leader: return view.leader != nullptr;
         case WaitCondition::healthy: return view.state == ClusterState::healthy;
         case WaitCondition::caught_up:
-        case WaitCondition::members_stable: break;  // wait_for_members()
+        case WaitCondition::members_stable: break;  // handled by wait_for_members()
         case WaitCondition::lsn:
             return view.leader != nullptr && view.leader->status->commit_lsn() >= options.lsn;
     }
     return false;
 }
 
-/// What only the leader's list and its progress tell; at most the time-out without progress. There may be no
-/// leader yet: that is what a script waits for.
+/// Waits for the `caught-up` and `members-stable` conditions, which depend on the leader's member list. The
+/// timeout restarts when there is progress. Retries while there is no leader, because a script may call this
+/// right after starting the cluster.
 Result<void> wait_for_members(const Context& context, const LocatedCluster& cluster,
                               const WaitOptions& options) {
     const Deadline deadline(context.timeout);
@@ -77,12 +79,12 @@ ExitCode run_wait(const Context& context, const WaitOptions& options) {
             const Errc code = view.leader != nullptr && options.condition != WaitCondition::healthy
                                   ? Errc::unavailable
                                   : cluster_code;
-            return fail(
-                context,
-                error(code, error_reason(view),
-                      "still waiting after " + format_duration(context.timeout) + ": " + format_summary(view),
-                      next_step_hint(view, *cluster)),
-                view.failed_endpoints);
+            return fail(context,
+                        error(code, error_reason(view),
+                              fmt::format("timed out after {}: {}", format_duration(context.timeout),
+                                          format_summary(view)),
+                              next_step_hint(view, *cluster)),
+                        view.failed_endpoints);
         }
         if (!sleep_while_following(kWaitPollInterval))
             return is_interrupted() ? ExitCode::interrupted : ExitCode::failed;
@@ -96,35 +98,36 @@ void add_wait(Command& raftctl) {
         raftctl.add_subcommand({.name = "wait",
                                 .arguments = "leader|healthy|lsn N|...",
                                 .group = "running",
-                                .summary = "wait for a condition; for scripts",
+                                .summary = "wait until the cluster meets a condition",
                                 .examples = "raftctl wait leader --timeout 30s\nraftctl wait lsn 1000"});
     command
         .add_subcommand({.name = "leader",
-                         .summary = "until there is a leader",
+                         .summary = "wait until there is a leader",
                          .examples = "raftctl wait leader\nraftctl wait leader --timeout 30s"})
         .set_handler(run_wait, {.condition = WaitCondition::leader});
     command
         .add_subcommand({.name = "healthy",
-                         .summary = "until appends are accepted and all members and gateways are up",
+                         .summary = "wait until appends are accepted and all members and gateways are up",
                          .examples = "raftctl wait healthy\nraftctl wait healthy --timeout 1m"})
         .set_handler(run_wait, {.condition = WaitCondition::healthy});
     Command& lsn =
         command.add_subcommand({.name = "lsn",
-                                .summary = "until the record with this LSN is committed",
+                                .summary = "wait until the record with this LSN is committed",
                                 .examples = "raftctl wait lsn 1000\nraftctl wait lsn 1000 --timeout 5m"});
-    lsn.add_number("N", lsn.set_handler(run_wait, {.condition = WaitCondition::lsn}).lsn, "LSN", {1})
+    lsn.add_number("N", lsn.set_handler(run_wait, {.condition = WaitCondition::lsn}).lsn,
+                   "log sequence number (LSN) to wait for", {1})
         .required();
     Command& caught_up = command.add_subcommand(
         {.name = "caught-up",
-         .summary = "until the member has the whole log",
+         .summary = "wait until the member has caught up with the leader",
          .examples = "raftctl wait caught-up n3\nraftctl wait caught-up n3 --timeout 5m"});
     caught_up
         .add_string("NODE", caught_up.set_handler(run_wait, {.condition = WaitCondition::caught_up}).member,
-                    "member")
+                    "member to wait for")
         .required();
     command
         .add_subcommand({.name = "members-stable",
-                         .summary = "until no membership change is in progress",
+                         .summary = "wait until no membership change is in progress",
                          .examples = "raftctl wait members-stable\nraftctl wait members-stable --timeout 1m"})
         .set_handler(run_wait, {.condition = WaitCondition::members_stable});
 }

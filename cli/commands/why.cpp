@@ -1,4 +1,5 @@
-// `raftctl why [LSN]`: what keeps the cluster, or one record, from being committed, and the step that helps.
+// `raftctl why [LSN]`: explains why appends, or one specific record, are not being committed, and suggests a
+// fix.
 #include <unistd.h>
 
 #include <algorithm>
@@ -18,14 +19,14 @@ namespace raftd::cli {
 namespace {
 
 struct WhyOptions {
-    uint64_t lsn = 0;  // 0: in general
+    uint64_t lsn = 0;  // 0 diagnoses the cluster as a whole
 };
 
 constexpr Duration kWhyQueryTimeout = seconds(2);
 constexpr size_t kWhyLogLines = 50;
 
-/// Of a member that runs here and doesn't answer where it should: its socket in the data directory leads to
-/// it whatever its address is. Empty: it doesn't answer there, either.
+/// Queries a local member for its client address over the admin socket, which works even if the configured
+/// address is wrong. Returns an empty string if the member does not respond.
 std::string query_own_address(const LocalMember& member, const LocatedCluster& cluster) {
     pb::Request request;
     request.mutable_status();
@@ -37,7 +38,8 @@ std::string query_own_address(const LocalMember& member, const LocatedCluster& c
     return {};
 }
 
-/// What this user can't look at may be there: only what is surely missing is lost.
+/// Returns false only if `path` definitely does not exist. A path that this user cannot access may still
+/// exist.
 bool is_possibly_present(const std::string& path) {
     std::error_code ec;
     return std::filesystem::exists(path, ec) || ec;
@@ -48,7 +50,7 @@ std::map<std::string, LocalProcessInfo> collect_local_state(const LocatedCluster
     std::map<std::string, LocalProcessInfo> states;
     if (!cluster.spec) return states;
     for (const conf::MemberSpec& member : cluster.spec->members)
-        if (!member.data.empty() && member.id != NodeId{}) {  // its whole folder may be gone
+        if (!member.data.empty() && member.id != NodeId{}) {  // the member's directory may be missing
             LocalProcessInfo& state = states[member.name];
             state.is_local = true;
             state.data_dir = conf::resolve_relative_to_file(cluster.file, member.data);
@@ -142,9 +144,9 @@ void add_why(Command& raftctl) {
         raftctl.add_subcommand({.name = "why",
                                 .arguments = "[LSN]",
                                 .group = "diagnostics",
-                                .summary = "explain why appends aren't committed, and what helps",
+                                .summary = "explain why appends are not committing and suggest a fix",
                                 .examples = "raftctl why\nraftctl why 1042"});
-    command.add_number("LSN", command.set_handler(run_why).lsn, "explain it for this record", {1});
+    command.add_number("LSN", command.set_handler(run_why).lsn, "diagnose this specific record", {1});
 }
 
 }  // namespace raftd::cli
