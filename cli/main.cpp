@@ -1,4 +1,4 @@
-// raftctl's main: the flags of every command, and the list of the commands.
+// The entry point of raftctl. Declares the global flags and registers the commands.
 #include <algorithm>
 
 #include "cli/files/owner.h"
@@ -9,15 +9,15 @@
 namespace raftd::cli {
 namespace {
 
-constexpr const char* kOutputNames[] = {"text", "json", "jsonl"};  // by their numbers
+constexpr const char* kOutputNames[] = {"text", "json", "jsonl"};  // indexed by Output
 
 void add_global_flags(Command& raftctl, Context& context) {
     const std::vector<std::pair<std::string, AutoMode>> modes{
         {"always", AutoMode::always}, {"auto", AutoMode::automatic}, {"never", AutoMode::never}};
-    raftctl.add_list("--endpoint HOST:PORT", context.endpoints, "members to ask");
-    raftctl.add_string("--cluster PATH", context.cluster, "a cluster.toml, or its folder");
+    raftctl.add_list("--endpoint HOST:PORT", context.endpoints, "members to connect to");
+    raftctl.add_string("--cluster PATH", context.cluster, "path to cluster.toml or its directory");
     raftctl.add_string("--credentials DIR", context.credentials,
-                       "a folder with client.pem, client.key and members-ca.pem");
+                       "directory with client.pem, client.key and members-ca.pem");
     raftctl.add_choice("-o,--output", context.output,
                        {{"json", Output::json}, {"jsonl", Output::jsonl}, {"text", Output::text}},
                        "text, json or jsonl");
@@ -27,11 +27,11 @@ void add_global_flags(Command& raftctl, Context& context) {
     raftctl.add_choice("--color", context.color, modes, "auto, always or never");
     raftctl.add_flag("-q,--quiet", context.quiet,
                      "print only errors and data, such as LSNs, records, reports and JSON");
-    raftctl.add_flag("-v,--verbose", context.verbose, "also say how the cluster was found");
+    raftctl.add_flag("-v,--verbose", context.verbose, "also show how the cluster was found");
     raftctl.add_version_flag();
 }
 
-/// Read first, so that even an error in the command line comes in the format that it asks for.
+/// Finds the output format before the real parse, so that usage errors are also reported in that format.
 Output detect_output_format(const std::vector<std::string>& args) {
     for (size_t i = 0; i < args.size() && args[i] != "--"; ++i) {
         std::string value;
@@ -46,7 +46,8 @@ Output detect_output_format(const std::vector<std::string>& args) {
 
 }  // namespace
 
-/// Each command is a file of its name in cli/commands/ and a line here; the help lists them in this order.
+/// Registers the command defined in cli/commands/<command>.cpp. The help lists commands in registration
+/// order.
 #define ADD(command)              \
     void add_##command(Command&); \
     add_##command(raftctl)
@@ -119,7 +120,7 @@ int main(int argc, char** argv) {
         const cli::ExitCode exit = cli::run_raftctl({argv + 1, argv + argc});
         if (exit == cli::ExitCode::interrupted) cli::reraise_interrupt();
         return static_cast<int>(exit);
-    } catch (const std::exception& e) {  // such as a working folder that was removed
+    } catch (const std::exception& e) {  // for example, the working directory was deleted
         cli::Context context;
         context.output = cli::detect_output_format({argv + 1, argv + argc});
         return static_cast<int>(cli::fail(context, error(Errc::failed, e.what())));

@@ -1,12 +1,13 @@
-// `raftctl append`: records from arguments, files or standard input, in order; prints their LSNs as they
-// commit. It appends as a producer, so that what a lost connection leaves in doubt lands only once;
-// `--resolve` asks what became of a batch if even that stayed unknown.
+// `raftctl append` appends records from arguments, files or standard input, in order, and prints their LSNs
+// as they are committed. It uses an idempotent producer, so a batch that is resent after a lost connection is
+// committed only once. If the outcome of a batch is still unknown, `--resolve` looks it up later.
 #include <fcntl.h>
 #include <unistd.h>
 
 #include <cerrno>
 #include <cstring>
 
+#include "base/format.h"
 #include "cli/cluster/connect.h"
 #include "cli/framework/flags.h"
 #include "cli/records/batcher.h"
@@ -20,27 +21,27 @@ ExitCode append_resolve(const Context& context, const std::string& argument);  /
 namespace {
 
 struct AppendOptions {
-    std::vector<std::string> records;  // arguments; with none: `files`, else standard input
+    std::vector<std::string> records;  // if empty, read `files` or standard input
     bool use_stdin = false;            // `-`: standard input
     std::vector<std::string> files;    // --file
     Framing framing = Framing::lines;  // --format
-    uint32_t batch = 0;                // --batch: records of one batch at most; 0: what one read returned
-    Duration linger{};                 // --linger: how long a batch that isn't full waits for more
-    uint32_t in_flight = 1024;         // --in-flight: batches
-    std::string producer;              // --producer: by name; empty: one of this run alone
-    bool resume = false;               // --resume: skips the records that the producer has appended
+    uint32_t batch = 0;                // --batch: maximum records per batch; 0 means one batch per read
+    Duration linger{};                 // --linger: how long a partial batch waits for more records
+    uint32_t in_flight = 1024;         // --in-flight: maximum unacknowledged batches
+    std::string producer;              // --producer; if empty, use a temporary producer
+    bool resume = false;               // --resume: skip the records that were already appended
     bool no_producer = false;          // --no-producer
-    uint64_t expect_lsn = 0;           // --expect-lsn: of the first record
-    std::string resolve;               // --resolve PRODUCER:SEQUENCE: nothing is appended
+    uint64_t expect_lsn = 0;           // --expect-lsn: required LSN of the first record
+    std::string resolve;               // --resolve PRODUCER:SEQUENCE
 };
 
 constexpr size_t kInputBufferBytes = 256u << 10;
-constexpr uint64_t kSummaryRecordsMin = 1000;  // fewer records need none: their LSNs are on the screen
+constexpr uint64_t kSummaryRecordsMin = 1000;  // smaller runs print no summary; the LSNs suffice
 constexpr Duration kAppendProgressInterval = seconds(1);
-/// Nobody reads the answers: so long after the last input, none is waited for any more.
+/// Once standard output has been closed, the command stops reading after the input has been idle this long.
 constexpr Duration kClosedOutputIdleTimeout = seconds(1);
 
-/// Sequences of one producer whose outcome isn't known.
+/// The range of a producer's sequence numbers whose outcome is unknown.
 struct InDoubtRange {
     uint64_t records = 0, producer = 0, first = 0, last = 0;
     void add(uint64_t count, uint64_t producer_id, uint64_t from, uint64_t to) {
@@ -54,7 +55,7 @@ struct InDoubtRange {
 
 class AppendCommand {
 public:
-    /// `bytes`: of the input; 0: not known.
+    /// `bytes` is the total size of the input, or 0 if unknown.
     AppendCommand(const Context& context, const AppendOptions& options, ClusterConnection& connection,
                   uint64_t bytes)
         : context_(context),
@@ -73,12 +74,13 @@ public:
         if (!options_.records.empty())
             append_arguments();
         else if (options_.files.empty())
-            append_stream(STDIN_FILENO, "the input");
+            append_stream(STDIN_FILENO, "standard input");
         else
             for (const std::string& file : options_.files) append_file(file);
         if (skipper_.remaining() > 0 && !should_stop() && !input_error_ && !input_abandoned_)
-            on_input_mismatch(error(Errc::bad_input, "the input ends after " + describe_shortfall() +
-                                                         ": this is a different input"));
+            on_input_mismatch(error(
+                Errc::bad_input,
+                fmt::format("the input ends after {}: this is a different input", describe_shortfall())));
         flush_batch();
         while (!is_interrupted() && client_.pending_appends() > 0) poll_once(-1);
         return finish();
@@ -87,7 +89,7 @@ public:
 private:
     bool should_stop() const { return failure_ || is_interrupted(); }
 
-    /// Says where the named producer stands.
+    /// Opens the named producer and reports how much it has appended. Returns an exit code on failure.
     std::optional<ExitCode> open_producer() {
         Instant deadline = client_.now() + context_.timeout;
         for (;;) {
@@ -97,29 +99,28 @@ private:
                     info.error().code != Errc::unavailable && info.error().code != Errc::unreachable;
                 if (!is_fatal && !is_interrupted() && client_.now() < deadline) continue;
                 return fail_with_cluster(context_, connection_, info.error(),
-                                         "producer " + options_.producer + " can't be opened: ");
+                                         fmt::format("cannot open producer {}: ", options_.producer));
             }
             if (options_.resume) return resume(*info);
             if (info->records > 0)
-                print_note(context_,
-                           "producer " + options_.producer + " has appended " +
-                               std::to_string(info->records) +
-                               " records before; all of the input is appended after them (--resume skips "
-                               "that many)");
+                print_note(context_, fmt::format("producer {} has already appended {}; appending the entire "
+                                                 "input after that (use --resume to skip that many)",
+                                                 options_.producer, format_count(info->records, "record")));
             return std::nullopt;
         }
     }
 
-    /// Skips what the producer has appended; refuses if the cluster no longer knows what that is.
+    /// Prepares to skip the records that the producer has already appended. Returns an exit code on failure,
+    /// for example if the cluster no longer knows their number.
     std::optional<ExitCode> resume(const client::ProducerInfo& info) {
         if (info.is_uncertain)
-            return fail(
-                context_,
-                error(Errc::conflict,
-                      "the cluster no longer knows how much " + options_.producer +
-                          " has appended: it dropped the producer, or was restored with --to; without "
-                          "--resume all of the input is appended after what is there",
-                      "raftctl tail"));
+            return fail(context_,
+                        error(Errc::conflict,
+                              fmt::format("cannot resume: the cluster no longer knows how many records {} "
+                                          "has appended, because the producer was dropped or the cluster was "
+                                          "restored with --to; omit --resume to append the entire input",
+                                          options_.producer),
+                              "raftctl tail"));
         std::vector<client::BatchInfo> batches;
         if (info.records > 0) {
             auto remembered = client_.last_batches(is_interrupted);
@@ -128,12 +129,12 @@ private:
         }
         skipper_ = ResumeSkipper(info.records, std::move(batches));
         const bool is_lines = options_.records.empty() && options_.framing == Framing::lines;
-        print_note(context_, "resuming " + options_.producer + " at input " +
-                                 (is_lines ? "line " : "record ") + std::to_string(info.records + 1));
+        print_note(context_, fmt::format("resuming {} at input {} {}", options_.producer,
+                                         is_lines ? "line" : "record", info.records + 1));
         return std::nullopt;
     }
 
-    /// Waits for outcomes, for room, or for input; true when `input` can be read.
+    /// Waits for results, window capacity or input. Returns true if `input_fd` is readable.
     bool poll_once(int input_fd) {
         bool input_ready = false;
         bool has_capacity = !should_stop() && client_.pending_appends() < options_.in_flight;
@@ -145,18 +146,17 @@ private:
         return input_ready && !should_stop();
     }
 
-    /// LSNs on the same terminal are progress enough.
+    /// Prints a progress line, unless the LSNs are already going to the terminal.
     void report_progress() {
         const bool shows_lsns = context_.output == Output::text && ::isatty(STDOUT_FILENO) == 1;
         if (committed_ == 0 || client_.now() < last_progress_at_ + kAppendProgressInterval ||
             !is_progress_enabled(context_) || shows_lsns)
             return;
         last_progress_at_ = client_.now();
-        print_progress(context_,
-                       format_count(committed_, "record") + " appended" +
-                           (input_bytes_ == 0 ? ""
-                                              : ", " + std::to_string(bytes_read_ * 100 / input_bytes_) +
-                                                    " % of the input read"));
+        print_progress(context_, format_count(committed_, "record") + " appended" +
+                                     (input_bytes_ == 0 ? ""
+                                                        : fmt::format(", {}% of the input read",
+                                                                      bytes_read_ * 100 / input_bytes_)));
     }
 
     void flush_batch() {
@@ -183,7 +183,7 @@ private:
             if (result.error && (!failure_ || is_worse)) failure_ = *result.error;
             return;
         }
-        bool has_lsn = result.first_lsn != Lsn{};  // else the cluster only knows that it is committed
+        bool has_lsn = result.first_lsn != Lsn{};  // false if the cluster has forgotten the LSN
         if (first_ == Lsn{}) first_ = result.first_lsn;
         committed_ += result.count;
         if (has_lsn) last_ = result.last_lsn();
@@ -217,10 +217,10 @@ private:
         std::vector<ByteView> records;
         for (const std::string& text : options_.records) {
             if (text.size() > limits_.record_bytes_max) {
-                on_input_error(error(Errc::bad_input, "argument " + std::to_string(records.size() + 1) +
-                                                          " has " + std::to_string(text.size()) +
-                                                          " bytes, and a record has at most " +
-                                                          std::to_string(limits_.record_bytes_max)));
+                on_input_error(
+                    error(Errc::bad_input,
+                          fmt::format("argument {} has {} bytes, but the maximum record size is {}",
+                                      records.size() + 1, text.size(), limits_.record_bytes_max)));
                 return;
             }
             records.push_back(as_bytes(text));
@@ -230,9 +230,9 @@ private:
 
     void append_file(const std::string& path) {
         if (should_stop() || input_error_ || input_abandoned_) return;
-        if (path == "-") return append_stream(STDIN_FILENO, "the input");
+        if (path == "-") return append_stream(STDIN_FILENO, "standard input");
         int file = ::open(path.c_str(), O_RDONLY | O_CLOEXEC);
-        if (file < 0) return on_input_error(os_error(Errc::bad_input, "can't read " + path, errno));
+        if (file < 0) return on_input_error(os_error(Errc::bad_input, "cannot read " + path, errno));
         append_stream(file, path);
         ::close(file);
     }
@@ -251,7 +251,7 @@ private:
             if (!ready) continue;
             ssize_t count = ::read(input_fd, buffer.data(), buffer.size());
             if (count < 0 && (errno == EINTR || errno == EAGAIN)) continue;
-            if (count < 0) return on_input_error(os_error(Errc::bad_input, "can't read " + name, errno));
+            if (count < 0) return on_input_error(os_error(Errc::bad_input, "cannot read " + name, errno));
             bytes_read_ += static_cast<uint64_t>(count);
             records.clear();
             Result<void> split =
@@ -292,14 +292,14 @@ private:
         if (!batcher_.can_linger()) flush_batch();
     }
 
-    /// Nothing was appended yet, and nothing will be.
+    /// Fails the command because --resume was given a different input. No record has been appended yet.
     void on_input_mismatch(Error failure) {
-        failure.message += "; without --resume all of it is appended after what is there";
+        failure.message += "; omit --resume to append the entire input";
         failure.hint = retry_command(false);
         failure_ = std::move(failure);
     }
 
-    /// The records before it are still appended; then the command ends with this.
+    /// Records an input error. The command appends the preceding records and then fails with this error.
     void on_input_error(Error failure) {
         if (!input_error_) input_error_ = std::move(failure);
     }
@@ -308,7 +308,7 @@ private:
         if (committed_ == 0) return "nothing was appended";
         std::string text =
             std::to_string(committed_) + (committed_ == 1 ? " record was" : " records were") + " appended";
-        return last_ == Lsn{} ? text : text + ", the last one as LSN " + std::to_string(raw(last_));
+        return last_ == Lsn{} ? text : fmt::format("{}, ending at LSN {}", text, last_);
     }
 
     ExitCode finish() {
@@ -319,7 +319,7 @@ private:
                       unresolved.last_sequence);
         if (in_doubt_.records > 0) return fail_unknown();
         if (failure_) {
-            const char* rest = committed_ == 0 ? ": " : ", the rest was refused: ";
+            const char* rest = committed_ == 0 ? ": " : ", the rest were refused: ";
             if (observed_ != Lsn{}) failure_->hint = command_with_expected_lsn(observed_);
             return fail_with_cluster(context_, connection_, *failure_, describe_committed() + rest);
         }
@@ -330,7 +330,7 @@ private:
             return ExitCode::interrupted;
         }
         if (input_error_) {
-            input_error_->message += "; before it, " + describe_committed();
+            input_error_->message += "; before this error, " + describe_committed();
             return fail(context_, *input_error_);
         }
         if (context_.output == Output::json) print_summary_json();
@@ -338,31 +338,32 @@ private:
             print_note(context_, describe_committed());
         ExitCode exit = finish_output(context_, ExitCode::success);
         // A user who sees the failure must not append everything again.
-        if (exit != ExitCode::success) print_note(context_, "even so, " + describe_committed());
+        if (exit != ExitCode::success) print_note(context_, "despite this error, " + describe_committed());
         return exit;
     }
 
     ExitCode fail_unknown() {
-        Error failure =
-            error(Errc::unknown, "the outcome of " + std::to_string(in_doubt_.records) +
-                                     " records is unknown: they may or may not be committed; before them, " +
-                                     describe_committed());
+        Error failure = error(
+            Errc::unknown,
+            fmt::format(
+                "the outcome of {} records is unknown: they may or may not be committed; before them, {}",
+                in_doubt_.records, describe_committed()));
         if (in_doubt_.first != 0)
             failure.message +=
-                "; producer " + std::to_string(in_doubt_.producer) +
-                (in_doubt_.first == in_doubt_.last ? ", sequence " : ", sequences ") +
-                std::to_string(in_doubt_.first) +
-                (in_doubt_.first == in_doubt_.last ? "" : " to " + std::to_string(in_doubt_.last));
+                in_doubt_.first == in_doubt_.last
+                    ? fmt::format("; producer {}, sequence {}", in_doubt_.producer, in_doubt_.first)
+                    : fmt::format("; producer {}, sequences {} to {}", in_doubt_.producer, in_doubt_.first,
+                                  in_doubt_.last);
         if (is_interrupted() && !failure_) failure.message = "interrupted: " + failure.message;
         if (failure_) failure.message += " (" + failure_->message + ")";
         std::string from = committed_ == 0 ? "-n 10" : "--from " + std::to_string(raw(last_) + 1);
         failure.hint = "raftctl tail " + from;
         if (!options_.producer.empty())
-            failure.hint = retry_command(true);  // goes on after what was committed
+            failure.hint = retry_command(true);  // resumes after the committed records
         else if (in_doubt_.first != 0)
-            failure.hint = "raftctl append --resolve " + std::to_string(in_doubt_.producer) + ":" +
-                           std::to_string(in_doubt_.first) +
-                           (in_doubt_.first == in_doubt_.last ? "" : "-" + std::to_string(in_doubt_.last));
+            failure.hint =
+                fmt::format("raftctl append --resolve {}:{}{}", in_doubt_.producer, in_doubt_.first,
+                            in_doubt_.first == in_doubt_.last ? "" : fmt::format("-{}", in_doubt_.last));
         return fail_with_cluster(context_, connection_, failure);
     }
 
@@ -372,11 +373,11 @@ private:
         if (!options_.producer.empty())
             print_hint(context_, retry_command(true));
         else if (is_lines)
-            print_hint(context_, "tail -n +" + std::to_string(committed_ + 1) + " " +
-                                     shell_quote(options_.files[0]) + " | raftctl append");
+            print_hint(context_, fmt::format("tail -n +{} {} | raftctl append", committed_ + 1,
+                                             shell_quote(options_.files[0])));
     }
 
-    /// The line as it was typed, with or without --resume: for the same input once more.
+    /// Returns the original command line with --resume added or removed.
     std::string retry_command(bool resume) const {
         constexpr std::string_view kResume = " --resume", kCommand = " append";
         std::string line = context_.command_line;
@@ -385,7 +386,7 @@ private:
         return line;
     }
 
-    /// The line as it was typed, for the LSN that the first record would get now.
+    /// Returns the original command line with the value of --expect-lsn changed to `next`.
     std::string command_with_expected_lsn(Lsn next) const {
         std::string line = context_.command_line;
         for (const char* separator : {" ", "="}) {
@@ -416,9 +417,9 @@ private:
     RecordSplitter splitter_;
     Batcher batcher_;
     std::string output_;
-    bool output_failed_ = false;    // the LSNs can't be written; the records are appended all the same
-    bool output_closed_ = false;    // nobody reads them
-    bool input_abandoned_ = false;  // nor did more input come: the rest of it isn't read
+    bool output_failed_ = false;    // cannot print LSNs; appending continues anyway
+    bool output_closed_ = false;    // the reader closed standard output
+    bool input_abandoned_ = false;  // the input then went idle, so stop reading it
     uint64_t input_bytes_, bytes_read_ = 0;
     Instant last_progress_at_ = client_.now(), next_warning_at_ = last_progress_at_ + seconds(1);
     uint64_t committed_ = 0, batches_ = 0, producer_ = 0;
@@ -432,12 +433,11 @@ Result<void> check_append_input(const AppendOptions& options) {
     if (options.use_stdin && options.records.size() > 1) {
         std::string records;
         for (const std::string& record : options.records) records += " " + shell_quote(record);
-        return error(Errc::bad_input, "`-` is standard input, and the other arguments are records",
+        return error(Errc::bad_input, "cannot combine `-` (standard input) with record arguments",
                      "raftctl append --" + records);
     }
     if (!options.records.empty() && !options.files.empty())
-        return error(Errc::bad_input, "records are given twice, as arguments and with --file",
-                     "leave out one of them");
+        return error(Errc::bad_input, "cannot combine record arguments with --file", "use only one of them");
     return {};
 }
 
@@ -447,13 +447,14 @@ ExitCode run_append(const Context& context, const AppendOptions& given) {
     if (options.use_stdin) options.records.clear();
     if (!options.resolve.empty()) return append_resolve(context, options.resolve);
     if (options.resume && options.producer.empty())
-        return fail(context,
-                    error(Errc::bad_input, "--resume needs --producer NAME, to know whose records to skip",
-                          "raftctl append --producer NAME --resume"));
+        return fail(context, error(Errc::bad_input,
+                                   "--resume needs --producer NAME to determine which records to skip",
+                                   "raftctl append --producer NAME --resume"));
     if (options.no_producer && !options.producer.empty())
-        return fail(context, error(Errc::bad_input, "--producer and --no-producer can't be used together",
-                                   "leave out one of them"));
-    if (options.in_flight == 0) return fail(context, error(Errc::bad_input, "--in-flight needs at least 1"));
+        return fail(context, error(Errc::bad_input, "--producer and --no-producer cannot be used together",
+                                   "use only one of them"));
+    if (options.in_flight == 0)
+        return fail(context, error(Errc::bad_input, "--in-flight must be at least 1"));
     auto bytes = total_input_bytes(options.files);
     if (!bytes) return fail(context, bytes.error());
     client::ClientOptions session;
@@ -464,7 +465,7 @@ ExitCode run_append(const Context& context, const AppendOptions& given) {
     auto connection = connect(context, session);
     if (!connection) return connection.error();
     if (options.records.empty() && options.files.empty() && ::isatty(STDIN_FILENO) == 1)
-        print_note(context, "each line that you type is a record; Ctrl-D ends");
+        print_note(context, "enter one record per line; press Ctrl-D to finish");
     const ExitCode exit = AppendCommand(context, options, *connection, *bytes).run();
     if (exit == ExitCode::success) warn_if_record_is_filename(context, options.records);
     return exit;
@@ -477,35 +478,32 @@ void add_append(Command& raftctl) {
         {.name = "append",
          .arguments = "[RECORD...]",
          .group = "everyday",
-         .summary = "append records; prints their LSNs as they are committed",
+         .summary = "append records and print their LSNs",
          .examples = "raftctl append hello\nraftctl append --producer job --resume --file job.log"});
     AppendOptions& options = command.set_handler(run_append);
-    command.add_data(
-        "RECORD", options.records, options.use_stdin,
-        "records, after `--` if one begins with a dash; default, or `-`: standard input, one per "
-        "line");
+    command.add_data("RECORD", options.records, options.use_stdin,
+                     "records to append (put `--` before any that starts with a dash); default or `-`: "
+                     "standard input, one per line");
     command.add_string("--file F", options.files, "read records from this file");
     command.add_choice(
         "--format", options.framing, framing_names(),
-        "lines (default), nul, raw (all input is one record), length (a big-endian u32 before each)");
+        "lines (default), nul, raw (all input is one record), length (big-endian u32 length prefix)");
     command.add_number("--batch N", options.batch,
-                       "most records in a batch; default: as many as one read returns");
+                       "maximum records per batch; default: as many as one read returns");
     command.add_duration("--linger DUR", options.linger,
                          "how long a batch waits for more records; default 0");
-    command.add_number("--in-flight N", options.in_flight, "most batches awaiting an answer; default 1024",
+    command.add_number("--in-flight N", options.in_flight, "maximum unacknowledged batches; default 1024",
                        {1, 65536});
-    command.add_string(
-        "--producer NAME", options.producer,
-        "append under this name; a later run under it continues there, and shuts this one out");
+    command.add_string("--producer NAME", options.producer,
+                       "producer name; a newer process with the same name fences this one");
     command.add_flag("--resume", options.resume, "skip the records that this producer has already appended");
     command.add_flag("--no-producer", options.no_producer,
-                     "never send again: after a lost connection, outcomes stay unknown");
+                     "never resend; a lost connection leaves outcomes unknown");
     command.add_number("--expect-lsn LSN", options.expect_lsn,
-                       "append only if the first record gets this LSN (else exit 7)", {1});
-    command.add_string(
-        "--resolve PRODUCER:SEQUENCE", options.resolve,
-        "append nothing; say what became of a batch whose outcome was unknown (exit 5); 17:42-45 asks "
-        "for several");
+                       "append only if the first record gets this LSN (otherwise exit code 7)", {1});
+    command.add_string("--resolve PRODUCER:SEQUENCE", options.resolve,
+                       "look up the outcome of a batch after exit code 5, instead of appending; accepts a "
+                       "range such as 17:42-45");
 }
 
 }  // namespace raftd::cli

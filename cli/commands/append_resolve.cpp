@@ -1,6 +1,7 @@
-// `raftctl append --resolve PRODUCER:SEQUENCE[-LAST]`: what became of batches whose outcome is unknown.
+// `raftctl append --resolve PRODUCER:SEQUENCE[-LAST]` looks up batches whose outcome was unknown.
 #include <charconv>
 
+#include "base/format.h"
 #include "cli/cluster/connect.h"
 
 namespace raftd::cli {
@@ -10,7 +11,7 @@ using client::Resolution;
 
 struct SequenceRange {
     std::string producer;
-    uint64_t first = 0, last = 0;  // sequences
+    uint64_t first = 0, last = 0;  // sequence numbers, inclusive
 };
 
 std::optional<SequenceRange> parse_sequence_range(const std::string& text) {
@@ -31,23 +32,23 @@ std::optional<SequenceRange> parse_sequence_range(const std::string& text) {
 }
 
 std::string format_committed_lsns(const Resolution& resolution) {
-    if (resolution.count == 0) return "committed; its LSN is no longer remembered";
-    std::string first = std::to_string(raw(resolution.first_lsn));
-    if (resolution.count == 1) return "committed at LSN " + first;
-    return "committed at LSNs " + first + " to " +
-           std::to_string(raw(resolution.first_lsn) + resolution.count - 1);
+    if (resolution.count == 0) return "committed; its LSN is no longer known";
+    if (resolution.count == 1) return fmt::format("committed at LSN {}", resolution.first_lsn);
+    return fmt::format("committed at LSNs {} to {}", resolution.first_lsn,
+                       raw(resolution.first_lsn) + resolution.count - 1);
 }
 
 std::string format_resolution(const Resolution& resolution) {
     switch (resolution.status) {
         case Resolution::Status::committed: return format_committed_lsns(resolution);
-        case Resolution::Status::aborted: return "never: it isn't in the log and never will be";
+        case Resolution::Status::aborted:
+            return "never committed: the batch is not in the log and never will be";
         case Resolution::Status::pending:
-            return "still open: it isn't in the log, but will be if a process that uses the producer sends "
-                   "it";
+            return "still open: the batch is not in the log, but a process that uses this producer can still "
+                   "send it";
         case Resolution::Status::forgotten:
-            return "forgotten: the producer is closed or has expired; it can append nothing more, and "
-                   "whether this was committed before isn't known";
+            return "forgotten: the producer is closed or has expired and can no longer append; it is unknown "
+                   "whether the batch was committed";
     }
     return "?";
 }
@@ -76,9 +77,10 @@ Json resolution_to_json(const SequenceRange& range, uint64_t sequence, const Res
 ExitCode append_resolve(const Context& context, const std::string& argument) {
     auto range = parse_sequence_range(argument);
     if (!range)
-        return fail(context, error(Errc::bad_input,
-                                   "`" + argument + "` is not PRODUCER:SEQUENCE, like job:42 or 17:42-45",
-                                   "raftctl append --resolve 17:42"));
+        return fail(context,
+                    error(Errc::bad_input,
+                          fmt::format("`{}` is not PRODUCER:SEQUENCE, like job:42 or 17:42-45", argument),
+                          "raftctl append --resolve 17:42"));
     auto connection = connect(context);
     if (!connection) return connection.error();
     const bool is_single = range->first == range->last;
@@ -99,8 +101,11 @@ ExitCode append_resolve(const Context& context, const std::string& argument) {
             list.add(json);
         if (context.output == Output::text && resolution->status == Resolution::Status::pending &&
             sequence == range->last)
-            print_hint(context, "raftctl append --producer " + shell_quote(resolution->producer.name) +
-                                    " --resume, with the same input, settles it");
+            print_hint(
+                context,
+                fmt::format(
+                    "to settle the outcome, run raftctl append --producer {} --resume with the same input",
+                    shell_quote(resolution->producer.name)));
     }
     if (!is_single && context.output == Output::json) print_json(Json::object().add("batches", list));
     return finish_output(context, exit);

@@ -1,10 +1,11 @@
-// `raftctl bench`: what this cluster does for one client, measured at the client.
+// `raftctl bench` measures the cluster's throughput and latency as seen by one client.
 #include <sys/resource.h>
 #include <unistd.h>
 
 #include <algorithm>
 #include <deque>
 
+#include "base/format.h"
 #include "base/histogram.h"
 #include "base/random.h"
 #include "cli/cluster/confirm.h"
@@ -19,14 +20,14 @@ void add_bench_failover(Command& bench);
 namespace {
 
 struct BenchAppendOptions {
-    uint32_t record_bytes = 256;  // --size
-    uint32_t batch = 1;           // --batch: records of one append
-    uint32_t in_flight = 1;       // --in-flight: appends under way (closed loop)
-    uint32_t rate = 0;            // --rate: appends a second, sent when due whatever is under way (open loop)
-    Duration duration = seconds(10);  // --duration, after the warm-up
-    Duration warm_up = seconds(1);    // --warm-up: not counted
-    bool no_producer = false;         // --no-producer: to see what numbering costs
-    bool yes = false;                 // --yes: also if the log is in use
+    uint32_t record_bytes = 256;      // --size
+    uint32_t batch = 1;               // --batch: records per append
+    uint32_t in_flight = 1;           // --in-flight: concurrent appends (closed loop)
+    uint32_t rate = 0;                // --rate: appends per second (open loop); 0 means closed loop
+    Duration duration = seconds(10);  // --duration: excludes the warm-up
+    Duration warm_up = seconds(1);    // --warm-up: not measured
+    bool no_producer = false;         // --no-producer: disables deduplication
+    bool yes = false;                 // --yes: run even if the log has records
 };
 
 struct BenchTailOptions {
@@ -36,7 +37,7 @@ struct BenchTailOptions {
 
 double to_seconds(Duration duration) { return static_cast<double>(duration.ns) / 1e9; }
 
-/// CPU time of this process.
+/// Returns the CPU time that this process has used.
 Duration cpu_time() {
     rusage usage{};
     ::getrusage(RUSAGE_SELF, &usage);
@@ -44,7 +45,8 @@ Duration cpu_time() {
     return microseconds(us(usage.ru_utime) + us(usage.ru_stime));
 }
 
-/// Bodies that don't compress and differ from each other, made without a cost that would be measured.
+/// Provides distinct, incompressible payloads from a precomputed pool, so that generating them does not
+/// affect the measurement.
 class PayloadGenerator {
 public:
     explicit PayloadGenerator(uint32_t record_bytes)
@@ -52,7 +54,8 @@ public:
         Random random(1);
         for (char& byte : pool_) byte = static_cast<char>(random.next());
     }
-    /// The pieces don't overlap: if they did, an archive's frames (256 KiB) could be compressed.
+    /// Returns the next payload. Consecutive payloads do not overlap, because overlap would make an archive's
+    /// 256 KiB frames compressible.
     std::string_view next() {
         offset_ = (offset_ + bytes_ + 61) % kPoolBytes;
         return std::string_view(pool_).substr(offset_, bytes_);
@@ -67,10 +70,10 @@ private:
 
 struct BenchStats {
     Histogram<6> latency;
-    Histogram<3> client_latency;  // of some appends: their latency without the time at the leader
+    Histogram<3> client_latency;  // latency minus the time spent in the leader; sampled
     uint64_t committed = 0, refused = 0, unknown = 0;
     Duration time{}, cpu{};
-    Duration longest_gap{};  // longest time without an acknowledgement
+    Duration longest_gap{};  // longest time without an acknowledgment
     std::optional<Error> failure;
 };
 
@@ -100,7 +103,7 @@ public:
         }
         stats_.time = std::max(client_.now() - measure_from_, Duration{});
         stats_.cpu = cpu_time() - cpu_before;
-        // Appends in flight aren't measured, but their outcomes must be known before the connection ends.
+        // Appends still in flight are not measured, but wait for their results before closing the connection.
         client_.cancel_unsent();
         is_draining_ = true;
         while (client_.pending_appends() > 0 && !is_interrupted())
@@ -123,7 +126,7 @@ private:
     void submit_open_loop(Instant end) {
         for (Instant now = client_.now(); next_due_ <= now && next_due_ < end;
              next_due_ = next_due_ + interval_)
-            if (!submit(next_due_)) return;  // the window is full; it stays due
+            if (!submit(next_due_)) return;  // the window is full; retry later
     }
     void collect_results(Instant end) {
         Instant until = options_.rate == 0 ? end : std::min(end, next_due_);
@@ -160,7 +163,7 @@ private:
     BenchStats stats_;
     bool is_draining_ = false;
     std::vector<std::string_view> records_;
-    std::deque<Instant> send_times_;  // of appends without outcome, in order
+    std::deque<Instant> send_times_;  // one for each pending append, oldest first
     client::AppendResult results_[256];
     Instant next_due_{}, measure_from_{}, last_ack_{};
 };
@@ -191,17 +194,16 @@ std::string format_rate(double per_second) { return std::to_string(static_cast<u
 
 std::string format_bench_stats(const BenchStats& stats, const BenchAppendOptions& options) {
     double time = std::max(to_seconds(stats.time), 1e-9), count = static_cast<double>(stats.committed);
-    std::string text = std::to_string(stats.committed) + " appends of " + std::to_string(options.batch) +
-                       " x " + format_bytes(options.record_bytes) + " in " + format_duration(stats.time) +
-                       ": " + format_rate(count / time) + " appends/s, " +
-                       format_rate(count * options.batch / time) + " records/s\n";
-    text += "latency  p50 " + format_duration(stats.latency.quantile(0.5)) + "  p99 " +
-            format_duration(stats.latency.quantile(0.99)) + "  p99.9 " +
-            format_duration(stats.latency.quantile(0.999)) + "  max " + format_duration(stats.latency.max()) +
-            "\n";
+    std::string text =
+        fmt::format("{} appends of {} x {} in {}: {} appends/s, {} records/s\n", stats.committed,
+                    options.batch, format_bytes(options.record_bytes), format_duration(stats.time),
+                    format_rate(count / time), format_rate(count * options.batch / time));
+    text += fmt::format("latency  p50 {}  p99 {}  p99.9 {}  max {}\n",
+                        format_duration(stats.latency.quantile(0.5)),
+                        format_duration(stats.latency.quantile(0.99)),
+                        format_duration(stats.latency.quantile(0.999)), format_duration(stats.latency.max()));
     if (stats.refused + stats.unknown > 0)
-        text +=
-            "refused " + std::to_string(stats.refused) + "  unknown " + std::to_string(stats.unknown) + "\n";
+        text += fmt::format("refused {}  unknown {}\n", stats.refused, stats.unknown);
     return text;
 }
 
@@ -210,15 +212,17 @@ ExitCode print_bench_result(const Context& context, const std::string& text, con
     return finish_output(context, ExitCode::success);
 }
 
-/// The records stay. Nothing is lost by them, so scripts are only told; but who sees the question may have
-/// meant another cluster.
+/// Benchmark records stay in the log, so an interactive user must confirm if the log is not empty, in case
+/// this is the wrong cluster. Scripts only get a warning, because no data is lost. Returns an exit code if
+/// the benchmark must not run.
 std::optional<ExitCode> confirm_if_log_in_use(const Context& context, ClusterConnection& connection,
                                               bool yes) {
     auto log = connection.client.retention();
     if (!log) return fail_with_cluster(context, connection, log.error());
     if (log->last_lsn < log->first_lsn || yes) return std::nullopt;
-    const std::string loss = "append random records for good, after the " +
-                             std::to_string(raw(log->last_lsn) + 1 - raw(log->first_lsn)) + " there";
+    const std::string loss =
+        fmt::format("permanently append random records to a log that already has {}",
+                    format_count(raw(log->last_lsn) + 1 - raw(log->first_lsn), "record"));
     if (::isatty(STDIN_FILENO) == 1 && ::isatty(STDERR_FILENO) == 1)
         return confirm(context, connection.cluster, {}, loss);
     print_note(context, "warning: this will " + loss);
@@ -227,7 +231,7 @@ std::optional<ExitCode> confirm_if_log_in_use(const Context& context, ClusterCon
 
 ExitCode bench_append(const Context& context, const BenchAppendOptions& options) {
     if (options.batch == 0 || (options.in_flight == 0 && options.rate == 0))
-        return fail(context, error(Errc::bad_input, "--batch and --in-flight need at least 1"));
+        return fail(context, error(Errc::bad_input, "--batch and --in-flight must be at least 1"));
     client::ClientOptions session;
     session.window_batches = std::max(options.in_flight, 1u << 16);
     session.window_bytes = 256u << 20;
@@ -272,10 +276,10 @@ ExitCode bench_tail(const Context& context, const BenchTailOptions& options) {
     json.add("records_per_s", static_cast<double>(records) / time)
         .add("bytes_per_s", static_cast<double>(bytes) / time);
     json.add("client_cpu_s", cpu);
-    std::string text = std::to_string(records) + " records, " + format_bytes(bytes) + " in " +
-                       format_duration(client.now() - start) + ": " +
-                       format_rate(static_cast<double>(records) / time) + " records/s, " +
-                       format_bytes(static_cast<uint64_t>(static_cast<double>(bytes) / time)) + "/s\n";
+    std::string text =
+        fmt::format("{} records, {} in {}: {} records/s, {}/s\n", records, format_bytes(bytes),
+                    format_duration(client.now() - start), format_rate(static_cast<double>(records) / time),
+                    format_bytes(static_cast<uint64_t>(static_cast<double>(bytes) / time)));
     return print_bench_result(context, text, json);
 }
 
@@ -286,38 +290,39 @@ void add_bench(Command& raftctl) {
         {.name = "bench",
          .arguments = "append|tail|failover",
          .group = "diagnostics",
-         .summary = "measure the cluster from this client",
+         .summary = "benchmark the cluster from this client",
          .examples = "raftctl bench append --in-flight 64\nraftctl bench append --rate 1000 -o json"});
     Command& append =
         bench.add_subcommand({.name = "append",
-                              .summary = "append random records, which stay; report throughput and latency",
+                              .summary = "measure append throughput and latency; the records stay in the log",
                               .examples = "raftctl bench append --in-flight 64\n"
                                           "raftctl bench append --rate 1000 --duration 60s"});
     BenchAppendOptions& options = append.set_handler(bench_append);
-    append.add_custom("--size SIZE", "of each record, such as 64KiB; default 256",
+    append.add_custom("--size SIZE", "record size, such as 64KiB; default 256",
                       [&options](const std::string& text) {
                           const auto bytes = conf::parse_bytes(text);
                           if (!bytes || *bytes > UINT32_MAX)
-                              return "`" + text + "` is not a size, such as 4096 or 64KiB";
+                              return fmt::format("`{}` is not a size, such as 4096 or 64KiB", text);
                           options.record_bytes = static_cast<uint32_t>(*bytes);
                           return std::string();
                       });
     append.add_number("--batch N", options.batch, "records per append; default 1", {1, 65536});
-    append.add_number("--in-flight N", options.in_flight, "appends in flight at once; default 1", {1, 65536});
+    append.add_number("--in-flight N", options.in_flight, "concurrent appends; default 1", {1, 65536});
     append.add_number("--rate N", options.rate,
-                      "appends per second, each sent when due; latency counts from then", {1, 10000000});
+                      "appends per second (open loop); latency is measured from the scheduled send time",
+                      {1, 10000000});
     append.add_duration("--duration DUR", options.duration, "how long to measure; default 10s");
-    append.add_duration("--warm-up DUR", options.warm_up,
-                        "how long to run first, without measuring; default 1s");
-    append.add_flag("--no-producer", options.no_producer, "without deduplication, to see what it costs");
-    append.add_flag("--yes", options.yes, "don't ask if the log is in use");
+    append.add_duration("--warm-up DUR", options.warm_up, "how long to run before measuring; default 1s");
+    append.add_flag("--no-producer", options.no_producer, "disable deduplication to measure its cost");
+    append.add_flag("--yes", options.yes, "skip confirmation when the log is not empty");
 
     Command& tail =
         bench.add_subcommand({.name = "tail",
-                              .summary = "read the whole log once; report throughput",
+                              .summary = "measure throughput by reading the whole log once",
                               .examples = "raftctl bench tail\nraftctl bench tail --local --node n2"});
     BenchTailOptions& tail_options = tail.set_handler(bench_tail);
-    tail.add_flag("--local", tail_options.local, "read what the member has, without asking the leader");
+    tail.add_flag("--local", tail_options.local,
+                  "read the member's local copy without contacting the leader");
     tail.add_string("--node NAME", tail_options.node, "read from this member");
     add_bench_failover(bench);
 }

@@ -1,11 +1,11 @@
-// `raftctl bench failover`: how long appends get no answer when the leader falls silent, is killed, or hands
-// over.
+// `raftctl bench failover` measures how long appends stall when the leader is paused, is killed or transfers
+// leadership.
 #include <signal.h>
 
 #include <algorithm>
-#include <cstdio>
 #include <functional>
 
+#include "base/format.h"
 #include "base/random.h"
 #include "cli/cluster/confirm.h"
 #include "cli/cluster/connect.h"
@@ -17,15 +17,15 @@ namespace raftd::cli {
 namespace {
 
 struct BenchFailoverOptions {
-    uint32_t silent = 20, kills = 20, transfers = 20;  // how often each
-    uint32_t rate = 500;  // appends a second, sent when due whatever is under way
+    uint32_t silent = 20, kills = 20, transfers = 20;  // repetitions of each scenario
+    uint32_t rate = 500;                               // appends per second (open loop)
     ConfirmOptions confirm;
 };
 
 constexpr Duration kFailoverQueryTimeout = milliseconds(500);
 constexpr int kLoadRecordBytes = 64;
 
-/// An open loop of appends that goes on while this program waits for something else.
+/// Submits appends at a fixed rate (open loop) while the benchmark waits for a condition.
 class LoadGenerator {
 public:
     LoadGenerator(client::Client& client, uint32_t rate) : client_(client), interval_{1'000'000'000 / rate} {
@@ -34,7 +34,8 @@ public:
     Instant now() const { return client_.now(); }
     uint64_t next_ticket() const { return ticket_ + 1; }
 
-    /// Runs until `done`, at most so long; false when the time is over, or interrupted.
+    /// Generates load until `is_done` returns true. Returns false if `limit` expires first or the command is
+    /// interrupted.
     bool run_until(Duration limit, const std::function<bool()>& is_done) {
         Instant end = now() + limit;
         while (!is_done()) {
@@ -46,21 +47,21 @@ public:
     void run_for(Duration duration) {
         run_until(duration, [] { return false; });
     }
-    /// The longest time without an answer is measured from here on.
+    /// Restarts the measurement of the longest gap between acknowledgments.
     void reset_longest_gap() { longest_gap_ = {}; }
     Duration longest_gap() const { return longest_gap_; }
 
     uint64_t committed = 0, refused = 0, unknown = 0;
     uint64_t last_committed_ticket = 0;  // ticket of the newest committed append
-    Term term{};                         // of it
-    Instant last_committed_at{};         // when that was learned
+    Term term{};                         // term of that append
+    Instant last_committed_at{};         // when its acknowledgment arrived
 
 private:
     void poll_once() {
         static const std::string kRecord(kLoadRecordBytes, 'x');
         for (; next_due_ <= now(); next_due_ = next_due_ + interval_) {
             uint64_t ticket = client_.submit(kRecord);
-            if (ticket == 0) break;  // the window is full; it stays due
+            if (ticket == 0) break;  // the window is full; retry later
             ticket_ = ticket;
         }
         Duration wait = std::clamp(next_due_ - now(), Duration{}, milliseconds(100));
@@ -104,20 +105,19 @@ public:
     Duration election_timeout() const { return election_timeout_; }
     const LoadGenerator& load() const { return load_; }
 
-    /// How long appends got no answer, each time.
+    /// Injects the failure `count` times and returns how long appends stalled each time.
     Result<std::vector<Duration>> measure(FailureMode mode, uint32_t count) {
         std::vector<Duration> gaps;
         while (gaps.size() < count) {
             if (is_interrupted()) return error(Errc::failed, "interrupted");
             TRY(leader, wait_for_healthy_leader());
-            // At a random point between two heartbeats, once a new leader has done what it does at first.
+            // Let a new leader settle, then fail at a random point between two heartbeats.
             load_.run_for(election_timeout_ + Duration{static_cast<int64_t>(random_.below(
                                                   static_cast<uint64_t>(election_timeout_.ns)))});
             TRY(gap, mode == FailureMode::transfer ? measure_transfer(leader)
                                                    : measure_failure(leader, mode == FailureMode::killed));
             gaps.push_back(gap);
-            if (is_progress_enabled(context_))
-                print_note(context_, std::to_string(gaps.size()) + "/" + std::to_string(count));
+            if (is_progress_enabled(context_)) print_note(context_, fmt::format("{}/{}", gaps.size(), count));
         }
         return gaps;
     }
@@ -125,7 +125,7 @@ public:
 private:
     Error no_ack_error() const {
         if (is_interrupted()) return error(Errc::failed, "interrupted");
-        return error(Errc::unavailable, "no append was answered for 30 election timeouts", "raftctl why");
+        return error(Errc::unavailable, "no append was acknowledged for 30 election timeouts", "raftctl why");
     }
 
     Result<MemberView> wait_for_healthy_leader() {
@@ -135,7 +135,7 @@ private:
             return view.state == ClusterState::healthy;
         };
         if (!load_.run_until(context_.timeout, healthy))
-            return error(Errc::degraded, "needs all members up and connected: " + format_summary(view),
+            return error(Errc::degraded, "all members must be up and connected: " + format_summary(view),
                          "raftctl why");
         return *view.leader;
     }
@@ -143,14 +143,14 @@ private:
     Result<LocalMember> find_local_leader(const MemberView& leader) const {
         auto members = local_members(cluster_, {leader.name});
         if (!members || running_pid(members->front()) <= 0)
-            return error(
-                Errc::bad_input,
-                "the leader " + leader.name + " doesn't run on this machine, so it can't be stopped here",
-                "raftctl transfer-leader to a member of this machine");
+            return error(Errc::bad_input,
+                         fmt::format("cannot stop leader {}: it is not running on this machine", leader.name),
+                         "use raftctl transfer-leader to move leadership to a member on this machine");
         return members->front();
     }
 
-    /// From the signal to the first answer to an append that was made after it.
+    /// Pauses or kills the leader. Returns the time from the signal until an append submitted after the
+    /// signal is acknowledged.
     Result<Duration> measure_failure(const MemberView& leader, bool should_kill) {
         TRY(member, find_local_leader(leader));
         pid_t pid = running_pid(member);
@@ -162,7 +162,7 @@ private:
         Duration gap = load_.last_committed_at - failed_at;
         if (!should_kill) ::kill(pid, SIGCONT);
         if (should_kill) {
-            for (LaunchedProcess& child : launched_) poll_exit(child);  // it may be a child of this process
+            for (LaunchedProcess& child : launched_) poll_exit(child);  // reap it if it is our child
             load_.run_until(seconds(10), [&] { return running_pid(member) == 0; });
             TRY(restarted, launch(context_, daemon_, member));
             launched_.push_back(std::move(restarted));
@@ -171,7 +171,8 @@ private:
         return gap;
     }
 
-    /// The longest time between two answers from the request until the new leader answers.
+    /// Transfers leadership. Returns the longest gap between acknowledgments until the new leader commits an
+    /// append.
     Result<Duration> measure_transfer(const MemberView& leader) {
         std::vector<uint64_t> others;
         for (uint64_t id : leader.status->voters())
@@ -184,8 +185,8 @@ private:
         MemberResponse reply = std::move(query_each({leader.client}, request, kFailoverQueryTimeout).front());
         if (!reply.response || reply.response->has_error())
             return error(Errc::unavailable,
-                         leader.name + " didn't hand over: " +
-                             (reply.response ? reply.response->error().message() : reply.failure),
+                         fmt::format("cannot transfer leadership from {}: {}", leader.name,
+                                     reply.response ? reply.response->error().message() : reply.failure),
                          "raftctl why");
         if (!load_.run_until(election_timeout_ * 30, [&] { return load_.term > old_term; }))
             return no_ack_error();
@@ -201,7 +202,7 @@ private:
     std::vector<LaunchedProcess> launched_;
 };
 
-/// The smallest value that `part` of all don't exceed.
+/// Returns the `fraction` quantile of `values`, or zero if `values` is empty.
 Duration duration_quantile(std::vector<Duration> values, double fraction) {
     if (values.empty()) return {};
     std::sort(values.begin(), values.end());
@@ -216,12 +217,9 @@ double in_election_timeouts(Duration value, Duration timeout) {
 std::vector<std::string> gap_table_row(const char* name, const std::vector<Duration>& gaps,
                                        Duration timeout) {
     std::vector<std::string> row{name, std::to_string(gaps.size())};
-    for (double fraction : {0.5, 0.9, 0.99, 1.0}) {
-        char cell[32];
-        std::snprintf(cell, sizeof cell, "%.2f T",
-                      in_election_timeouts(duration_quantile(gaps, fraction), timeout));
-        row.emplace_back(cell);
-    }
+    for (double fraction : {0.5, 0.9, 0.99, 1.0})
+        row.push_back(
+            fmt::format("{:.2f} T", in_election_timeouts(duration_quantile(gaps, fraction), timeout)));
     return row;
 }
 
@@ -243,14 +241,14 @@ ExitCode bench_failover(const Context& context, const BenchFailoverOptions& opti
     session.window_bytes = 256u << 20;
     auto connection = connect(context, session);
     if (!connection) return connection.error();
-    const std::string loss = "pause the leader " + std::to_string(options.silent) + " times and kill it " +
-                             std::to_string(options.kills) + " times, while " + std::to_string(options.rate) +
-                             " records a second are appended for good";
+    const std::string loss = fmt::format(
+        "pause the leader {} times and kill it {} times, while permanently appending {} records per second",
+        options.silent, options.kills, options.rate);
     if (auto exit = confirm(context, connection->cluster, options.confirm, loss)) return *exit;
     FailoverBench bench(context, *connection, options);
     if (auto ready = bench.prepare(); !ready) return fail(context, ready.error());
     using FailureMode = FailoverBench::FailureMode;
-    std::vector<std::vector<std::string>> rows{{"no answer", "times", "p50", "p90", "p99", "max"}};
+    std::vector<std::vector<std::string>> rows{{"append stall", "runs", "p50", "p90", "p99", "max"}};
     Json json = Json::object();
     json.add("bench", "failover")
         .add("election_timeout_ms", bench.election_timeout().ns / 1'000'000)
@@ -272,11 +270,9 @@ ExitCode bench_failover(const Context& context, const BenchFailoverOptions& opti
     }
     const LoadGenerator& load = bench.load();
     json.add("committed", load.committed).add("refused", load.refused).add("unknown", load.unknown);
-    char header[160];
-    std::snprintf(header, sizeof header,
-                  "T is %s; %u appends/s, open loop: %lu committed, %lu refused, %lu unknown\n",
-                  format_duration(bench.election_timeout()).c_str(), options.rate, load.committed,
-                  load.refused, load.unknown);
+    const std::string header = fmt::format(
+        "T is the election timeout ({}); {} appends/s, open loop: {} committed, {} refused, {} unknown\n",
+        format_duration(bench.election_timeout()), options.rate, load.committed, load.refused, load.unknown);
     write_stdout(context.output == Output::text ? header + format_table(rows, "lrrrrr") : json.to_line());
     return finish_output(context, ExitCode::success);
 }
@@ -286,16 +282,15 @@ ExitCode bench_failover(const Context& context, const BenchFailoverOptions& opti
 void add_bench_failover(Command& bench) {
     Command& command = bench.add_subcommand(
         {.name = "failover",
-         .summary = "pause and kill this machine's leader, and transfer leadership; report how long appends "
-                    "go unanswered",
+         .summary = "measure how long appends stall when a local leader is paused, killed or replaced",
          .examples = "raftctl bench failover --yes\n"
                      "raftctl bench failover --silent 100 --kills 0 --transfers 0"});
     BenchFailoverOptions& options = command.set_handler(bench_failover);
-    command.add_number("--silent N", options.silent, "how often the leader is paused; default 20");
-    command.add_number("--kills N", options.kills, "how often it is killed and started again; default 20");
-    command.add_number("--transfers N", options.transfers, "how often it hands over; default 20");
-    command.add_number("--rate N", options.rate, "appends per second meanwhile, which stay; default 500",
-                       {1, 100000});
+    command.add_number("--silent N", options.silent, "times to pause the leader; default 20");
+    command.add_number("--kills N", options.kills, "times to kill and restart the leader; default 20");
+    command.add_number("--transfers N", options.transfers, "times to transfer leadership; default 20");
+    command.add_number("--rate N", options.rate,
+                       "appends per second; the records stay in the log; default 500", {1, 100000});
     command.add_confirm_flags(options.confirm);
 }
 

@@ -1,4 +1,5 @@
-// `raftctl checkpoint`: the application's state for a prefix of the log.
+// `raftctl checkpoint` stores and fetches checkpoints. A checkpoint is the application's state after a prefix
+// of the log.
 #include <fcntl.h>
 #include <poll.h>
 #include <unistd.h>
@@ -11,6 +12,7 @@
 #include <memory>
 
 #include "base/checksum.h"
+#include "base/format.h"
 #include "cli/files/files.h"
 #include "cli/files/staging_dir.h"
 #include "cli/framework/flags.h"
@@ -21,11 +23,11 @@ namespace raftd::cli {
 namespace {
 
 struct CheckpointOptions {
-    std::string file{};  // `-`: standard input or output
+    std::string file{};  // `-` means standard input or output
     uint64_t upto = 0;
-    bool trim = false;            // put: then the records up to there go
-    bool force = false;           // get: replaces the file
-    ConfirmOptions confirm = {};  // of that
+    bool trim = false;            // put: trim the records that the checkpoint covers
+    bool force = false;           // get: overwrite an existing file
+    ConfirmOptions confirm = {};  // applies to --trim
 };
 
 using snapshot::Sha256;
@@ -35,20 +37,20 @@ struct FileCloser {
 };
 using UniqueFile = std::unique_ptr<std::FILE, FileCloser>;
 
-Error checkpoint_file_error(const std::string& path, const char* problem) {
-    return os_error(errno == ENOENT ? Errc::not_found : Errc::io, path + ": " + problem, errno);
+Error file_read_error(const std::string& path) {
+    const int err = errno;
+    return os_error(err == ENOENT ? Errc::not_found : Errc::io, "cannot read " + path, err);
 }
 
 Error interrupted_error() { return error(Errc::failed, "interrupted"); }
 
-/// An upload reads its file twice, and standard input gives its bytes once. No name is left of the copy.
+/// Copies standard input to an unlinked temporary file, because an upload must read its input twice.
 Result<UniqueFile> spool_stdin() {
     const char* tmpdir = std::getenv("TMPDIR");
     const std::string dir = tmpdir == nullptr || *tmpdir == '\0' ? "/tmp" : tmpdir;
     auto copy_error = [&dir] {
-        return os_error(
-            Errc::io, "standard input can't be copied to " + dir, errno,
-            "TMPDIR names another folder for the copy; a file that is given by its name needs none");
+        return os_error(Errc::io, "cannot copy standard input to " + dir, errno,
+                        "set TMPDIR to another directory, or pass a file name to avoid the copy");
     };
     std::string name = dir + "/raftctl-XXXXXX";
     const int fd = ::mkostemp(name.data(), O_CLOEXEC);
@@ -62,15 +64,15 @@ Result<UniqueFile> spool_stdin() {
         if (is_interrupted()) return interrupted_error();
         const ssize_t count = ::read(STDIN_FILENO, block.data(), block.size());
         if (count < 0 && (errno == EINTR || errno == EAGAIN)) continue;
-        if (count < 0) return checkpoint_file_error("standard input", "can't be read");
+        if (count < 0) return file_read_error("standard input");
         const auto bytes = static_cast<size_t>(count);
         if (std::fwrite(block.data(), 1, bytes, copy.get()) != bytes) return copy_error();
         if (count != 0) continue;
         if (std::fflush(copy.get()) != 0) return copy_error();
-        if (std::ftell(copy.get()) == 0)  // and with --trim its records would be gone
+        if (std::ftell(copy.get()) == 0)  // --trim would replace the records with an empty state
             return error(Errc::bad_input,
-                         "standard input is empty: what should write the state may have failed",
-                         "a state that is really empty can be given as an empty file");
+                         "standard input is empty: the program that writes the state may have failed",
+                         "to store an empty state, pass an empty file");
         std::rewind(copy.get());
         return copy;
     }
@@ -98,7 +100,7 @@ public:
         } else {
             file.file_.reset(std::fopen(path.c_str(), "rb"));
         }
-        if (!file.file_) return checkpoint_file_error(path, "can't be read");
+        if (!file.file_) return file_read_error(path);
         snapshot::Sha256Hasher hasher;
         while (file.read_block()) {
             hasher.add(file.unread_);
@@ -106,18 +108,19 @@ public:
             file.checksums_.push_back(checksum(file.unread_));
         }
         if (std::ferror(file.file_.get()) != 0 || std::fseek(file.file_.get(), 0, SEEK_SET) != 0)
-            return checkpoint_file_error(path, "can't be read");
+            return file_read_error(path);
         file.sha256_ = hasher.finish();
         return file;
     }
     uint64_t size() const { return size_; }
     const Sha256& sha256() const { return sha256_; }
 
-    /// The next bytes, from the beginning on. Requires: there are so many.
+    /// Fills `buffer` with the next bytes of the file. The caller must not read more than size() bytes in
+    /// total.
     Result<void> read(MutableBytes buffer) {
         while (!buffer.empty()) {
             if (unread_.empty() && (!read_block() || checksum(unread_) != checksums_[next_block_++]))
-                return error(Errc::failed, path_ + " changed while it was read: nothing was stored");
+                return error(Errc::failed, path_ + " changed while it was being read: nothing was stored");
             const size_t bytes = std::min(buffer.size(), unread_.size());
             std::memcpy(buffer.data(), unread_.data(), bytes);
             buffer = buffer.subspan(bytes);
@@ -137,10 +140,10 @@ private:
     UniqueFile file_;
     uint64_t size_ = 0;
     Sha256 sha256_{};
-    std::vector<uint64_t> checksums_;  // of the blocks
-    size_t next_block_ = 0;            // read since
+    std::vector<uint64_t> checksums_;  // one per block, from the first pass
+    size_t next_block_ = 0;            // the next block of the second pass
     std::vector<std::byte> block_ = std::vector<std::byte>(1u << 20);
-    ByteView unread_;  // of it
+    ByteView unread_;  // the unconsumed part of block_
 };
 
 Json checkpoint_to_json(const client::Checkpoint& checkpoint) {
@@ -162,7 +165,7 @@ const client::Checkpoint* newest_checkpoint(const std::vector<client::Checkpoint
     return newest;
 }
 
-/// After each hundredth of a large one.
+/// Adds `added` to `transferred`. For a large checkpoint, prints progress after each percent.
 void report_transfer_progress(const Context& context, uint64_t& transferred, uint64_t added, uint64_t total) {
     constexpr uint64_t kProgressBytesMin = 100u << 20;
     const uint64_t before = std::exchange(transferred, transferred + added);
@@ -183,13 +186,16 @@ Result<void> download_verified(const Context& context, client::Client& client,
         return write(bytes);
     }));
     if (hasher.finish() == checkpoint.sha256) return {};
-    return error(Errc::damaged,
-                 "the checkpoint for LSN " + std::to_string(raw(checkpoint.upto)) +
-                     " doesn't match its SHA-256: it was damaged before it was uploaded",
-                 "store a checkpoint for a later LSN");
+    return error(
+        Errc::damaged,
+        fmt::format(
+            "the checkpoint for LSN {} does not match its SHA-256: it was corrupted before it was uploaded",
+            checkpoint.upto),
+        "store a checkpoint for a later LSN");
 }
 
-/// Into a temporary file, renamed once it is complete and correct; or to standard output.
+/// Downloads the checkpoint to `path`, or to standard output if `path` is `-`. A file is renamed into place
+/// only after it has been verified.
 Result<void> download_checkpoint(const Context& context, client::Client& client,
                                  const client::Checkpoint& checkpoint, const std::string& path) {
     std::optional<AtomicFileWriter> file;
@@ -199,7 +205,7 @@ Result<void> download_checkpoint(const Context& context, client::Client& client,
         file.emplace(std::move(writer));
     }
     TRY_VOID(download_verified(context, client, checkpoint, [&](ByteView bytes) -> Result<void> {
-        if (!file && !write_stdout(as_text(bytes))) return error(Errc::closed, "the reader has gone");
+        if (!file && !write_stdout(as_text(bytes))) return error(Errc::closed, "standard output is closed");
         return file ? file->append(bytes) : Result<void>();
     }));
     return file ? file->commit() : Result<void>();
@@ -212,7 +218,7 @@ ExitCode checkpoint_put(const Context& context, const CheckpointOptions& options
     auto connection = connect(context);
     if (!connection) return connection.error();
     client::Client& client = connection->client;
-    // Asked before anything is sent.
+    // Get confirmation before uploading anything.
     auto loss =
         options.trim ? preview_trim(client, {Lsn{options.upto + 1}, {}, Lsn{options.upto}}) : std::string();
     if (auto exit = confirm(context, *connection, options.confirm, loss)) return *exit;
@@ -233,24 +239,24 @@ ExitCode checkpoint_put(const Context& context, const CheckpointOptions& options
         auto trimmed = client.trim(Lsn{options.upto + 1});
         if (!trimmed) return fail_with_cluster(context, *connection, trimmed.error());
         if (trimmed->first_lsn <= Lsn{options.upto})
-            print_note(context, "warning: cursor " + trimmed->held_by + " still needs the records from LSN " +
-                                    std::to_string(raw(trimmed->first_lsn)) + " on");
+            print_note(context, fmt::format("warning: cursor {} still holds the records starting at LSN {}",
+                                            trimmed->held_by, trimmed->first_lsn));
     }
     if (context.output != Output::text) print_json(checkpoint_to_json(*result));
-    print_note(context,
-               "checkpoint for LSN " + std::to_string(options.upto) + ": " + format_bytes(file->size()));
+    print_note(context, fmt::format("checkpoint for LSN {}: {}", options.upto, format_bytes(file->size())));
     return finish_output(context, ExitCode::success);
 }
 
 ExitCode checkpoint_get(const Context& context, const CheckpointOptions& options) {
     if (context.output != Output::text && options.file == "-")
-        return fail(context, error(Errc::bad_input, "standard output can't take both the checkpoint and JSON",
-                                   "raftctl checkpoint get state.bin -o json"));
+        return fail(context,
+                    error(Errc::bad_input, "cannot write both the checkpoint and JSON to standard output",
+                          "raftctl checkpoint get state.bin -o json"));
     std::error_code ec;
-    if (options.file != "-")  // before anything is fetched
+    if (options.file != "-")  // fail before downloading anything
         if (auto file = resolve_output_file(options.file); !file) return fail(context, file.error());
     if (options.file != "-" && !options.force && std::filesystem::is_regular_file(options.file, ec))
-        return fail(context, error(Errc::conflict, options.file + " exists already",
+        return fail(context, error(Errc::conflict, options.file + " already exists",
                                    command_line_with_flag(context, "--force")));
     auto connection = connect(context);
     if (!connection) return connection.error();
@@ -262,12 +268,12 @@ ExitCode checkpoint_get(const Context& context, const CheckpointOptions& options
         auto retention = client.retention();
         if (!retention) return fail_with_cluster(context, *connection, retention.error());
         Error failure = error(Errc::not_found, "there is no checkpoint", "raftctl tail --from first");
-        if (retention->first_lsn >
-            Lsn{1}) {  // a copy that begins without a state would lack these records for good
+        // Without a checkpoint, a new replica of the application cannot recover the trimmed records.
+        if (retention->first_lsn > Lsn{1}) {
             failure.message +=
-                ", and the records before LSN " + std::to_string(raw(retention->first_lsn)) + " are gone";
+                fmt::format(", and the records before LSN {} were trimmed", retention->first_lsn);
             failure.hint =
-                "raftctl checkpoint put FILE --upto LSN, from a copy of the application that has read them";
+                "run raftctl checkpoint put FILE --upto LSN from an application instance that has read them";
         }
         return fail_with_cluster(context, *connection, failure);
     }
@@ -277,9 +283,8 @@ ExitCode checkpoint_get(const Context& context, const CheckpointOptions& options
         return finish_output(context, ExitCode::success);
     if (!downloaded) return fail_with_cluster(context, *connection, downloaded.error());
     if (context.output != Output::text) print_json(checkpoint_to_json(*newest));
-    print_note(context, "checkpoint for LSN " + std::to_string(raw(newest->upto)) +
-                            "; continue with: raftctl tail --from " + std::to_string(raw(newest->upto) + 1) +
-                            " -f");
+    print_note(context, fmt::format("checkpoint for LSN {}; continue with: raftctl tail --from {} -f",
+                                    newest->upto, raw(newest->upto) + 1));
     return finish_output(context, ExitCode::success);
 }
 
@@ -291,11 +296,11 @@ ExitCode checkpoint_list(const Context& context) {
     std::string text;
     if (context.output == Output::text) {
         for (const client::Checkpoint& checkpoint : *checkpoints)
-            text +=
-                "LSN " + std::to_string(raw(checkpoint.upto)) + "  " + format_bytes(checkpoint.size) +
-                (checkpoint.is_complete ? "" : "  (" + format_bytes(checkpoint.received_bytes) + " so far)") +
-                "\n";
-        if (checkpoints->empty()) print_note(context, "there is no checkpoint");
+            text += fmt::format("LSN {}  {}{}\n", checkpoint.upto, format_bytes(checkpoint.size),
+                                checkpoint.is_complete
+                                    ? ""
+                                    : fmt::format("  ({} so far)", format_bytes(checkpoint.received_bytes)));
+        if (checkpoints->empty()) print_note(context, "there are no checkpoints");
     } else if (context.output == Output::jsonl) {
         for (const client::Checkpoint& checkpoint : *checkpoints)
             text += checkpoint_to_json(checkpoint).to_line();
@@ -315,7 +320,7 @@ void add_checkpoint(Command& raftctl) {
         raftctl.add_subcommand({.name = "checkpoint",
                                 .arguments = "put|get|list",
                                 .group = "retention",
-                                .summary = "keep the application's state in place of old records",
+                                .summary = "store application state to replace old records",
                                 .examples = "raftctl checkpoint put state.bin --upto 1042 --trim --yes\n"
                                             "raftctl checkpoint get state.bin"});
     Command& put =
@@ -327,18 +332,18 @@ void add_checkpoint(Command& raftctl) {
     put.add_string("FILE", options.file, "file with the state, or `-` for standard input").required();
     put.add_number("--upto LSN", options.upto, "the last record that the state includes", {1}).required();
     put.add_flag("--trim", options.trim,
-                 "then verify the stored checkpoint and, after confirmation, delete the records up to LSN");
+                 "after confirmation, verify the stored checkpoint and delete the records up to LSN");
     put.add_confirm_flags(options.confirm);
     Command& get = checkpoint.add_subcommand(
         {.name = "get",
-         .summary = "fetch the newest checkpoint, into FILE or to standard output",
+         .summary = "download the newest checkpoint",
          .examples = "raftctl checkpoint get state.bin\nraftctl checkpoint get > state.bin"});
     CheckpointOptions& get_options = get.set_handler(checkpoint_get, {.file = "-"});
-    get.add_string("FILE", get_options.file, "a new file; default, or `-`: standard output");
+    get.add_string("FILE", get_options.file, "file to create; default or `-`: standard output");
     get.add_flag("--force", get_options.force, "replace FILE if it exists");
     checkpoint
         .add_subcommand({.name = "list",
-                         .summary = "list checkpoints, and uploads in progress",
+                         .summary = "list checkpoints and uploads in progress",
                          .examples = "raftctl checkpoint list\nraftctl checkpoint list -o json"})
         .set_handler(checkpoint_list);
 }

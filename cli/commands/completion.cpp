@@ -11,7 +11,7 @@
 namespace raftd::cli {
 namespace {
 
-constexpr const char* kBashScript = R"sh(# Completion of raftctl for bash: source <(raftctl completion bash)
+constexpr const char* kBashScript = R"sh(# raftctl completion for bash: source <(raftctl completion bash)
 _raftctl() {
     local cur=${COMP_WORDS[COMP_CWORD]#=} program=${COMP_WORDS[0]} word
     type -P -- "$program" >/dev/null || program=raftctl
@@ -29,7 +29,7 @@ complete -F _raftctl raftctl
 )sh";
 
 constexpr const char* kZshScript = R"sh(#compdef raftctl
-# Completion of raftctl for zsh: source <(raftctl completion zsh)
+# raftctl completion for zsh: source <(raftctl completion zsh)
 _raftctl() {
     local program=$words[1]
     whence -p -- "$program" >/dev/null || program=raftctl
@@ -42,7 +42,7 @@ _raftctl() {
 if [[ $funcstack[1] == _raftctl ]]; then _raftctl "$@"; else compdef _raftctl raftctl; fi
 )sh";
 
-constexpr const char* kFishScript = R"sh(# Completion of raftctl for fish: raftctl completion fish | source
+constexpr const char* kFishScript = R"sh(# raftctl completion for fish: raftctl completion fish | source
 function __raftctl_complete
     set -l words (commandline -opc)
     set -l current (commandline -ct)

@@ -1,7 +1,8 @@
-// `raftctl config`: the files that people edit, checked and shown.
+// `raftctl config` validates and prints the configuration files.
 #include <algorithm>
 #include <filesystem>
 
+#include "base/format.h"
 #include "cli/files/files.h"
 #include "cli/framework/flags.h"
 #include "cli/local/local_member.h"
@@ -15,7 +16,7 @@ namespace raftd::cli {
 namespace {
 
 struct ConfigOptions {
-    std::vector<std::string> files;  // empty: cluster.toml and the files of every member on this machine
+    std::vector<std::string> files;  // if empty, use cluster.toml and the files of all local members
 };
 
 bool is_cluster_file(const std::string& path, const std::string& text) {
@@ -40,12 +41,13 @@ void add_gateway_file(const std::string& directory, std::vector<std::string>& fi
     if (std::error_code ignored; std::filesystem::exists(file, ignored)) files.push_back(file);
 }
 
-/// The files asked for, or all of this machine's cluster.
+/// Returns the files named on the command line, or by default those of all local members. `with_cluster` adds
+/// cluster.toml and the gateway files.
 Result<std::vector<std::string>> select_config_files(const Context& context, const ConfigOptions& options,
                                                      bool with_cluster) {
     if (!options.files.empty()) {
         std::vector<std::string> files = options.files;
-        for (std::string& file : files)  // a cluster's folder, or a member's, stands for the file in it
+        for (std::string& file : files)  // a cluster or member directory selects its config file
             for (const char* name : {"/cluster.toml", "/raftd.toml"})
                 if (std::error_code ec; std::filesystem::exists(file + name, ec)) file += name;
         if (with_cluster)
@@ -53,7 +55,7 @@ Result<std::vector<std::string>> select_config_files(const Context& context, con
         return files;
     }
     auto located = find_local_cluster(context);
-    // A wrong cluster.toml can't say which members are here, but it is the file to be checked.
+    // If cluster.toml is invalid, the local members cannot be determined, so check only that file.
     if (!located && located.error().code == Errc::bad_input && with_cluster) {
         TRY(file, find_cluster_file(context));
         return std::vector<std::string>{file};
@@ -69,8 +71,8 @@ Result<std::vector<std::string>> select_config_files(const Context& context, con
     return files;
 }
 
-/// What is wrong with one file by itself, and that it names a member of its cluster. `doubts`: what isn't,
-/// and will fail when it matters.
+/// Returns the errors in the configuration file at `path`. For a member's file, also checks that the member
+/// is in cluster.toml and owns the data directory. Adds valid but risky settings to `warnings`.
 Result<std::vector<conf::Problem>> find_config_problems(const std::string& path,
                                                         std::vector<conf::Problem>& warnings) {
     TRY(text, conf::read_text_file(path));
@@ -97,8 +99,8 @@ Result<std::vector<conf::Problem>> find_config_problems(const std::string& path,
     if (!spec)
         problems.push_back({path, "cluster: " + spec.error().message, spec.error().hint});
     else if (conf::find_member(*spec, settings.name) == nullptr)
-        problems.push_back({path, "name: " + cluster_file + " has no member `" + settings.name + "`",
-                            "a member keeps its name: correct that in one of the two files"});
+        problems.push_back({path, fmt::format("name: {} has no member `{}`", cluster_file, settings.name),
+                            "members cannot be renamed; correct the name in one of the two files"});
     else if (const auto identity_text = conf::read_text_file(settings.data_dir + "/identity.toml"))
         if (const auto identity = snapshot::parse_identity(*identity_text))
             if (auto owner_check =
@@ -132,7 +134,8 @@ void print_problems(const Context& context, const std::vector<conf::Problem>& pr
                    .add("warnings", problems_to_json(warnings)));
 }
 
-/// What the cluster was made with and no file can change; nothing while there is no data directory.
+/// Returns the limits that were fixed when the cluster was created. The result is empty if the data directory
+/// cannot be read.
 std::vector<std::pair<const char*, uint32_t>> read_genesis_limits(const std::string& data_dir) {
     io::asio::FileTable table;
     OwnerFiles files(table);
@@ -172,8 +175,7 @@ Result<void> print_settings_file(const Context& context, const std::string& path
                      .add("value", std::to_string(value))
                      .add("default", "")
                      .add("origin", "init"));
-        rows.push_back(
-            {std::string(name) + " = " + std::to_string(value), "# set by init, can't be changed"});
+        rows.push_back({fmt::format("{} = {}", name, value), "# set by init, cannot be changed"});
     }
     write_stdout(context.output == Output::text
                      ? format_table(rows, "ll")
@@ -190,8 +192,8 @@ ExitCode config_check(const Context& context, const ConfigOptions& options) {
         auto problems = find_config_problems(file, warnings);
         if (!problems && (!options.files.empty() || all_problems.empty()))
             return fail(context, problems.error());
-        if (!problems) continue;  // what was found says why there is none
-        if (problems->empty() && warnings.size() == before) print_note(context, file + ": good");
+        if (!problems) continue;  // an earlier problem explains why the file is missing
+        if (problems->empty() && warnings.size() == before) print_note(context, file + ": ok");
         for (size_t i = before; i < warnings.size(); ++i)
             print_note(context, file + ": warning: " + warnings[i].message);
         all_problems.insert(all_problems.end(), problems->begin(), problems->end());
@@ -228,13 +230,15 @@ void add_config(Command& raftctl) {
         command.add_subcommand({.name = "check",
                                 .summary = "report every problem with file, line and column",
                                 .examples = "raftctl config check\nraftctl config check n1/raftd.toml"});
-    check.add_string("FILE", check.set_handler(config_check).files,
-                     "default: cluster.toml and each raftd.toml and gateway.toml on this machine");
+    check.add_string(
+        "FILE", check.set_handler(config_check).files,
+        "files to check; default: cluster.toml and each raftd.toml and gateway.toml on this machine");
     Command& show = command.add_subcommand(
         {.name = "show",
          .summary = "show every setting with its value, default and origin",
          .examples = "raftctl config show\nraftctl config show n1/raftd.toml -o json"});
-    show.add_string("FILE", show.set_handler(config_show).files, "default: each raftd.toml on this machine");
+    show.add_string("FILE", show.set_handler(config_show).files,
+                    "files to show; default: each raftd.toml on this machine");
 }
 
 }  // namespace raftd::cli

@@ -1,6 +1,7 @@
-// `raftctl cursor`: named positions of readers, kept by the cluster.
+// `raftctl cursor` manages cursors, which are named consumer positions stored in the cluster.
 #include <algorithm>
 
+#include "base/format.h"
 #include "cli/framework/flags.h"
 #include "cli/records/trim_preview.h"
 #include "conf/units.h"
@@ -12,7 +13,7 @@ struct CursorOptions {
     std::string name;
     uint64_t lsn = 0;
     bool hold = false;       // --hold
-    std::string hold_max;    // --hold-max SIZE: the hold ends where it keeps more
+    std::string hold_max;    // --hold-max SIZE: the hold expires when it retains more than this
     ConfirmOptions confirm;  // set, delete
 };
 
@@ -26,7 +27,8 @@ Json cursor_to_json(const client::Cursor& cursor) {
         .add("set_ms", cursor.updated_ms);
 }
 
-/// If the cursor then holds from `lsn` on, or not at all, the policy may at once remove what only it kept.
+/// Describes the records that the retention policy could trim immediately if the hold of cursor `name` moved
+/// to `lsn`, or were released (std::nullopt).
 Result<std::string> preview_hold_release(client::Client& client, const std::string& name,
                                          std::optional<Lsn> lsn) {
     TRY(retention, client.retention());
@@ -34,8 +36,8 @@ Result<std::string> preview_hold_release(client::Client& client, const std::stri
     return preview_trim(client, ProposedTrim{lsn ? std::min(*lsn, from) : from, name});
 }
 
-/// The first LSN that it will hold; nothing: it holds none, or its hold ends at once, as it would keep too
-/// much.
+/// Returns the first LSN that `cursor` would hold. Returns std::nullopt if the cursor has no hold, or if the
+/// hold would exceed its size limit and expire immediately.
 Result<std::optional<Lsn>> first_held_lsn(client::Client& client, const client::Cursor& cursor) {
     if (!cursor.hold) return std::optional<Lsn>();
     if (cursor.hold_bytes_max == 0) return std::optional(cursor.lsn);
@@ -48,7 +50,7 @@ std::string format_hold(const client::Cursor& cursor) {
     if (!cursor.hold) return "-";
     std::string text = "hold";
     if (cursor.hold_bytes_max != 0) text += " up to " + format_bytes(cursor.hold_bytes_max);
-    return cursor.hold_expired ? text + ", over" : text;
+    return cursor.hold_expired ? text + ", expired" : text;
 }
 
 ExitCode cursor_list(const Context& context) {
@@ -62,7 +64,7 @@ ExitCode cursor_list(const Context& context) {
         for (const client::Cursor& cursor : *cursors)
             rows.push_back({cursor.name, std::to_string(raw(cursor.lsn)), format_hold(cursor)});
         if (cursors->empty())
-            print_note(context, "there is no cursor");
+            print_note(context, "there are no cursors");
         else
             text = format_table(rows, "lrl");
     } else if (context.output == Output::jsonl) {
@@ -95,7 +97,7 @@ ExitCode cursor_set(const Context& context, const CursorOptions& options) {
         if (!bytes || *bytes == 0)
             return fail(
                 context,
-                error(Errc::bad_input, "--hold-max needs a size, not \"" + options.hold_max + "\"",
+                error(Errc::bad_input, fmt::format("--hold-max needs a size, not \"{}\"", options.hold_max),
                       "raftctl cursor set " + shell_quote(options.name) + " 1 --hold --hold-max 10GiB"));
         cursor.hold = true;
         cursor.hold_bytes_max = *bytes;
@@ -109,9 +111,10 @@ ExitCode cursor_set(const Context& context, const CursorOptions& options) {
     const auto previous = connection->client.cursor(cursor.name);
     auto result = connection->client.set_cursor(cursor);
     if (result && previous && previous->hold && !cursor.hold)
-        print_note(context, cursor.name + " kept the records from LSN " + std::to_string(raw(previous->lsn)) +
-                                " on, and no longer does: give --hold to keep them");
-    if (!result && result.error().code == Errc::not_found)  // trimmed, or beyond the end
+        print_note(context,
+                   fmt::format("{} no longer holds the records starting at LSN {}; use --hold to keep them",
+                               cursor.name, previous->lsn));
+    if (!result && result.error().code == Errc::not_found)  // the LSN is trimmed or past the end
         if (const auto retention = connection->client.retention())
             return fail_with_cluster(
                 context, *connection,
@@ -147,7 +150,7 @@ void add_cursor(Command& raftctl) {
         {.name = "cursor",
          .arguments = "list|get|set|delete",
          .group = "retention",
-         .summary = "manage named read positions, kept by the cluster",
+         .summary = "manage named consumer positions",
          .examples = "raftctl cursor set audit 1 --hold\nraftctl tail --cursor audit --commit"});
     cursor
         .add_subcommand({.name = "list",
@@ -159,21 +162,20 @@ void add_cursor(Command& raftctl) {
                                .summary = "print the next LSN to read",
                                .examples = "raftctl cursor get audit\nraftctl cursor get audit -o json"});
     get.add_string("CURSOR", get.set_handler(cursor_get).name, "name of the cursor").required();
-    Command& set =
-        cursor.add_subcommand({.name = "set",
-                               .summary = "move a cursor to an LSN, forward or back; create it if needed",
-                               .examples = "raftctl cursor set audit 1042\n"
-                                           "raftctl cursor set audit 1 --hold-max 10GiB"});
+    Command& set = cursor.add_subcommand({.name = "set",
+                                          .summary = "create a cursor or move it to an LSN",
+                                          .examples = "raftctl cursor set audit 1042\n"
+                                                      "raftctl cursor set audit 1 --hold-max 10GiB"});
     CursorOptions& options = set.set_handler(cursor_set);
     set.add_string("CURSOR", options.name, "name of the cursor").required();
     set.add_number("LSN", options.lsn, "the next record to read", {1}).required();
-    set.add_flag("--hold", options.hold, "don't let records from this LSN on be trimmed");
+    set.add_flag("--hold", options.hold, "protect this and later records from trimming");
     set.add_string("--hold-max SIZE", options.hold_max,
-                   "like --hold, but only until it keeps more than this");
+                   "like --hold, but expires when it retains more than SIZE");
     set.add_confirm_flags(options.confirm);
     Command& remove =
         cursor.add_subcommand({.name = "delete",
-                               .summary = "delete a cursor, and its hold",
+                               .summary = "delete a cursor and release its hold",
                                .examples = "raftctl cursor delete audit\nraftctl cursor delete audit --yes"});
     CursorOptions& remove_options = remove.set_handler(cursor_delete);
     remove.add_string("CURSOR", remove_options.name, "name of the cursor").required();

@@ -1,6 +1,7 @@
-// `raftctl debug`: looks inside a member or its files.
+// `raftctl debug` inspects a member or its files. This file implements `debug dump` and `debug wal`.
 #include <filesystem>
 
+#include "base/format.h"
 #include "cli/cluster/observe.h"
 #include "cli/cluster/query.h"
 #include "cli/files/files.h"
@@ -27,7 +28,8 @@ struct DebugWalOptions {
     std::string file;
 };
 
-/// A segment, or all of a log in their order: of wal/ or of the data directory that it lies in.
+/// Returns the segment files at `path`, in log order. `path` is a segment file, a wal/ directory or a data
+/// directory.
 Result<std::vector<std::string>> list_segment_files(io::Files& files, std::string path) {
     std::error_code ec;
     if (!std::filesystem::is_directory(path, ec)) return std::vector<std::string>{path};
@@ -38,7 +40,7 @@ Result<std::vector<std::string>> list_segment_files(io::Files& files, std::strin
     for (const std::string& name : files.list(path, err))
         if (wal::parse_segment_name(name)) paths.push_back(path + "/" + name);
     if (paths.empty())
-        return error(Errc::not_found, path + " holds no segment", "raftctl debug wal NODE/data");
+        return error(Errc::not_found, "no segment files found in " + path, "raftctl debug wal NODE/data");
     return paths;
 }
 
@@ -63,8 +65,8 @@ ExitCode debug_wal(const Context& context, const DebugWalOptions& options) {
     }
     if (corruptions == 0) return finish_output(context, ExitCode::success);
     return finish_output(
-        context, fail(context, error(Errc::damaged,
-                                     options.file + ": " + format_count(corruptions, "damage") + " found")));
+        context, fail(context, error(Errc::damaged, fmt::format("{}: {} found", options.file,
+                                                                format_count(corruptions, "corruption")))));
 }
 
 ExitCode debug_dump(const Context& context, const DebugDumpOptions& options) {
@@ -78,7 +80,8 @@ ExitCode debug_dump(const Context& context, const DebugDumpOptions& options) {
     if (is_interrupted()) return ExitCode::interrupted;
     if (!reply.response)
         return fail(context,
-                    denial_or(error(Errc::unreachable, options.node + " (" + *address + "): " + reply.failure,
+                    denial_or(error(Errc::unreachable,
+                                    fmt::format("{} ({}): {}", options.node, *address, reply.failure),
                                     "raftctl status")),
                     {{*address, reply.failure}});
     if (!reply.response->has_dump())
@@ -98,7 +101,7 @@ void add_debug(Command& raftctl) {
     Command& command = raftctl.add_subcommand({.name = "debug",
                                                .arguments = "metrics|bundle|dump|wal|state",
                                                .group = "diagnostics",
-                                               .summary = "look inside a member or its files",
+                                               .summary = "inspect a member or its files",
                                                .examples = "raftctl debug metrics\nraftctl debug bundle"});
     add_debug_metrics(command);
     add_debug_bundle(command);
@@ -106,10 +109,10 @@ void add_debug(Command& raftctl) {
         command.add_subcommand({.name = "dump",
                                 .summary = "print a running member's internal state",
                                 .examples = "raftctl debug dump n1\nraftctl debug dump n2 -o json"});
-    dump.add_string("NODE", dump.set_handler(debug_dump).node, "member").required();
+    dump.add_string("NODE", dump.set_handler(debug_dump).node, "member name").required();
     Command& wal =
         command.add_subcommand({.name = "wal",
-                                .summary = "list the groups and entries of a log segment, and any damage",
+                                .summary = "list a log segment's groups and entries, and report corruption",
                                 .examples = "raftctl debug wal n1/data/wal/0000000000000001.wal\n"
                                             "raftctl debug wal FILE -o jsonl"});
     wal.add_string("FILE", wal.set_handler(debug_wal).file,

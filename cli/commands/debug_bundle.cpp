@@ -1,5 +1,5 @@
-// `raftctl debug bundle`: what a bug report needs, in one file. Most of it is what other commands print, so
-// that a reader of the report sees what the operator would.
+// `raftctl debug bundle` collects diagnostics for a bug report in one tar file. Most of the content is the
+// output of other commands, so the reader of the report sees the same information as the operator.
 #include <sys/stat.h>
 #include <sys/utsname.h>
 
@@ -7,6 +7,7 @@
 #include <cerrno>
 #include <cstring>
 
+#include "base/format.h"
 #include "cli/cluster/gateways.h"
 #include "cli/cluster/observe.h"
 #include "cli/files/files.h"
@@ -20,13 +21,14 @@ namespace raftd::cli {
 namespace {
 
 struct DebugBundleOptions {
-    std::string file = "raftd-bundle.tar";  // `-`: standard output
+    std::string file = "raftd-bundle.tar";  // `-` means standard output
 };
 
-/// For each question: several time out when a member hangs, or when there is no leader.
+/// The timeout for each query. It is short because several queries time out if a member hangs or there is no
+/// leader.
 constexpr Duration kBundleQueryTimeout = seconds(2);
 
-/// The file that is being made; gone unless it is kept.
+/// The output file. The destructor deletes it unless commit() was called.
 class BundleFile {
 public:
     explicit BundleFile(const std::string& path) : path_(path) {
@@ -43,15 +45,15 @@ public:
     Result<void> check_created() const {
         if (file_ != io::kNoFile) return {};
         if (open_errno_ == EEXIST)
-            return error(Errc::conflict, path_ + " exists already",
+            return error(Errc::conflict, path_ + " already exists",
                          "raftctl debug bundle " + shell_quote(bundle_dir_name(path_) + "-2.tar"));
-        return os_error(Errc::io, "can't make " + path_, open_errno_);
+        return os_error(Errc::io, "cannot create " + path_, open_errno_);
     }
     Result<void> append(ByteView bytes) {
         const io::FileResult result = files_.write(file_, offset_, bytes);
         offset_ += result.bytes;
         if (result.error == 0 && result.bytes == bytes.size()) return {};
-        return os_error(Errc::io, "can't write " + path_, result.error != 0 ? result.error : ENOSPC);
+        return os_error(Errc::io, "cannot write " + path_, result.error != 0 ? result.error : ENOSPC);
     }
     uint64_t bytes() const { return offset_; }
     void commit() { is_committed_ = true; }
@@ -66,7 +68,8 @@ private:
     bool is_committed_ = false;
 };
 
-/// When the new file, or the pipe, was made: what the files in it are stamped with.
+/// Returns the modification time of `path` in Unix seconds, or 0 on failure. The time of the output file or
+/// pipe serves as the timestamp of the tar entries.
 uint64_t file_mtime_s(const char* path) {
     struct stat st {};
     return ::stat(path, &st) == 0 ? static_cast<uint64_t>(st.st_mtim.tv_sec) : 0;
@@ -76,10 +79,10 @@ std::string capture_command(const Context& context, const std::vector<std::strin
     OutputCapture capture;
     const ExitCode exit = context.raftctl->run(context, command);
     if (context.output != Output::text) return capture.text();
-    return capture.text() + "exit code " + std::to_string(static_cast<int>(exit)) + "\n";
+    return fmt::format("{}exit code {}\n", capture.text(), static_cast<int>(exit));
 }
 
-/// The events as a page, without a word beside it; empty: there are none.
+/// Returns the HTML page from `raftctl events --html`, without any notes, or an empty string on failure.
 std::string capture_events_page(Context context) {
     context.quiet = true;
     OutputCapture page;
@@ -94,7 +97,7 @@ std::string collect_versions(const Context& context, const ClusterView& view) {
         text += member.name + " " + (member.status ? "raftd " + member.status->version() : "is down") + "\n";
     utsname system{};
     if (::uname(&system) == 0)
-        text += std::string(system.sysname) + " " + system.release + " " + system.machine + "\n";
+        text += fmt::format("{} {} {}\n", system.sysname, system.release, system.machine);
     return text;
 }
 
@@ -140,7 +143,8 @@ void collect_bundle(const Context& context, const LocatedCluster& cluster, Bundl
     const auto members = local_members(cluster, {});
     if (!members) return;
     for (const LocalMember& member : *members) bundle.add_member_files(member);
-    for (const LocalMember& member : *members) bundle.add_black_boxes(member);  // last: they are large
+    for (const LocalMember& member : *members)
+        bundle.add_black_boxes(member);  // last, because they are large
 }
 
 void print_bundle_summary(const Context& context, const std::string& path, uint64_t bytes,
@@ -155,7 +159,7 @@ void print_bundle_summary(const Context& context, const std::string& path, uint6
     }
     for (const std::string& name : bundle.omitted()) {
         omitted.add(name);
-        rows.push_back({name, "left out"});
+        rows.push_back({name, "omitted"});
     }
     if (context.output != Output::text) {
         print_json(Json::object()
@@ -165,17 +169,17 @@ void print_bundle_summary(const Context& context, const std::string& path, uint6
                        .add("left_out", omitted));
         return;
     }
-    write_summary(context, format_table(rows, "lr") + path + ": " +
-                               format_count(bundle.entries().size(), "file") + ", " + format_bytes(bytes) +
-                               "\n");
-    print_hint(context, "names and addresses are in it, records and keys aren't: tar xOf " +
-                            shell_quote(path) + " | less");
+    write_summary(context, fmt::format("{}{}: {}, {}\n", format_table(rows, "lr"), path,
+                                       format_count(bundle.entries().size(), "file"), format_bytes(bytes)));
+    print_hint(context, fmt::format("the bundle contains names and addresses, but no records or keys; to "
+                                    "review it: tar xOf {} | less",
+                                    shell_quote(path)));
 }
 
 ExitCode debug_bundle(const Context& context, const DebugBundleOptions& options) {
     auto cluster = find_cluster(context);
     if (!cluster) return fail(context, cluster.error());
-    std::optional<BundleFile> file;  // before the work, which would be wasted if the file can't be made
+    std::optional<BundleFile> file;  // create it first, to fail before doing any work
     if (options.file != "-") file.emplace(options.file);
     if (auto created = file ? file->check_created() : Result<void>(); !created)
         return fail(context, created.error());
@@ -207,12 +211,11 @@ ExitCode debug_bundle(const Context& context, const DebugBundleOptions& options)
 void add_debug_bundle(Command& debug) {
     Command& command = debug.add_subcommand(
         {.name = "bundle",
-         .summary = "collect what a bug report needs in one tar; no records, no keys",
+         .summary = "collect diagnostics for a bug report, without records or keys",
          .examples = "raftctl debug bundle\nraftctl debug bundle report.tar --timeout 1s"});
-    command.add_string(
-        "FILE", command.set_handler(debug_bundle).file,
-        "a new file, or `-` for standard output; default: raftd-bundle.tar. In it, all lies in a "
-        "folder of that name");
+    command.add_string("FILE", command.set_handler(debug_bundle).file,
+                       "tar file to create, or `-` for standard output; default: raftd-bundle.tar; unpacks "
+                       "into a directory of the same name");
 }
 
 }  // namespace raftd::cli

@@ -1,4 +1,4 @@
-// `raftctl debug metrics`: what the members count and measure, as Prometheus reads it.
+// `raftctl debug metrics` prints the members' metrics in the Prometheus text format.
 #include <algorithm>
 
 #include "cli/cluster/gateways.h"
@@ -10,24 +10,26 @@ namespace raftd::cli {
 namespace {
 
 struct DebugMetricsOptions {
-    std::string node;  // empty: all
+    std::string node;  // empty means all members
 };
 
 constexpr Duration kMetricsQueryTimeout = seconds(2);
 
-/// A member that is down is a result (`raftd_up` 0) and no failure: a job that keeps the last good output
-/// would show it as up for ever.
+/// A member that is down is reported as `raftd_up` 0 and does not fail the command. Otherwise, a collector
+/// that keeps the last successful output would show the member as up forever.
 ExitCode debug_metrics(const Context& context, const DebugMetricsOptions& options) {
     if (context.output != Output::text)
-        return fail(context, error(Errc::bad_input, "metrics have their own text format",
-                                   "raftctl status -o json has most of the numbers"));
+        return fail(context,
+                    error(Errc::bad_input, "metrics are available only in the Prometheus text format",
+                          "raftctl status -o json reports most of the same values"));
     auto cluster = find_cluster(context);
     if (!cluster) return fail(context, cluster.error());
     const ClusterView view = observe_with_gateways(*cluster, std::min(context.timeout, kMetricsQueryTimeout));
     if (is_interrupted()) return ExitCode::interrupted;
     if (view.members.empty())
         return fail(context,
-                    error(Errc::unreachable, "no endpoint answered, and no cluster.toml names the members",
+                    error(Errc::unreachable,
+                          "no endpoint responded, and there is no cluster.toml to list the members",
                           "raftctl --cluster PATH debug metrics"),
                     view.failed_endpoints);
     const auto has_name = [&](const MemberView& member) { return member.name == options.node; };
@@ -42,9 +44,9 @@ ExitCode debug_metrics(const Context& context, const DebugMetricsOptions& option
 void add_debug_metrics(Command& debug) {
     Command& command =
         debug.add_subcommand({.name = "metrics",
-                              .summary = "print the members' metrics, for Prometheus",
+                              .summary = "print the members' metrics in Prometheus format",
                               .examples = "raftctl debug metrics\nraftctl debug metrics n1 --cluster demo"});
-    command.add_string("NODE", command.set_handler(debug_metrics).node, "only of this member; default: all");
+    command.add_string("NODE", command.set_handler(debug_metrics).node, "member name; default: all");
 }
 
 }  // namespace raftd::cli

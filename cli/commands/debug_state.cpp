@@ -1,6 +1,7 @@
-// `raftctl debug state`: what the store of a stopped member's replicated state holds.
+// `raftctl debug state` prints the contents of a stopped member's state store.
 #include <algorithm>
 
+#include "base/format.h"
 #include "base/uuid.h"
 #include "cli/files/files.h"
 #include "cli/files/stored_state.h"
@@ -16,8 +17,8 @@ struct DebugStateOptions {
 };
 
 Result<StoredState> load_stored_state(const std::string& data_dir) {
-    const ScopedImpersonation as_owner{
-        std::filesystem::path(data_dir)};  // the store writes when it is opened
+    // Opening the store writes files, which must belong to the directory's owner.
+    const ScopedImpersonation as_owner{std::filesystem::path(data_dir)};
     auto lock = lock_data_dir(data_dir);
     if (!lock) {
         Error failure = lock.error();
@@ -25,11 +26,11 @@ Result<StoredState> load_stored_state(const std::string& data_dir) {
             failure.hint = "raftctl debug dump NODE shows the state of a running member";
         return failure;
     }
-    const std::string rebuild_hint = "start the member: it rebuilds its state from the log";
+    const std::string rebuild_hint = "start the member to rebuild its state from the log";
     auto store = snapshot::LevelDbFactory(data_dir + "/state").open_existing();
     if (!store) {
         if (store.error().code == Errc::not_found)
-            return error(Errc::not_found, data_dir + " holds no replicated state", rebuild_hint);
+            return error(Errc::not_found, data_dir + " contains no replicated state", rebuild_hint);
         return wrap_error(store.error(), store.error().code, store.error().message, rebuild_hint);
     }
     auto state = read_stored_state(**store);
@@ -89,19 +90,18 @@ Json stored_state_to_json(const StoredState& state) {
 std::string format_stored_state(const StoredState& state) {
     const LogPoint& applied = state.mark.applied;
     auto number = [](uint64_t value) { return std::to_string(value); };
-    std::string text = "applied to entry " + number(raw(applied.index)) + ", term " +
-                       number(raw(applied.term)) + ", chain " + to_hex(applied.chain) + ", next LSN " +
-                       number(raw(applied.lsn_next)) + "\n";
-    text +=
-        "cluster " + to_hex(state.mark.cluster_id) + ", incarnation " + to_hex(state.mark.incarnation) + "\n";
-    text += "feature level " + number(state.header.feature_level) + "\n";
+    std::string text = fmt::format("applied through entry {}, term {}, chain {}, next LSN {}\n",
+                                   applied.index, applied.term, to_hex(applied.chain), applied.lsn_next);
+    text += fmt::format("cluster {}, incarnation {}\n", to_hex(state.mark.cluster_id),
+                        to_hex(state.mark.incarnation));
+    text += fmt::format("feature level {}\n", number(state.header.feature_level));
     text += "used member ids:";
     for (uint64_t id : state.used_ids) text += " " + number(id);
     text += "\nconfigurations at entries:";
     for (uint64_t index : state.configs) text += " " + number(index);
     text += "\narchives begin at entries:";
     for (const auto& [first, record] : state.marks) text += " " + number(first);
-    text += "; entries in the open one: " + number(state.header.archive_entries);
+    text += "; entries in the open archive: " + number(state.header.archive_entries);
     text += "\n" + format_count(state.cursors.size(), "cursor") + ", " +
             format_count(state.checkpoints.size(), "checkpoint") + "\n";
     text += format_count(state.producers.size(), "producer") + "\n";

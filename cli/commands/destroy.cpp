@@ -1,9 +1,11 @@
-// `raftctl destroy`: removes this machine's part of a stopped cluster; only what raftctl and raftd make.
+// `raftctl destroy` removes this machine's part of a stopped cluster. It deletes only files that raftctl and
+// raftd created.
 #include <sys/stat.h>
 
 #include <algorithm>
 #include <filesystem>
 
+#include "base/format.h"
 #include "cli/cluster/confirm.h"
 #include "cli/cluster/gateways.h"
 #include "cli/files/directories.h"
@@ -22,26 +24,28 @@ Result<void> check_stopped(const std::vector<LocalMember>& members) {
         const pid_t pid = running_pid(member);
         TRY_VOID(check_process_matches(member, pid));
         if (pid != 0)
-            return error(Errc::conflict, member.spec.name + " runs", "raftctl stop && raftctl destroy");
+            return error(Errc::conflict, member.spec.name + " is still running",
+                         "raftctl stop && raftctl destroy");
     }
     return {};
 }
 
 using OptionalLock = std::optional<io::asio::DirectoryLock>;
 
-/// While the user was asked, a service or a boot may have started a member. From here on none can start.
+/// Locks the data directories so that no member can start. Fails if a member is running, because a service
+/// manager may have started one during the confirmation prompt.
 Result<std::vector<OptionalLock>> lock_members(const std::vector<LocalMember>& members) {
     std::vector<OptionalLock> locks;
     for (const LocalMember& member : members) {
         auto lock = acquire_dir_lock(member.data_dir);
-        if (!lock && lock.error().code != Errc::not_found) return lock.error();  // that: nothing is there
+        if (!lock && lock.error().code != Errc::not_found) return lock.error();  // not_found: no directory
         locks.emplace_back();
         if (lock) locks.back().emplace(std::move(*lock));
     }
     return locks;
 }
 
-/// Where the data lies is known, and all of it can be removed: nothing is worse than half of it.
+/// Checks that every data directory can be located and removed, to avoid leaving a half-deleted cluster.
 Result<void> check_removable(const LocatedCluster& cluster, const std::vector<LocalMember>& members) {
     TRY_VOID(check_writable_dir(cluster.dir));
     std::error_code ec;
@@ -57,7 +61,7 @@ Result<void> check_removable(const LocatedCluster& cluster, const std::vector<Lo
     return {};
 }
 
-/// Members that were removed from the cluster, whose folders are still here.
+/// Returns the members that were removed from the cluster but still have a directory here.
 std::vector<LocalMember> find_former_members(const LocatedCluster& cluster) {
     std::vector<LocalMember> former = scan_member_dirs(cluster);
     std::erase_if(former, [&](const LocalMember& local) {
@@ -67,8 +71,9 @@ std::vector<LocalMember> find_former_members(const LocatedCluster& cluster) {
     return former;
 }
 
-/// Settings and links may lead out of the cluster's folder, to a disk of its own; in a copy of that folder
-/// they lead to the original's data. We can't tell the two apart, so what lies outside stays.
+/// Returns true if `path` resolves to a location inside `dir`. Data outside the cluster directory is never
+/// deleted. A setting or symlink that points outside may refer to a dedicated disk, but in a copied cluster
+/// directory it refers to the original's data, and the two cases are indistinguishable.
 bool is_inside_dir(const fs::path& dir, const fs::path& path) {
     std::error_code ec;
     const fs::path relative =
@@ -76,7 +81,7 @@ bool is_inside_dir(const fs::path& dir, const fs::path& path) {
     return !relative.empty() && *relative.begin() != "..";
 }
 
-/// Of its files, holes not counted.
+/// Returns the bytes allocated to the files under `dir`. Holes in sparse files do not count.
 uint64_t disk_usage(const std::string& dir) {
     uint64_t bytes = 0;
     std::error_code ec;
@@ -92,11 +97,13 @@ std::string describe_destroy_loss(const LocatedCluster& cluster, const std::vect
     uint64_t bytes = 0;
     for (const LocalMember& member : members)
         if (is_inside_dir(cluster.dir, member.data_dir)) bytes += disk_usage(member.data_dir);
-    std::string text = "remove all data of " + format_count(members.size(), "member") + " of " +
-                       cluster.spec->name + " in " + cluster.dir + ", " + format_bytes(bytes);
+    std::string text =
+        fmt::format("remove all data of {} of {} in {} ({})", format_count(members.size(), "member"),
+                    cluster.spec->name, cluster.dir, format_bytes(bytes));
     for (const LocalMember& local : former)
-        text += (&local == &former.front() ? "; what stays: " : ", ") + escape_unprintable(local.spec.data) +
-                ", the folder of a former member";
+        text += fmt::format("{}{} (the directory of a former member)",
+                            &local == &former.front() ? ", but keep " : ", ",
+                            escape_unprintable(local.spec.data));
     return text;
 }
 
@@ -108,7 +115,7 @@ void remove_data(const std::string& data_dir) {
 
 void remove_member(const LocalMember& member, bool with_data, OptionalLock& lock) {
     if (with_data) remove_data(member.data_dir);
-    lock.reset();  // an open file keeps its folder on some file systems
+    lock.reset();  // some file systems cannot remove a directory that contains an open file
     if (with_data) remove_file(member.data_dir);
     std::error_code ec;
     if (const fs::path link = fs::path(member.dir) / "data"; fs::is_symlink(link, ec)) remove_file(link);
@@ -118,7 +125,7 @@ void remove_member(const LocalMember& member, bool with_data, OptionalLock& lock
     remove_file(member.dir);
 }
 
-/// " a b".
+/// Returns the sorted names in `dir`, each preceded by a space.
 std::string format_dir_entries(const std::string& dir) {
     std::error_code ec;
     std::vector<std::string> names;
@@ -129,15 +136,17 @@ std::string format_dir_entries(const std::string& dir) {
     return text;
 }
 
-/// A cluster in a folder above is found, as git does it. That isn't enough to remove it: run twice, the
-/// command would remove the next one up.
+/// Fails if the cluster was found only by searching parent directories. Otherwise, running the command twice
+/// could also destroy the next cluster up the tree.
 Result<void> check_explicit_target(const Context& context, const LocatedCluster& cluster) {
     std::error_code ec;
     if (!context.cluster.empty() || cluster.origin.starts_with('$') ||
         fs::equivalent(cluster.dir, fs::current_path(ec), ec))
         return {};
-    return error(Errc::bad_input, "there is no cluster in this folder, but one above it, in " + cluster.dir,
-                 context.command_line + " --cluster " + shell_quote(cluster.dir));
+    return error(
+        Errc::bad_input,
+        "there is no cluster in this directory; the nearest is in the parent directory " + cluster.dir,
+        context.command_line + " --cluster " + shell_quote(cluster.dir));
 }
 
 ExitCode run_destroy(const Context& context, const ConfirmOptions& confirm_options) {
@@ -161,7 +170,7 @@ ExitCode run_destroy(const Context& context, const ConfirmOptions& confirm_optio
     if (!locks) return fail(context, locks.error());
     if (auto stopped = stop_gateways(context, *members); !stopped) return fail(context, stopped.error());
     std::error_code ec;
-    // Members on other machines go on, and only the authority here can sign for them.
+    // If members remain on other machines, keep the certificate authority, which signs their certificates.
     const bool is_whole_cluster = members->size() == cluster->spec->members.size();
     for (const fs::path& dir : is_whole_cluster ? all_tls_dirs(cluster->dir, *cluster->spec)
                                                 : member_tls_dirs(cluster->dir, *cluster->spec))
@@ -169,26 +178,28 @@ ExitCode run_destroy(const Context& context, const ConfirmOptions& confirm_optio
     for (const LocalMember& member : *members) {
         const bool is_inside = is_inside_dir(cluster->dir, member.data_dir);
         if (!is_inside)
-            print_note(context, member.data_dir + " lies outside of " + cluster->dir +
-                                    ", and was kept: remove it by hand if no other cluster uses it");
+            print_note(context,
+                       fmt::format(
+                           "kept {} because it is outside {}; remove it manually if no other cluster uses it",
+                           member.data_dir, cluster->dir));
         remove_member(member, is_inside, locks->at(static_cast<size_t>(&member - members->data())));
     }
     remove_file(cluster->file);
     if (fs::exists(fs::symlink_status(cluster->file, ec)))
-        return fail(context, error(Errc::io, "can't remove " + cluster->file));
-    remove_file(cluster->dir);  // only when nothing else is in it
+        return fail(context, error(Errc::io, "cannot remove " + cluster->file));
+    remove_file(cluster->dir);  // succeeds only if the directory is empty
     std::string leftovers = format_dir_entries(cluster->dir);
     if (context.output != Output::text)
         print_json(Json::object().add("destroyed", cluster->spec->name));
     else
-        print_note(context, cluster->spec->name + " is gone" +
-                                (leftovers.empty() ? ""
-                                                   : "; what no member needed is left in " + cluster->dir +
-                                                         ":" + leftovers));
+        print_note(context, fmt::format("destroyed {}{}", cluster->spec->name,
+                                        leftovers.empty() ? ""
+                                                          : fmt::format("; other files remain in {}:{}",
+                                                                        cluster->dir, leftovers)));
     if (!former.empty()) {
         std::string remove_command = "rm -r";
         for (const LocalMember& local : former) remove_command += " " + shell_quote(local.dir);
-        print_note(context, "what former members had is still there");
+        print_note(context, "the directories of former members were kept");
         print_hint(context, remove_command);
     }
     return finish_output(context, ExitCode::success);

@@ -1,5 +1,6 @@
-// `raftctl doctor`: what on this machine could hurt its members: programs, settings, ports, disk, limits. It
-// only looks; to measure a sync it writes a nameless file in each data directory, for 2 s at most.
+// `raftctl doctor` checks this machine for problems with programs, settings, ports, disks and resource
+// limits. It makes no lasting changes. To measure sync latency, it writes to an unnamed temporary file in
+// each data directory for at most 2 s.
 #include <sys/resource.h>
 #include <sys/statvfs.h>
 #include <sys/timex.h>
@@ -10,6 +11,7 @@
 #include <fstream>
 #include <sstream>
 
+#include "base/format.h"
 #include "cli/cluster/gateways.h"
 #include "cli/files/disk_probe.h"
 #include "cli/files/ports.h"
@@ -39,14 +41,14 @@ using DoctorFindings = std::vector<DoctorFinding>;
 constexpr size_t kSyncsMax = 1000;
 constexpr Duration kSyncTimeMax = seconds(2), kSyncHangTimeout = seconds(10);
 constexpr Duration kDoctorLookupTimeout = seconds(2);
-constexpr Duration kPlausibleSyncMin = microseconds(5);  // no disk is so fast, nor a cache with a battery
+constexpr Duration kPlausibleSyncMin = microseconds(5);  // even a battery-backed cache is slower
 
 std::string read_proc_file(const std::string& path) {
     std::ifstream file(path);
     return {std::istreambuf_iterator<char>(file), {}};
 }
 
-/// Where the log is written: the data directory, or the folder that it will be in.
+/// Returns the canonical path of the data directory, or of the member directory if the former does not exist.
 std::string data_location(const LocalMember& member) {
     std::error_code ec;
     const bool exists = std::filesystem::is_directory(member.data_dir, ec);
@@ -62,15 +64,15 @@ void report_sync_times(const LocalMember& member, const conf::NodeSettings& sett
                is_too_fast = p50 < kPlausibleSyncMin;
     DoctorFinding finding{
         is_timeout_tight || is_too_fast ? Verdict::warning : Verdict::good, member.spec.name, {}, {}};
-    finding.what = "a sync takes " + format_duration(p50) + ", p99 " + format_duration(p99) + ", worst " +
-                   format_duration(worst) + " of " + std::to_string(times.sorted.size()) +
-                   "; election_timeout can be " + format_duration(minimum) + " or more, and is " +
-                   format_duration(settings.raft.election_timeout);
-    if (is_timeout_tight) finding.what += ": set raft.election_timeout to that, on all members";
+    finding.what = fmt::format(
+        "sync latency p50 {}, p99 {}, max {} over {} syncs; election_timeout is {} (recommended minimum {})",
+        format_duration(p50), format_duration(p99), format_duration(worst), times.sorted.size(),
+        format_duration(settings.raft.election_timeout), format_duration(minimum));
+    if (is_timeout_tight) finding.what += ": raise raft.election_timeout on all members";
     if (is_too_fast)
         finding.what +=
-            "; no disk is that fast: its syncs do nothing, or end in a cache (libeatmydata, a "
-            "virtual disk in unsafe mode?)";
+            "; no disk is that fast: syncs are ignored or only reach a cache (check for libeatmydata or a "
+            "virtual disk in unsafe mode)";
     auto us = [](Duration time) { return static_cast<uint64_t>(time.ns / 1000); };
     finding.measured = Json::object()
                            .add("syncs", uint64_t{times.sorted.size()})
@@ -87,17 +89,18 @@ void examine_sync(const LocalMember& member, const conf::NodeSettings& settings,
     const std::string dir = data_location(member);
     const SyncTimes times = measure_syncs(dir, kSyncsMax, kSyncTimeMax, kSyncHangTimeout);
     if (times.is_hung)
-        findings.push_back({Verdict::bad,
-                            member.spec.name,
-                            "the disk hangs: a sync in " + dir + " isn't done after " +
-                                format_duration(kSyncHangTimeout) + " (" +
-                                std::to_string(times.sorted.size()) + " were, before)",
-                            {}});
+        findings.push_back(
+            {Verdict::bad,
+             member.spec.name,
+             fmt::format(
+                 "the disk is not responding: a sync in {} timed out after {} ({} earlier syncs completed)",
+                 dir, format_duration(kSyncHangTimeout), times.sorted.size()),
+             {}});
     else if (times.sorted.empty() || !times.failure.empty())
         findings.push_back({Verdict::bad,
                             member.spec.name,
-                            "can't write and sync a file in " + dir + ": " +
-                                (times.failure.empty() ? "no answer" : times.failure),
+                            fmt::format("cannot write and sync a file in {}: {}", dir,
+                                        times.failure.empty() ? "no response" : times.failure),
                             {}});
     else
         report_sync_times(member, settings, times, findings);
@@ -108,7 +111,8 @@ void examine_disk(const LocalMember& member, const conf::NodeSettings& settings,
     struct statvfs fs_stat {};
     if (::statvfs(dir.c_str(), &fs_stat) == 0) {
         const uint64_t free_bytes = uint64_t{fs_stat.f_bavail} * fs_stat.f_frsize;
-        const std::string minimum = "log.disk_free_min (" + format_bytes(settings.log.disk_free_min) + ")";
+        const std::string minimum =
+            fmt::format("log.disk_free_min ({})", format_bytes(settings.log.disk_free_min));
         const bool is_full = free_bytes < settings.log.disk_free_min,
                    is_nearly_full = free_bytes < 2 * settings.log.disk_free_min;
         findings.push_back(
@@ -116,7 +120,7 @@ void examine_disk(const LocalMember& member, const conf::NodeSettings& settings,
              : is_nearly_full ? Verdict::warning
                               : Verdict::good,
              member.spec.name,
-             format_bytes(free_bytes) + " of disk are free" +
+             format_bytes(free_bytes) + " of disk space free" +
                  (is_full          ? ", less than " + minimum + ": appends are refused"
                   : is_nearly_full ? ", less than twice " + minimum
                                    : ""),
@@ -124,7 +128,7 @@ void examine_disk(const LocalMember& member, const conf::NodeSettings& settings,
         if (fs_stat.f_files != 0 && fs_stat.f_favail < 100)
             findings.push_back({Verdict::bad,
                                 member.spec.name,
-                                dir + " has room for " + std::to_string(fs_stat.f_favail) + " more files",
+                                fmt::format("{} has only {} free inodes", dir, fs_stat.f_favail),
                                 {}});
     }
     const std::optional<Mount> mount = find_mount(read_proc_file("/proc/self/mountinfo"), dir);
@@ -135,7 +139,8 @@ void examine_disk(const LocalMember& member, const conf::NodeSettings& settings,
                         Json::object().add("type", mount->type).add("mount", mount->point)});
 }
 
-/// What a running member may open, and what one that is started from here may.
+/// Checks the open file limit of the running member or, if it is stopped, the limit that it would inherit
+/// from this process.
 void examine_fd_limit(const LocalMember& member, const conf::NodeSettings& settings,
                       DoctorFindings& findings) {
     rlimit limit{};
@@ -147,9 +152,9 @@ void examine_fd_limit(const LocalMember& member, const conf::NodeSettings& setti
         // lint: allow message-text. The kernel defines this label.
         if (line.starts_with("Max open files")) allowed = std::strtoull(line.c_str() + 14, nullptr, 10);
     const uint64_t needed = settings.limits.connections_max + 256u;
-    const std::string text = "may open " +
-                             (allowed == RLIM_INFINITY ? "any number of" : std::to_string(allowed)) +
-                             " files; limits.connections_max needs " + std::to_string(needed);
+    const std::string text =
+        fmt::format("open file limit is {}; limits.connections_max needs {}",
+                    allowed == RLIM_INFINITY ? "unlimited" : std::to_string(allowed), needed);
     findings.push_back({allowed < needed ? Verdict::warning : Verdict::good, member.spec.name, text, {}});
 }
 
@@ -157,18 +162,18 @@ void examine_ports(const LocalMember& member, const conf::NodeSettings& settings
     pid_t pid = running_pid(member);
     if (pid > 0 && is_paused(pid)) {
         findings.push_back({Verdict::bad, member.spec.name,
-                            "is paused by a signal: kill -CONT " + std::to_string(pid) + " wakes it"});
+                            fmt::format("paused by a signal; resume it with kill -CONT {}", pid)});
         return;
     }
     if (pid != 0) {
-        findings.push_back({Verdict::good, member.spec.name,
-                            "runs" + (pid > 0 ? " (pid " + std::to_string(pid) + ")" : std::string())});
+        findings.push_back(
+            {Verdict::good, member.spec.name, pid > 0 ? fmt::format("running (pid {})", pid) : "running"});
         return;
     }
     for (const std::string& address :
          {settings.listen_peer.empty() ? member.spec.peer : settings.listen_peer,
           settings.listen_client.empty() ? member.spec.client : settings.listen_client}) {
-        if (!lookup_error(address, kDoctorLookupTimeout).empty()) continue;  // see check_addresses()
+        if (!lookup_error(address, kDoctorLookupTimeout).empty()) continue;  // reported separately
         const int err = probe_listen_errno(address);
         if (err == EADDRNOTAVAIL) continue;
         const bool is_free = err == 0;
@@ -181,7 +186,7 @@ void examine_gateway(const LocatedCluster& cluster, const LocalMember& member, D
     if (!conf::has_gateway(member.spec)) return;
     const std::string &name = member.spec.name, &address = member.spec.http;
     if (is_gateway_serving(cluster, member))
-        return findings.push_back({Verdict::good, name, "the gateway at " + address + " is up"});
+        return findings.push_back({Verdict::good, name, fmt::format("the gateway at {} is up", address)});
     if (const auto checked = check_gateway_address(cluster, member.spec, address); !checked)
         return findings.push_back(
             {Verdict::bad, name, checked.error().message + "; " + checked.error().hint});
@@ -192,7 +197,7 @@ void examine_gateway(const LocatedCluster& cluster, const LocalMember& member, D
             {Verdict::bad, name, "the gateway has no certificate: raftctl tls gate " + name});
     if (running_pid(member) != 0)
         findings.push_back(
-            {Verdict::bad, name, "the gateway at " + address + " is down: raftctl start " + name});
+            {Verdict::bad, name, fmt::format("the gateway at {} is down: raftctl start {}", address, name)});
 }
 
 void examine_addresses(const LocatedCluster& cluster, const std::vector<LocalMember>& members,
@@ -206,22 +211,22 @@ void examine_addresses(const LocatedCluster& cluster, const std::vector<LocalMem
             continue;
         if (const std::string reason = lookup_error(other.peer, kDoctorLookupTimeout); !reason.empty())
             findings.push_back(
-                {Verdict::warning, other.name, "cannot resolve " + other.peer + ": " + reason});
+                {Verdict::warning, other.name, fmt::format("cannot resolve {}: {}", other.peer, reason)});
     }
 }
 
-/// What the kernel knows of the wall clock: whether it is synchronized, and how wrong it may be.
+/// Reports whether the kernel considers the wall clock synchronized, and its maximum error.
 void examine_clock(DoctorFindings& findings) {
     struct timex clock_state {};
     if (::adjtimex(&clock_state) < 0) {
-        findings.push_back({Verdict::warning, "clock", "can't tell whether the clock is synchronized"});
+        findings.push_back({Verdict::warning, "clock", "cannot determine whether the clock is synchronized"});
         return;
     }
     bool is_synced = (clock_state.status & STA_UNSYNC) == 0;
     findings.push_back(
         {is_synced ? Verdict::good : Verdict::warning, "clock",
          is_synced ? "synchronized, off by at most " + format_duration(microseconds(clock_state.maxerror))
-                   : "not synchronized; records' times, and what acts on age, depend on it "
+                   : "not synchronized; record timestamps and age limits depend on the clock "
                      "(timedatectl set-ntp true)"});
 }
 
@@ -233,8 +238,8 @@ void examine_member(const LocalMember& member, DoctorFindings& findings) {
     }
     bool has_identity = ::access((member.data_dir + "/identity.toml").c_str(), R_OK) == 0;
     if (!has_identity)
-        findings.push_back(
-            {Verdict::bad, member.spec.name, "no data directory, or an incomplete one: " + member.data_dir});
+        findings.push_back({Verdict::bad, member.spec.name,
+                            "the data directory is missing or incomplete: " + member.data_dir});
     examine_ports(member, *settings, findings);
     examine_disk(member, *settings, findings);
     examine_sync(member, *settings, findings);
@@ -247,9 +252,10 @@ void examine_certificates(const LocatedCluster& cluster, DoctorFindings& finding
     std::string first_expiry;
     for (const CertificateFile& certificate : certificates) {
         if (certificate.is_key_exposed)
-            findings.push_back({Verdict::warning, "tls",
-                                "others may read the key of " + certificate.file + ": chmod 600 " +
-                                    certificate.file.substr(0, certificate.file.rfind('.')) + ".key"});
+            findings.push_back(
+                {Verdict::warning, "tls",
+                 fmt::format("the key of {} is readable by other users: chmod 600 {}.key", certificate.file,
+                             certificate.file.substr(0, certificate.file.rfind('.')))});
         if (!certificate.info || !certificate.problem.empty()) {
             findings.push_back(
                 {Verdict::bad, "tls",
@@ -262,14 +268,14 @@ void examine_certificates(const LocatedCluster& cluster, DoctorFindings& finding
         if (first_expiry.empty() || expiry < first_expiry) first_expiry = expiry;
         if (certificate.info->ends_soon())
             findings.push_back({certificate.info->remaining_s > 0 ? Verdict::warning : Verdict::bad, "tls",
-                                certificate.file +
-                                    (certificate.info->remaining_s > 0 ? " expires on " : " expired on ") +
-                                    expiry + ": " + renewal_hint(certificate)});
+                                fmt::format("{} {} on {}: {}", certificate.file,
+                                            certificate.info->remaining_s > 0 ? "expires" : "expired", expiry,
+                                            renewal_hint(certificate))});
     }
     if (!certificates.empty() && findings.size() == before)
         findings.push_back(
             {Verdict::good, "tls",
-             std::to_string(certificates.size()) + " certificates, the first expires on " + first_expiry});
+             fmt::format("{} certificates, the first expires on {}", certificates.size(), first_expiry)});
 }
 
 void print_doctor_findings(const Context& context, const DoctorFindings& findings) {

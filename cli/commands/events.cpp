@@ -1,10 +1,11 @@
-// `raftctl events`: what happened to the members, merged by time, or drawn as a page.
+// `raftctl events` prints the members' events in time order, or renders them as an HTML timeline.
 #include <algorithm>
 #include <ctime>
 #include <filesystem>
 #include <fstream>
 #include <map>
 
+#include "base/format.h"
 #include "cli/cluster/observe.h"
 #include "cli/files/files.h"
 #include "cli/framework/deadline.h"
@@ -18,17 +19,17 @@ namespace raftd::cli {
 namespace {
 
 constexpr uint64_t kEventCountUnset = UINT64_MAX, kDefaultTextEvents = 20;
-constexpr uint64_t kDefaultHtmlEvents = 20'000;  // a page of some megabytes: months, unless links flap
+constexpr uint64_t kDefaultHtmlEvents = 20'000;  // a few megabytes; covers months unless links flap
 struct EventsOptions {
-    std::vector<std::string> nodes;  // empty: all
+    std::vector<std::string> nodes;  // empty means all members
     bool follow = false;
     uint64_t lines = kEventCountUnset;
-    std::string html;  // a file, or `-`; empty: text
+    std::string html;  // output file or `-`; empty for text output
 };
 
 constexpr Duration kEventsQueryTimeout = seconds(1), kEventsPollInterval = milliseconds(200);
 
-/// How far the events of each process were read; a restarted process counts from the beginning.
+/// The last event read from a member. Event numbers restart with each boot.
 struct EventPosition {
     uint64_t boot = 0, number = 0;
 };
@@ -48,22 +49,22 @@ public:
     EventReader(const LocatedCluster& cluster, const EventsOptions& options)
         : cluster_(cluster), options_(options) {}
 
-    /// What is new since the last call, of each member in the order in which it happened. Errors: unreachable
-    /// (nobody answered).
+    /// Returns the events that are new since the previous call, in order for each member. Fails with
+    /// Errc::unreachable if no member responds.
     Result<std::vector<EventEntry>> read() {
         std::vector<std::string> endpoints = refresh_endpoints();
         std::vector<EventEntry> entries;
         bool has_response = false;
         for (const std::string& endpoint : endpoints) has_response |= read_member(endpoint, entries);
         if (!has_response)
-            return denial_or(error(Errc::unreachable, "no member of the cluster answered", "raftctl start"));
+            return denial_or(error(Errc::unreachable, "no member of the cluster responded", "raftctl start"));
         return entries;
     }
     Result<void> check_names() const {
         for (const std::string& name : options_.nodes)
             if (!known_members_.empty() && !known_members_.contains(name))
-                return error(Errc::not_found, Reason::unknown_member, "no member is called `" + name + "`",
-                             "raftctl member list");
+                return error(Errc::not_found, Reason::unknown_member,
+                             fmt::format("there is no member named `{}`", name), "raftctl member list");
         return {};
     }
 
@@ -71,7 +72,7 @@ public:
         return options_.nodes.empty() ||
                std::count(options_.nodes.begin(), options_.nodes.end(), member) != 0;
     }
-    /// As it was at the last read().
+    /// Returns the cluster view from the most recent read().
     const ClusterView& view() const { return view_; }
 
 private:
@@ -130,7 +131,8 @@ bool print_events(const Context& context, const std::vector<EventEntry>& entries
     return text.empty() || write_stdout(text);
 }
 
-/// Whose words a page rests on, in sentences: those of members in the same situation as one.
+/// Returns sentences for the HTML page that explain where each member's events came from. Members with the
+/// same source share a sentence. Also prints a warning for each member that did not respond.
 std::vector<std::string> describe_sources(const Context& context, const EventReader& reader,
                                           const std::map<std::string, MemberHistory>& histories) {
     std::map<std::string, std::string> names;
@@ -138,13 +140,15 @@ std::vector<std::string> describe_sources(const Context& context, const EventRea
         if (!reader.is_selected(member.name)) continue;
         const auto match = histories.find(member.name);
         const bool has_log = match != histories.end() && !match->second.events.empty();
-        std::string source = has_log ? "answered; the log on this machine was read, too"
-                                     : "answered, with what happened since the last start";
+        std::string source = has_log ? "responded; the log file on this machine was also read"
+                                     : "responded with the events since the last start";
         if (!member.status) {
-            source = "no answer (" + member.failure + "); " +
-                     (has_log ? "the log on this machine was read"
-                              : "only the others speak of it. The same command on its machine shows more");
-            print_note(context, "warning: " + member.name + ": " + source);
+            source = fmt::format(
+                "no response ({}); {}", member.failure,
+                has_log
+                    ? "the log file on this machine was read"
+                    : "only other members' events are shown. Run this command on its machine to see more");
+            print_note(context, fmt::format("warning: {}: {}", member.name, source));
         }
         names[source] += (names[source].empty() ? "" : ", ") + member.name;
     }
@@ -153,17 +157,20 @@ std::vector<std::string> describe_sources(const Context& context, const EventRea
     for (const auto& [name, history] : histories) {
         if (!reader.is_selected(name)) continue;
         if (reader.view().find(name) == nullptr && !history.events.empty())
-            sentences.push_back(name + ": no longer a member; the log on this machine was read.");
+            sentences.push_back(name + ": no longer a member; the log file on this machine was read.");
         if (!history.messages.empty())
-            sentences.push_back("A check failed in " + name +
-                                ". What the others sent to it until then is in the picture: zoom in there.");
+            sentences.push_back(
+                fmt::format("An internal check failed in {}. Zoom in on the failure to see the messages that "
+                            "the member received before it.",
+                            name));
         if (history.unreadable_black_boxes > 0)
-            sentences.push_back("A black box of " + name + " is of another version, which can read it.");
+            sentences.push_back(fmt::format(
+                "A black box of {} was written by another version; use that version to read it.", name));
     }
     return sentences;
 }
 
-/// The last so many.
+/// Keeps at most the `count` most recent events.
 void keep_last_events(std::vector<EventEntry>& events, uint64_t count) {
     if (events.size() <= count) return;
     std::vector<int64_t> times;
@@ -172,7 +179,8 @@ void keep_last_events(std::vector<EventEntry>& events, uint64_t count) {
     std::erase_if(events, [&](const EventEntry& event) { return event.time_ms <= times[count]; });
 }
 
-/// Only an older picture gives way: the name may have been a slip.
+/// Fails if `path` is a non-empty file that is not HTML, so that a mistyped name does not overwrite other
+/// data.
 Result<void> check_page_replaceable(const std::string& path) {
     constexpr std::string_view kHtmlPrefix = "<!doctype html>";
     std::error_code ec;
@@ -181,8 +189,8 @@ Result<void> check_page_replaceable(const std::string& path) {
     std::ifstream(path, std::ios::binary)
         .read(prefix.data(), static_cast<std::streamsize>(kHtmlPrefix.size()));
     if (prefix == kHtmlPrefix || std::filesystem::file_size(path, ec) == 0) return {};
-    return error(Errc::conflict, path + " exists already, and isn't such a page",
-                 "raftctl events --html FILE with another name");
+    return error(Errc::conflict, path + " already exists and is not an HTML page",
+                 "run raftctl events --html FILE with a different file name");
 }
 
 ExitCode write_events_page(const Context& context, const EventsOptions& options,
@@ -207,7 +215,8 @@ ExitCode write_events_page(const Context& context, const EventsOptions& options,
     Incident incident = build_incident(reader.view(), std::move(events), std::move(messages), now_ms);
     std::vector<std::string> notes = describe_sources(context, reader, histories);
     notes.emplace_back(
-        "Times are UTC, by each member's clock. Where one was behind, what it did stands after its cause.");
+        "Times are in UTC, according to each member's clock. If a clock was behind, its events were moved to "
+        "follow their causes.");
     notes.insert(notes.end(), incident.clock_notes.begin(), incident.clock_notes.end());
     const std::string page = render_timeline_page(
         incident.timeline,
@@ -217,16 +226,18 @@ ExitCode write_events_page(const Context& context, const EventsOptions& options,
         return finish_output(context, ExitCode::success);
     }
     if (auto written = replace_file(options.html, page); !written) return fail(context, written.error());
-    print_note(context, options.html + ": " + format_count(incident.timeline.events.size(), "event") +
-                            ", to be opened in a browser");
+    print_note(context, fmt::format("{}: {}; open the file in a browser", options.html,
+                                    format_count(incident.timeline.events.size(), "event")));
     return ExitCode::success;
 }
 
 ExitCode run_events(const Context& context, const EventsOptions& options) {
     if (!options.html.empty() && context.output != Output::text)
-        return fail(context, error(Errc::bad_input, "a page is no JSON", "raftctl events --html FILE"));
+        return fail(context, error(Errc::bad_input, "--html cannot be used with JSON output",
+                                   "raftctl events --html FILE"));
     if (context.output == Output::json && options.follow)
-        return fail(context, error(Errc::bad_input, "--follow never ends, but -o json is one document",
+        return fail(context, error(Errc::bad_input,
+                                   "--follow cannot be used with -o json, which prints a single document",
                                    "raftctl events -f -o jsonl"));
     auto cluster = find_cluster(context);
     if (!cluster) return fail(context, cluster.error());
@@ -237,9 +248,9 @@ ExitCode run_events(const Context& context, const EventsOptions& options) {
     if (!initial) return fail(context, initial.error());
     for (const MemberView& member : reader.view().members)
         if (!member.status && reader.is_selected(member.name))
-            print_note(context, "warning: " + member.name +
-                                    " doesn't answer, so its own events are missing; raftctl logs " +
-                                    member.name + " has them on its machine");
+            print_note(context, fmt::format("warning: {0} is not responding, so its events are missing; run "
+                                            "raftctl logs {0} on its machine to see them",
+                                            member.name));
     sort_by_time(*initial);
     const uint64_t lines = options.lines == kEventCountUnset ? kDefaultTextEvents : options.lines;
     size_t skip = initial->size() - std::min<size_t>(initial->size(), lines);
@@ -253,7 +264,10 @@ ExitCode run_events(const Context& context, const EventsOptions& options) {
     bool has_reader = print_events(context, *initial, skip);
     while (options.follow && has_reader) {
         if (!sleep_while_following(kEventsPollInterval)) break;
-        if (auto more = reader.read()) sort_by_time(*more), has_reader = print_events(context, *more, 0);
+        if (auto more = reader.read()) {
+            sort_by_time(*more);
+            has_reader = print_events(context, *more, 0);
+        }
     }
     return finish_output(context, is_interrupted() ? ExitCode::interrupted : ExitCode::success);
 }
@@ -265,16 +279,15 @@ void add_events(Command& raftctl) {
         {.name = "events",
          .arguments = "[NODE...]",
          .group = "diagnostics",
-         .summary = "show what happened: leadership, members, links, alarms",
+         .summary = "show leadership, member, link and alarm events",
          .examples = "raftctl events -f -o jsonl\nraftctl events --html incident.html"});
     EventsOptions& options = command.set_handler(run_events);
-    command.add_string("NODE", options.nodes, "members; default: all");
+    command.add_string("NODE", options.nodes, "member names; default: all");
     const Flag follow = command.add_flag("-f,--follow", options.follow, "keep showing events as they arrive");
     command.add_number("-n,--lines N", options.lines,
-                       "how many of the last events; default 20, with --html 20000");
+                       "number of recent events; default 20, or 20000 with --html");
     command
-        .add_string("--html FILE", options.html,
-                    "draw them instead, as a page for a browser; `-`: standard output")
+        .add_string("--html FILE", options.html, "write an HTML timeline to FILE, or `-` for standard output")
         .excludes(follow);
 }
 

@@ -1,7 +1,9 @@
-// `raftctl fault`: worsens the links of a test cluster's member, or makes it campaign.
+// `raftctl fault` injects network faults into a member of a test cluster, or makes the member start an
+// election.
 #include <cmath>
 #include <cstdio>
 
+#include "base/format.h"
 #include "cli/cluster/observe.h"
 #include "cli/cluster/query.h"
 #include "cli/framework/flags.h"
@@ -16,8 +18,8 @@ enum class FaultAction : uint8_t { show, disconnect, drop, delay, duplicate, tim
 struct FaultOptions {
     FaultAction action = FaultAction::show;
     std::string node{};
-    std::vector<std::string> to{}, from{};  // names of peers; neither: all, both ways
-    double percent = 0;                     // of drop and duplicate
+    std::vector<std::string> to{}, from{};  // peer names; if both are empty, all peers in both directions
+    double percent = 0;                     // for drop and duplicate
     Duration delay{}, duration = seconds(60);
 };
 
@@ -51,7 +53,7 @@ std::string format_percent(uint32_t per_million) {
     return text;
 }
 
-/// `n2: delay to n3 by 200 ms, 59 s left`.
+/// Returns a line such as `n2: delay to n3 by 200 ms, 59 s left`.
 std::string format_fault(const std::string& node, const pb::ActiveFault& fault) {
     std::string text = node + ": " + fault_kind_name(fault.kind()) + (fault.outgoing() ? " to " : " from ") +
                        (fault.peer().empty() ? "all" : fault.peer());
@@ -63,7 +65,7 @@ std::string format_fault(const std::string& node, const pb::ActiveFault& fault) 
 
 std::string format_faults(const std::string& node, FaultAction action, const pb::Faults& faults) {
     if (action == FaultAction::timeout)
-        return node + " campaigns in term " + std::to_string(faults.term()) + "\n";
+        return fmt::format("{} started an election in term {}\n", node, faults.term());
     std::string text;
     for (const pb::ActiveFault& fault : faults.faults()) text += format_fault(node, fault);
     return text.empty() ? node + ": no faults\n" : text;
@@ -93,9 +95,8 @@ Result<pb::Request> make_fault_request(const FaultOptions& options) {
     for (const std::string& name : options.from) fault.add_from(name);
     bool is_probabilistic = options.action == FaultAction::drop || options.action == FaultAction::duplicate;
     if (is_probabilistic && !(options.percent >= 1e-4 && options.percent <= 100))
-        return error(
-            Errc::bad_input, "PERCENT is above 0 and at most 100",
-            std::string("raftctl fault ") + fault_kind_name(fault.kind()) + " " + options.node + " 20");
+        return error(Errc::bad_input, "PERCENT must be between 0.0001 and 100",
+                     fmt::format("raftctl fault {} {} 20", fault_kind_name(fault.kind()), options.node));
     if (is_probabilistic) fault.set_per_million(static_cast<uint32_t>(std::lround(options.percent * 1e4)));
     fault.set_delay_us(static_cast<uint64_t>(options.delay.ns / 1000));
     fault.set_for_ms(static_cast<uint64_t>(options.duration.ns / 1'000'000));
@@ -113,7 +114,8 @@ ExitCode run_fault(const Context& context, const FaultOptions& options) {
     if (is_interrupted()) return ExitCode::interrupted;
     if (!reply.response)
         return fail(context,
-                    denial_or(error(Errc::unreachable, options.node + " (" + *address + "): " + reply.failure,
+                    denial_or(error(Errc::unreachable,
+                                    fmt::format("{} ({}): {}", options.node, *address, reply.failure),
                                     "raftctl status")),
                     {{*address, reply.failure}});
     if (!reply.response->has_faults()) return fail(context, decode_error(reply.response->error()));
@@ -125,22 +127,24 @@ ExitCode run_fault(const Context& context, const FaultOptions& options) {
     return finish_output(context, ExitCode::success);
 }
 
-/// One way to worsen a member's links.
+/// Declares a `fault` subcommand with its NODE argument, and provides the parameters that several subcommands
+/// share.
 struct FaultSubcommand {
     FaultSubcommand(Command& fault, FaultAction action, const CommandHelp& help)
         : command(fault.add_subcommand(help)), options(command.set_handler(run_fault, {.action = action})) {
         command.add_string("NODE", options.node, "the member whose links are affected").required();
     }
     void add_percent() {
-        command.add_double("PERCENT", options.percent, "share of its messages, chosen at random").required();
+        command.add_double("PERCENT", options.percent, "percentage of messages, chosen at random").required();
     }
     void add_direction_flags() {
-        command.add_list("--to NAME", options.to, "only messages to these members; default: all, both ways");
+        command.add_list("--to NAME", options.to,
+                         "only messages to these members; default: all, in both directions");
         command.add_list("--from NAME", options.from, "only messages from these members");
     }
     void add_direction_and_duration() {
         add_direction_flags();
-        command.add_duration("--for DUR", options.duration, "how long it lasts; 10ms to 1h, default 1m");
+        command.add_duration("--for DUR", options.duration, "duration of the fault; 10ms to 1h, default 1m");
     }
     Command& command;
     FaultOptions& options;
@@ -158,45 +162,45 @@ void add_fault(Command& raftctl) {
     FaultSubcommand(
         fault, FaultAction::disconnect,
         {.name = "disconnect",
-         .summary = "drop all its messages, and refuse new connections",
+         .summary = "drop all of a member's messages and refuse new connections",
          .examples = "raftctl fault disconnect n2\nraftctl fault disconnect n2 --to n1,n3 --for 10s"})
         .add_direction_and_duration();
     FaultSubcommand(fault, FaultAction::reconnect,
                     {.name = "reconnect",
-                     .summary = "end a disconnect",
+                     .summary = "undo a disconnect",
                      .examples = "raftctl fault reconnect n2\nraftctl fault reconnect n2 --from n1"})
         .add_direction_flags();
     FaultSubcommand drop(
         fault, FaultAction::drop,
         {.name = "drop",
-         .summary = "drop some of its messages",
+         .summary = "drop a percentage of a member's messages",
          .examples = "raftctl fault drop n2 20\nraftctl fault drop n2 100 --to n1 --for 5s"});
     drop.add_percent();
     drop.add_direction_and_duration();
     FaultSubcommand delay(fault, FaultAction::delay,
                           {.name = "delay",
-                           .summary = "delay its messages, in order",
+                           .summary = "delay a member's messages without reordering them",
                            .examples = "raftctl fault delay n2 200ms\nraftctl fault delay n2 1s --from n1"});
-    delay.command.add_duration("DELAY", delay.options.delay, "1us to 1m, each way").required();
+    delay.command.add_duration("DELAY", delay.options.delay, "delay in each direction; 1us to 1m").required();
     delay.add_direction_and_duration();
     FaultSubcommand duplicate(
         fault, FaultAction::duplicate,
         {.name = "duplicate",
-         .summary = "deliver some of its messages twice",
+         .summary = "duplicate a percentage of a member's messages",
          .examples = "raftctl fault duplicate n2 30\nraftctl fault duplicate n2 100 --for 5s"});
     duplicate.add_percent();
     duplicate.add_direction_and_duration();
     FaultSubcommand(fault, FaultAction::timeout,
                     {.name = "timeout",
-                     .summary = "make it start an election at once, as if the leader had asked it to",
+                     .summary = "make a member start an election immediately, as in a leadership transfer",
                      .examples = "raftctl fault timeout n2\nraftctl fault timeout n2 -o json"});
     FaultSubcommand(fault, FaultAction::clear,
                     {.name = "clear",
-                     .summary = "end all faults at a member",
+                     .summary = "clear all faults on a member",
                      .examples = "raftctl fault clear n2\nraftctl fault clear n2 -o json"});
     FaultSubcommand(fault, FaultAction::show,
                     {.name = "show",
-                     .summary = "show the faults at a member, and what they have done",
+                     .summary = "show the active faults on a member",
                      .examples = "raftctl fault show n2\nraftctl fault show n2 -o json"});
 }
 

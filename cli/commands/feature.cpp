@@ -1,4 +1,4 @@
-// `raftctl feature`: what the programs of all members support, and switching it on.
+// `raftctl feature` shows the feature levels that the members support and raises the cluster's level.
 #include "cli/cluster/confirm.h"
 #include "cli/framework/flags.h"
 #include "cli/local/discover.h"
@@ -9,10 +9,10 @@ namespace raftd::cli {
 namespace {
 
 struct FeatureOptions {
-    uint32_t to = 0;  // --to; 0: the highest that all members support
+    uint32_t to = 0;  // --to; 0 means the highest level that all members support
 };
 
-/// The features as the leader has them.
+/// Sends `request` to the leader and returns the feature levels from its response.
 Result<pb::Features> query_features(const Context& context, const LocatedCluster& cluster,
                                     const pb::Request& request) {
     TRY(response, query_leader(context, cluster, request));
@@ -24,7 +24,7 @@ std::string format_feature_level(const pb::Features& features) {
     return "feature level " + std::to_string(features.level());
 }
 
-/// The highest level that all members support: a raise goes up to it.
+/// Returns the highest level that all members support, but at least the current level.
 uint32_t highest_common_level(const pb::Features& features) {
     uint32_t highest = features.level_max();
     for (const pb::MemberFeatures& member : features.members())
@@ -80,7 +80,8 @@ ExitCode feature_raise(const Context& context, const FeatureOptions& options) {
         print_json(features_to_json(*features));
     else
         write_summary(context, format_feature_level(*features) + "\n");
-    if (!features->raised() && context.output == Output::text) print_note(context, "nothing to raise");
+    if (!features->raised() && context.output == Output::text)
+        print_note(context, "the feature level is unchanged");
     return finish_output(context, ExitCode::success);
 }
 
@@ -94,15 +95,15 @@ void add_feature(Command& raftctl) {
                                                .examples = "raftctl feature show\nraftctl feature raise"});
     command
         .add_subcommand({.name = "show",
-                         .summary = "show the cluster's feature level, and each member's",
+                         .summary = "show the feature levels of the cluster and its members",
                          .examples = "raftctl feature show\nraftctl feature show -o json"})
         .set_handler(feature_show);
     Command& raise =
         command.add_subcommand({.name = "raise",
-                                .summary = "enable what a new version brings, once all members run it",
+                                .summary = "enable new features after all members are upgraded",
                                 .examples = "raftctl feature raise\nraftctl feature raise --to 2"});
     raise.add_number("--to N", raise.set_handler(feature_raise).to,
-                     "default: the highest level that all members support", {1, 1000});
+                     "target level; default: the highest level that all members support", {1, 1000});
 }
 
 }  // namespace raftd::cli

@@ -1,6 +1,7 @@
-// `raftctl fsck`: the files of stopped members, checked and repaired without the others' help.
+// `raftctl fsck` checks and repairs the files of stopped members, using only local data.
 #include <filesystem>
 
+#include "base/format.h"
 #include "cli/files/files.h"
 #include "cli/files/fsck_check.h"
 #include "cli/framework/flags.h"
@@ -14,7 +15,7 @@ namespace fs = std::filesystem;
 namespace {
 
 struct FsckOptions {
-    std::vector<std::string> dirs;  // data directories, or members' folders; empty: all local members'
+    std::vector<std::string> dirs;  // data or member directories; empty means all local members
     bool repair = false;
 };
 
@@ -31,7 +32,8 @@ Result<std::vector<std::string>> select_data_dirs(const Context& context, const 
     return dirs;
 }
 
-/// Locks all of them before it reads any: a running member's files would change under the reader.
+/// Locks all directories before any is read, because a running member would change its files during the
+/// check.
 Result<std::vector<io::asio::DirectoryLock>> lock_data_dirs(const std::vector<std::string>& dirs) {
     std::vector<io::asio::DirectoryLock> locks;
     for (const std::string& dir : dirs) {
@@ -42,7 +44,8 @@ Result<std::vector<io::asio::DirectoryLock>> lock_data_dirs(const std::vector<st
         }
         Error failure = lock.error();
         if (failure.code == Errc::conflict)
-            failure.hint = "raftctl stop that member; raftctl verify --deep reads back a running one";
+            failure.hint =
+                "stop the member first, or use raftctl verify --deep to check it while it is running";
         return failure;
     }
     return locks;
@@ -66,7 +69,7 @@ std::string format_fsck_report(const FsckReport& report) {
                  finding_location(finding) + ": " + finding.what +
                      (finding.repair_action.empty() ? "" : " [" + finding.repair_action + "]"));
     const uint64_t unrepaired = report.damages(), repaired = report.repaired();
-    add_line("result", (unrepaired == 0 ? std::string("good") : format_count(unrepaired, "damage")) +
+    add_line("result", (unrepaired == 0 ? std::string("good") : format_count(unrepaired, "problem")) +
                            (repaired == 0 ? "" : ", " + std::to_string(repaired) + " repaired"));
     return text;
 }
@@ -114,7 +117,7 @@ void print_fsck_reports(const Context& context, const std::vector<FsckReport>& r
     if (context.output == Output::json) print_json(Json::object().add("directories", dirs));
 }
 
-/// What to do next, for people.
+/// Prints hints on how to fix the problems that remain.
 void print_fsck_hints(const Context& context, const std::vector<FsckReport>& reports, bool repair) {
     bool is_repairable = false, is_corrupt = false, is_only_member = false;
     std::string name = "NODE";
@@ -127,15 +130,18 @@ void print_fsck_hints(const Context& context, const std::vector<FsckReport>& rep
             is_only_member |= finding.weight == Severity::damaged && report.is_only_member;
         }
     if (is_corrupt && is_only_member)
-        print_hint(context, view::format_alarm_hint(view::describe_alarm(AlarmKind::damaged), name, true) +
-                                "; if only the end of the log is lost, raftctl recover --force-new-cluster " +
-                                name + " keeps the rest");
+        print_hint(
+            context,
+            fmt::format("{}; if only the end of the log is lost, raftctl recover --force-new-cluster {} "
+                        "keeps the rest",
+                        view::format_alarm_hint(view::describe_alarm(AlarmKind::damaged), name, true), name));
     else if (is_corrupt)
-        print_hint(context, "only the other members have intact copies: raftctl start " + name +
-                                " fetches them where it can; if it exits with 21, raftctl member replace " +
-                                name);
+        print_hint(context,
+                   fmt::format("only the other members have intact copies: raftctl start {0} fetches them if "
+                               "possible; if it fails with exit code 21, run raftctl member replace {0}",
+                               name));
     if (is_repairable && !repair)
-        print_hint(context, "raftctl fsck --repair rebuilds what this directory has the data for");
+        print_hint(context, "raftctl fsck --repair fixes the problems that can be repaired from local data");
 }
 
 ExitCode run_fsck(const Context& context, const FsckOptions& options) {
@@ -148,8 +154,8 @@ ExitCode run_fsck(const Context& context, const FsckOptions& options) {
     std::vector<FsckReport> reports;
     uint64_t corruptions = 0;
     for (const std::string& dir : *dirs) {
-        const ScopedImpersonation as_owner{
-            fs::path(dir)};  // also for the state's store, which has files of its own
+        // The state store opens its own files, bypassing OwnerFiles.
+        const ScopedImpersonation as_owner{fs::path(dir)};
         std::error_code ec;
         snapshot::LevelDbFactory store(dir + "/state");
         FsckContext fsck_context{files, fs::is_directory(dir + "/state", ec) ? &store : nullptr,
@@ -179,8 +185,8 @@ void add_fsck(Command& raftctl) {
         "DIR", options.dirs,
         "member names or data directories, such as n1 or n1/data; default: all members on this machine");
     command.add_flag("--repair", options.repair,
-                     "rebuild what this directory has the data for (footers, seals, the state's store), and "
-                     "remove what crashes left behind; the rest comes from the other members");
+                     "rebuild footers, seals and the state store from local data, and remove files left by "
+                     "crashes; other repairs need the other members");
 }
 
 }  // namespace raftd::cli

@@ -1,6 +1,7 @@
-// `raftctl get`: one record, exactly its bytes.
+// `raftctl get` prints the exact bytes of one record.
 #include <unistd.h>
 
+#include "base/format.h"
 #include "cli/cluster/connect.h"
 #include "cli/framework/flags.h"
 #include "cli/records/read_options.h"
@@ -31,15 +32,16 @@ ExitCode print_record(const Context& context, const GetOptions& options, const c
     return finish_output(context, ExitCode::success);
 }
 
-/// The nearest record there is, at one end of the log or the other; after a trim there may be none at all.
+/// Returns `failure` with a hint that names the nearest existing record, or that explains an empty log.
 Error record_not_found_error(client::Client& client, const client::Tail& tail, bool local, Error failure) {
     const uint64_t nearest = raw(tail.nearest_lsn());
     std::optional<client::RetentionInfo> log;
-    if (!local)  // else nobody leads, perhaps
+    if (!local)  // --local must work without a leader
         if (auto retention = client.retention()) log = *retention;
     const bool is_empty = nearest == 0 || (log && log->last_lsn < log->first_lsn);
     if (log && is_empty && nearest != 0)
-        failure.message = "no record is left; the next one gets LSN " + std::to_string(raw(log->first_lsn));
+        failure.message =
+            fmt::format("all records were trimmed; the next record will get LSN {}", log->first_lsn);
     failure.hint = nearest == 0 ? "raftctl append hello"
                    : is_empty   ? "raftctl retention show"
                                 : "raftctl get " + std::to_string(nearest);
@@ -53,7 +55,8 @@ ExitCode run_get(const Context& context, const GetOptions& options) {
     auto position = parse_position(options.lsn, 0);
     if (!position || position->kind != LogPosition::Kind::lsn)
         return fail(context,
-                    error(Errc::bad_input, "\"" + options.lsn + "\" is not an LSN: LSNs are numbers from 1",
+                    error(Errc::bad_input,
+                          fmt::format("\"{}\" is not an LSN: expected a positive integer", options.lsn),
                           "raftctl tail --with-lsn"));
     auto max_lag = parse_max_lag_ms(options.max_lag, options.local, false);
     if (!max_lag) return fail(context, max_lag.error());
@@ -93,10 +96,10 @@ void add_get(Command& raftctl) {
     GetOptions& options = command.set_handler(run_get);
     command.add_string("LSN", options.lsn, "LSN of the record").required();
     command.add_choice("--data", options.data, encoding_names(),
-                       "how json shows the data: auto, text or base64");
-    command.add_flag("--local", options.local, "read what the member has, without asking the leader");
+                       "data encoding in JSON output: auto, text or base64");
+    command.add_flag("--local", options.local, "read the member's local copy without contacting the leader");
     command.add_duration("--max-lag DUR", options.max_lag,
-                         "with --local: fail (exit 4) if the member may be further behind than this");
+                         "with --local: fail with exit code 4 if the member may lag by more than this");
     command.add_string("--node NAME", options.node, "read from this member");
 }
 

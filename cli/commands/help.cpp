@@ -1,6 +1,8 @@
-// `raftctl help`, which is also what `raftctl` alone says: the commands by their groups, and the exit codes.
+// `raftctl help` lists the commands by group and documents the exit codes. It also runs when no command is
+// given.
 #include <algorithm>
 
+#include "base/format.h"
 #include "cli/framework/flags.h"
 
 namespace raftd::cli {
@@ -41,7 +43,8 @@ std::string format_command_group(const CommandList& commands, const std::string&
     return wrap_help_text(text, kSummaryColumn);
 }
 
-/// Everyday verbs with their summaries, then the other groups by name only.
+/// Returns the short help: the everyday commands with their summaries, then only the names of the other
+/// commands.
 std::string help_overview(const CommandList& commands) {
     std::string text = "raftctl creates, runs and uses a raftd cluster: a replicated, durable log.\n\n";
     const std::vector<std::string> groups = command_groups(commands);
@@ -61,36 +64,37 @@ std::string help_all(const CommandList& commands) {
         text += format_command_group(commands, group, true) + "\n";
     return text +
            "flags that work with every command, anywhere on the line\n"
-           "  --endpoint HOST:PORT[,...]    members to ask (else --cluster,\n"
-           "                                $RAFTCTL_ENDPOINTS, $RAFTCTL_CLUSTER,\n"
-           "                                cluster.toml here or above)\n"
-           "  --credentials DIR             the certificate to use (else\n"
+           "  --endpoint HOST:PORT[,...]    members to connect to (default: --cluster,\n"
+           "                                $RAFTCTL_ENDPOINTS, $RAFTCTL_CLUSTER, or\n"
+           "                                cluster.toml in this or a parent directory)\n"
+           "  --credentials DIR             client certificate directory (default:\n"
            "                                $RAFTCTL_CREDENTIALS, `tls` beside cluster.toml)\n"
-           "  --cluster PATH                a cluster.toml, or its folder\n"
-           "  -o, --output text|json|jsonl  form of the result\n"
+           "  --cluster PATH                path to cluster.toml or its directory\n"
+           "  -o, --output text|json|jsonl  output format\n"
            "  --timeout DUR                 give up after this long without progress (10s)\n"
-           "  --progress auto|always|never  and --color auto|always|never\n"
+           "  --progress auto|always|never  when to show progress\n"
+           "  --color auto|always|never     when to use color\n"
            "  -q, --quiet                   print only errors and data, such as LSNs,\n"
            "                                records, reports and JSON\n"
-           "  -v, --verbose                 also say how the cluster was found\n"
-           "  -V, --version                 like `raftctl version`\n"
-           "  -h, --help                    of the command, with examples\n";
+           "  -v, --verbose                 also show how the cluster was found\n"
+           "  -V, --version                 print the version\n"
+           "  -h, --help                    show help and examples for the command\n";
 }
 
 std::string help_exit_codes() {
-    return "0    done (status: appends are taken)\n"
-           "1    failed, for any other reason\n"
-           "2    usage, bad configuration, bad input\n"
-           "3    unreachable: no endpoint answered, nothing was sent\n"
-           "4    unavailable: no leader, no quorum, busy, disk full: nothing happened\n"
-           "5    unknown outcome: an append may have been committed; append --resolve tells\n"
-           "6    not found, trimmed, beyond the end\n"
-           "7    conflict: exists already, in use, condition not met, fenced\n"
-           "8    damage or difference found\n"
-           "9    denied\n"
+    return "0    success (status: the cluster accepts appends)\n"
+           "1    any failure not listed below\n"
+           "2    invalid usage, configuration or input\n"
+           "3    unreachable: no endpoint responded; nothing was sent\n"
+           "4    unavailable: no leader, no quorum, busy or disk full; nothing was changed\n"
+           "5    unknown outcome: an append may have been committed; see append --resolve\n"
+           "6    not found, trimmed, or past the end of the log\n"
+           "7    conflict: already exists, in use, condition not met, or fenced\n"
+           "8    corruption or mismatch found\n"
+           "9    access denied\n"
            "10   degraded (status --check, wait): a member is missing, or appends are\n"
            "     refused; verify: nothing was compared\n"
-           "130  interrupted by Ctrl-C (an append with unanswered batches: 5)\n";
+           "130  interrupted by Ctrl-C (5 if an append has unacknowledged batches)\n";
 }
 
 struct HelpOptions {
@@ -111,11 +115,12 @@ ExitCode run_help(const Context& context, const HelpOptions& options) {
             const Command* subcommand = command->find_subcommand(topic);
             if (subcommand == nullptr) {
                 const std::string suggestion = command->suggest(topic, *context.raftctl);
-                const std::string message = "there is no help on `" + topic + "`";
+                const std::string message = fmt::format("unknown help topic `{}`", topic);
                 if (suggestion.empty())
                     return fail(context, error(Errc::bad_input, message, "raftctl help all"));
-                return fail(context, error(Errc::bad_input, message + ": did you mean " + suggestion + "?",
-                                           prefix + suggestion.substr(0, suggestion.find(" -"))));
+                return fail(context,
+                            error(Errc::bad_input, fmt::format("{}: did you mean {}?", message, suggestion),
+                                  prefix + suggestion.substr(0, suggestion.find(" -"))));
             }
             command = subcommand;
             prefix += topic + " ";
@@ -134,7 +139,8 @@ void add_help(Command& raftctl) {
                                                .group = "about",
                                                .summary = "show help",
                                                .examples = "raftctl help all\nraftctl help exit-codes"});
-    command.add_string("TOPIC", command.set_handler(run_help).topics, "a command, all, exit-codes");
+    command.add_string("TOPIC", command.set_handler(run_help).topics,
+                       "a command name, `all` or `exit-codes`");
 }
 
 }  // namespace raftd::cli

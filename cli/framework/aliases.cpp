@@ -5,8 +5,9 @@
 namespace raftd::cli {
 namespace {
 
-/// Split by blanks, and by `|`: the first meaning whose first word may stand there is taken, so that
-/// `raftctl ls` is `status`, and `raftctl cursor ls` is `cursor list`.
+/// `names` is a space-separated list of words that users may type. `replacements` lists alternatives,
+/// separated by `|`. The first alternative that is valid in context is chosen, so `raftctl ls` suggests
+/// `status` and `raftctl cursor ls` suggests `cursor list`.
 struct Alias {
     std::string_view names, replacements;
 };
@@ -77,7 +78,7 @@ std::string resolve_alias(std::string_view word, const std::vector<std::string>&
     };
     if (word.size() > 1 && word[0] == '-' && word.find_first_not_of("0123456789", 1) == word.npos &&
         is_valid("-n"))
-        return "-n " + std::string(word.substr(1));  // as `tail -3`
+        return "-n " + std::string(word.substr(1));  // as in `tail -3`
     for (const Alias& alias : kAliases) {
         if (!contains_word(word, alias.names)) continue;
         for (size_t pos = 0; pos <= alias.replacements.size();) {

@@ -1,4 +1,5 @@
-// What people call the commands and flags of raftctl who know other tools: `backup`, `consume`, `--since`.
+// Maps command and flag names from other tools (`backup`, `consume`, `--since`) to their raftctl equivalents,
+// for "did you mean" suggestions.
 #pragma once
 
 #include <string>
@@ -7,8 +8,9 @@
 
 namespace raftd::cli {
 
-/// What to type in place of `word`, where `known` are the commands or flags that may stand there: the first
-/// word of the answer is one of them. "-n 3"; ending with `:`, the next word belongs to it. Empty: no idea.
+/// Returns the raftctl equivalent of `word`, or an empty string if there is none. The result may have several
+/// words, such as "-n 3", and its first word is one of `valid_names`. If the result ends with `:`, the caller
+/// must append the next word of the command line to it.
 std::string resolve_alias(std::string_view word, const std::vector<std::string>& valid_names);
 
 }  // namespace raftd::cli

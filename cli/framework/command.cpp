@@ -14,14 +14,16 @@
 #include <cstring>
 #include <sstream>
 
+#include "base/format.h"
+
 namespace raftd::cli {
 namespace {
 
-volatile sig_atomic_t interrupt_signal = 0;  // the signal
+volatile sig_atomic_t interrupt_signal = 0;  // the signal received, or 0
 int interrupt_pipe[2] = {-1, -1};
 int stdout_errno = 0;  // errno of the first failed write to standard output
 bool has_written_stdout = false;
-std::string* captured_output = nullptr;  // of the OutputCapture that lives
+std::string* captured_output = nullptr;  // the buffer of the active OutputCapture, if any
 std::vector<EndpointAttempt> endpoint_results;
 
 void on_interrupt(int signal) {
@@ -30,7 +32,7 @@ void on_interrupt(int signal) {
     [[maybe_unused]] ssize_t written = ::write(interrupt_pipe[1], &byte, 1);
 }
 
-/// `between` stands between lines that are ours.
+/// Escapes the unprintable characters in `text`, except for occurrences of `separator`.
 std::string escape_lines(std::string_view text, std::string_view separator) {
     std::string out;
     for (;;) {
@@ -42,10 +44,10 @@ std::string escape_lines(std::string_view text, std::string_view separator) {
     }
 }
 
-/// Further lines of a message are indented, so that none passes for another message.
+/// Keeps only line breaks that are followed by indentation, so that untrusted text cannot forge a message.
 std::string escape_message(std::string_view text) { return escape_lines(text, "\n    "); }
 
-bool is_progress_visible = false;  // on a terminal: what comes next takes its place
+bool is_progress_visible = false;  // the next output must first erase the progress line
 
 void clear_progress() {
     constexpr std::string_view kClear = "\r\x1b[K";
@@ -84,7 +86,7 @@ bool is_color_enabled(const Context& context, int fd) {
 }
 
 namespace {
-/// Commands in a hint name the same cluster as the command line, so that they work when they are copied.
+/// Adds the user's --cluster flag to each raftctl command in `hint`, so that the commands work when pasted.
 std::string add_cluster_flag(const Context& context, const std::string& hint) {
     // lint: allow message-text. Only shell syntax is matched.
     constexpr std::string_view kProgram = "raftctl ";
@@ -220,16 +222,16 @@ ExitCode finish_output(const Context&, ExitCode exit) {
 }
 
 std::string output_error_message() {
-    if (stdout_errno == EPIPE) return "the reader of the output is gone";
-    return std::string("can't write to standard output: ") + std::strerror(stdout_errno);
+    if (stdout_errno == EPIPE) return "standard output was closed by its reader";
+    return fmt::format("cannot write to standard output: {}", std::strerror(stdout_errno));
 }
 
 short stdout_hangup_events() {
     int domain = AF_UNIX;
     socklen_t size = sizeof domain;
     ::getsockopt(STDOUT_FILENO, SOL_SOCKET, SO_DOMAIN, &domain, &size);
-    // An error or hang-up comes unasked. A TCP socket has neither before it is written to. Of others, one
-    // half may be shut down while somebody reads: systemd's journal does that.
+    // poll() always reports POLLERR and POLLHUP, but a TCP socket gets neither until it is written to, so it
+    // needs POLLRDHUP. A Unix socket can be half-closed and still have a reader, as with systemd's journal.
     return domain == AF_UNIX ? 0 : POLLRDHUP;
 }
 
@@ -241,7 +243,7 @@ void reraise_interrupt() {
 }
 
 void init_process() {
-    // Opened the wrong way round: using a closed standard stream fails as it did before.
+    // Open /dev/null in the opposite direction, so that I/O on a closed standard stream still fails.
     for (int fd : {STDIN_FILENO, STDOUT_FILENO, STDERR_FILENO})
         if (::fcntl(fd, F_GETFD) == -1) ::open("/dev/null", fd == STDIN_FILENO ? O_WRONLY : O_RDONLY);
     if (::pipe2(interrupt_pipe, O_CLOEXEC | O_NONBLOCK) != 0) return;
@@ -270,7 +272,8 @@ std::string wrap_help_text(const std::string& text, size_t column) {
 
 std::string command_line_with_flag(const Context& context, const std::string& flag) {
     std::string line = context.command_line;
-    return line.insert(std::min(line.find(" -- "), line.size()), " " + flag);  // what follows `--` is no flag
+    // Words after `--` are not flags, so insert the flag before it.
+    return line.insert(std::min(line.find(" -- "), line.size()), " " + flag);
 }
 
 std::string shell_quote(std::string_view text) {
@@ -278,8 +281,8 @@ std::string shell_quote(std::string_view text) {
         return std::isalnum(static_cast<unsigned char>(c)) != 0 || std::strchr("_-./:=@%+,", c) != nullptr;
     };
     if (!text.empty() && std::all_of(text.begin(), text.end(), is_safe_char)) return std::string(text);
-    const bool is_printable =
-        escape_unprintable(text) == text;  // else in the way that bash and zsh read \xNN
+    // Unprintable text needs the $'\xNN' quoting of bash and zsh.
+    const bool is_printable = escape_unprintable(text) == text;
     std::string escaped;
     for (char c : text) {
         if (c == '\'') escaped += is_printable ? "'\\'" : "\\";

@@ -1,6 +1,6 @@
-// What all commands of raftctl share: the global flags, how results, notes and errors are shown, and the exit
-// codes. Standard output is data only; everything for people goes to standard error. How a command is made:
-// cli/framework/flags.h.
+// Facilities shared by all raftctl commands: global flags, output, error reporting and signal handling.
+// Standard output carries only results. Notes, progress and error messages go to standard error. See
+// cli/framework/flags.h for how to declare a command.
 #pragma once
 
 #include <string>
@@ -17,69 +17,81 @@ namespace raftd::cli {
 
 using view::ExitCode;  // hides raftd::ExitCode, which lists the exit codes of the daemon
 
-using namespace view;      // what other programs show, too
-using view::to_exit_code;  // which commands have for results of their own, besides
+using namespace view;      // formatting shared with the other programs
+using view::to_exit_code;  // some commands overload it for their own result types
 
+/// The output format (--output).
 enum class Output : uint8_t { text, json, jsonl };
+/// The value of --color or --progress. `automatic` enables the feature only on a terminal.
 enum class AutoMode : uint8_t { automatic, always, never };
 
 class Command;
 
-/// Global flags; they work anywhere on the line.
+/// The state passed to every command. Mostly holds the global flags, which may appear anywhere on the command
+/// line.
 struct Context {
-    std::vector<std::string> endpoints;  // --endpoint, split at commas; empty: not given
-    std::string cluster;                 // --cluster PATH; empty: not given
-    std::string credentials;             // --credentials DIR; empty: not given
+    std::vector<std::string> endpoints;  // --endpoint, split at commas; empty if not given
+    std::string cluster;                 // --cluster PATH; empty if not given
+    std::string credentials;             // --credentials DIR; empty if not given
     Output output = Output::text;
     bool quiet = false;
     bool verbose = false;
-    Duration timeout = seconds(10);  // without progress
+    Duration timeout = seconds(10);  // how long to wait without progress
     AutoMode progress = AutoMode::automatic;
     AutoMode color = AutoMode::automatic;
-    std::string command_line;    // the line as it was given, for a hint that repeats it
-    Command* raftctl = nullptr;  // for commands that use others
+    std::string command_line;    // the original command line, shell-quoted, for use in hints
+    Command* raftctl = nullptr;  // the root command, for commands that run other commands
 };
-/// Progress is shown on a terminal's standard error only (or when asked for), never with -q.
+/// Returns true if progress should be shown: with `--progress always`, or by default if standard error is a
+/// terminal. Always returns false with -q.
 bool is_progress_enabled(const Context& context);
-/// Colour on file descriptor `fd`; NO_COLOR, CLICOLOR_FORCE and TERM=dumb are respected.
+/// Returns true if output to `fd` should be colored. Honors --color, NO_COLOR, CLICOLOR_FORCE and TERM=dumb.
 bool is_color_enabled(const Context& context, int fd);
 
-/// The error's code; `denied` for a file that this user may not use, whatever part of the program met it.
+/// Returns Errc::denied if `error` was caused by missing file permissions, and `error.code` otherwise.
 Errc effective_error_code(const Error& error);
-/// Prints `raftctl: what` and `hint: ...` (text), or the one error document on standard output (json, jsonl).
-/// Returns the exit code.
+/// Reports `error` and returns the matching exit code. In text mode, prints `raftctl: MESSAGE` and `hint:
+/// ...` to standard error. In JSON modes, prints an error document that includes the endpoints in `tried` to
+/// standard output.
 ExitCode fail(const Context& context, const Error& error, const std::vector<EndpointAttempt>& tried = {});
 /// Records the latest result of contacting `endpoint`: "ok", or the reason for the failure. fail() adds the
 /// recorded results to those that its caller passes.
 void record_endpoint_result(const std::string& endpoint, std::string result);
-/// A line on standard error unless -q; `warning:` belongs to the text.
+/// Prints `line` to standard error unless -q was given. The caller adds any `warning:` prefix.
 void print_note(const Context& context, std::string_view line);
-/// Prints `hint` with the prefix "hint: " as note() does. If --cluster was given, adds that flag to each
-/// raftctl command in the hint.
+/// Prints `hint` with the prefix "hint: " to standard error unless -q was given. If --cluster was given, adds
+/// that flag to each raftctl command in the hint.
 void print_hint(const Context& context, const std::string& hint);
-/// How far long work is, if is_progress_enabled(): a line that the next one replaces on a terminal.
+/// Prints a progress line to standard error if is_progress_enabled(). On a terminal, the next output
+/// overwrites the line.
 void print_progress(const Context& context, std::string_view line);
-/// A line on standard error with -v.
+/// Prints `line` to standard error if -v was given.
 void print_verbose(const Context& context, std::string_view line);
 
-/// Writes to standard output, all of it. False when the reader has gone (the command then ends silently, as
-/// if all had been read); another failure is reported once and makes finish_output() return `failed`.
+/// Writes all of `bytes` to standard output. Returns false if a write has failed or was interrupted. A broken
+/// pipe is not treated as an error, and the command should exit silently. finish_output() reports other write
+/// errors.
 bool write_stdout(std::string_view bytes);
-/// The result for programs, with its schema: one line.
+/// Writes `object`, with its schema version, to standard output as one line. Returns false if the write
+/// fails.
 bool print_json(const Json& object);
-/// Of a command that a signal ended.
+/// Returns the JSON error document for a command that was interrupted by a signal.
 Json interrupted_json();
-/// With -o json there is one document also then: prints it if nothing was written.
+/// Prints interrupted_json() if -o json was given and standard output is still empty, so that an interrupted
+/// command also produces one document.
 void finish_interrupted(const Context& context);
-/// Call at the end of a command that wrote data: `exit`, or `failed` when standard output refused bytes.
+/// Returns `exit`, unless a write to standard output failed for a reason other than a broken pipe or an
+/// interrupt. In that case, prints the error and returns ExitCode::failed. Call this at the end of every
+/// command that writes data.
 ExitCode finish_output(const Context& context, ExitCode exit);
-/// After a write_out() that failed: why, for a command whose output has to arrive as a whole.
+/// Returns a message that explains why write_stdout() failed. Intended for commands whose output is useless
+/// if incomplete.
 std::string output_error_message();
-/// For poll() on standard output: with these events, it only returns some once nobody reads any more.
+/// Returns the poll() event mask for detecting that the reader of standard output has closed it.
 short stdout_hangup_events();
 
-/// While it lives, all that commands print (results, notes and errors, as they come) is kept here instead.
-/// One at a time.
+/// Redirects all command output (results, notes and errors, in order) to a string for the lifetime of the
+/// object. Only one instance may exist at a time.
 class OutputCapture {
 public:
     OutputCapture();
@@ -92,34 +104,37 @@ private:
     std::string text_;
 };
 
-/// True once Ctrl-C (or SIGTERM) came; commands that wait look at it at least every 100 ms.
+/// Returns true once SIGINT (Ctrl-C) or SIGTERM has been received. A command that waits must check this at
+/// least every 100 ms.
 bool is_interrupted();
-/// A file descriptor that becomes readable then, for poll().
+/// Returns a file descriptor, for use with poll(), that becomes readable when SIGINT or SIGTERM is received.
 int interrupt_fd();
-/// Ends the process by the signal that came, with nothing left to tidy up. A shell that sees this ends its
-/// loop, too; after an exit code of 130 it would go on with the next round.
+/// Terminates the process with the signal that interrupted it. Call this after all cleanup. A shell aborts a
+/// loop when its child dies from SIGINT, but would continue after a plain exit code 130.
 void reraise_interrupt();
-/// Installs the handlers above, ignores SIGPIPE, and fills closed standard descriptors, so that no file or
-/// socket ever gets their numbers; main() calls it first.
+/// Installs the SIGINT and SIGTERM handlers and ignores SIGPIPE. Also opens /dev/null on any closed standard
+/// descriptor, so that no file or socket gets its number. main() calls this first.
 void init_process();
 
-/// The hint for a denial that comes without one; empty: none. main() sets it.
+/// Returns the hint for a file permission error that has no hint of its own, or an empty string. Set by
+/// main().
 extern std::string (*denied_hint_callback)();
 
-/// Writes text for people: as escape_unprintable(), but with our own line breaks. Text that others can
-/// influence must go through escape_unprintable() before it becomes part of several lines.
+/// Writes human-readable text to standard output, escaping all unprintable characters except line breaks.
+/// Pass untrusted text through escape_unprintable() first, so that it cannot inject lines. Returns false if
+/// the write fails.
 bool write_text(std::string_view text);
 /// Writes the summary of a completed action as write_text() does, unless -q was given. Use write_text() or
-/// write_out() for data that the user requested, which -q never suppresses.
+/// write_stdout() for data that the user requested, which -q never suppresses.
 void write_summary(const Context& context, std::string_view text);
 
-/// Help for a terminal of 80 columns. What describes a word stands from `column` on, and goes on there;
-/// examples stay as they are.
+/// Returns `text` wrapped to 80 columns. The continuation lines of an indented entry start at `column`.
+/// Example commands are never wrapped.
 std::string wrap_help_text(const std::string& text, size_t column);
 
-/// The line as it was typed, with one flag more, for a hint.
+/// Returns the original command line with `flag` added, for use in a hint.
 std::string command_line_with_flag(const Context& context, const std::string& flag);
-/// One word for a shell, quoted only where it needs it: what a hint names must work when it is copied.
+/// Returns `text` as a single shell word, quoted only if necessary, so that hints can be pasted into a shell.
 std::string shell_quote(std::string_view text);
 
 }  // namespace raftd::cli

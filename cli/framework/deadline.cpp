@@ -14,7 +14,7 @@ namespace raftd::cli {
 Deadline::Deadline(Duration duration)
     : duration_(duration), timer_fd_(::timerfd_create(CLOCK_MONOTONIC, TFD_CLOEXEC)) {
     CHECK(timer_fd_ >= 0);
-    if (duration.ns <= 0) duration_.ns = 1;  // 0 would disarm it
+    if (duration.ns <= 0) duration_.ns = 1;  // 0 would disarm the timer
     start();
 }
 

@@ -1,10 +1,12 @@
-// A span of time that runs, for commands that wait: a kernel timer, so that no command reads a clock itself.
+// Timeouts and interruptible sleeps for commands that wait.
 #pragma once
 
 #include "base/instant.h"
 
 namespace raftd::cli {
 
+/// A countdown that starts on construction. Uses a kernel timer, so that commands never read a clock
+/// directly.
 class Deadline {
 public:
     explicit Deadline(Duration duration);
@@ -12,10 +14,12 @@ public:
     Deadline(const Deadline&) = delete;
     Deadline& operator=(const Deadline&) = delete;
 
-    Duration remaining() const;  // 0 once it has passed
+    /// Returns the time left, or zero if the deadline has expired.
+    Duration remaining() const;
     Duration elapsed() const { return duration_ - remaining(); }
     bool has_expired() const { return remaining().ns == 0; }
-    int remaining_ms() const;  // rounded up, for poll()
+    /// Returns the time left as a poll() timeout: in milliseconds, rounded up, and at most one hour.
+    int remaining_ms() const;
 
     /// Sleeps for `interval` between two iterations of a polling loop. Returns false if the loop must stop
     /// because the deadline had already expired or the command was interrupted.
@@ -31,9 +35,10 @@ private:
     uint64_t progress_ = 0;
 };
 
-/// Waits that long, or until an interrupt; false when interrupted.
+/// Sleeps for `duration`. Returns false immediately if the command is interrupted, and true otherwise.
 bool sleep_interruptibly(Duration duration);
-/// The same between two looks of a command that follows something: also false once nobody reads its output.
+/// Sleeps for `duration` between two polls of a --follow loop. Returns false immediately if the command is
+/// interrupted or the reader of standard output closes it, and true otherwise.
 bool sleep_while_following(Duration duration);
 
 }  // namespace raftd::cli

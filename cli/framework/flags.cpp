@@ -4,13 +4,14 @@
 
 #include <charconv>
 
+#include "base/format.h"
 #include "cli/framework/aliases.h"
 #include "conf/units.h"
 
 namespace raftd::cli {
 namespace {
 
-/// What a command's help says first: examples, then what it does.
+/// Returns the start of a command's help: the examples, followed by the summary.
 std::string format_description(const CommandHelp& help) {
     std::string text = "  " + help.examples;
     text.insert(text.find('\n') + 1, "  ");
@@ -18,7 +19,7 @@ std::string format_description(const CommandHelp& help) {
 }
 
 class HelpFormatter final : public CLI::Formatter {
-    /// In the list of its parent, without its examples.
+    /// Formats the entry for `subcommand` in its parent's help, with the summary but without the examples.
     std::string make_subcommand(const CLI::App* subcommand) const override {
         std::string summary = subcommand->get_description();
         // lint: allow message-text. Only line breaks are matched.
@@ -28,7 +29,8 @@ class HelpFormatter final : public CLI::Formatter {
         CLI::detail::format_help(text, subcommand->get_display_name(true), summary, get_column_width());
         return text.str();
     }
-    /// Only what is typed: `--nodes N`, `NODE...`. What a flag needs or excludes is said when it is missed.
+    /// Shows only the syntax, such as `--nodes N` or `NODE...`. Dependencies and conflicts between flags are
+    /// reported only when they are violated.
     std::string make_option_opts(const CLI::Option* option) const override {
         if (option->get_type_size() == 0) return "";
         const std::string type = option->get_type_name();
@@ -38,9 +40,9 @@ class HelpFormatter final : public CLI::Formatter {
     }
 };
 
-/// The parser takes `[a,b]` for a list, `++` for the end of the command and `--name=` for a flag whose value
-/// is the next word, and after an argument and `--` it still looks for flags. A zero byte, which no word from
-/// a shell can hold, marks what is data, so that it is taken as it is.
+/// Marks an argument as literal data. CLI11 treats `[a,b]` as a list, `++` as the end of a subcommand and
+/// `--name=` as a flag whose value is the next word. It also keeps parsing flags after a positional argument
+/// and `--`. Adding a NUL byte, which cannot occur in a real argument, disables all of this.
 constexpr char kDataMark = '\0';
 
 std::vector<std::string> mark_data_arguments(const std::vector<std::string>& args) {
@@ -63,17 +65,18 @@ std::string strip_data_mark(std::string word) {
     return word;
 }
 
-constexpr size_t kDescriptionColumn = 30;  // the column of what a flag does
+constexpr size_t kDescriptionColumn = 30;  // where flag descriptions start in the help
 constexpr const char* kFlagCharacters = "-abcdefghijklmnopqrstuvwxyz";
 
-/// As the parser wants them.
+/// Returns `args` with data marks added and in reverse order, as CLI11 expects.
 std::vector<std::string> to_parser_arguments(const std::vector<std::string>& args) {
     std::vector<std::string> marked = mark_data_arguments(args);
     std::reverse(marked.begin(), marked.end());
     return marked;
 }
 
-/// `name` is split into the spellings and the word that stands for the value. `take` gets the mark, too.
+/// Adds an option to `app`. `name` holds the spellings and then, after a space, the value placeholder.
+/// `parser` receives each value with any data mark still attached.
 CLI::Option* add_cli_option(CLI::App& app, const std::string& name, const std::string& description,
                             Command::ValueParser parser) {
     const size_t end = std::min(name.find(' '), name.size());
@@ -107,24 +110,25 @@ std::string closest_match(const std::string& word, const std::vector<std::string
     return closest ? std::string(*closest) : "";
 }
 
-/// The parser's messages in plain words.
+/// Returns CLI11's error message, reworded for users.
 std::string describe_parse_error(const CLI::ParseError& e) {
     static constexpr std::string_view kNoValue = ": 1 required ", kMissing = " missing",
                                       kExcludes = " excludes ", kConversionPrefix = "Could not convert: ";
     // lint: allow message-text. These are CLI11's messages, and its exceptions have no fields.
     std::string message = e.what();
     if (message.starts_with(kConversionPrefix))
-        return message.substr(kConversionPrefix.size(), message.find(" = ") - kConversionPrefix.size()) +
-               " takes no value";
+        return fmt::format(
+            "{} does not take a value",
+            message.substr(kConversionPrefix.size(), message.find(" = ") - kConversionPrefix.size()));
     if (const size_t repeat_pos = message.find(": At Most 1 required"); repeat_pos != std::string::npos)
         return message.substr(0, repeat_pos) + " is given more than once";
     if (const size_t excludes_pos = message.find(kExcludes); excludes_pos != std::string::npos)
-        return message.replace(excludes_pos, kExcludes.size(), " and ") + " can't be used together";
+        return message.replace(excludes_pos, kExcludes.size(), " and ") + " cannot be used together";
     const size_t no_value_pos = message.find(kNoValue);
     if (no_value_pos == std::string::npos || !message.ends_with(kMissing)) return message;
     std::string type = message.substr(no_value_pos + kNoValue.size());
-    return message.substr(0, no_value_pos) +
-           " needs a value: " + type.substr(0, type.size() - kMissing.size());
+    return fmt::format("{} needs a value: {}", message.substr(0, no_value_pos),
+                       type.substr(0, type.size() - kMissing.size()));
 }
 
 }  // namespace
@@ -164,7 +168,7 @@ Flag Command::add_custom(const std::string& name, const std::string& description
 Flag Command::add_string(const std::string& name, std::string& target, const std::string& description) {
     return add_custom(name, description, [&target](const std::string& text) {
         target = text;
-        // As of `--node "$NODE"` without a NODE: it isn't as if nothing was said.
+        // Do not treat `--node "$NODE"` with an unset variable as if the flag had been omitted.
         return text.empty() ? "the value is empty" : std::string();
     });
 }
@@ -193,7 +197,8 @@ Flag Command::add_list(const std::string& name, std::vector<std::string>& target
         std::istringstream args(strip_data_mark(text));
         for (std::string word; std::getline(args, word, ',');)
             if (!word.empty()) target.push_back(word);
-        return target.size() == before ? "`" + strip_data_mark(text) + "` names none" : std::string();
+        return target.size() == before ? fmt::format("`{}` is an empty list", strip_data_mark(text))
+                                       : std::string();
     };
     return Flag(add_cli_option(*app_, name, description, parser)
                     ->expected(CLI::detail::expected_max_vector_size)
@@ -204,8 +209,9 @@ Flag Command::add_duration(const std::string& name, Duration& target, const std:
                            Duration minimum) {
     return add_custom(name, description, [&target, minimum](const std::string& text) {
         auto duration = conf::parse_duration(text);
-        if (!duration) return "`" + text + "` is not a duration like 150ms, 2s or 5m";
-        if (*duration < minimum) return "`" + text + "` is too short: at least " + format_duration(minimum);
+        if (!duration) return fmt::format("`{}` is not a duration like 150ms, 2s or 5m", text);
+        if (*duration < minimum)
+            return fmt::format("`{}` is too short: the minimum is {}", text, format_duration(minimum));
         target = *duration;
         return std::string();
     });
@@ -215,22 +221,22 @@ Flag Command::add_double(const std::string& name, double& target, const std::str
     return add_custom(name, description, [&target](const std::string& text) {
         char* end = nullptr;
         target = std::strtod(text.c_str(), &end);
-        return text.empty() || *end != '\0' ? "`" + text + "` is not a number" : std::string();
+        return text.empty() || *end != '\0' ? fmt::format("`{}` is not a number", text) : std::string();
     });
 }
 
 Flag Command::add_integer(const std::string& name, const std::string& description, Bounds bounds,
                           uint64_t type_max, std::function<void(uint64_t)> store) {
-    // The end of the larger types is out of reach: "0 or more" says it better.
     const uint64_t high = std::min(bounds.high, type_max);
     return add_custom(name, description, [=, store = std::move(store)](const std::string& text) {
         uint64_t value = 0;
         const char* end = text.data() + text.size();
         auto [parsed_end, ec] = std::from_chars(text.data(), end, value);
         if (ec != std::errc() || parsed_end != end || value < bounds.low || value > high)
-            return "`" + text + "` is not a number " +
-                   (high >= INT32_MAX ? "of " + std::to_string(bounds.low) + " or more"
-                                      : "from " + std::to_string(bounds.low) + " to " + std::to_string(high));
+            // The maximum of a large type is of no interest to the user, so the message omits it.
+            return high >= INT32_MAX
+                       ? fmt::format("`{}` is not a number of {} or more", text, bounds.low)
+                       : fmt::format("`{}` is not a number from {} to {}", text, bounds.low, high);
         store(value);
         return std::string();
     });
@@ -240,21 +246,21 @@ Flag Command::add_enum(const std::string& name, const std::string& description,
                        const std::vector<std::string>& choices, std::function<void(size_t)> store) {
     std::string value;
     for (const std::string& word : choices) value += (value.empty() ? " " : "|") + word;
-    return this->add_custom(name + value, description,
-                            [choices, store = std::move(store)](const std::string& text) {
-                                const auto match = std::find(choices.begin(), choices.end(), text);
-                                if (match == choices.end())
-                                    return "`" + text + "` is not one of: " + join_with_commas(choices);
-                                store(static_cast<size_t>(match - choices.begin()));
-                                return std::string();
-                            });
+    return this->add_custom(
+        name + value, description, [choices, store = std::move(store)](const std::string& text) {
+            const auto match = std::find(choices.begin(), choices.end(), text);
+            if (match == choices.end())
+                return fmt::format("`{}` is not one of: {}", text, join_with_commas(choices));
+            store(static_cast<size_t>(match - choices.begin()));
+            return std::string();
+        });
 }
 
 void Command::add_version_flag() { app_->set_version_flag("-V,--version", "", "print the version"); }
 
 void Command::add_confirm_flags(ConfirmOptions& target) {
-    add_flag("--yes", target.yes, "don't ask for confirmation; needed where there is no terminal");
-    add_flag("--dry-run", target.dry_run, "only say what would be lost");
+    add_flag("--yes", target.yes, "skip confirmation; required without a terminal");
+    add_flag("--dry-run", target.dry_run, "only show what would be lost");
 }
 
 const Command* Command::find_subcommand(const std::string& name) const {
@@ -278,14 +284,14 @@ std::string Command::path() const {
 std::string Command::help_text() const {
     const std::string path = this->path();
     std::string text = app_->help(path.substr(0, path.rfind(' ')));
-    while (text.ends_with('\n')) text.pop_back();  // releases of the parser differ in how many they leave
-    return wrap_help_text(text, kDescriptionColumn) + "\nFlags of every command: raftctl help all\n";
+    while (text.ends_with('\n')) text.pop_back();  // the count differs between CLI11 versions
+    return wrap_help_text(text, kDescriptionColumn) + "\nGlobal flags: raftctl help all\n";
 }
 
 std::vector<Command::Parameter> Command::parameters() const {
     std::vector<Parameter> result;
     for (const CLI::Option* option : std::as_const(*app_).get_options()) {
-        if (option == app_->get_version_ptr()) continue;  // it is in place of a command
+        if (option == app_->get_version_ptr()) continue;  // acts as a command, not as a flag
         Parameter word{
             {}, option->get_items_expected_max() > 0, option->get_type_name(), option->get_description()};
         for (const std::string& name : option->get_snames()) word.spellings.push_back("-" + name);
@@ -300,7 +306,7 @@ std::string Command::suggest(const std::string& word, const Command& program) co
     if (!word.starts_with('-')) {
         const std::vector<std::string> names = command_names(subcommands_);
         if (std::string suggestion = resolve_alias(word, names); !suggestion.empty()) return suggestion;
-        for (const auto& subcommand : subcommands_)  // `apply` for `member apply`
+        for (const auto& subcommand : subcommands_)  // suggest `member apply` for `apply`
             if (subcommand->find_subcommand(word) != nullptr) return subcommand->help_.name + " " + word;
         return closest_match(word, names);
     }
@@ -309,7 +315,7 @@ std::string Command::suggest(const std::string& word, const Command& program) co
         for (const Parameter& parameter : command->parameters())
             for (const std::string& spelling : parameter.spellings) {
                 flags.push_back(spelling);
-                // Without the dashes: all flags have them, and they would make any two look similar.
+                // Compare without the dashes, which would make any two flags look similar.
                 if (spelling.starts_with("--")) long_names.push_back(spelling.substr(2));
             }
     if (std::string suggestion = resolve_alias(word, flags); !suggestion.empty()) return suggestion;
@@ -338,11 +344,12 @@ Error Command::unknown_argument_error(const std::vector<std::string>& args, cons
     std::string hint = &command == this ? "raftctl help all" : command.path() + " --help";
     const std::string suggestion = command.suggest(name, *this);
     if (!suggestion.empty())
-        message += ": did you mean " + suggestion + (suggestion.ends_with(':') ? "PORT?" : "?");
+        message += fmt::format(": did you mean {}{}?", suggestion, suggestion.ends_with(':') ? "PORT" : "");
 
     std::vector<std::string> line = args, replacement;
     const auto match = std::find(line.begin(), line.end(), word);
-    const auto position = match == line.end() ? match : line.erase(match);  // one flag of several in a word
+    // There is no match if the flag was combined with other short flags in one word.
+    const auto position = match == line.end() ? match : line.erase(match);
     std::istringstream split(suggestion);
     for (std::string token; split >> token;) replacement.push_back(token);
     const bool is_data =
@@ -381,15 +388,15 @@ ExitCode Command::run(const Context& context, const std::vector<std::string>& ar
         const std::vector<std::string> extras = app_->remaining(true);
         const bool required = dynamic_cast<const CLI::RequiredError*>(&e) != nullptr;
         if ((required || dynamic_cast<const CLI::ExtrasError*>(&e) != nullptr) && !extras.empty()) {
-            const Context saved_context = context;  // its flags are among the options
+            const Context saved_context = context;  // parsing again overwrites the global flags
             Error failure = unknown_argument_error(args, strip_data_mark(extras.front()));
             failure.reason = Reason::usage;
             return fail(saved_context, failure);
         }
         std::string message = describe_parse_error(e);
         if (required && &command != this && !command.subcommands_.empty())
-            message = "`" + command.help_.name +
-                      "` needs one of: " + join_with_commas(command_names(command.subcommands_));
+            message = fmt::format("`{}` needs one of: {}", command.help_.name,
+                                  join_with_commas(command_names(command.subcommands_)));
         const std::string hint = &command == this ? "raftctl help all" : command.path() + " --help";
         return fail(context, error(Errc::bad_input, Reason::usage, message, hint));
     }

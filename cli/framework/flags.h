@@ -1,19 +1,20 @@
-// How a command says what may stand on its line. A command is a function `add_NAME` in a file of its own,
-// cli/commands/NAME.cpp. It reads like the command's help and stands at the end of the file:
+// Declares commands with their flags and arguments, and parses the command line. Each command has its own
+// file, cli/commands/NAME.cpp, which ends with a function `add_NAME`:
 //
 //     void add_transfer_leader(Command& raftctl) {
-//         Command& command = raftctl.add({.name = "transfer-leader",
-//                                         .arguments = "[NODE]",
-//                                         .group = "members",
-//                                         .summary = "hand leadership over",
-//                                         .examples = "raftctl transfer-leader n2"});
-//         TransferOptions& options = command.runs(transfer_leader);
-//         command.text("NODE", options.to, "to this member; default: one that is fit");
+//         Command& command = raftctl.add_subcommand({.name = "transfer-leader",
+//                                                    .arguments = "[NODE]",
+//                                                    .group = "members",
+//                                                    .summary = "transfer leadership",
+//                                                    .examples = "raftctl transfer-leader n2"});
+//         TransferOptions& options = command.set_handler(transfer_leader);
+//         command.add_string("NODE", options.to, "the new leader");
 //     }
 //
-// What may stand on the line is written as in the help: `NODE` is an argument, `-n,--lines N` a flag with a
-// value. The word for the value also says what a shell completes: words split by `|`; PATH, FILE, DIR and F
-// are files; NODE and NAME are members of the cluster here. Only flags.cpp knows the option parser.
+// Parameters are named as they appear in the help: `NODE` is a positional argument, and `-n,--lines N` is a
+// flag with a value. The value placeholder also controls shell completion: `a|b` completes to those words;
+// PATH, FILE, DIR and F to file names; and NODE and NAME to the members of the local cluster. Only flags.cpp
+// depends on the parser library, CLI11.
 #pragma once
 
 #include <functional>
@@ -32,45 +33,53 @@ class Option;
 
 namespace raftd::cli {
 
-/// Of a command that takes something away (cli/cluster/confirm.h).
+/// The --yes and --dry-run flags of a destructive command. See cli/cluster/confirm.h.
 struct ConfirmOptions {
     bool yes = false;
     bool dry_run = false;
 };
 
-/// A flag or an argument, once it is declared.
+/// A handle to a declared flag or positional argument, used to add constraints. Each method returns the same
+/// handle, so that calls can be chained.
 class Flag {
 public:
     explicit Flag(CLI::Option* option) : option_(option) {}
+    /// Makes it an error to omit this parameter.
     Flag required() const;
+    /// Makes it an error to give this parameter without `other`.
     Flag needs(Flag other) const;
+    /// Makes it an error to give this parameter together with `other`.
     Flag excludes(Flag other) const;
 
 private:
     CLI::Option* option_;
 };
 
-/// Both included.
+/// The inclusive range of values that a numeric parameter accepts.
 struct Bounds {
     uint64_t low = 0, high = UINT64_MAX;
 };
 
-/// What a command's help begins with. Only commands of the program itself have a group, and their arguments
-/// in short.
+/// The name and help text of a command. `arguments` (a short synopsis) and `group` (the section of `raftctl
+/// help`) apply only to top-level commands. `examples` holds up to two command lines, separated by a newline.
 struct CommandHelp {
     std::string name{}, arguments{}, group{}, summary{}, examples{};
 };
 
-/// A command, a part of one (`member add`), or the program itself.
+/// A node in the command tree: the program itself, a command (`member`) or a subcommand (`member add`). The
+/// add_* methods that declare a parameter store its parsed value in `target`, which must outlive the parsing.
 class Command {
 public:
+    /// Creates the root command for the program named `program`.
     explicit Command(const std::string& program);
     Command(const Command&) = delete;
     Command& operator=(const Command&) = delete;
 
-    /// Adds a command, or a part of this one. A command that has parts must be followed by one of them.
+    /// Adds a subcommand and returns it. Except for the root, a command that has subcommands cannot be run
+    /// without one.
     Command& add_subcommand(const CommandHelp& help);
-    /// What the command does. The options are filled in from the line; each run begins with `initial`.
+    /// Sets the function that runs this command. Returns the options object to which the command's parameters
+    /// must be bound. The object is reset to `initial` for each run.
     template <class Options>
     Options& set_handler(ExitCode (*handler)(const Context&, const Options&), const Options& initial = {}) {
         auto options = std::make_shared<Options>(initial);
@@ -80,28 +89,37 @@ public:
         };
         return *options;
     }
+    /// Sets the function that runs a command without options.
     void set_handler(ExitCode (*handler)(const Context&)) { handler_ = handler; }
 
+    /// Declares a boolean flag, which takes no value.
     Flag add_flag(const std::string& name, bool& target, const std::string& description);
+    /// Declares a flag or positional argument whose value is a non-empty string.
     Flag add_string(const std::string& name, std::string& target, const std::string& description);
-    /// Any number of arguments; or a flag that may be given several times.
+    /// Declares a repeatable flag, or any number of positional arguments. Appends each value to `target`.
     Flag add_string(const std::string& name, std::vector<std::string>& target,
                     const std::string& description);
-    /// As text(), for a command that takes any bytes: `-` alone, but not after `--`, also sets `input`.
+    /// Declares any number of positional arguments that hold arbitrary data. Appends each to `target`. Also
+    /// sets `use_stdin` if an argument before `--` is exactly `-`.
     Flag add_data(const std::string& name, std::vector<std::string>& target, bool& use_stdin,
                   const std::string& description);
-    /// As text(), and one argument may hold several, split by commas.
+    /// Declares a repeatable flag whose value is a comma-separated list. Appends each item to `target`.
     Flag add_list(const std::string& name, std::vector<std::string>& target, const std::string& description);
+    /// Declares a parameter whose value is a duration, such as `150ms`, of at least `minimum`.
     Flag add_duration(const std::string& name, Duration& target, const std::string& description,
                       Duration minimum = {});
+    /// Declares a parameter whose value is a floating-point number.
     Flag add_double(const std::string& name, double& target, const std::string& description);
+    /// Declares a parameter whose value is a non-negative integer that is within `bounds` and fits in
+    /// `Number`.
     template <class Number>
     Flag add_number(const std::string& name, Number& target, const std::string& description,
                     Bounds bounds = {}) {
         return add_integer(name, description, bounds, std::numeric_limits<Number>::max(),
                            [&target](uint64_t value) { target = static_cast<Number>(value); });
     }
-    /// One of a few words, each with what it stands for.
+    /// Declares a parameter that accepts one of the words in `choices`. Stores the value paired with that
+    /// word.
     template <class Value>
     Flag add_choice(const std::string& name, Value& target,
                     const std::vector<std::pair<std::string, std::type_identity_t<Value>>>& choices,
@@ -111,31 +129,37 @@ public:
         return add_enum(name, description, names,
                         [&target, choices](size_t index) { target = choices[index].second; });
     }
-    /// Anything else: `take` uses the text, or says what is wrong with it.
+    /// Parses and stores the value `text`. Returns an error message, or an empty string on success.
     using ValueParser = std::function<std::string(const std::string& text)>;
+    /// Declares a parameter whose value is handled by `parser`.
     Flag add_custom(const std::string& name, const std::string& description, ValueParser parser);
-    /// -V and --version of the program, which run its command `version`.
+    /// Declares -V and --version, which run the `version` command. Call this only on the root command.
     void add_version_flag();
-    /// --yes and --dry-run of a command that takes something away.
+    /// Declares the --yes and --dry-run flags of a destructive command.
     void add_confirm_flags(ConfirmOptions& target);
 
-    /// Runs the words as if they were typed after `raftctl`; a wrong line ends with one sentence and the
-    /// nearest right word. Commands also use each other this way: `restart` is `stop` and `start`.
+    /// Parses `args` (the words after `raftctl`), runs the selected command and returns its exit code.
+    /// Reports a usage error, with a suggestion if possible, if `args` is invalid. Commands may call this to
+    /// run other commands, as `restart` does with `stop` and `start`.
     ExitCode run(const Context& context, const std::vector<std::string>& args);
 
     const CommandHelp& help() const { return help_; }
     const std::vector<std::unique_ptr<Command>>& subcommands() const { return subcommands_; }
+    /// Returns the direct subcommand called `name`, or nullptr if there is none.
     const Command* find_subcommand(const std::string& name) const;
-    /// What `word` may stand for here, as it is typed: by its meaning, else by its spelling. Empty: no idea.
+    /// Returns the subcommand or flag that the user probably meant by the unknown `word`, or an empty string.
+    /// Tries aliases first and then similar spellings. `program` is the root command, which supplies the
+    /// global flags.
     std::string suggest(const std::string& word, const Command& program) const;
-    /// All of `--help`.
+    /// Returns the complete output of `--help` for this command.
     std::string help_text() const;
-    /// What may stand on the line, in the order of its help.
+    /// Describes a flag or positional argument, for shell completion.
     struct Parameter {
-        std::vector<std::string> spellings;  // "-n", "--lines"; an argument has one, without dashes
+        std::vector<std::string> spellings;  // "-n", "--lines"; or the name of a positional argument
         bool takes_value = false;
         std::string value_name, description;
     };
+    /// Returns this command's flags and positional arguments in the order in which the help lists them.
     std::vector<Parameter> parameters() const;
 
 private:
@@ -144,12 +168,15 @@ private:
                      uint64_t type_max, std::function<void(uint64_t)> store);
     Flag add_enum(const std::string& name, const std::string& description,
                   const std::vector<std::string>& choices, std::function<void(size_t)> store);
-    /// The command that the last line named, as deep as it goes.
+    /// Returns the innermost command named by the most recently parsed command line.
     const Command& selected() const;
+    /// Returns the full name of the command, such as "raftctl member add".
     std::string path() const;
-    /// What wasn't understood, with the line that was probably meant.
+    /// Returns the error for the unknown `word` in `args`. If possible, the hint is the corrected command
+    /// line.
     Error unknown_argument_error(const std::vector<std::string>& args, const std::string& word);
-    /// Whether the line could be run. It changes the options, so none is run after it.
+    /// Returns true if `args` is a valid command line. Overwrites the bound options, so no command may be run
+    /// afterward.
     bool can_parse(const std::vector<std::string>& args);
 
     CommandHelp help_;

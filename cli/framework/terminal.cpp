@@ -19,7 +19,7 @@ AlternateScreen::AlternateScreen() {
     has_keyboard_ = ::isatty(STDIN_FILENO) == 1 && ::tcgetattr(STDIN_FILENO, &saved_termios_) == 0;
     termios raw_mode = saved_termios_;
     raw_mode.c_lflag &= ~static_cast<tcflag_t>(ICANON | ECHO);
-    raw_mode.c_cc[VSUSP] = _POSIX_VDISABLE;  // a shell would come back without a cursor
+    raw_mode.c_cc[VSUSP] = _POSIX_VDISABLE;  // Ctrl-Z would leave the shell with a hidden cursor
     if (has_keyboard_) ::tcsetattr(STDIN_FILENO, TCSANOW, &raw_mode);
     write_stdout("\x1b[?1049h\x1b[?25l");
 }

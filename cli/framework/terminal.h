@@ -1,4 +1,4 @@
-// The terminal that a live view is drawn on.
+// Terminal handling for full-screen live views.
 #pragma once
 
 #include <termios.h>
@@ -9,22 +9,23 @@
 
 namespace raftd::cli {
 
-/// Of the terminal that standard output leads to; 0: it is none.
+/// Returns the width of the terminal on standard output, or 0 if standard output is not a terminal.
 size_t terminal_columns();
 
-/// While it lives, the terminal has a screen of its own, as editors have it, and gives keys at once, without
-/// showing them. What stood there before comes back at the end.
+/// Switches the terminal to its alternate screen, hides the cursor, and turns off echo and line buffering.
+/// The destructor restores the previous screen and settings.
 class AlternateScreen {
 public:
     AlternateScreen();
     ~AlternateScreen();
     AlternateScreen(const AlternateScreen&) = delete;
     AlternateScreen& operator=(const AlternateScreen&) = delete;
-    /// Waits that long; false once `q` was pressed or an interrupt came.
+    /// Sleeps for `duration`. Returns false immediately if the user presses `q` or the command is
+    /// interrupted, and true otherwise.
     bool sleep_until_quit(Duration duration) const;
 
 private:
-    bool has_keyboard_ = false;  // standard input is a terminal, too
+    bool has_keyboard_ = false;  // standard input is also a terminal
     termios saved_termios_{};
 };
 
