@@ -4,6 +4,7 @@
 
 #include <sys/stat.h>
 
+#include "base/format.h"
 #include "conf/gateway.h"
 #include "conf/load.h"
 #include "gateway/gateway.h"
@@ -17,11 +18,11 @@ namespace raftd::gateway {
 
 inline constexpr Duration kFilePollInterval = seconds(2);
 
-/// Files that others replace while this process runs.
+/// Detects changes to a set of files by polling their inode, size and change time.
 class FileWatcher {
 public:
     explicit FileWatcher(std::vector<std::string> paths) : paths_(std::move(paths)) { poll_changed(); }
-    /// Since the last call.
+    /// Returns true if a file was created, modified, replaced or removed since the previous call.
     bool poll_changed() {
         std::vector<int64_t> fingerprint;
         for (const std::string& path : paths_) {
@@ -46,16 +47,22 @@ public:
     CertificateReloader(io::asio::HttpServer& http, const conf::GatewaySettings& settings, LogSink& log)
         : http_(http), log_(log), chain_(settings.certificate), key_(settings.key), files_({chain_, key_}) {}
 
+    /// Loads the certificate, if one is configured. Fails if the files are invalid or if `has_authentication`
+    /// is false.
     Result<void> start(bool has_authentication) {
         if (chain_.empty()) return {};
         if (has_authentication) return load();
-        return error(Errc::bad_input,
-                     "cannot present " + chain_ + ": HTTPS needs a cluster with TLS to authenticate callers",
-                     "raftctl tls init");
+        return error(
+            Errc::bad_input,
+            fmt::format(
+                "cannot use the certificate {}: HTTPS requires a cluster with TLS to authenticate callers",
+                chain_),
+            "raftctl tls init");
     }
 
-    /// Keeps the previous certificate if the new files are invalid. Logs only the second failure in a row,
-    /// because the two files do not match for a moment while they are replaced.
+    /// Reloads the certificate if its files have changed, and keeps the previous certificate if the new files
+    /// are invalid. Logs only the second failure in a row, because the two files do not match for a moment
+    /// while they are replaced.
     void poll(Instant now) {
         if (chain_.empty() || now < poll_at_) return;
         poll_at_ = now + kFilePollInterval;
@@ -86,9 +93,12 @@ private:
     Instant poll_at_{};
 };
 
-/// The gate, and before each of its turns a look at who may come in by now.
+/// Wraps a Gateway as an event handler, and reloads the gateway's TLS certificate and tokens before a turn if
+/// their files have changed.
 class CredentialReloader final : public io::Handler {
 public:
+    /// An empty `tls_dir` means that the gateway runs without TLS. `reissue_command` is the hint that is
+    /// logged if the key file has no signing secret.
     CredentialReloader(io::asio::Loop& loop, io::asio::HttpServer& http, Gateway& gateway,
                        io::asio::LogFile& log, const std::string& tls_dir, std::string tokens_file,
                        std::string reissue_command)
@@ -113,22 +123,28 @@ public:
         poll(now);
         gateway_.end_turn(now);
     }
-    /// Also when nothing happens: a revoked token ends what is read by it.
+    /// Reloads the files that have changed. Call this even when the gateway is idle, so that revoking a token
+    /// closes its streams.
     void poll(Instant now) {
         if (now >= poll_at_) {
             poll_at_ = now + kFilePollInterval;
-            if (certificate_watcher_.poll_changed())
-                failures_ = 0, reload_certificate();
-            else if (failures_ > 0)
+            if (certificate_watcher_.poll_changed()) {
+                failures_ = 0;
                 reload_certificate();
+            } else if (failures_ > 0) {
+                reload_certificate();
+            }
             if (tokens_unreadable_) reload_tokens();
         }
-        if (requires_auth_ && tokens_watcher_.poll_changed()) tokens_unreadable_ = false, reload_tokens();
+        if (requires_auth_ && tokens_watcher_.poll_changed()) {
+            tokens_unreadable_ = false;
+            reload_tokens();
+        }
     }
 
 private:
-    /// What can't be used changes nothing, and is tried again. While files are replaced one by one they don't
-    /// fit each other, so it is said only if that is still so at the next look.
+    /// Keeps the previous certificate if the new files are invalid; poll() then retries. Logs only the second
+    /// failure in a row, because the files do not match while they are replaced one by one.
     void reload_certificate() {
         auto keys = io::asio::TlsKeys::load(files_);
         if (!keys) {
@@ -154,7 +170,7 @@ private:
         if (!std::exchange(tokens_unreadable_, !tokens) && !tokens)
             LogLine(log_, LogLevel::error, "reload_failed")(
                 "why", (text ? tokens_file_ + ": " : "") + tokens.error().message)(
-                "hint", "until then nobody new gets in by a token");
+                "hint", "new requests with a token are rejected until the file is fixed");
         gateway_.set_tokens(std::move(tokens));
     }
 
@@ -165,9 +181,9 @@ private:
     const io::asio::TlsFiles files_;
     const std::string tokens_file_, reissue_command_;
     FileWatcher certificate_watcher_, tokens_watcher_;
-    const bool requires_auth_;        // visitors have to say who they are
-    uint32_t failures_ = 0;           // in a row, to use the certificate
-    bool tokens_unreadable_ = false;  // the tokens couldn't be read at the last look
+    const bool requires_auth_;        // callers must authenticate
+    uint32_t failures_ = 0;           // consecutive failures to load the certificate
+    bool tokens_unreadable_ = false;  // the last attempt to load the tokens failed
     Instant poll_at_{};
 };
 

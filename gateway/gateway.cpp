@@ -1,13 +1,14 @@
 #include "gateway/gateway.h"
 
-#include "gateway/page_html.h"
 #include "gateway/http/read_query.h"
+#include "gateway/page_html.h"
 
 namespace raftd::gateway {
 namespace {
 
 constexpr Duration kStopTimeout = seconds(5), kParkTimeMax = seconds(1);
-/// An outcome may come while others are handed out; what is left then waits for the next turn.
+/// Handlers run several times per turn, because new outcomes can arrive while others are delivered. Any
+/// remaining work waits for the next turn.
 constexpr int kRoundsMax = 4;
 
 std::optional<HttpError> check_parse_error(io::HttpParseError fault) {
@@ -16,13 +17,15 @@ std::optional<HttpError> check_parse_error(io::HttpParseError fault) {
         case io::HttpParseError::headers_too_large:
             return HttpError{431, error(Errc::bad_input, "the request headers exceed 8 KiB or 128 lines")};
         case io::HttpParseError::timed_out:
-            return HttpError{408, error(Errc::bad_input, "the head of the request was sent too slowly")};
+            return HttpError{408, error(Errc::bad_input, "the request headers were sent too slowly")};
         case io::HttpParseError::malformed: break;
     }
-    return HttpError{400, error(Errc::bad_input, "the request is no HTTP/1.1, or says twice how long it is")};
+    return HttpError{
+        400, error(Errc::bad_input, "the request is not valid HTTP/1.1 or specifies its length twice")};
 }
 
-/// A browser runs what is in the page itself, and asks nobody but this gate.
+/// Returns the dashboard's headers. The content security policy allows only the page's own script and style,
+/// and only requests to this gateway.
 io::HttpHeaders dashboard_headers() {
     return {{"Content-Type", "text/html; charset=utf-8"},
             {"Cache-Control", "no-cache"},
@@ -80,8 +83,8 @@ void Gateway::handle(io::Event& event) {
 void Gateway::stop() {
     if (stop_requests_++ > 0) return;
     stop_deadline_ = clock_.now() + kStopTimeout;
-    append_queue_.set_read_deadline(clock_.now() +
-                                    kStopTimeout / 2);  // leaves time to report what was committed
+    // Leave time to report which records were committed.
+    append_queue_.set_read_deadline(clock_.now() + kStopTimeout / 2);
     handlers_.merge(parked_);
     std::erase_if(handlers_, [this](const auto& entry) {
         if (!entry.second->is_unbounded_stream()) return false;
@@ -193,7 +196,8 @@ void Gateway::dispatch_http_events() {
     }
 }
 
-/// True: one is over. What it holds may be what another one waits for.
+/// Runs the handlers that are not parked. Returns true if a handler finished, which may have released
+/// resources that another handler is waiting for.
 bool Gateway::run_handlers(Instant now) {
     if (fanout_.run(now) || now >= woken_at_ + kParkTimeMax) {
         handlers_.merge(parked_);

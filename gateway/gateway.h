@@ -1,8 +1,8 @@
-// The gate: the log for everybody who speaks HTTP. Requests in, calls of the client library and answers out.
-// It has no socket and no clock of its own, so the same code runs against a cluster in memory. It keeps
-// nothing that a reader or writer would miss: the position is in the request or in the cluster, so it may be
-// killed at any moment. Single-threaded. Read next: routes.h (what there is to ask), append.cpp,
-// read_handler.cpp.
+// The HTTP gateway: translates HTTP requests into calls to the client library. It has no sockets or clock of
+// its own, so the same code also runs against a simulated cluster. Read and write positions are carried in
+// the request or stored in the cluster, so a gateway can be killed at any time. Single-threaded.
+//
+// Read next: api/routes.h (the API), http/append_handler.cpp and http/read_handler.cpp.
 #pragma once
 
 #include <map>
@@ -17,47 +17,59 @@
 
 namespace raftd::gateway {
 
+/// The configuration of a Gateway.
 struct GatewayOptions {
     client::ClientOptions session;
-    std::optional<conf::ClusterSpec> spec = {};  // names the members when none of them answers
-    std::optional<Principal> principal = {};     // with TLS: the gate's own certificate
+    std::optional<conf::ClusterSpec> spec = {};  // supplies the member names if no member responds
+    std::optional<Principal> principal = {};     // the gateway's own identity; set only with TLS
     conf::GatewaySettings settings = {};
-    LogSink* log = nullptr;  // for rejections
+    LogSink* log = nullptr;  // receives log lines about rejected requests; may be null
     MonitorOptions monitor = {};
 };
 
+/// Serves the HTTP API. Authorizes each request, creates a RequestHandler for the request, and runs the
+/// handlers in each turn of the event loop.
 class Gateway : public io::Handler {
 public:
     Gateway(io::Network& network, io::Clock& clock, io::Http& http, const GatewayOptions& options);
 
+    /// Passes a network event to the client sessions. An io::Stop event calls stop().
     void handle(io::Event& event) override;
-    /// Also to be called when `http` has something and no event came.
+    /// Dispatches the pending HTTP events, runs the request handlers and schedules the next wakeup. Must also
+    /// be called when the HTTP server has events but the event loop has delivered none.
     void end_turn(Instant now) override;
 
-    /// With TLS from now on, if it wasn't before; set_tokens() follows then.
+    /// Sets the identity from the gateway's own TLS certificate, and turns authentication on if it was off.
+    /// In that case, call set_tokens() next.
     void set_principal(const Principal& self) {
         if (!auth_) auth_.emplace();
         auth_->self = self;
     }
     /// Sets the secret that signs producer keys and receipts. All gateways of a cluster need the same secret.
     void set_signing_secret(std::string secret) { append_queue_.set_signing_secret(std::move(secret)); }
-    /// As the file has them now; what a visitor began by one that isn't there any more ends. An error: nobody
-    /// new gets in by a token.
+    /// Replaces the valid bearer tokens and aborts the requests whose token was revoked. If `tokens` is an
+    /// error, requests in progress continue, but new requests with a token get status 503. Requires that
+    /// authentication is on.
     void set_tokens(Result<conf::Tokens> tokens);
 
-    /// Another cluster answers at all endpoints, as after a restore: only a new process can serve that.
+    /// Returns true if all endpoints now belong to a different cluster, for example after a restore. The
+    /// gateway must be restarted to serve that cluster.
     bool is_cluster_replaced() const {
         const auto cause = session_.pool().fatal_error();
         return cause && cause->code == Errc::conflict;
     }
-    /// Last of all: lets the cluster forget what this process alone needed.
+    /// Closes the gateway's own producers, so that the cluster can discard their state. Call this last during
+    /// shutdown.
     void close_producers() { append_queue_.close_producers(); }
-    /// Aborts the streams. What was appended is still answered, as far as that is quick.
+    /// Starts a graceful shutdown: aborts the unbounded streams and gives other requests five seconds to
+    /// finish. After a second call, is_stopped() returns true immediately.
     void stop();
-    /// Nothing is under way any more.
+    /// Returns true if no request or append is in progress.
     bool is_idle() const { return handlers_.empty() && parked_.empty() && append_queue_.is_idle(); }
-    /// A second request to stop has come, or the first one is over.
+    /// Returns true if stop() has been called.
     bool is_stopping() const { return stop_requests_ > 0; }
+    /// Returns true if the process can exit: stop() was called twice, or it was called once and the gateway
+    /// is idle or the grace period has expired.
     bool is_stopped(Instant now) const {
         return stop_requests_ > 1 || (stop_requests_ > 0 && (is_idle() || now >= stop_deadline_));
     }
@@ -76,7 +88,7 @@ private:
     Quotas quotas_;
     RejectionLog rejections_;
     Middleware http_;
-    std::optional<AuthConfig> auth_;  // with TLS
+    std::optional<AuthConfig> auth_;  // set only with TLS
     client::Session session_;
     AppendQueue append_queue_;
     ClusterPoller poller_;
@@ -84,7 +96,7 @@ private:
     LeaderProbe probe_;
     Context context_;
     std::map<io::HttpId, HandlerPtr> handlers_;
-    std::map<io::HttpId, HandlerPtr> parked_;  // thousands, perhaps: most turns are none of theirs
+    std::map<io::HttpId, HandlerPtr> parked_;  // idle streams, possibly thousands; skipped in most turns
     Instant woken_at_{};
     uint32_t stop_requests_ = 0;
     Instant stop_deadline_{};

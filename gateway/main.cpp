@@ -1,11 +1,12 @@
-// raftgate: the gate in the foreground, over the real network. Beyond loopback it listens only with TLS,
-// where it can tell who asks.
+// raftgate: runs the gateway in the foreground on the real network. It listens on addresses other than
+// loopback only with TLS, which lets it authenticate callers.
 #include <unistd.h>
 
 #include <cstdio>
 #include <filesystem>
 #include <optional>
 
+#include "base/format.h"
 #include "conf/argument_parser.h"
 #include "conf/gateway.h"
 #include "conf/http_address.h"
@@ -36,17 +37,17 @@ int report_fatal(const Error& cause) {
 
 struct Arguments {
     std::string config, cluster, endpoints, listen, credentials;
-    std::string member_dir;            // of the settings
-    std::string member_name = "NAME";  // of the member beside which it runs
-    std::string tls_dir;               // where its own certificate is, if it has one
+    std::string member_dir;            // the directory of the --config file
+    std::string member_name = "NAME";  // the member that --config describes
+    std::string tls_dir;               // contains the gateway's certificate; empty without TLS
     std::vector<std::string> hosts;
     std::string settings;
     bool shares_files = false;
     bool is_done = false;      // the help or the version was printed
-    bool is_disabled = false;  // the member isn't to have a gate
+    bool is_disabled = false;  // the member is configured without a gateway
 };
 
-/// What wasn't given, out of the files of the member.
+/// Completes `arguments` from the member's raftd.toml and from cluster.toml.
 Result<Arguments> apply_member_config(Arguments arguments) {
     TRY(settings, conf::load_node_settings(arguments.config));
     std::error_code ignored;
@@ -59,13 +60,15 @@ Result<Arguments> apply_member_config(Arguments arguments) {
     if (!arguments.listen.empty() || arguments.shares_files) return arguments;
     TRY(spec, conf::load_cluster_spec(arguments.cluster));
     const conf::MemberSpec* member = conf::find_member(spec, settings.name);
-    // The unit of every member wants a gate, and this is no failure of it.
+    // Every member's systemd unit starts the gateway's unit, so a missing `http` is not a failure under
+    // systemd.
     arguments.is_disabled = member != nullptr && !conf::has_gateway(*member) &&
                             io::asio::notify_service_manager("READY=1\nSTATUS=no `http` in cluster.toml");
     if (arguments.is_disabled) return arguments;
     if (member == nullptr || !conf::has_gateway(*member))
-        return error(Errc::bad_input, settings.name + " has no `http` in " + arguments.cluster,
-                     "raftctl member set " + settings.name + " --http HOST:PORT");
+        return error(Errc::bad_input,
+                     fmt::format("member {} has no `http` address in {}", settings.name, arguments.cluster),
+                     fmt::format("raftctl member set {} --http HOST:PORT", settings.name));
     arguments.listen = member->http;
     return arguments;
 }
@@ -80,7 +83,7 @@ Result<Arguments> parse_arguments(int argc, char** argv) {
         "Serves the log over HTTP. `raftctl start` runs it for members with `http` in cluster.toml.\n",
         "SIGTERM shuts down after the appends in flight complete. A second SIGTERM exits immediately.\n");
     parser.add_string("--config FILE", arguments.config,
-                      "run beside the member with this raftd.toml: listen on its `http` address,\n"
+                      "serve the member that has this raftd.toml: listen on its `http` address,\n"
                       "log to its directory, and exit if that directory is removed");
     parser.add_string("--cluster PATH", arguments.cluster, "a cluster.toml file or its directory");
     parser.add_string("--endpoint ADDRESS", arguments.endpoints,
@@ -107,7 +110,7 @@ Result<Arguments> parse_arguments(int argc, char** argv) {
     const int source_count =
         !arguments.config.empty() + !arguments.cluster.empty() + !arguments.endpoints.empty();
     if (source_count != 1)
-        return error(Errc::bad_input, "one of --config, --cluster and --endpoint says which cluster it is",
+        return error(Errc::bad_input, "exactly one of --config, --cluster and --endpoint is required",
                      "raftgate --help");
     if (!arguments.config.empty()) return apply_member_config(std::move(arguments));
     if (arguments.shares_files)
@@ -125,14 +128,15 @@ std::filesystem::path cluster_directory(const Arguments& arguments) {
     return std::filesystem::is_directory(path, ignored) ? path : path.parent_path();
 }
 
-/// Where the cluster's folder is known, all gates of it have the same tokens.
+/// Returns the path of the token file. All gateways that know the cluster's directory share one file.
 std::string tokens_file(const Arguments& arguments) {
     if (arguments.cluster.empty()) return arguments.tls_dir + "/tokens";
     return (cluster_directory(arguments) / "tls/tokens").string();
 }
 
-/// Loads the certificate that the gateway presents to members and callers, and sets `guarded` if there is
-/// one. Returns null for a cluster without TLS. In a cluster with TLS, a missing certificate is an error.
+/// Loads the certificate that the gateway presents to members and callers, and sets `requires_auth` if there
+/// is a certificate. Returns null for a cluster without TLS. In a cluster with TLS, a missing certificate is
+/// an error.
 Result<std::shared_ptr<const io::asio::TlsKeys>> load_keys(const Arguments& arguments, bool& requires_auth) {
     requires_auth = !arguments.tls_dir.empty();
     if (!requires_auth) {
@@ -148,7 +152,7 @@ Result<std::shared_ptr<const io::asio::TlsKeys>> load_keys(const Arguments& argu
     if (keys || keys.error().code != Errc::not_found) return keys;
     return wrap_error(keys.error(), Errc::denied,
                       "the gateway needs a certificate of its own: " + keys.error().message,
-                      "raftctl tls gate " + arguments.member_name + " --host HOST");
+                      fmt::format("raftctl tls gate {} --host HOST", arguments.member_name));
 }
 
 Result<void> check_listen(const Arguments& arguments, bool requires_auth) {
@@ -156,14 +160,14 @@ Result<void> check_listen(const Arguments& arguments, bool requires_auth) {
     const size_t colon = address.rfind(':');
     const bool any_port = colon != std::string::npos && address.substr(colon) == ":0";
     if (!any_port && !conf::parse_host_port(address))
-        return error(Errc::bad_input, "--listen: `" + address + "` is not HOST:PORT",
+        return error(Errc::bad_input, fmt::format("--listen: `{}` is not HOST:PORT", address),
                      "--listen 127.0.0.1:7301");
     if (requires_auth || conf::is_loopback(any_port ? address.substr(0, colon) + ":1" : address)) return {};
     return error(Errc::denied,
-                 address +
-                     " can be reached from other machines, and without a certificate of its own this "
-                     "gate can't tell who asks from there",
-                 "raftctl tls init && raftctl tls gate " + arguments.member_name + " --host HOST");
+                 fmt::format("cannot listen on {}: it is reachable from other machines, and the gateway "
+                             "needs its own certificate to authenticate callers",
+                             address),
+                 fmt::format("raftctl tls init && raftctl tls gate {} --host HOST", arguments.member_name));
 }
 
 /// Returns the options for checking the other gateways in `file`, which is read again for each round.
@@ -196,7 +200,7 @@ Result<conf::GatewaySettings> load_settings(const Arguments& arguments) {
 
 io::asio::HttpOptions http_options(const conf::GatewaySettings& settings) {
     const Error plaintext_error =
-        error(Errc::bad_input, "this port speaks TLS", "ask for https:// and not http://");
+        error(Errc::bad_input, "this port requires TLS", "use https:// instead of http://");
     return {.connections_max = static_cast<uint32_t>(settings.connections_max),
             .unread_bytes_max = MemoryBudget(settings).unread_response_bytes,
             .body_timeout = settings.body_timeout,
@@ -226,7 +230,7 @@ Result<GatewayOptions> make_gateway_options(const Arguments& arguments) {
         const std::string_view endpoint = rest.substr(0, comma);
         // A member's admin socket would give every caller all permissions, even in a cluster with TLS.
         if (endpoint.starts_with("unix:") || !conf::parse_host_port(endpoint))
-            return error(Errc::bad_input, "--endpoint: `" + std::string(endpoint) + "` is not HOST:PORT",
+            return error(Errc::bad_input, fmt::format("--endpoint: `{}` is not HOST:PORT", endpoint),
                          "--endpoint 127.0.0.1:7201");
         options.session.endpoints.emplace_back(endpoint);
         rest.remove_prefix(std::min(comma + 1, rest.size()));
@@ -240,7 +244,7 @@ void serve(io::asio::Loop& loop, io::asio::HttpServer& http, Gateway& gateway,
            const std::optional<GatewayLock>& lock) {
     io::Clock& clock = loop.world().clock;
     credentials.end_turn(clock.now());
-    loop.turn(credentials, Instant{});  // begins to connect
+    loop.turn(credentials, Instant{});  // starts connecting to the members
     bool is_listening = true;
     while (!gateway.is_stopped(clock.now())) {
         if (!http.has_events()) loop.turn(credentials, clock.now() + kFilePollInterval);
@@ -249,7 +253,7 @@ void serve(io::asio::Loop& loop, io::asio::HttpServer& http, Gateway& gateway,
         // The limit lets the checks below run even if requests never stop arriving.
         for (int turns = 0; turns < 16 && http.has_events(); ++turns) {
             credentials.end_turn(clock.now());
-            loop.turn(credentials, Instant{});  // sends what that has queued
+            loop.turn(credentials, Instant{});  // sends the output that end_turn() queued
         }
         if (gateway.is_cluster_replaced() && !gateway.is_stopping()) gateway.stop();
         if (lock && lock->is_lost() && !gateway.is_stopping()) gateway.stop();
@@ -277,8 +281,8 @@ int run(const Arguments& arguments) {
     if (log_options.redirect_stderr) log_options.path = arguments.member_dir + "/raftgate.log";
     io::asio::LogFile log(log_options);
     if (const int error_number = log.open_or_use_stderr(); error_number != 0)
-        return report_fatal(error(Errc::io, "can't open " + log_options.path + ": " +
-                                                std::generic_category().message(error_number)));
+        return report_fatal(error(Errc::io, fmt::format("cannot open {}: {}", log_options.path,
+                                                        std::generic_category().message(error_number))));
     std::optional<GatewayLock> lock;
     if (!arguments.member_dir.empty()) {
         auto acquired = GatewayLock::acquire(arguments.member_dir);
@@ -310,8 +314,9 @@ int run(const Arguments& arguments) {
     io::asio::notify_service_manager("READY=1");
     serve(loop, http, gateway, credentials, certificate, lock);
     if (gateway.is_cluster_replaced()) {
-        LogLine(log, LogLevel::error, "cluster_replaced")("why", "another cluster answers at its addresses")(
-            "hint", "start this gate again, and it serves that one");
+        LogLine(log, LogLevel::error, "cluster_replaced")(
+            "why", "the member addresses now belong to a different cluster")(
+            "hint", "restart the gateway to serve the new cluster");
         return 1;
     }
     LogLine(log, LogLevel::info, "stopped");

@@ -10,6 +10,7 @@
 #include <cstring>
 #include <filesystem>
 
+#include "base/format.h"
 #include "conf/gateway.h"
 #include "conf/load.h"
 #include "conf/tokens.h"
@@ -42,12 +43,12 @@ Result<void> share_files(const std::string& config) {
     const fs::path cluster_file = conf::resolve_relative_to_file(config, settings.cluster);
     const fs::path cluster = cluster_file.parent_path();
     const fs::path tls = settings.tls.folder.empty() ? member / "tls" : fs::path(settings.tls.folder);
-    // The secrets come first, because so far a directory above them may have been their only protection.
+    // Protect the secrets first, because until now a parent directory may have been their only protection.
     for (const fs::path& secret : {fs::path(settings.data_dir), tls / "member.key",
                                    cluster / "tls/client.key", cluster / "tls/authority"})
         if (!change_mode(secret, S_IRWXG | S_IRWXO, 0))
-            return os_error(Errc::denied, "cannot protect " + secret.string() + " from the gateway", errno,
-                            "chmod go= " + secret.string());
+            return os_error(Errc::denied, fmt::format("cannot protect {} from the gateway", secret.string()),
+                            errno, "chmod go= " + secret.string());
     // raftctl keeps the mode of a file that it replaces, so the gateway can also read later versions.
     create_if_missing(member / "LOCK", "");
     create_if_missing(cluster / "tls/tokens", conf::render_tokens({}));
@@ -66,8 +67,8 @@ std::string load_signing_secret(const std::string& key_file, const std::string& 
     std::string secret = text ? conf::find_signing_secret(*text) : std::string();
     if (secret.empty())
         LogLine(log, LogLevel::warn, "no_signing_secret")(
-            "why", key_file + " has no signing secret, so callers can forge producer keys")("hint",
-                                                                                            reissue_command);
+            "why", fmt::format("{} has no signing secret, so callers can forge producer keys", key_file))(
+            "hint", reissue_command);
     return secret;
 }
 
@@ -89,7 +90,7 @@ Result<GatewayLock> GatewayLock::acquire(const std::string& directory) {
         }
         ::close(file);
         if (failure != EWOULDBLOCK) return os_error(Errc::io, "cannot lock " + path, failure);
-        return error(Errc::conflict, "another raftgate runs for " + directory, "raftctl stop");
+        return error(Errc::conflict, "another raftgate is already running for " + directory, "raftctl stop");
     }
     return GatewayLock(path, status.st_ino);
 }

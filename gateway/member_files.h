@@ -1,5 +1,5 @@
-// Lets a gateway run beside a member as a different user. That user is in the member's group and can read
-// only the files that share_files() has made readable for the group. It needs no write access at all.
+// Lets a gateway run next to a member as a different user. That user is in the member's group and can read
+// only the files that share_files() has made group-readable. The gateway needs no write access.
 #pragma once
 
 #include <sys/types.h>
@@ -11,9 +11,10 @@
 
 namespace raftd::gateway {
 
-/// Lets the group of the member with the settings file `config` read the files that its gateway needs, and
-/// denies the group access to the member's data and to all other keys. Must run as the member's user. Fails
-/// if the settings are invalid, or if data or a key is accessible to others and cannot be protected.
+/// Grants the member's group read access to the files that the gateway needs, and denies the group access to
+/// the member's data and to all other keys. `config` is the path of the member's raftd.toml. Must run as the
+/// member's user. Fails if the settings are invalid, or if data or a key is accessible to other users and
+/// cannot be protected.
 Result<void> share_files(const std::string& config);
 
 /// Returns the signing secret in `key_file`. If there is none, logs a warning that recommends
@@ -21,7 +22,8 @@ Result<void> share_files(const std::string& config);
 std::string load_signing_secret(const std::string& key_file, const std::string& reissue_command,
                                 LogSink& log);
 
-/// The lock on NODE/LOCK, by which raftctl finds the gateway of a member. Held until the process exits.
+/// An exclusive lock on the LOCK file in a member's directory. raftctl uses the lock to find the member's
+/// gateway. The lock is held until the process exits.
 class GatewayLock {
 public:
     /// Locks `directory`/LOCK, which is created if possible. Fails with Errc::conflict if another gateway

@@ -1,52 +1,58 @@
-// docs/http.md, out of the table of routes.
+// Generates docs/http.md from the route table.
+#include "base/format.h"
 #include "conf/units.h"
 #include "gateway/api/routes.h"
 
 namespace raftd::gateway {
 namespace {
 
-constexpr std::string_view kIntroSection = R"(# The log over HTTP
+constexpr std::string_view kIntroSection = R"(# HTTP API
 
-This page is made from the table in `gate/routes.cpp`. `raftgate` serves it for everybody who has no C++ client. It
-keeps nothing of its own, so any gate answers any request, and one that is killed is replaced by another.
+The gateway, `raftgate`, lets you append and read records from any language that has an HTTP client. Gateways are
+stateless: any gateway can serve any request, so clients can switch to another gateway if one fails.
 
 ```
-$ raftctl init demo && cd demo && raftctl start     # says the address
+$ raftctl init demo && cd demo && raftctl start     # prints the gateway's address
 $ curl --data-binary 'hello' http://127.0.0.1:7301/v1/records
 {"schema":1,"first_lsn":1,"last_lsn":1,"count":1,"term":1,"timestamp_ms":1795168800000}
 $ curl 'http://127.0.0.1:7301/v1/records?from=first'
 {"schema":1,"lsn":1,"timestamp_ms":1795168800000,"data":"hello"}
 ```
 
-`raftctl start` runs a gate beside each member that has `http` in `cluster.toml`. One of your own:
-`raftgate --cluster demo --listen 127.0.0.1:7399`.
+Each record is identified by its log sequence number (LSN), which starts at 1.
 
-Without a certificate of its own it listens on loopback only. There it lets in everybody who asks for `localhost`, for a
-loopback address, or for a name that `hosts` allows. A page of another origin can't write unless that origin is allowed.
-[Configuring the gateway](gateway.md) describes these settings, the quotas, the timeout for uploads, and proxies.
+`raftctl start` runs a gateway next to each member that has an `http` address in `cluster.toml`. To run an additional
+gateway, use `raftgate --cluster demo --listen 127.0.0.1:7399`.
 
-## Who may come in
+This page is generated from `gateway/api/routes.cpp` and `gateway/api/api_docs.cpp`. Edit those files to change it.
 
-With a certificate ([how to get one](running.md#use-it-over-http)) a gate speaks HTTPS, on any address, and wants to
-know who asks. That is told by a client's certificate or by a token, each with its rights:
+## Authentication and permissions
+
+A gateway without a certificate listens only on loopback and does not authenticate callers. It accepts requests whose
+`Host` header is `localhost`, a loopback address or a name in the `hosts` setting. Web pages from other origins cannot
+write unless you allow their origin. [Configuring the gateway](gateway.md) describes these settings, as well as quotas,
+upload timeouts and proxies.
+
+A gateway [with a certificate](running.md#use-it-over-http) serves HTTPS and can listen on any address. Callers must
+authenticate with a bearer token or a client certificate, each of which grants a set of permissions:
 
 ```
-$ raftctl tls token alice --rights append+read      # prints the token, this once
+$ raftctl tls token alice --rights append+read      # prints the token only once
 $ curl --cacert clients-ca.pem --oauth2-bearer $(cat token) https://log.example.org:7301/v1/records
 $ curl --cacert clients-ca.pem --cert client.pem --key client.key https://log.example.org:7301/v1/records
 ```
 
-Each request below names the right that it needs. The gate's own certificate needs it, too. A browser shows a
-certificate also for pages elsewhere, so requests that such pages begin are refused unless they have a token. A cursor
-with a hold is made, moved back and removed by admins alone. If the gate's certificate has the right `admin`, that goes
-for every cursor, except that a reader moves on the one with its name.
+- Each request below lists the permission that it requires. The gateway's own certificate also needs that permission.
+- Cross-origin requests must use a token, because browsers present a client certificate on behalf of any web page.
+- Creating, rewinding or deleting a cursor with a hold requires the `admin` permission. If the gateway's certificate has
+  `admin`, changing any cursor requires `admin`, except that a caller may advance the cursor that has the caller's name.
 
 )";
 
 constexpr std::string_view kUsageSections = R"(## Appending exactly once
 
-An append that gets no response may have been committed. A client that numbers its batches can send them again, through
-any gateway, and each batch is committed once:
+If an append gets no response, it may or may not have been committed. To make retries safe, open an idempotent producer
+and number your batches. You can then resend a batch through any gateway, and the cluster commits it only once:
 
 1. `POST /v1/producers?name=job` returns `id`, `key`, `epoch` and `last_sequence`, and fences the name's previous user.
    A process that does not need to resume after a crash omits `name` and closes its producer when it is done.
@@ -72,12 +78,12 @@ parameters, a body that is larger or has no `Content-Length` is split into batch
 `interleaved` if other records were committed between them. A busy gateway or cluster slows an upload down, and fails it
 only after five minutes without progress.
 
-The committed records are always the first records of the body. If an append without a `sequence` fails, the status
-says how many there are:
+The committed records are always a prefix of the body. If an append without a `sequence` fails, the status tells you how
+many records were committed:
 
 | status | committed records | what to do |
 |---|---|---|
-| 422 | exactly `committed`; `cause` says why the rest failed | send the rest |
+| 422 | exactly `committed`; `cause` explains why the rest failed | send the rest |
 | 424 | `committed`, and up to `unknown` more | send the request in `resolve`, then send the rest |
 | any other from the gateway | none | fix the cause, then send the body again |
 
@@ -104,8 +110,8 @@ The Python and C++ clients do this automatically.
 
 ## Streams
 
-With `Accept: text/event-stream`, each record is an event, whose `data` is the line that `jsonl` has. A client that
-sends the last `id` unchanged as `Last-Event-ID`, as browsers do, resumes at the same position through any gateway.
+With `Accept: text/event-stream`, each record is a server-sent event whose `data` is the record's `jsonl` line. To
+resume at the same position through any gateway, send the last `id` unchanged as `Last-Event-ID`, as browsers do.
 
 - If the start is relative or no record is available yet, the stream begins with an `id` without data.
 - A stream with `count` or `to` ends with the comment `: end`. Resuming a finished stream returns 204, which stops an
@@ -127,53 +133,54 @@ hide an abort, a read without `follow` also announces its number of records in t
 
 constexpr std::string_view kErrorsSection = R"(## Errors
 
-`{"schema":1,"error":{"code":…,"message":…,"hint":…,"exit":…}}`: `exit` is what `raftctl` would end with
-(`raftctl help exit-codes`), and further fields hold what a program may go on with.
+An error response has the body `{"schema":1,"error":{"code":…,"message":…,"hint":…,"exit":…}}`. Programs should check
+`code`, because `message` and `hint` are meant for people and may change. `exit` is the exit code that `raftctl` uses
+for the same error (see `raftctl help exit-codes`). Some errors have additional fields that help a client recover.
 
-| status | `code` | what happened |
+| status | `code` | meaning |
 |---|---|---|
-| 400 | `bad_input` | a parameter, a header or the body is wrong; nothing was appended |
-| 400, 415 | `unsupported_header` | the gateway cannot honor the header that the message names |
-| 401 | `denied` | with HTTPS: nobody has said who asks, or the token isn't known |
-| 403 | `denied` | the right is missing that the message names; or a page of another origin asks |
-| 421 | `denied` | without HTTPS: a `Host` that isn't this machine |
-| 404, 405 | `not_found`, `bad_input` | no such path, cursor or producer; not that method |
-| 408, 431 | `bad_input` | sent too slowly; headers over 8 KiB or 128 lines |
-| 409 | `fenced`, `out_of_order`, `sequence_reused`, `expired` | the producer is elsewhere: `epoch`, `last_sequence` |
-| 409 | `wrong_cluster` | `Last-Event-ID`, `key`, `receipt` or `precondition` is from before a restore |
-| 410 | `trimmed` | the record is gone; `first_lsn` is the first there is |
-| 411 | `bad_input` | an append without a body; `Content-Length: 0` is an empty record |
-| 412 | `condition_failed` | `expect_lsn` isn't `next_lsn` |
+| 400 | `bad_input` | a parameter, a header or the body is invalid; nothing was appended |
+| 400, 415 | `unsupported_header` | the gateway does not support the header named in the message |
+| 401 | `denied` | the request has no credentials, or the token is unknown or revoked (HTTPS only) |
+| 403 | `denied` | the permission named in the message is missing, or the cross-origin request is not allowed |
+| 404, 405 | `not_found`, `bad_input` | the path, cursor or producer does not exist; the method is not allowed |
+| 408, 431 | `bad_input` | the request was sent too slowly; the headers exceed 8 KiB or 128 lines |
+| 409 | `fenced`, `out_of_order`, `sequence_reused`, `expired` | stale producer state; see `epoch` or `last_sequence` |
+| 409 | `wrong_cluster` | `Last-Event-ID`, `key`, `receipt` or `precondition` was issued before a restore |
+| 410 | `trimmed` | the record was trimmed; `first_lsn` is the oldest available LSN |
+| 411 | `bad_input` | the append has no body; send `Content-Length: 0` to append an empty record |
+| 412 | `condition_failed` | `expect_lsn` does not match the next LSN, which is given in `next_lsn` |
 | 412 | `precondition_expired`, `superseded` | nothing changed; `precondition` has a new value |
-| 413 | `too_large` | a record or batch over the limit; `record` says which one |
-| 416 | `beyond_end` | the record isn't there yet; `last_lsn` is the last |
+| 413 | `too_large` | a record or batch exceeds the size limit; `record` identifies the record |
+| 416 | `beyond_end` | the record does not exist yet; `last_lsn` is the newest LSN |
+| 421 | `denied` | the `Host` header is not a loopback name or an allowed host (plain HTTP only) |
 | 422 | `partially_committed` | only the first `committed` records of the body were appended |
 | 424 | `unknown_outcome` | the request may have taken effect, and repeating it is **not safe** |
-| 429, 503, 507 | `busy`, `unavailable`, `disk_full` | **nothing happened**; try again after `Retry-After` |
-| 504 | `unknown_outcome` | the request may have taken effect; it can be repeated |
+| 429, 503, 507 | `busy`, `unavailable`, `disk_full` | **the request had no effect**; retry after `Retry-After` |
+| 504 | `unknown_outcome` | the request may have taken effect, and repeating it is safe |
 )";
 
 std::string describe_permission(const Route& route) {
-    if (!route.permission) return "Open to everybody.";
-    if (*route.permission == Permission::any) return "Needs any right.";
-    return "Needs the right `" + std::string(name_of(*route.permission)) + "`.";
+    if (!route.permission) return "Requires no authentication.";
+    if (*route.permission == Permission::any) return "Requires any permission.";
+    return fmt::format("Requires the `{}` permission.", name_of(*route.permission));
 }
 
 }  // namespace
 
 std::string render_api_docs() {
     std::string page(kIntroSection);
-    page += "## Requests\n\n`URL` stands for the gate's address.\n";
+    page += "## Requests\n\nIn the examples, `URL` stands for the gateway's address.\n";
     for (const Route& route : routes()) {
-        page += "\n### " + std::string(route.method) + " " + std::string(route.path) + "\n\n";
+        page += fmt::format("\n### {} {}\n\n", route.method, route.path);
         page +=
             conf::wrap_list_item(std::string(route.description)) + "\n" + describe_permission(route) + "\n";
         if (!route.parameters.empty()) page += "\n";
         for (const Parameter& parameter : route.parameters)
-            page += conf::wrap_list_item("- `" + std::string(parameter.name) + "`" +
-                                         (parameter.is_required ? " (required)" : "") + ": " +
-                                         std::string(parameter.description));
-        page += "\n```\ncurl " + std::string(route.example) + "\n```\n";
+            page += conf::wrap_list_item(fmt::format("- `{}`{}: {}", parameter.name,
+                                                     parameter.is_required ? " (required)" : "",
+                                                     parameter.description));
+        page += fmt::format("\n```\ncurl {}\n```\n", route.example);
     }
     return page + "\n" + std::string(kUsageSections) + std::string(kErrorsSection);
 }

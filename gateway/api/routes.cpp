@@ -3,21 +3,23 @@
 #include <algorithm>
 #include <charconv>
 
+#include "base/format.h"
 #include "conf/units.h"
 #include "view/position.h"
 
 namespace raftd::gateway {
 namespace {
 
-constexpr size_t kNameBytesMax = 128;  // as the members limit a producer's name
+constexpr size_t kNameBytesMax = 128;  // the members' limit on a producer's name
 
 const Parameter kProducer{"producer", ParamType::number,
                           "the producer's `id`; with `key`, `epoch` and `sequence`, makes retries safe"};
 const Parameter kKey{"key", ParamType::opaque, "the `key` that was returned when the producer was opened"};
 const Parameter kEpoch{"epoch", ParamType::number,
                        "the `epoch` that was returned when the producer was last opened"};
-const Parameter kSequence{"sequence", ParamType::number,
-                          "1 for the producer's first batch, then always the next number"};
+const Parameter kSequence{
+    "sequence", ParamType::number,
+    "the batch's sequence number, which starts at 1 and increases by 1 with each batch"};
 const Parameter kPrecondition{"precondition", ParamType::opaque,
                               "keeps a delayed request from overwriting a newer one; see "
                               "[Retrying changes](#retrying-changes)"};
@@ -32,7 +34,8 @@ const std::vector<Route> kRoutes{
      "Appends the body as one record, or as many records if `format` is given. Responds once they are "
      "committed.",
      {{"format", ParamType::framing,
-       "many records: `lines`, `nul` or `length` (a big-endian u32 before each)"},
+       "split the body into records: `lines`, `nul` or `length` (a big-endian u32 length before each "
+       "record)"},
       {"expect_lsn", ParamType::lsn, "append only if the first record gets this LSN"},
       {"atomic", ParamType::flag,
        "commit all records or none; respond with 413 if they do not fit in one batch"},
@@ -45,36 +48,42 @@ const std::vector<Route> kRoutes{
      "/v1/records",
      Operation::read_records,
      Permission::read,
-     "Reads records, or follows the log. With `Accept: text/event-stream` it always follows.",
-     {{"from", ParamType::position, "where to begin: an LSN, `first`, `end`, `@TIME` or `-2h`"},
-      {"last", ParamType::number, "begin so many records before the end; default 10, unless `from` is given"},
-      {"to", ParamType::position, "where to end, inclusive: an LSN or a time"},
+     "Reads a range of records or follows the log. A request with `Accept: text/event-stream` always "
+     "follows.",
+     {{"from", ParamType::position, "where to start: an LSN, `first`, `end`, `@TIME` or `-2h`"},
+      {"last", ParamType::number,
+       "start this many records before the end of the log; the default is 10 unless `from` is given"},
+      {"to", ParamType::position, "where to stop, inclusive: an LSN or a time"},
       {"count", ParamType::number, "stop after this many records"},
-      {"follow", ParamType::flag, "go on with new records as they come"},
+      {"follow", ParamType::flag, "keep the response open and send new records as they are committed"},
       {"format", ParamType::format, "`jsonl` (default), `lines`, `nul`, `length` or `raw`"},
-      {"data", ParamType::encoding, "how `jsonl` shows the bytes: `auto` (default), `text` or `base64`"},
+      {"data", ParamType::encoding,
+       "how `jsonl` encodes the record data: `auto` (default), `text` or `base64`"},
       {"bytes", ParamType::number,
-       "of each record, `jsonl` shows only so many; then `size` says how many there are"},
-      {"local", ParamType::flag, "read what some member has, without asking the leader"},
-      {"max_lag", ParamType::duration, "with `local`: refuse if the member may be further behind than this"}},
+       "truncate each record to this many bytes (`jsonl` only); `size` gives the full length"},
+      {"local", ParamType::flag,
+       "read from any member without contacting the leader; the result may be stale"},
+      {"max_lag", ParamType::duration,
+       "with `local`: fail if the member may lag by more than this duration"}},
      "'URL/v1/records?from=first&count=3'"},
     {"GET",
      "/v1/records/LSN",
      Operation::get_record,
      Permission::read,
-     "Exactly the bytes of one record. `Raftd-Lsn`, `Raftd-Term` and `Raftd-Timestamp-Ms` are in the head.",
-     {{"local", ParamType::flag, "read what some member has, without asking the leader"}},
+     "Returns the raw bytes of one record. The response has the headers `Raftd-Lsn`, `Raftd-Term` and "
+     "`Raftd-Timestamp-Ms`.",
+     {{"local", ParamType::flag,
+       "read from any member without contacting the leader; the result may be stale"}},
      "URL/v1/records/1"},
     {"POST",
      "/v1/producers",
      Operation::open_producer,
      Permission::append,
      "Opens a producer and returns its `id`, `key`, `epoch`, `last_sequence` and number of `records`. If "
-     "`unsure` is true, the cluster no longer knows how many records the name has appended. Without `name` "
-     "or "
-     "`id`, creates an anonymous producer.",
+     "`unsure` is true, the cluster no longer knows how many records were appended under the name. Without "
+     "`name` or `id`, creates an anonymous producer.",
      {{"name", ParamType::name,
-       "a name of 1 to 128 bytes that outlives the process; fences its previous user"},
+       "a persistent producer name of 1 to 128 bytes; fences the previous process that used the name"},
       kPrecondition,
       {"id", ParamType::number,
        "with `key` and `epoch`, reopens a producer; responds with 409 `fenced` if it has a newer epoch"},
@@ -103,98 +112,98 @@ const std::vector<Route> kRoutes{
      "/v1/cursors",
      Operation::list_cursors,
      Permission::read,
-     "All positions that the cluster keeps for readers.",
+     "Lists all cursors. A cursor is a consumer's position in the log, stored in the cluster.",
      {},
      "URL/v1/cursors"},
     {"GET",
      "/v1/cursors/NAME",
      Operation::get_cursor,
      Permission::read,
-     "One of them.",
+     "Returns one cursor.",
      {},
      "URL/v1/cursors/reader"},
     {"PUT",
      "/v1/cursors/NAME",
      Operation::set_cursor,
      Permission::read,
-     "Sets it, and makes it if need be.",
-     {{"lsn", ParamType::lsn, "the next record to be read", true},
+     "Creates or moves a cursor.",
+     {{"lsn", ParamType::lsn, "the LSN of the next record to read", true},
       {"advance", ParamType::flag,
-       "never back, and the hold stays as it is: for a reader that has come so far"},
-      {"hold", ParamType::flag, "keep all records from there on"},
-      {"hold_max", ParamType::size, "the hold ends where it keeps more than this"},
+       "only move the cursor forward and leave its hold unchanged; use this to commit a consumer's progress"},
+      {"hold", ParamType::flag, "prevent the records at and after the cursor from being trimmed"},
+      {"hold_max", ParamType::size,
+       "set a hold that stops applying when it retains more than this size, such as `10GiB`"},
       kPrecondition},
      "-X PUT 'URL/v1/cursors/reader?lsn=1'"},
     {"DELETE",
      "/v1/cursors/NAME",
      Operation::delete_cursor,
      Permission::read,
-     "Forgets it.",
+     "Deletes a cursor.",
      {kPrecondition},
      "-X DELETE URL/v1/cursors/reader"},
     {"GET",
      "/v1/retention",
      Operation::get_retention,
      Permission::read,
-     "What the cluster keeps of the log by itself, as `raftctl retention show -o json`.",
+     "Returns the retention policy and the size of the log, like `raftctl retention show -o json`.",
      {},
      "URL/v1/retention"},
     {"GET",
      "/v1/status",
      Operation::status,
      Permission::any,
-     "The cluster and its members, as `raftctl status -o json`.",
+     "Returns the status of the cluster and its members, like `raftctl status -o json`.",
      {},
      "URL/v1/status"},
     {"GET",
      "/v1/why",
      Operation::why,
      Permission::any,
-     "What keeps appends from being committed, as `raftctl why -o json`.",
-     {{"lsn", ParamType::lsn, "explain it for this record"}},
+     "Explains why appends are not being committed, like `raftctl why -o json`.",
+     {{"lsn", ParamType::lsn, "explain the state of the record with this LSN"}},
      "URL/v1/why"},
     {"GET",
      "/v1/events",
      Operation::events,
      Permission::read,
-     "What happened to the members, oldest first, as `raftctl events -o json`.",
-     {{"count", ParamType::number, "how many of the last ones; default 20"}},
+     "Returns the members' recent events, oldest first, like `raftctl events -o json`.",
+     {{"count", ParamType::number, "the number of events to return; the default is 20"}},
      "URL/v1/events"},
     {"GET",
      "/v1/watch",
      Operation::watch,
      Permission::read,
-     "The three documents above as a stream of events called `status`, `why` and `events`: at once, then "
-     "when they "
-     "change, looked at once a second.",
+     "Streams the three documents above as server-sent events named `status`, `why` and `events`. Sends each "
+     "document at the start and again when it changes. The gateway checks for changes once per second.",
      {},
      "-N URL/v1/watch"},
     {"GET",
      "/",
      Operation::dashboard,
      kPublic,
-     "A page for people, which shows the cluster as it is at the moment.",
+     "Serves the dashboard, a web page that shows the live state of the cluster.",
      {},
      "URL/"},
     {"GET",
      "/metrics",
      Operation::metrics,
      Permission::read,
-     "All members' metrics and the gate's own, for Prometheus.",
+     "Returns the metrics of all members and of this gateway in the Prometheus text format.",
      {},
      "URL/metrics"},
     {"GET",
      "/healthz",
      Operation::healthz,
      kPublic,
-     "200 while this process lives, whatever the cluster does.",
+     "Liveness check. Returns 200 while the gateway is running, regardless of the state of the cluster.",
      {},
      "URL/healthz"},
     {"GET",
      "/readyz",
      Operation::readyz,
      kPublic,
-     "200 if appends are accepted, else 503 with the reason.",
+     "Readiness check. Returns 200 if the cluster accepts appends, and 503 with the reason otherwise.",
      {},
      "URL/readyz"},
 };
@@ -214,11 +223,12 @@ Error invalid_choice_error(std::string_view value, std::span<const std::string_v
     std::string list;
     for (std::string_view choice : choices) list += (list.empty() ? "" : ", ") + std::string(choice);
     const auto suggestion = conf::closest_match(value, choices);
-    return error(Errc::bad_input, "is one of " + list,
-                 suggestion ? "did you mean " + std::string(*suggestion) + "?" : "");
+    return error(Errc::bad_input, "expected one of " + list,
+                 suggestion ? fmt::format("did you mean {}?", *suggestion) : "");
 }
 
-/// What a value of that form has to be; nothing: it is.
+/// Returns an error that describes the expected syntax if `value` is invalid. Normalizes a flag to "true" or
+/// "false".
 std::optional<Error> validate_value(ParamType type, std::string& value) {
     const auto one_of = [&](std::span<const std::string_view> choices) -> std::optional<Error> {
         if (std::find(choices.begin(), choices.end(), value) != choices.end()) return std::nullopt;
@@ -228,38 +238,38 @@ std::optional<Error> validate_value(ParamType type, std::string& value) {
     switch (type) {
         case ParamType::lsn:
             if (is_positive_number(value)) return std::nullopt;
-            return invalid("is an LSN, from 1 on");
+            return invalid("expected an LSN of at least 1");
         case ParamType::number:
             if (is_positive_number(value)) return std::nullopt;
-            return invalid("is a number, from 1 on");
+            return invalid("expected a positive integer");
         case ParamType::position: {
             const auto position = view::parse_position(value, 0);
             if (position) return std::nullopt;
-            return wrap_error(position.error(), Errc::bad_input,
-                              "is no place in the log: " + position.error().message, position.error().hint);
+            return wrap_error(position.error(), Errc::bad_input, position.error().message,
+                              position.error().hint);
         }
         case ParamType::duration: {
             const auto time = conf::parse_duration(value);
             if (time && time->ns >= 1'000'000 && time->ns < 3'600'000'000'000'000) return std::nullopt;
-            return invalid("is a time like 500ms or 2s, from 1ms to 1000h");
+            return invalid("expected a duration between 1ms and 1000h, such as 500ms or 2s");
         }
         case ParamType::size:
             if (const auto bytes = conf::parse_bytes(value); bytes && *bytes > 0) return std::nullopt;
-            return invalid("is a size like 512, 64KiB or 10GiB");
+            return invalid("expected a size such as 512, 64KiB or 10GiB");
         case ParamType::flag:
             if (value.empty() || value == "1") value = "true";  // `?follow` alone
             if (value == "0") value = "false";
             if (value == "true" || value == "false") return std::nullopt;
-            return invalid("is true or false");
+            return invalid("expected true or false");
         case ParamType::framing: return one_of(kFramings);
         case ParamType::format: return one_of(kFormats);
         case ParamType::encoding: return one_of(kEncodings);
         case ParamType::name:
             if (!value.empty() && value.size() <= kNameBytesMax) return std::nullopt;
-            return invalid("must have 1 to 128 bytes");
+            return invalid("expected 1 to 128 bytes");
         case ParamType::opaque:
             if (!value.empty()) return std::nullopt;
-            return invalid("must not be empty");
+            return invalid("expected a non-empty value");
     }
     return std::nullopt;
 }
@@ -278,7 +288,7 @@ bool is_placeholder(std::string_view part) {
     return !part.empty() && part.front() >= 'A' && part.front() <= 'Z';
 }
 
-/// Whether the path is of that route; `item` is the part that may be anything.
+/// Returns true if `path` matches the route. Stores the decoded value of a placeholder in `path_param`.
 bool match_path(const Route& route, std::string_view path, std::string& path_param) {
     const size_t slash = route.path.rfind('/') + 1;
     if (!is_placeholder(route.path.substr(slash))) return path == route.path;
@@ -294,9 +304,9 @@ HttpError unknown_path_error(std::string_view path) {
     std::vector<std::string_view> paths;
     for (const Route& route : kRoutes) paths.push_back(route.path);
     const auto suggestion = conf::closest_match(path, paths);
-    return {404, error(Errc::not_found, "there is nothing at " + std::string(path.substr(0, 200)),
-                       suggestion ? "did you mean " + std::string(*suggestion) + "?"
-                                  : "docs/http.md lists what there is")};
+    return {404, error(Errc::not_found, fmt::format("unknown path {}", path.substr(0, 200)),
+                       suggestion ? fmt::format("did you mean {}?", *suggestion)
+                                  : "docs/http.md lists all paths")};
 }
 
 std::optional<HttpError> parse_parameter(const Route& route, std::string_view pair, ParsedRequest& into) {
@@ -304,9 +314,9 @@ std::optional<HttpError> parse_parameter(const Route& route, std::string_view pa
     const auto name = percent_decode(pair.substr(0, equals));
     auto value = percent_decode(pair.substr(std::min(equals + 1, pair.size())));
     if (!name || !value)
-        return HttpError{400, error(Errc::bad_input,
-                                    "`" + std::string(pair.substr(0, 200)) + "` has a % without two digits",
-                                    "a percent sign itself is %25")};
+        return HttpError{
+            400, error(Errc::bad_input, fmt::format("invalid percent-encoding in `{}`", pair.substr(0, 200)),
+                       "encode a literal percent sign as %25")};
     std::vector<std::string_view> names;
     const Parameter* match = nullptr;
     for (const Parameter& parameter : route.parameters) {
@@ -317,20 +327,22 @@ std::optional<HttpError> parse_parameter(const Route& route, std::string_view pa
         const auto suggestion = conf::closest_match(*name, names);
         std::string list;
         for (std::string_view known_name : names)
-            list += (list.empty() ? "it takes " : ", ") + std::string(known_name);
+            list += (list.empty() ? "valid parameters: " : ", ") + std::string(known_name);
         return HttpError{400, error(Errc::bad_input,
-                                    std::string(route.method) + " " + std::string(route.path) +
-                                        " has no parameter `" + name->substr(0, 200) + "`",
-                                    suggestion     ? "did you mean " + std::string(*suggestion) + "?"
-                                    : list.empty() ? "it takes none"
+                                    fmt::format("{} {} has no parameter `{}`", route.method, route.path,
+                                                name->substr(0, 200)),
+                                    suggestion     ? fmt::format("did you mean {}?", *suggestion)
+                                    : list.empty() ? "this request has no parameters"
                                                    : list)};
     }
     if (auto invalid = validate_value(match->type, *value)) {
-        invalid->message = *name + "=" + value->substr(0, 200) + ": " + *name + " " + invalid->message;
+        invalid->message =
+            fmt::format("invalid value `{}` for `{}`: {}", value->substr(0, 200), *name, invalid->message);
         return HttpError{400, std::move(*invalid)};
     }
     if (!into.params.emplace(*name, std::move(*value)).second)
-        return HttpError{400, error(Errc::bad_input, *name + " is given twice", "leave out one of them")};
+        return HttpError{400, error(Errc::bad_input, fmt::format("duplicate parameter `{}`", *name),
+                                    "pass each parameter only once")};
     return std::nullopt;
 }
 
@@ -374,8 +386,9 @@ std::optional<HttpError> parse_request(std::string_view method, std::string_view
     }
     if (allow.empty()) return unknown_path_error(path);
     if (into.route == nullptr) {
-        HttpError http_error{405, error(Errc::bad_input, std::string(path) + " takes " + allow + ", not " +
-                                                             std::string(method.substr(0, 20)))};
+        HttpError http_error{405,
+                             error(Errc::bad_input, fmt::format("method {} is not allowed for {}; use {}",
+                                                                method.substr(0, 20), path, allow))};
         http_error.allowed_methods = allow;
         return http_error;
     }
@@ -384,8 +397,8 @@ std::optional<HttpError> parse_request(std::string_view method, std::string_view
             if (auto http_error = parse_parameter(*into.route, pair, into)) return http_error;
     for (const Parameter& parameter : into.route->parameters)
         if (parameter.is_required && !into.has(parameter.name))
-            return HttpError{400, error(Errc::bad_input, std::string(parameter.name) + " is missing: " +
-                                                             std::string(parameter.description))};
+            return HttpError{400, error(Errc::bad_input, fmt::format("missing parameter `{}`: {}",
+                                                                     parameter.name, parameter.description))};
     return std::nullopt;
 }
 

@@ -1,5 +1,7 @@
-// What may be asked over HTTP: one table, from which come dispatch, the checks of parameters, the answers to
-// a mistyped name, and docs/http.md. Pure. Read next: gateway.h, which carries the calls out.
+// Defines the HTTP API as one table of routes. The table drives dispatch, parameter validation, suggestions
+// for misspelled names, and docs/http.md. Performs no I/O.
+//
+// Read next: gateway/gateway.h, which executes the requests.
 #pragma once
 
 #include <map>
@@ -13,7 +15,7 @@
 
 namespace raftd::gateway {
 
-/// Which part answers.
+/// The action that a route performs. Selects the request handler.
 enum class Operation : uint8_t {
     append,
     read_records,
@@ -36,7 +38,7 @@ enum class Operation : uint8_t {
     readyz,
 };
 
-/// How a parameter's value is written.
+/// The syntax of a query parameter's value.
 enum class ParamType : uint8_t {
     lsn,
     number,
@@ -51,6 +53,7 @@ enum class ParamType : uint8_t {
     opaque
 };
 
+/// Describes a query parameter that a route accepts.
 struct Parameter {
     std::string_view name;
     ParamType type;
@@ -58,50 +61,56 @@ struct Parameter {
     bool is_required = false;
 };
 
+/// Describes one endpoint of the HTTP API.
 struct Route {
     std::string_view method;
-    std::string_view path;  // a part in capitals stands for any value
+    std::string_view path;  // an uppercase last segment is a placeholder
     Operation operation;
-    std::optional<Permission> permission;  // where there is TLS; nothing: open to everybody
+    std::optional<Permission> permission;  // required with TLS; std::nullopt for a public route
     std::string_view description;
     std::vector<Parameter> parameters;
-    std::string_view example;  // arguments of curl; URL stands for the gate's address
+    std::string_view example;  // arguments for curl; URL stands for the gateway's address
 };
+/// Returns all routes, in the order in which docs/http.md lists them.
 std::span<const Route> routes();
 
-/// One request as the table has it. Values have the form that it asks for.
+/// A request that has been matched to a route and whose parameters have been validated.
 struct ParsedRequest {
     const Route* route = nullptr;
-    Permissions permissions = Permissions::all();  // of who asks
+    Permissions permissions = Permissions::all();  // the caller's permissions
     std::string caller = {};                       // the authenticated caller's name; empty without TLS
-    std::string path_param;                        // what stands in the path's last part, if any value may
+    std::string path_param;                        // the decoded value of the path's placeholder, if any
     std::map<std::string, std::string, std::less<>> params;
 
     bool has(std::string_view name) const { return params.find(name) != params.end(); }
+    /// Returns the value of a query parameter, or an empty string if the parameter is absent.
     std::string text(std::string_view name) const { return has(name) ? params.find(name)->second : ""; }
-    uint64_t number(std::string_view name) const;  // 0: not given
+    /// Returns the value of a numeric query parameter, or 0 if the parameter is absent.
+    uint64_t number(std::string_view name) const;
+    /// Returns true if a boolean query parameter is present and true.
     bool flag(std::string_view name) const { return text(name) == "true"; }
 };
 
-/// Why a request isn't carried out, or came to nothing.
+/// An error response: the HTTP status, the error, and additional headers and JSON fields.
 struct HttpError {
     int status = 400;
     Error error;
-    /// What a program may go on with, for example the first LSN there is.
+    /// Additional numeric fields of the JSON body that help a client recover, such as `first_lsn`.
     std::vector<std::pair<std::string, uint64_t>> number_fields = {};
-    std::string resolve_request = {};  // the request that says what became of it
-    int retry_after_s = 0;
-    std::string allowed_methods = {};                                     // methods, with 405
-    std::vector<std::pair<std::string, std::string>> string_fields = {};  // like `numbers`, for string values
+    std::string resolve_request = {};  // the request that resolves an unknown outcome
+    int retry_after_s = 0;             // the Retry-After header; 0 omits it
+    std::string allowed_methods = {};  // the Allow header of a 405 response
+    std::vector<std::pair<std::string, std::string>> string_fields = {};  // additional string fields
 };
 
-/// `target`: path and query as they came. Nothing: `into` is filled.
+/// Matches `method` and `target` (the raw path and query) to a route and validates the parameters. Fills
+/// `into` and returns std::nullopt on success. Otherwise returns an error with status 400, 404 or 405.
 std::optional<HttpError> parse_request(std::string_view method, std::string_view target, ParsedRequest& into);
 
-/// Bytes for %XX; nothing where one is malformed. A plus sign stays one.
+/// Decodes %XX escapes. Returns std::nullopt if an escape is malformed. Does not convert `+` to a space.
 std::optional<std::string> percent_decode(std::string_view text);
 
-/// docs/http.md.
+/// Returns the contents of docs/http.md, generated from routes().
 std::string render_api_docs();
 
 }  // namespace raftd::gateway

@@ -2,6 +2,8 @@
 
 #include <set>
 
+#include "base/format.h"
+
 namespace raftd::gateway {
 namespace {
 
@@ -25,8 +27,8 @@ void AppendQueue::open_session(Lane& lane) {
             options_.endpoints.push_back(link.address);
     }
     lane.sessions.push_back({std::make_unique<client::Session>(network_, clock_, options_), {}});
-    lane.sessions.back().session->require_connection(
-        true);  // Only a connected session learns of new members.
+    // Only a connected session learns of new members.
+    lane.sessions.back().session->require_connection(true);
 }
 
 uint64_t AppendQueue::submit(client::Batch batch,
@@ -103,8 +105,8 @@ void AppendQueue::send_conditional() {
     send(conditional_, conditional_.queue.begin());
 }
 
-/// Moves a numbered batch into the window, or returns false if the batch has to wait. A quarter of the window
-/// is reserved for small batches, and a caller gets more only while it holds less than remains free.
+/// Moves a sequenced batch into the window, or returns false if the batch has to wait. A quarter of the
+/// window is reserved for small batches, and a caller gets more only while it holds less than remains free.
 bool AppendQueue::send_sequenced(Queue::iterator queued) {
     const uint64_t bytes = queued->batch.frame.size();
     const bool is_small = bytes <= kSmallBatchBytes;
@@ -125,7 +127,7 @@ bool AppendQueue::send_sequenced(Queue::iterator queued) {
     return true;
 }
 
-/// Sends the numbered batches that fit. A batch that has to wait delays only later batches of its producer.
+/// Sends the sequenced batches that fit. A batch that has to wait delays only later batches of its producer.
 void AppendQueue::send_sequenced() {
     std::set<uint64_t> blocked_producers;
     for (auto next = sequenced_queue_.begin(); next != sequenced_queue_.end();) {
@@ -168,7 +170,7 @@ void AppendQueue::expire(Queue& queue, Instant now) {
     }
 }
 
-/// Refuses the queued batches whose conditions were false at the moment when the leader decided `outcome`.
+/// Refuses the queued batches whose conditions were false at the moment when the leader decided `result`.
 /// This is linearizable for batches that were already queued when the decided batch was sent.
 void AppendQueue::refuse_failed_conditions(const client::AppendResult& result) {
     const bool is_committed = result.outcome == client::Outcome::committed && result.first_lsn != Lsn{};
@@ -183,8 +185,7 @@ void AppendQueue::refuse_failed_conditions(const client::AppendResult& result) {
         // After a commit, later LSNs are left to the leader, because a caller may have pipelined its appends.
         if (expected == next_lsn || (is_committed && expected > next_lsn)) continue;
         refuse(queue, queued, client::Refusal::condition,
-               error(Errc::conflict, "the next LSN is " + std::to_string(raw(next_lsn)) + ", not " +
-                                         std::to_string(raw(expected))),
+               error(Errc::conflict, fmt::format("the next LSN is {}, not {}", next_lsn, expected)),
                next_lsn);
     }
 }

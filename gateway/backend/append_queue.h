@@ -1,9 +1,9 @@
-// Queues and sends the batches of all append requests, and keeps each outcome until its request takes it.
+// Queues and sends the batches of all append requests, and stores each outcome until its request collects it.
 //
-// A batch that its caller has not numbered goes through a session, which numbers it. A session that reports
-// an unknown outcome is retired, so the sequence number in the caller's receipt never refers to another
-// batch. A failed condition stalls a session for a round trip, so conditional batches have a session of their
-// own.
+// A sequenced batch has a producer and a sequence number from the HTTP caller. Any other batch goes through a
+// client session, which assigns the sequence number. A session that reports an unknown outcome is retired, so
+// the sequence number in the caller's receipt never refers to another batch. A failed condition stalls a
+// session for a round trip, so conditional batches have their own session.
 #pragma once
 
 #include <list>
@@ -17,22 +17,26 @@
 
 namespace raftd::gateway {
 
+/// Multiplexes the batches of all HTTP append requests onto a few connections to the cluster.
 class AppendQueue {
 public:
     AppendQueue(io::Network& network, io::Clock& clock, const client::ClientOptions& options);
 
-    /// Queues `batch` and returns its ticket. A batch that is still queued after the timeout is refused as
-    /// busy. A numbered batch counts against the share of the send window that `caller` may use.
+    /// Queues `batch` and returns a ticket for take_result(). A batch that is still queued after the timeout
+    /// is refused as busy. `batch_id` is the caller's producer, epoch and sequence number, if any. Such a
+    /// sequenced batch counts against the share of the send window that `caller` may use.
     uint64_t submit(client::Batch batch, const std::optional<client::SequencedAppender::BatchId>& batch_id,
                     const std::string& caller);
-    /// Returns the ticket's outcome once it is known, and forgets the ticket.
+    /// Returns the outcome of the ticket's batch and releases the ticket, or returns std::nullopt if the
+    /// outcome is still pending.
     std::optional<client::AppendResult> take_result(uint64_t ticket);
-    /// Discards the ticket's outcome and stops retrying a numbered batch. The batch may still be committed if
-    /// it has left the queue.
+    /// Discards the ticket's outcome and stops retrying a sequenced batch. The batch may still be committed
+    /// if it has left the queue.
     void abandon(uint64_t ticket);
 
-    /// Returns true if so many bytes are queued that requests should stop reading their bodies. Numbered
-    /// batches do not count, because a caller can keep its own batches queued by sending them out of order.
+    /// Returns true if so many bytes are queued that requests should stop reading their bodies
+    /// (backpressure). Sequenced batches do not count, because a caller can keep its own batches queued by
+    /// sending them out of order.
     bool is_backlogged() const;
     /// Sets the time at which requests give up on the rest of their bodies, because the gateway is stopping.
     void set_read_deadline(Instant when) { read_deadline_ = when; }
@@ -44,16 +48,19 @@ public:
     const Signer* signer() const { return signer_ ? &*signer_ : nullptr; }
     /// Replaces the secret with which signer() signs.
     void set_signing_secret(std::string secret);
-    /// Describes why no member has responded.
+    /// Describes the state of the connections to the members, for use in an error message.
     std::string connection_summary() const { return plain_.sessions.back().session->pool().summary(); }
 
+    /// Passes a network event to the sessions and collects the outcomes that result.
     void handle(io::Event& event);
+    /// Expires and sends queued batches, and schedules the next wakeup. Call this at the end of each turn.
     void end_turn(Instant now);
     /// Returns true if no batch is queued or in flight.
     bool is_idle() const {
         return plain_.is_idle() && conditional_.is_idle() && sequenced_queue_.empty() &&
                appender_.size() == 0;
     }
+    /// Closes the producers of the gateway's own sessions. Call this during shutdown.
     void close_producers();
 
 private:
@@ -64,12 +71,12 @@ private:
         Instant expires_at;
         std::string caller;
     };
-    /// The part of the window for numbered batches that one caller's small or large batches occupy.
+    /// The part of the window for sequenced batches that one caller's small or large batches occupy.
     struct Share {
         uint64_t bytes = 0, batches = 0;
     };
-    using Shares =
-        std::map<std::pair<std::string, bool>, Share>;  // by caller and whether the batches are small
+    /// Maps a caller and whether the batches are small to their share.
+    using Shares = std::map<std::pair<std::string, bool>, Share>;
     struct SequencedInFlight {
         uint64_t appender_ticket, bytes;
         Shares::iterator share;
@@ -109,8 +116,8 @@ private:
     io::Clock& clock_;
     client::ClientOptions options_;
     Lane plain_, conditional_;
-    uint64_t ticket_at_condition_ =
-        0;  // the last ticket issued before the conditional batch in flight was sent
+    /// The last ticket that was issued before the conditional batch in flight was sent.
+    uint64_t ticket_at_condition_ = 0;
     Queue sequenced_queue_;
     client::SequencedAppender appender_;
     TicketMap appender_tickets_;

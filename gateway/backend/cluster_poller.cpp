@@ -9,7 +9,7 @@ namespace {
 
 constexpr Duration kPollInterval = seconds(1), kResponseTimeout = seconds(2),
                    kStragglerTimeout = milliseconds(500);
-constexpr Duration kPollIdleTimeout = seconds(3);  // after the last question
+constexpr Duration kPollIdleTimeout = seconds(3);  // since the last request_refresh()
 constexpr Duration kMonitorPollInterval = milliseconds(5);
 constexpr size_t kEventsMax = 1000;
 
@@ -36,7 +36,7 @@ ClusterPoller::~ClusterPoller() {
 }
 
 bool ClusterPoller::request_refresh(Instant now) {
-    // After a pause, what members said long ago counts for nothing.
+    // Discard the stale responses after an idle period.
     if (now > requested_at_ + kPollIdleTimeout)
         for (auto& [endpoint, member] : members_) member.latest.reset();
     requested_at_ = now;
@@ -79,7 +79,7 @@ void ClusterPoller::receive_responses(const std::string& endpoint, Member& membe
         if (reply.timed_out) reply.failure += " within 2 s";
         view::MemberResponse result = view::to_member_response(endpoint, std::move(reply));
         const bool has_response = result.response.has_value();
-        if (has_response && member.responses_due == 1) {  // events refused: the status stays
+        if (has_response && member.responses_due == 1) {  // the events request failed; keep the status
             --member.responses_due;
             continue;
         }
@@ -94,7 +94,10 @@ void ClusterPoller::receive_responses(const std::string& endpoint, Member& membe
 
 void ClusterPoller::merge_events(Member& member, const pb::Events& events) {
     auto& [boot, number] = last_events_[events.name()];  // two endpoints may lead to one member
-    if (boot != events.boot()) boot = events.boot(), number = 0;
+    if (boot != events.boot()) {
+        boot = events.boot();
+        number = 0;
+    }
     member.boot = events.boot();
     for (const pb::MemberEvent& event : events.events()) {
         member.last_event = event.number();
@@ -154,7 +157,7 @@ void ClusterPoller::run(Instant now) {
     if (!is_polling_ && now <= requested_at_ + kPollIdleTimeout && now >= poll_started_at_ + kPollInterval) {
         is_polling_ = true;
         poll_started_at_ = now;
-        // The session stays connected and follows membership changes, even while nobody observes.
+        // The session stays connected and tracks membership changes even while the poller is idle.
         for (const client::ConnectionPool::Link& link : session_.pool().links())
             if (!link.is_seed || link.state == client::ConnectionPool::State::ready)
                 members_.try_emplace(link.address);

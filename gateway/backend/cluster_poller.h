@@ -1,6 +1,8 @@
-// Looks at the cluster for all readers together: asks each member once a second, as long as somebody wants to
-// know. A member that hangs holds up nobody: its last answer counts for two seconds. Read next:
-// lib/view/cluster.h.
+// Polls the status and events of every member once per second while callers request them. All HTTP requests
+// share the results. An unresponsive member does not block a poll: its last response is used for up to two
+// seconds.
+//
+// Read next: lib/view/cluster.h.
 #pragma once
 
 #include <deque>
@@ -14,21 +16,28 @@
 
 namespace raftd::gateway {
 
+/// Maintains a cached view of the cluster and a merged list of its members' recent events.
 class ClusterPoller {
 public:
     ClusterPoller(client::Session& session, io::Clock& clock, std::vector<std::string> endpoints,
                   std::optional<conf::ClusterSpec> spec, MonitorOptions monitor);
     ~ClusterPoller();
 
-    /// Somebody wants to know. True: what is below is at most a second old, or two while a member hangs.
+    /// Starts polling or keeps it active for three more seconds. Returns true if the last poll finished less
+    /// than two seconds ago, so that cluster() and events() are fresh.
     bool request_refresh(Instant now);
+    /// Returns the view of the cluster from the latest poll.
     const view::ClusterView& cluster() const { return view_; }
-    /// Oldest first.
+    /// Returns the most recent events of all members, oldest first.
     const std::deque<view::EventEntry>& events() const { return events_; }
-    uint64_t poll_count() const { return poll_count_; }  // rises with each
+    /// Returns the number of completed polls.
+    uint64_t poll_count() const { return poll_count_; }
+    /// Returns the total number of events received, including those that events() has dropped.
     uint64_t events_seen() const { return events_seen_; }
 
+    /// Processes the members' responses and starts a poll if one is due. Call this in each turn.
     void run(Instant now);
+    /// Returns the time at which run() must be called even if no event arrives, or kNever.
     Instant deadline() const;
 
 private:
@@ -37,7 +46,7 @@ private:
         Instant sent_at{};
         uint32_t responses_due = 0;
         std::optional<view::MemberResponse> latest;
-        uint64_t boot = 0, last_event = 0;  // how far its events were read
+        uint64_t boot = 0, last_event = 0;  // identify the last event received
     };
     void send_requests(const std::string& endpoint, Member& member, Instant now);
     void receive_responses(const std::string& endpoint, Member& member, Instant now);
@@ -47,7 +56,7 @@ private:
 
     client::Session& session_;
     io::Clock& clock_;
-    std::optional<conf::ClusterSpec> spec_;  // with the members that were last seen
+    std::optional<conf::ClusterSpec> spec_;  // updated with the last known membership
     GatewayMonitor monitor_;
     std::map<std::string, Member> members_;  // by endpoint
     view::ClusterView view_;

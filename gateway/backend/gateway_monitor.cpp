@@ -10,7 +10,10 @@ void GatewayMonitor::start_checks(Instant now) {
     for (view::GatewayView& gateway : listed) {
         if (gateway.address.empty() || gateway.state != view::GatewayView::State::unknown) continue;
         const auto previous = std::ranges::find(gateways_, gateway.address, &view::GatewayView::address);
-        if (previous != gateways_.end()) gateway.state = previous->state, gateway.failure = previous->failure;
+        if (previous != gateways_.end()) {
+            gateway.state = previous->state;
+            gateway.failure = previous->failure;
+        }
         if (!checks_.contains(gateway.address))
             checks_.emplace(gateway.address, PendingCheck{options_.start_check(gateway), now + seconds(2)});
     }

@@ -1,4 +1,4 @@
-// Checks the health of the cluster's gateways for the observer, so that /metrics, /v1/status and the
+// Checks the health of the cluster's gateways for ClusterPoller, so that /metrics, /v1/status and the
 // dashboard of one gateway report the failure of another.
 #pragma once
 
@@ -11,26 +11,29 @@
 
 namespace raftd::gateway {
 
-/// Advances a health check. Returns std::nullopt while it is in flight, and then an empty string or the
-/// reason for its failure.
+/// Polls a health check. Returns std::nullopt while the check is in flight, an empty string if it succeeded,
+/// and the reason if it failed.
 using HealthCheck = std::function<std::optional<std::string>()>;
 
 /// The I/O that a GatewayMonitor needs. Without `list`, no gateways are monitored.
 struct MonitorOptions {
     /// Returns the currently configured gateways. Only those in an unknown state are checked.
     std::function<std::vector<view::GatewayView>()> list = {};
+    /// Starts a health check of one gateway.
     std::function<HealthCheck(const view::GatewayView&)> start_check = {};
 };
 
+/// Runs health checks against the cluster's gateways and keeps the latest result for each gateway.
 class GatewayMonitor {
 public:
     explicit GatewayMonitor(MonitorOptions options) : options_(std::move(options)) {}
 
-    /// Starts a check of each gateway that has none in flight. A gateway keeps its last state in the
-    /// meantime.
+    /// Starts a health check of each gateway that has no check in flight. A gateway keeps its previous state
+    /// until the check completes.
     void start_checks(Instant now);
     /// Advances the checks, and fails those that have timed out.
     void poll(Instant now);
+    /// Returns true while a health check is in flight.
     bool is_busy() const { return !checks_.empty(); }
     const std::vector<view::GatewayView>& gateways() const { return gateways_; }
 

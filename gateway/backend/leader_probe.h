@@ -9,6 +9,7 @@
 
 namespace raftd::gateway {
 
+/// Detects a partition between the gateway and the leader by sending periodic linearizable reads.
 class LeaderProbe {
 public:
     explicit LeaderProbe(client::Session& session) : session_(session) {}

@@ -13,6 +13,7 @@
 
 namespace raftd::gateway {
 
+/// A resource that the gateway limits both per caller and in total.
 enum class Resource : uint8_t {
     connections,
     streams,
@@ -22,25 +23,29 @@ enum class Resource : uint8_t {
     cursor_lists,  // those queries whose response lists all cursors, which can take megabytes
 };
 
-/// The parts of memory_bytes_max that remain after the program itself and its connections.
+/// Divides the part of memory_bytes_max that remains after the program itself and its connections among the
+/// gateway's buffers.
 struct MemoryBudget {
     explicit MemoryBudget(const conf::GatewaySettings& settings);
 
-    uint64_t append_window_bytes;  // for numbered batches, and again for unnumbered batches
-    uint64_t broadcast_bytes;
-    uint64_t unread_response_bytes;
+    uint64_t append_window_bytes;    // applies separately to sequenced and unsequenced batches
+    uint64_t broadcast_bytes;        // for TailFanout
+    uint64_t unread_response_bytes;  // for responses that clients have not read yet
     uint64_t upload_bytes;
     uint64_t download_bytes;
 };
 
+/// Tracks the use of each Resource per caller and in total. Requests acquire resources through Quotas::Usage.
 class Quotas {
 public:
     class Usage;
 
     explicit Quotas(const conf::GatewaySettings& settings);
 
+    /// Returns how much of `resource` all callers hold together.
     uint64_t used(Resource resource) const { return pool(resource).used; }
-    /// Returns true if a request is waiting in Usage::acquire(). Holders should then take turns.
+    /// Returns true if a request is waiting for `resource` in Usage::acquire(). Current holders should then
+    /// yield the resource after a time slice.
     bool is_contended(Resource resource) const { return pool(resource).waiting > 0; }
     /// Returns true if a waiting request may have become able to proceed since the previous call.
     bool consume_progress();
@@ -76,6 +81,7 @@ public:
     Usage& operator=(const Usage&) = delete;
 
     const std::string& caller() const { return account_->first; }
+    /// Returns how much of `resource` this request holds.
     uint64_t held(Resource resource) const { return held_[static_cast<size_t>(resource)]; }
     /// Returns how much all requests of this request's caller hold together.
     uint64_t held_by_caller(Resource resource) const {
@@ -88,9 +94,9 @@ public:
     /// could wait for each other forever, so one upload per caller may exceed the limits until it has made
     /// progress. That exception is called an overdraft.
     bool acquire(Resource resource, uint64_t amount);
-    /// Leaves the queue that acquire() has put this request in, if any.
+    /// Removes this request from the wait queue for `resource`, if acquire() has queued it.
     void stop_waiting(Resource resource) { leave_queue(static_cast<size_t>(resource)); }
-    /// Records how much the request really holds, even if that exceeds the limits.
+    /// Sets how much of `resource` the request holds, even if `amount` exceeds the limits.
     void set(Resource resource, uint64_t amount);
     /// Returns true if less than half of the caller's quota and of the total is in use.
     bool has_headroom(Resource resource) const;

@@ -2,6 +2,7 @@
 
 #include <charconv>
 
+#include "base/format.h"
 #include "base/uuid.h"
 #include "conf/tokens.h"
 
@@ -43,7 +44,7 @@ std::optional<HttpError> Signer::check_cluster(std::string_view parameter, std::
     if (value.starts_with(prefix_)) return std::nullopt;
     return HttpError{
         409, error(Errc::conflict, Reason::wrong_cluster,
-                   "`" + std::string(parameter) + "` is malformed or was issued by a different cluster",
+                   fmt::format("`{}` is malformed or was issued by a different cluster", parameter),
                    "if this cluster was restored from a backup, check which records it has and start over")};
 }
 
@@ -52,12 +53,12 @@ std::optional<HttpError> Signer::verify(std::string_view parameter, const std::s
     if (auto http_error = check_cluster(parameter, signature)) return http_error;
     const std::string expected = sign(subject);
     bool differs = expected.size() != signature.size();
-    // The loop does not stop at the first difference, so that its duration reveals no digits.
+    // Compare in constant time, so that the duration does not reveal any digits.
     for (size_t i = 0; i < expected.size() && i < signature.size(); ++i)
         differs |= expected[i] != signature[i];
     if (!differs) return std::nullopt;
-    return HttpError{
-        403, error(Errc::denied, "`" + std::string(parameter) + "` was not issued for this producer")};
+    return HttpError{403,
+                     error(Errc::denied, fmt::format("`{}` was not issued for this producer", parameter))};
 }
 
 std::string Signer::make_key(uint64_t producer) const { return sign(key_subject(producer)); }

@@ -9,10 +9,11 @@
 
 namespace raftd::gateway {
 
-/// Returns the first eight digits of the cluster's ID. Keys, event IDs and the Raftd-Cluster header contain
-/// them, because a restored cluster has other records at the same LSNs.
+/// Returns the first eight hex digits of the cluster's ID. Producer keys, event IDs and the Raftd-Cluster
+/// header contain these digits, because a restored cluster may have different records at the same LSNs.
 std::string short_cluster_id(const ClusterId& cluster);
 
+/// Creates and verifies the signed producer keys and append receipts that the gateway gives to HTTP callers.
 class Signer {
 public:
     /// `secret` is empty if the gateway has none.
@@ -21,12 +22,14 @@ public:
 
     /// Returns the first eight digits of the cluster's ID and a hyphen. Every signature starts with them.
     const std::string& prefix() const { return prefix_; }
-    /// Returns a 409 problem if `value`, the value of `parameter`, does not start with prefix().
+    /// Returns a 409 error if `value` does not start with prefix(), and std::nullopt otherwise. `parameter`
+    /// names the value in the message.
     std::optional<HttpError> check_cluster(std::string_view parameter, std::string_view value) const;
 
     /// Returns the value of the `key` parameter for a producer that was opened over HTTP.
     std::string make_key(uint64_t producer) const;
-    /// Returns a problem unless `key` is the producer's key.
+    /// Returns std::nullopt if `key` is the producer's key. Otherwise returns a 409 error if the key is from
+    /// another cluster, or a 403 error.
     std::optional<HttpError> check_key(uint64_t producer, std::string_view key) const;
 
     /// Describes a request without a sequence number whose outcome is partly or entirely unknown.
@@ -38,9 +41,10 @@ public:
         uint64_t committed = 0;      // the number of leading records that are known to be committed
         std::vector<Batch> unknown;  // the batches that follow those records, in order
     };
-    /// Returns the value of the `receipt` parameter.
+    /// Serializes and signs `receipt`. Returns the value for the `receipt` parameter.
     std::string encode(const Receipt& receipt) const;
-    /// Fills `into` from `text`. Returns a problem unless encode() produced `text` for `producer`.
+    /// Verifies `text` and parses it into `into`. Returns an error unless encode() produced `text` for
+    /// `producer`.
     std::optional<HttpError> decode(uint64_t producer, std::string_view text, Receipt& into) const;
 
 private:

@@ -7,12 +7,12 @@ namespace raftd::gateway {
 namespace {
 
 constexpr size_t kFanoutReadRecords = 256;
-constexpr uint64_t kChannelBytes = 1u << 20;  // in each form
-/// The `bytes` parameter allows any number of forms, and each form costs CPU time for every record.
+constexpr uint64_t kChannelBytes = 1u << 20;  // per channel
+/// The `bytes` parameter allows any number of formats, and each format costs CPU time for every record.
 constexpr size_t kTruncatingChannelsMax = 4;
-constexpr uint64_t kFanoutReadBytes = 256u << 10;  // at once
-/// To wake up a reader is what costs. So the more there are, the more records each of them gets at once:
-/// 1,000 readers wait up to 100 ms.
+constexpr uint64_t kFanoutReadBytes = 256u << 10;  // per call to run()
+/// Waking readers is the main cost, so records are batched for longer as the number of readers grows. With
+/// 1,000 readers, a record waits up to 100 ms.
 constexpr Duration kDelayPerReader = microseconds(100);
 
 }  // namespace
@@ -117,7 +117,8 @@ bool TailFanout::run(Instant now) {
     for (const auto& entry : channels_) readers += entry.use_count();
     const Duration delay = kDelayPerReader * readers;
     next_read_at_ = now + delay;
-    // What nobody will look at before then needn't come one by one. Not for each new reader.
+    // Have the member batch records for the same delay. That requires reopening the tail, so do it only when
+    // the delay has doubled or halved.
     const auto batch_delay_ms = static_cast<uint32_t>(delay.ns / milliseconds(1).ns);
     if (batch_delay_ms / 2 > batch_delay_ms_ || batch_delay_ms < batch_delay_ms_ / 2) {
         const Lsn next = tail.next_lsn();

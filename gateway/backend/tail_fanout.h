@@ -1,6 +1,6 @@
-// The newest records for all who follow the log at its end: read once, and written out once for all who want
-// them in the same form. A reader joins once it has caught up by a tail of its own. One that falls behind
-// needs such a tail again. Single-threaded.
+// Distributes new records to all readers that follow the end of the log. Each record is fetched from the
+// cluster once and encoded once per output format. A reader catches up through its own tail before it
+// subscribes, and opens its own tail again if it falls behind. Single-threaded.
 #pragma once
 
 #include <deque>
@@ -14,20 +14,21 @@
 
 namespace raftd::gateway {
 
-/// How records are written out, one behind the other.
+/// Describes how records are encoded in a response body.
 struct RecordFormat {
     enum class Kind : uint8_t { framed, json_lines, event_stream, none };
     Kind kind = Kind::json_lines;
-    view::Framing framing = view::Framing::lines;                 // of framed ones
-    view::DataEncoding encoding = view::DataEncoding::automatic;  // in JSON
-    uint64_t bytes_max = UINT64_MAX;                              // of a record, in JSON
-    std::string id_prefix = {};                                   // of events
+    view::Framing framing = view::Framing::lines;                 // for Kind::framed
+    view::DataEncoding encoding = view::DataEncoding::automatic;  // of the record data in JSON
+    uint64_t bytes_max = UINT64_MAX;                              // JSON truncates records to this size
+    std::string id_prefix = {};                                   // starts each ID in an event stream
 
     /// Appends the encoded record to `text`. `id_suffix` follows the LSN in the ID of an event.
     void encode(std::string& text, const client::Record& record, std::string_view id_suffix = {}) const;
     bool operator==(const RecordFormat&) const = default;
 };
 
+/// Shares one tail of the log among all readers that have caught up, with one Channel per RecordFormat.
 class TailFanout {
 public:
     class Channel;
@@ -35,14 +36,15 @@ public:
     /// All channels together use at most about `bytes_max` of memory.
     TailFanout(client::Session& session, uint64_t bytes_max) : session_(session), bytes_max_(bytes_max) {}
 
-    /// Returns the channel for a reader that needs the records from `next` on and has seen the log end before
-    /// `end`. Returns null if the reader must catch up first or if there are too many channels. A channel
-    /// with Shape::none keeps no records: it stops serving `next` when that record arrives, which wakes the
-    /// reader.
+    /// Returns the channel for a reader that needs the records starting at `next`. `end` is the log sequence
+    /// number (LSN) after the last record that the reader knows to exist. Returns null if the reader must
+    /// catch up first or if there are too many channels. A channel of Kind::none keeps no records: it stops
+    /// serving `next` when that record arrives, which wakes the reader.
     std::shared_ptr<Channel> subscribe(const RecordFormat& format, Lsn next, Lsn end);
-    /// Once a turn. True: there are new records.
+    /// Reads new records into the channels. Call this in each turn. Returns true if the subscribers need to
+    /// run, because records arrived or the channels were closed.
     bool run(Instant now);
-    /// When it wants the next turn, whatever happens.
+    /// Returns the time at which run() must be called even if no event arrives, or kNever.
     Instant deadline() const;
 
 private:
@@ -51,23 +53,25 @@ private:
 
     client::Session& session_;
     const uint64_t bytes_max_;
-    std::vector<std::weak_ptr<Channel>> channels_;  // one for each form that somebody reads
-    std::optional<client::TailId> tail_;            // while there are any
-    uint32_t batch_delay_ms_ = 0;                   // its member gathers records for so long
+    std::vector<std::weak_ptr<Channel>> channels_;  // one per format in use
+    std::optional<client::TailId> tail_;            // open while there are channels
+    uint32_t batch_delay_ms_ = 0;                   // how long the member batches records for tail_
     Instant next_read_at_ = kDistantPast;
 };
 
-/// The newest records in one form.
+/// A bounded buffer of the newest records, encoded in one format.
 class TailFanout::Channel {
 public:
     Channel(RecordFormat format, Lsn first) : format_(std::move(format)), first_lsn_(raw(first)) {}
 
-    /// False: it has no longer, or will never have, what a reader needs that has all before `next`.
+    /// Returns true if the record at `next` is buffered or will be. Returns false if the record is older than
+    /// the buffer or the channel is closed.
     bool can_serve(Lsn next) const { return !is_closed_ && raw(next) >= first_lsn_; }
-    /// There is something new for it. Requires: serves(next).
+    /// Returns true if the record at `next` has arrived. Requires can_serve(next).
     bool has_record(Lsn next) const { return raw(next) < first_lsn_ + end_offsets_.size(); }
-    /// Whole records from `next` on, which then is the one behind them; one, or what fits `bytes_max`. The
-    /// view holds until the next turn. Requires: has(next).
+    /// Returns as many complete encoded records starting at `next` as fit in `bytes_max`, but at least one,
+    /// and advances `next` past them. The view is valid until the next call to TailFanout::run(). Requires
+    /// has_record(next).
     std::string_view read(Lsn& next, size_t bytes_max);
 
 private:
@@ -76,9 +80,9 @@ private:
 
     const RecordFormat format_;
     uint64_t first_lsn_;                // LSN of the first record that is kept
-    std::string buffer_;                // of the records kept
-    std::deque<uint64_t> end_offsets_;  // of each of them, counted from the first that there was
-    uint64_t dropped_bytes_ = 0;        // bytes before text_, counted so
+    std::string buffer_;                // the encoded records
+    std::deque<uint64_t> end_offsets_;  // where each record ends, counting dropped_bytes_
+    uint64_t dropped_bytes_ = 0;        // bytes removed from the front of buffer_ so far
     bool is_closed_ = false;
 };
 

@@ -5,6 +5,7 @@
 #include <algorithm>
 #include <deque>
 
+#include "base/format.h"
 #include "gateway/backend/append_queue.h"
 #include "gateway/http/request_handler.h"
 #include "view/errors.h"
@@ -19,14 +20,14 @@ using client::Refusal;
 using client::SequencedAppender;
 using view::Framing;
 
-/// Of one request: so many batches may be without outcome before more of its body is read.
+/// A request stops reading its body while this many of its batches are in flight.
 constexpr size_t kRequestBatchesMax = 16;
 /// A body up to this size is read even if the gateway is backlogged.
 constexpr uint64_t kSmallBodyBytes = 64u << 10;
-/// A series that a busy cluster keeps refusing is given up after this long without a commit.
+/// A series that a busy cluster keeps refusing fails after this long without a commit.
 constexpr Duration kBusyTimeout = seconds(300);
 
-/// Records on their way into a batch; the reader's buffer is used again.
+/// Accumulates copies of the records for one batch, because the splitter reuses its buffer.
 struct BatchBuilder {
     std::string bytes;
     std::vector<size_t> end_offsets;
@@ -41,8 +42,10 @@ struct BatchBuilder {
     client::Batch build() const {
         std::vector<ByteView> records;
         size_t start = 0;
-        for (size_t end : end_offsets)
-            records.push_back(as_bytes(std::string_view(bytes).substr(start, end - start))), start = end;
+        for (size_t end : end_offsets) {
+            records.push_back(as_bytes(std::string_view(bytes).substr(start, end - start)));
+            start = end;
+        }
         return client::Batch::encode(records);
     }
 };
@@ -63,11 +66,21 @@ HttpError to_append_error(const AppendResult& result) {
         http_error.number_fields.emplace_back(name, raw(result.observed));
     };
     switch (result.refusal) {
-        case Refusal::busy: http_error.status = 429, http_error.error.reason = Reason::busy; break;
-        case Refusal::disk_full: http_error.status = 507, http_error.error.reason = Reason::disk_full; break;
-        case Refusal::too_large: http_error.status = 413, http_error.error.reason = Reason::too_large; break;
+        case Refusal::busy:
+            http_error.status = 429;
+            http_error.error.reason = Reason::busy;
+            break;
+        case Refusal::disk_full:
+            http_error.status = 507;
+            http_error.error.reason = Reason::disk_full;
+            break;
+        case Refusal::too_large:
+            http_error.status = 413;
+            http_error.error.reason = Reason::too_large;
+            break;
         case Refusal::condition:
-            http_error.status = 412, add_observed(Reason::condition_failed, "next_lsn");
+            http_error.status = 412;
+            add_observed(Reason::condition_failed, "next_lsn");
             break;
         case Refusal::fenced: add_observed(Reason::fenced, "epoch"); break;
         case Refusal::out_of_order: add_observed(Reason::out_of_order, "last_sequence"); break;
@@ -105,10 +118,10 @@ public:
         if (producer_params != 0)
             batch_id_ = {parsed.number("producer"), static_cast<uint32_t>(parsed.number("epoch")),
                          parsed.number("sequence")};
-        // It would be an empty record, which hardly anybody means who sends no body.
+        // A request without a body would append an empty record, which is rarely intended.
         if (body_bytes_ && request.header("content-length").empty())
-            error_ = HttpError{
-                411, error(Errc::bad_input, "there is no body", "Content-Length: 0 appends an empty record")};
+            error_ = HttpError{411, error(Errc::bad_input, "the request has no body",
+                                          "send Content-Length: 0 to append an empty record")};
     }
     ~AppendHandler() override {
         for (const Submitted& submitted : in_flight_) context_.append_queue.abandon(submitted.ticket);
@@ -128,9 +141,9 @@ public:
         if (!status && !error_) error_ = input_error(status.error());
         is_body_complete_ = chunk.is_last;
         if (is_body_complete_ && batch_id_ && builder_.end_offsets.empty() && !error_)
-            error_ = HttpError{
-                400, error(Errc::bad_input, "a batch with a sequence needs a record",
-                           "send nothing for an empty input, and use the sequence for the next one")};
+            error_ =
+                HttpError{400, error(Errc::bad_input, "an append with `sequence` needs at least one record",
+                                     "skip empty batches, and use the sequence number for the next batch")};
         if (is_body_complete_ && expected_lsn_ != 0 && builder_.end_offsets.empty() && !error_)
             error_ = HttpError{
                 400, error(Errc::bad_input, "an append with `expect_lsn` needs at least one record")};
@@ -225,7 +238,7 @@ private:
         }
     }
 
-    /// Requests the next piece of the body, unless backpressure applies.
+    /// Requests the next chunk of the body, unless backpressure applies.
     void read_more() {
         if (!needs_read_ || !unsubmitted_.empty() || in_flight_.size() >= kRequestBatchesMax) return;
         if (context_.append_queue.is_backlogged() && body_bytes_.value_or(UINT64_MAX) > kSmallBodyBytes)
@@ -234,7 +247,8 @@ private:
         context_.http.read_body(id_);
     }
 
-    /// How large a record may be, a gate that was just started learns from the first member that answers.
+    /// Starts processing the body once the cluster's size limits are known. A new gateway learns the limits
+    /// from the first member that responds. Returns false if the request has to keep waiting.
     bool try_start(Instant now) {
         const client::Limits* limits = context_.append_queue.limits();
         if (limits == nullptr) {
@@ -256,12 +270,12 @@ private:
     HttpError record_too_large_error(uint64_t bytes) const {
         return HttpError{
             413, error(Errc::bad_input, Reason::too_large,
-                       "a record of " + std::to_string(bytes) + " bytes is over the limit of " +
-                           std::to_string(record_bytes_max_),
-                       "record_bytes_max under [log] in each member's raftd.toml allows more, up to 16MiB")};
+                       fmt::format("a record of {} bytes is over the limit of {}", bytes, record_bytes_max_),
+                       "raise record_bytes_max under [log] in each member's raftd.toml, up to 16MiB")};
     }
 
-    /// Which record it is, and whether it is too long or cut off.
+    /// Returns the error for a record that is too large or truncated, including the record's number in the
+    /// body.
     HttpError input_error(const Error& cause) const {
         const bool too_long = cause.reason == Reason::too_large;
         if (is_single_record_ && too_long) return record_too_large_error(record_bytes_max_ + 1);
@@ -284,9 +298,9 @@ private:
             if (!builder_.end_offsets.empty() && builder_.body_bytes_with(record) > batch_bytes_max_) {
                 if (is_atomic_) {
                     error_ = HttpError{413, error(Errc::bad_input, Reason::too_large,
-                                                  "the records do not fit in one batch of " +
-                                                      std::to_string(batch_bytes_max_) +
-                                                      " bytes, which includes 4 bytes per record",
+                                                  fmt::format("the records do not fit in one batch of {} "
+                                                              "bytes, which includes 4 bytes per record",
+                                                              batch_bytes_max_),
                                                   "send fewer records per request")};
                     return;
                 }
@@ -316,7 +330,7 @@ private:
     }
 
     view::Json result_json() const {
-        const bool has_lsn = first_lsn_ != Lsn{};  // of a repetition, only the fate may be remembered
+        const bool has_lsn = first_lsn_ != Lsn{};  // the cluster may have forgotten a duplicate's LSN
         view::Json json = view::Json::object();
         json.add("first_lsn", has_lsn ? std::optional(raw(first_lsn_)) : std::nullopt)
             .add("last_lsn", has_lsn ? std::optional(raw(last_lsn_)) : std::nullopt)
@@ -333,12 +347,12 @@ private:
     HttpError unknown_outcome_error(const Error& cause) {
         HttpError http_error{424,
                              error(Errc::unknown, "the outcome of the append is unknown: " + cause.message)};
-        const std::string producer = std::to_string(receipt_.producer);
+        const uint64_t producer = receipt_.producer;
         if (batch_id_) {
             http_error.status = 504;  // The sequence number makes a retry safe.
             http_error.number_fields = {{"producer", batch_id_->producer}, {"sequence", batch_id_->sequence}};
-            http_error.resolve_request = "POST /v1/producers?id=" + producer +
-                                         "&epoch=" + std::to_string(batch_id_->epoch) + "&key=" + key_;
+            http_error.resolve_request =
+                fmt::format("POST /v1/producers?id={}&epoch={}&key={}", producer, batch_id_->epoch, key_);
             http_error.error.hint =
                 "repeat the request; or send the request in `resolve`, compare `last_sequence`, and continue "
                 "with the new `epoch`";
@@ -348,8 +362,8 @@ private:
         uint64_t records = 0;
         for (const auto& batch : receipt_.unknown) records += batch.count;
         http_error.number_fields = {{"unknown", records}};
-        http_error.resolve_request =
-            "GET /v1/producers/" + producer + "?receipt=" + context_.append_queue.signer()->encode(receipt_);
+        http_error.resolve_request = fmt::format("GET /v1/producers/{}?receipt={}", producer,
+                                                 context_.append_queue.signer()->encode(receipt_));
         http_error.error.hint = "the request in `resolve` returns how many records were committed";
         return http_error;
     }
@@ -357,8 +371,7 @@ private:
     bool finish_with_error() {
         HttpError http_error = receipt_.unknown.empty() ? *error_ : unknown_outcome_error(error_->error);
         if (record_count_ > 0) {
-            http_error.error.message +=
-                "; the first " + std::to_string(record_count_) + " records are committed";
+            http_error.error.message += fmt::format("; the first {} records are committed", record_count_);
             if (last_lsn_ != Lsn{}) http_error.number_fields.emplace_back("last_lsn", raw(last_lsn_));
         }
         if (record_count_ > 0 && receipt_.unknown.empty()) {
@@ -375,18 +388,18 @@ private:
     const std::string caller_;
     const Framing framing_;
     const bool is_single_record_;               // the body is one record
-    const std::optional<uint64_t> body_bytes_;  // nothing: it comes as it is made
-    uint64_t expected_lsn_;                     // of the first record; 0: any
+    const std::optional<uint64_t> body_bytes_;  // std::nullopt for a chunked body
+    uint64_t expected_lsn_;                     // of the first record; 0 means no condition
     const bool is_conditional_ = expected_lsn_ != 0;
     const std::string key_;
     const bool is_atomic_;          // the body must not be split into several batches
-    const Instant start_deadline_;  // the cluster's limits must be known
+    const Instant start_deadline_;  // for learning the cluster's limits
     Instant progress_at_;           // the start of the request or its latest commit
     uint64_t record_bytes_max_ = 0, batch_bytes_max_ = 0;
     std::optional<view::RecordSplitter> splitter_;
     std::optional<SequencedAppender::BatchId> batch_id_;
     BatchBuilder builder_;
-    std::deque<client::Batch> unsubmitted_;  // not submitted yet
+    std::deque<client::Batch> unsubmitted_;
     std::deque<Submitted> in_flight_;
     std::shared_ptr<client::BatchSeries> series_;  // null if the request is a single batch
     std::optional<Failure> failure_;
@@ -396,7 +409,7 @@ private:
     // Committed so far:
     Lsn first_lsn_{}, last_lsn_{};
     uint64_t record_count_ = 0, batch_count_ = 0, timestamp_ms_ = 0;
-    uint32_t lsn_ranges_ = 0;  // of LSNs without another's in between
+    uint32_t lsn_ranges_ = 0;  // the number of contiguous LSN ranges
     Term term_{};
     bool is_duplicate_ = false;
 };

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "base/format.h"
 #include "conf/units.h"
 
 namespace raftd::gateway {
@@ -9,7 +10,7 @@ namespace {
 
 constexpr std::string_view kSchemeSeparator = "://";
 
-/// `HOST:PORT` or `HOST` without its port and in lower case; brackets stay.
+/// Returns the host of `HOST:PORT` or `HOST` in lower case. Keeps the brackets of an IPv6 address.
 std::string extract_host(std::string_view authority) {
     const size_t bracket = authority.rfind(']');
     const size_t colon = authority.rfind(':');
@@ -22,7 +23,7 @@ std::optional<HttpError> check_host_header(const io::HttpRequest& request) {
     const auto host_headers = std::count_if(request.headers.begin(), request.headers.end(),
                                             [](const auto& field) { return field.first == "host"; });
     if (host_headers == 1) return std::nullopt;
-    return HttpError{400, error(Errc::bad_input, "a request names its Host once")};
+    return HttpError{400, error(Errc::bad_input, "the request must have exactly one Host header")};
 }
 
 std::string_view extract_authority(std::string_view url) {
@@ -38,23 +39,26 @@ bool is_allowed_host(const std::string& host, std::span<const std::string> hosts
 }
 
 HttpError unauthenticated_error(std::string message) {
-    return {401,
-            error(Errc::denied, std::move(message),
-                  "show a client's certificate, or `Authorization: Bearer TOKEN`; raftctl tls token NAME "
-                  "--rights read makes a token")};
+    return {401, error(Errc::denied, std::move(message),
+                       "present a client certificate or send `Authorization: Bearer TOKEN`; raftctl tls "
+                       "token NAME --rights read creates a token")};
 }
 
-/// Whether a page elsewhere has sent this. Browsers show certificates by themselves, so a certificate doesn't
-/// say that its owner wants this. No page elsewhere can send a token.
+/// Returns true if a page from another origin sent the request. Browsers present client certificates
+/// automatically, so a certificate does not prove that its owner intended the request. Browsers never add a
+/// token automatically.
 bool is_cross_origin(const io::HttpRequest& request) {
     const std::string_view site = request.header("sec-fetch-site"), origin = request.header("origin");
     if (!site.empty() && site != "same-origin" && site != "none") return true;
     return !origin.empty() && extract_authority(origin) != request.header("host");
 }
 
-/// Members know the gate, not its visitors. Where they would let the gate change a cursor that holds records
-/// back, the gate does what they would do with the visitor: only the reader that the cursor is named after
-/// may move it on. Which cursors hold may change at any moment, so it is the same for all.
+/// Returns the permission that `caller` needs for the request.
+///
+/// Members authorize the gateway, not its callers. If the members would let the gateway change a cursor with
+/// a hold, the gateway must enforce their rule itself: only an admin may change the cursor, except that the
+/// consumer with the cursor's name may advance it. A cursor can gain a hold at any moment, so the gateway
+/// applies this rule to all cursors.
 Permission required_permission(const ParsedRequest& parsed, const Principal& self,
                                const std::string& caller) {
     const Operation operation = parsed.route->operation;
@@ -66,20 +70,21 @@ Permission required_permission(const ParsedRequest& parsed, const Principal& sel
     return gateway_can_change && !advances_own_cursor ? Permission::admin : *parsed.route->permission;
 }
 
-/// Nothing: `token` is one of those that the gate knows.
+/// Looks up the bearer token in an Authorization header. Sets `token` and returns std::nullopt if the token
+/// is valid.
 std::optional<HttpError> authenticate_token(const AuthConfig& auth, std::string_view header,
                                             conf::Token& token) {
     constexpr std::string_view kBearer = "bearer ";
     if (to_lower(header.substr(0, kBearer.size())) != kBearer)
-        return unauthenticated_error("`Authorization` isn't `Bearer TOKEN`");
+        return unauthenticated_error("invalid Authorization header: expected `Bearer TOKEN`");
     if (!auth.tokens) {
-        HttpError http_error{503, error(Errc::unavailable, "this gate can't read its file of tokens",
-                                        "raftgate.log says why; certificates still work")};
+        HttpError http_error{503, error(Errc::unavailable, "the gateway cannot read its token file",
+                                        "see raftgate.log for the cause; client certificates still work")};
         http_error.retry_after_s = 1;
         return http_error;
     }
     const conf::Token* match = conf::find_token(*auth.tokens, header.substr(kBearer.size()));
-    if (match == nullptr) return unauthenticated_error("this token isn't known here, or was revoked");
+    if (match == nullptr) return unauthenticated_error("the token is unknown or was revoked");
     token = *match;
     return std::nullopt;
 }
@@ -96,24 +101,28 @@ std::optional<HttpError> authorize(const AuthConfig& auth, const io::HttpRequest
         if (auto http_error = authenticate_token(auth, header, token)) return http_error;
         principal = {auth.self.cluster, NodeId{}, token.permissions, token.name};
     } else if (!request.principal) {
-        return unauthenticated_error("this gate wants to know who asks");
+        return unauthenticated_error("authentication required");
     } else if (is_cross_origin(request)) {
-        return HttpError{403, error(Errc::denied, "a page elsewhere may not use your certificate",
-                                    "open this gate's own page, or send a token")};
+        return HttpError{
+            403, error(Errc::denied, "cross-origin requests cannot authenticate with a client certificate",
+                       "use the gateway's own dashboard, or send a token")};
     } else {
         principal = *request.principal;
     }
     const Permission needed = required_permission(parsed, auth.self, principal.name);
     const std::string permission_name(name_of(needed));
     if (!has_permission(principal.permissions, needed))
-        return HttpError{403, permission_error(principal, needed,
-                                               "raftctl tls token NAME --rights " + permission_name +
-                                                   " makes a token that may")};
+        return HttpError{
+            403, permission_error(
+                     principal, needed,
+                     fmt::format("raftctl tls token NAME --rights {} creates a token with this permission",
+                                 permission_name))};
     if (!has_permission(auth.self.permissions, needed))
-        return HttpError{403, error(Errc::denied,
-                                    "this gate itself may only " + text_of(auth.self.permissions) +
-                                        ": this needs the right " + permission_name,
-                                    "raftctl tls gate " + auth.self.name + " --rights " + permission_name)};
+        return HttpError{
+            403, error(Errc::denied,
+                       fmt::format("the gateway's own certificate lacks the {} permission; it has only {}",
+                                   permission_name, text_of(auth.self.permissions)),
+                       fmt::format("raftctl tls gate {} --rights {}", auth.self.name, permission_name))};
     parsed.permissions = principal.permissions;
     parsed.caller = principal.name;
     return std::nullopt;
@@ -151,22 +160,24 @@ std::optional<HttpError> check_host_and_origin(const io::HttpRequest& request,
         target.starts_with('/') ? request.header("host") : extract_authority(target);
     const std::string host = extract_host(authority);
     if (!conf::is_loopback(host + ":1") && !is_allowed_host(host, hosts))
-        return HttpError{421, error(Errc::denied, "this is no gate of `" + host.substr(0, 200) + "`",
-                                    "add the name to `hosts` in gateway.toml, or pass --host NAME")};
+        return HttpError{421,
+                         error(Errc::denied, fmt::format("the host `{}` is not allowed", host.substr(0, 200)),
+                               "add the name to `hosts` in gateway.toml, or pass --host NAME")};
     const std::string_view origin = request.header("origin");
     if (is_allowed_origin(origin, hosts, origins)) return std::nullopt;
-    // A picture or a link of a page elsewhere is a GET without an origin. To ask what became of a batch may
-    // end its producer.
+    // An image or a link on another site causes a GET without an Origin header. A producer query is not a
+    // safe GET, because resolving a batch can fence its producer.
     const std::string_view site = request.header("sec-fetch-site");
     const bool is_producer_query = target.find("/v1/producers/") != std::string_view::npos;
     if (is_producer_query && !site.empty() && site != "same-origin" && site != "none")
-        return HttpError{403, error(Errc::denied, "a page elsewhere may not ask about producers")};
+        return HttpError{403, error(Errc::denied, "cross-origin producer queries are not allowed")};
     if ((request.method == "GET" && !is_producer_query) || origin.empty()) return std::nullopt;
     const std::string_view origin_authority = extract_authority(origin);
     if (!origin_authority.empty() && origin_authority == authority) return std::nullopt;
     return HttpError{
-        403, error(Errc::denied, "a page of " + std::string(origin.substr(0, 200)) + " may not write here",
-                   "add the origin to `origins` in gateway.toml")};
+        403,
+        error(Errc::denied, fmt::format("cross-origin writes from {} are not allowed", origin.substr(0, 200)),
+              "add the origin to `origins` in gateway.toml")};
 }
 
 }  // namespace raftd::gateway

@@ -1,6 +1,9 @@
-// Who may come in, and for what. On loopback everybody may do everything, except pages from elsewhere: a
-// browser runs their scripts, and these can reach this machine, too. Their requests name the page's host, or
-// the page as their origin. With TLS, a visitor is known by a client's certificate or by a token.
+// Authenticates and authorizes HTTP requests.
+//
+// With TLS, a caller authenticates with a client certificate or a bearer token. Without TLS, the gateway
+// listens only on loopback and grants all permissions. Scripts on other websites can reach loopback through a
+// browser, so the gateway checks the Host header (against DNS rebinding) and the Origin header (against
+// cross-site request forgery).
 #pragma once
 
 #include <span>
@@ -11,8 +14,9 @@
 
 namespace raftd::gateway {
 
-/// Without TLS. `hosts`: names by which a proxy may ask, besides those of this machine. Nothing: it may come
-/// in.
+/// Checks the Host and Origin headers of a request to a gateway without TLS. `hosts` lists the host names
+/// that are accepted in addition to loopback names, and `origins` lists the other origins that may write.
+/// Returns std::nullopt if the request is allowed, and an error with status 400, 403 or 421 otherwise.
 std::optional<HttpError> check_host_and_origin(const io::HttpRequest& request,
                                                std::span<const std::string> hosts,
                                                std::span<const std::string> origins = {});
@@ -21,19 +25,25 @@ std::optional<HttpError> check_host_and_origin(const io::HttpRequest& request,
 bool is_allowed_origin(std::string_view origin, std::span<const std::string> hosts,
                        std::span<const std::string> origins);
 
+/// The identity and the tokens with which a gateway that uses TLS authorizes requests.
 struct AuthConfig {
-    Principal self;  // the gate: members know no visitor, and do what the gate's own certificate allows
-    Result<conf::Tokens> tokens = conf::Tokens();  // an error: they can't be read, and let in nobody
+    /// The gateway's own identity. Members see only this identity, so its permissions limit every caller.
+    Principal self;
+    /// The valid bearer tokens. If this is an error, the file is unreadable and no token is accepted.
+    Result<conf::Tokens> tokens = conf::Tokens();
 };
-/// With TLS. Nothing: it may make that call, whose rights are filled in. `token`: by which it came in; empty:
-/// by its certificate, or the call is open to everybody.
+/// Authenticates the caller of a gateway that uses TLS, and checks that both the caller and the gateway have
+/// the permission that the route requires. Returns an error if the request is rejected. Otherwise returns
+/// std::nullopt and fills in parsed.permissions and parsed.caller. Sets `token` only if the caller
+/// authenticated with a bearer token.
 std::optional<HttpError> authorize(const AuthConfig& auth, const io::HttpRequest& request,
                                    ParsedRequest& parsed, conf::Token& token);
 
 /// Returns `text` with A to Z converted to lower case.
 std::string to_lower(std::string_view text);
 
-/// Path and query of a target that may name its host, too: `http://HOST/PATH`, as a proxy is asked.
+/// Returns the path and query of a request target. Removes the scheme and host from a target in absolute form
+/// (`http://HOST/PATH`), which clients send to proxies.
 std::string_view strip_authority(std::string_view target);
 
 }  // namespace raftd::gateway

@@ -1,4 +1,6 @@
-// Cursors and producers: questions to the leader, each with its own call, and the answer as a document.
+// Serves the cursor, producer and retention routes by forwarding each request to the leader and converting
+// the response to JSON.
+#include "base/format.h"
 #include "conf/units.h"
 #include "gateway/backend/append_queue.h"
 #include "gateway/backend/quotas.h"
@@ -112,7 +114,7 @@ public:
         if (!response) {
             const auto last_error = leader_call_.last_error();
             leader_call_.cancel();
-            const Error cause = last_error ? *last_error : error(Errc::unavailable, "no leader answered");
+            const Error cause = last_error ? *last_error : error(Errc::unavailable, "no leader responded");
             if (is_in_doubt()) return respond_unknown(cause);
             return respond_error(
                 gateway::to_http_error(wrap_error(cause, Errc::unavailable, cause.message, cause.hint)));
@@ -132,7 +134,8 @@ public:
         }
     }
     Instant deadline() const override { return deadline_; }
-    /// A change is dropped instead, because retrying it could overwrite the client's next change.
+    /// Keeps only a query running. A change is dropped, because retrying it could overwrite the client's next
+    /// change.
     bool detach() override {
         is_detached_ = true;
         return leader_call_.is_active() && request_.route->method == "GET";
@@ -173,7 +176,8 @@ private:
         return std::nullopt;
     }
 
-    /// Sends `request` with the caller's precondition. Without one, the call obtains its own.
+    /// Sends `request` with the caller's precondition. If the caller passed none, the LeaderCall obtains a
+    /// precondition itself.
     std::optional<HttpError> start_change(pb::Request request) {
         const std::string precondition = request_.text("precondition");
         if (precondition == "new") {
@@ -284,27 +288,29 @@ private:
             error(Errc::conflict, refusal.superseded() ? Reason::superseded : Reason::precondition_expired,
                   message, "repeat the request with the value of `precondition`")};
         http_error.string_fields.emplace_back(
-            "precondition", signer_->prefix() + std::to_string(refusal.precondition().term()) + "." +
-                                std::to_string(refusal.precondition().serial()));
+            "precondition", fmt::format("{}{}.{}", signer_->prefix(), refusal.precondition().term(),
+                                        refusal.precondition().serial()));
         return respond_error(http_error);
     }
 
-    /// An attempt of this very request may have raised the epoch: then the client hears of a doubt, as it
-    /// would if the answer had been lost on the way to it.
+    /// Reports that the producer was fenced. If a lost attempt of this same request may have raised the
+    /// epoch, reports an unknown outcome instead, as if the response to the client had been lost.
     bool respond_fenced(const client::ProducerInfo& info) {
         HttpError http_error = gateway::to_http_error(
-            error(Errc::conflict, "producer " + std::to_string(info.id) + " was opened again: its epoch is " +
-                                      std::to_string(info.epoch)));
+            error(Errc::conflict,
+                  fmt::format("producer {} was reopened and now has epoch {}", info.id, info.epoch)));
         if (is_in_doubt()) return respond_unknown(http_error.error);
         http_error.error.reason = Reason::fenced;
         http_error.number_fields = {{"epoch", info.epoch}, {"last_sequence", info.last_sequence}};
         return respond_error(http_error);
     }
 
-    /// A place in the log that isn't there has the status that it has for readers.
+    /// Handles a refusal from the leader. A cursor position outside the log gets the same status as a read of
+    /// that position. Returns false if a follow-up request to the leader is needed.
     bool handle_refusal(const Error& cause) {
         HttpError http_error = gateway::to_http_error(cause);
-        // The leader's message names the gateway, but granting the gateway more would not help this caller.
+        // The leader's message names the gateway, but more permissions for the gateway would not help this
+        // caller.
         if (cause.code == Errc::denied && request_.route->permission == Permission::read &&
             !request_.permissions.admin)
             http_error.error =
@@ -331,13 +337,14 @@ private:
         if (response.retention && !response.retention->cursors().empty())
             return respond_with_cluster(to_json(response.retention->cursors(0)));
         return respond_error(gateway::to_http_error(
-            error(Errc::not_found, "there is no cursor " + request_.path_param, "GET /v1/cursors")));
+            error(Errc::not_found, fmt::format("cursor {} does not exist", request_.path_param),
+                  "GET /v1/cursors lists all cursors")));
     }
 
     bool respond_retention(const LeaderResponse& response) {
         if (!response.retention)
             return respond_error(
-                gateway::to_http_error(error(Errc::failed, "the leader gave another answer")));
+                gateway::to_http_error(error(Errc::failed, "unexpected response from the leader")));
         const pb::RetentionInfo& state = *response.retention;
         return respond_with_cluster(view::Json::object()
                                         .add("bytes", view::null_if_empty(state.bytes()))
@@ -379,24 +386,25 @@ private:
             leader_call_.start(client::query_producer_request(request_.path_param, 0, 0));
             return false;
         }
-        // Other programs may have given a producer a name of digits. Of a batch that would say something
-        // about the wrong one.
+        // Other clients can give a producer an all-digit name. Reporting a batch of that producer when the
+        // caller meant an ID would describe the wrong producer.
         if (has_tried_name_ && info.id != 0 && sequence != 0)
             return respond_error(gateway::to_http_error(error(
-                Errc::conflict, "no producer has the id " + request_.path_param + ", but one has that name",
-                "GET /v1/producers/" + std::to_string(info.id) + "?sequence=" + std::to_string(sequence))));
+                Errc::conflict,
+                fmt::format("no producer has the ID {}, but a producer has that name", request_.path_param),
+                fmt::format("GET /v1/producers/{}?sequence={}", info.id, sequence))));
         if (sequence == 0) {
             if (info.id != 0)
                 return request_.has("batches") ? respond_batches(response)
                                                : this->respond_json(to_json(info));
-            return respond_error(
-                gateway::to_http_error(error(Errc::not_found, "there is no producer " + request_.path_param,
-                                             "POST /v1/producers?name=NAME opens one")));
+            return respond_error(gateway::to_http_error(
+                error(Errc::not_found, fmt::format("producer {} does not exist", request_.path_param),
+                      "POST /v1/producers?name=NAME opens a producer")));
         }
         if (info.id == 0 && parse_id(request_.path_param) == 0)
-            return respond_error(
-                gateway::to_http_error(error(Errc::not_found, "there is no producer " + request_.path_param,
-                                             "POST /v1/producers?name=NAME opens one")));
+            return respond_error(gateway::to_http_error(
+                error(Errc::not_found, fmt::format("producer {} does not exist", request_.path_param),
+                      "POST /v1/producers?name=NAME opens a producer")));
         const Resolution resolution = client::resolve_sequence(response, sequence);
         return this->respond_json(view::Json::object()
                                       .add("producer", info.id == 0 ? parse_id(request_.path_param) : info.id)

@@ -1,6 +1,7 @@
 // Rejects headers that would change the meaning of a request if the gateway supported them.
 #include <algorithm>
 
+#include "base/format.h"
 #include "gateway/http/auth.h"
 #include "gateway/http/request_handler.h"
 
@@ -29,7 +30,7 @@ constexpr UnsupportedHeader kUnsupportedHeaders[] = {
     {"if-match", 400, {}, kUseCondition},
     {"if-none-match", 400, {}, kUseCondition},
     {"if-unmodified-since", 400, {}, kUseCondition},
-    {"x-http-method-override", 400, {}, "use the method itself"},
+    {"x-http-method-override", 400, {}, "send the request with the actual HTTP method"},
 };
 
 /// A body whose `Content-Type` contains one of these strings cannot be split at single delimiter bytes.
@@ -44,8 +45,9 @@ bool is_supported_type(const std::string& type, const ParsedRequest& parsed) {
 
 HttpError unsupported_header_error(const std::string& name, const std::string& value, int status,
                                    const char* hint) {
-    return {status, error(Errc::bad_input, Reason::unsupported_header,
-                          "the header `" + name + ": " + value.substr(0, 100) + "` is not supported", hint)};
+    return {status,
+            error(Errc::bad_input, Reason::unsupported_header,
+                  fmt::format("the header `{}: {}` is not supported", name, value.substr(0, 100)), hint)};
 }
 
 }  // namespace

@@ -2,6 +2,8 @@
 
 #include <algorithm>
 
+#include "base/format.h"
+
 namespace raftd::gateway {
 namespace {
 
@@ -9,10 +11,11 @@ namespace {
 constexpr uint64_t kFreeUploadBytes = 4u << 10;
 /// A body up to this size does not queue behind larger bodies.
 constexpr uint64_t kSmallUploadBytes = 128u << 10;
-/// A full-size read occupies the connection's input buffer and the piece that is made from that buffer.
+/// A full-size read occupies both the connection's input buffer and the chunk that is copied from that
+/// buffer.
 constexpr uint64_t kFullReadBytes = 128u << 10;
 constexpr uint64_t kTypicalBatchBytes = 1u << 20;
-/// While another caller waits for its memory, an upload must deliver kStepBytes within each kStepTime.
+/// While another caller is waiting for memory, an upload must deliver kStepBytes within each kStepTime.
 constexpr uint64_t kStepBytes = 128u << 10;
 constexpr Duration kStepTime = seconds(5), kUploadCheckInterval = seconds(1);
 
@@ -51,10 +54,11 @@ std::optional<HttpError> Middleware::admit(io::HttpId id, const std::string& cal
     server_.mark_authenticated(id, caller);
     Quotas::Usage& usage = requests_.at(id).usage.emplace(quotas_, caller);
     if (!usage.try_add(Resource::connections, 1))
-        return quota_error(caller + " has too many requests in progress",
+        return quota_error(fmt::format("{} has too many requests in progress", caller),
                            "caller_connections_max and connections_max");
     if (is_stream && !usage.try_add(Resource::streams, 1))
-        return quota_error(caller + " has too many open streams", "caller_streams_max and connections_max");
+        return quota_error(fmt::format("{} has too many open streams", caller),
+                           "caller_streams_max and connections_max");
     return std::nullopt;
 }
 
@@ -78,7 +82,7 @@ bool Middleware::has_begun(io::HttpId id) const {
 void Middleware::read_body(io::HttpId id) {
     RequestState* request = find(id);
     if (request != nullptr) request->reading_since = clock_.now();
-    // A body of known length is read in small pieces until its memory has been reserved.
+    // A body of known length is read in small chunks until its memory has been reserved.
     if (request == nullptr || !request->usage || (request->body_bytes && request->reserved_bytes == 0))
         return server_.read_body_small(id);
     charge_upload(id);
@@ -146,7 +150,7 @@ bool Middleware::take_event(io::HttpEvent& into) {
     return false;
 }
 
-/// Takes the oldest piece for which there is memory. Callers that hold no memory go first.
+/// Delivers the oldest withheld chunk that fits in memory. Callers that hold no memory have priority.
 bool Middleware::take_withheld(io::HttpEvent& into) {
     for (const bool is_holder : {false, true}) {
         const auto next = std::ranges::find_if(withheld_, [&](const auto& entry) {

@@ -1,6 +1,5 @@
-// Applies the rules that hold for every HTTP request, whichever exchange handles the request: quotas,
-// backpressure on request bodies, CORS headers, and the log of rejections. Exchanges use this io::Http, which
-// wraps the real server. Single-threaded.
+// Applies the rules that are common to all HTTP requests: quotas, backpressure on request bodies, CORS
+// headers, and logging of rejections. Single-threaded.
 #pragma once
 
 #include <map>
@@ -12,31 +11,38 @@
 
 namespace raftd::gateway {
 
-/// Returns true if the response to `request` is to be a stream of server-sent events.
+/// Returns true if `route` supports server-sent events and the Accept header of `request` asks for them.
+/// `route` may be null.
 bool accepts_event_stream(const io::HttpRequest& request, const Route* route);
 
+/// Wraps the HTTP server to enforce quotas, apply backpressure and add CORS headers. Request handlers use
+/// this io::Http instead of the server.
 class Middleware final : public io::Http {
 public:
     Middleware(io::Http& server, io::Clock& clock, Quotas& quotas, RejectionLog& rejections)
         : server_(server), clock_(clock), quotas_(quotas), rejections_(rejections) {}
 
-    /// Registers a request before any response to it. `route` is null if the request matches no route.
+    /// Starts tracking a request. Must be called before responding. `route` is null if the request matches no
+    /// route.
     void open(io::HttpId id, const io::HttpRequest& request, const Route* route, bool is_cors_allowed);
-    /// Sets the event ID with which the client reconnects if its event stream fails before it has begun.
+    /// Sets the event ID that the client reconnects with if its event stream fails before the headers are
+    /// sent.
     void set_retry_id(io::HttpId id, std::string event_id) {
         requests_.at(id).retry_id = std::move(event_id);
     }
-    /// Counts an authenticated request against the quotas of `caller`. Returns a 429 if a quota is exhausted.
+    /// Counts an authenticated request against the quotas of `caller`. Returns a 429 error if a quota is
+    /// exhausted, and std::nullopt otherwise.
     std::optional<HttpError> admit(io::HttpId id, const std::string& caller, bool is_stream);
-    /// Names the exchange whose buffers count as the request's upload bytes.
+    /// Associates `handler` with the request, so that the handler's buffers count against the upload quota.
     void attach(io::HttpId id, const RequestHandler& handler);
-    /// Updates the request's upload bytes after its exchange has handled a piece of the body.
+    /// Updates the request's use of the upload quota. Call this after its handler has processed a body chunk.
     void charge_upload(io::HttpId id);
-    /// Returns true if the response headers have been sent.
+    /// Returns true if the response headers have been sent or the request is no longer open.
     bool has_begun(io::HttpId id) const;
 
-    /// Returns the next event. Withholds a piece of a body until there is memory to process the piece.
-    /// Reports the fault timed_out for a slow upload that holds memory for which another caller is waiting.
+    /// Moves the next event into `into`, or returns false if there is none. Withholds a body chunk until
+    /// there is memory to process the chunk. Reports HttpParseError::timed_out for a slow upload that holds
+    /// memory for which another caller is waiting.
     bool take_event(io::HttpEvent& into) override;
     void read_body(io::HttpId id) override;
     void respond(io::HttpId id, const io::HttpResponse& response_head, std::string body) override;
@@ -52,12 +58,12 @@ private:
         const RequestHandler* handler = nullptr;
         std::string peer, cors_origin, retry_id;
         std::optional<uint64_t> body_bytes;
-        std::optional<Quotas::Usage> usage;    // once the caller is known
+        std::optional<Quotas::Usage> usage;    // set once the caller is known
         uint64_t reserved_bytes = 0;           // upload bytes that are held until the request ends
         uint64_t read_ahead_bytes = 0;         // upload bytes that are held for the pending read
         std::optional<Instant> reading_since;  // set while the gateway waits for the client
-        Duration waited{};                     // for the client, since the last full step of progress
-        uint64_t step_bytes = 0;               // received since the last full step of progress
+        Duration waited{};                     // time spent waiting for the client in the current step
+        uint64_t step_bytes = 0;               // bytes received in the current step (see kStepBytes)
         bool accepts_event_stream = false, has_begun = false;
 
         uint64_t buffered_bytes() const { return handler == nullptr ? 0 : handler->buffered_bytes(); }

@@ -111,7 +111,10 @@ private:
                 if (handle_tail_end(tail, now)) return true;
             } else if (tail.is_caught_up() && (query_.tail.follow || has_begun_)) {
                 if (next_lsn_ == Lsn{}) set_start_without_records(tail, now);
-                if (query_.count != 0) return wait_at_end(tail), false;
+                if (query_.count != 0) {
+                    wait_at_end(tail);
+                    return false;
+                }
             } else {
                 break;
             }
@@ -207,7 +210,7 @@ private:
                                        : "@" + std::to_string(query_.tail.value));
     }
 
-    /// Replaces the tail of a reader that has caught up with a broadcast channel, if possible.
+    /// Replaces the tail of a reader that has caught up with a TailFanout channel, if possible.
     void wait_at_end(const client::TailStream& tail) {
         has_used_slice_ = true;
         log_end_ = Lsn{tail.commit_lsn()} + 1;
@@ -254,8 +257,8 @@ private:
         return !is_blocked();
     }
 
-    /// Sends `text`, which encodes records from next_ on, except for the offset_ bytes that were sent before.
-    /// Returns true once all of the text has been sent.
+    /// Sends `text`, which encodes the records starting at next_lsn_, except for the offset_ bytes that were
+    /// sent before. Returns true once all of the text has been sent.
     bool send_text(std::string_view text, Instant now) {
         while (offset_ < text.size()) {
             if (is_blocked()) return false;
@@ -277,7 +280,8 @@ private:
                                          query_.id_suffix(query_.count) + "\n\n");
     }
 
-    /// JSON parsers skip a space before the next line. The other formats have no room for a heartbeat.
+    /// Sends a comment in an event stream, or a space in JSON lines, which parsers skip. The other formats
+    /// cannot carry a heartbeat.
     void send_heartbeat(Instant now) {
         heartbeat_at_ = now + kHeartbeatInterval;
         if (!query_.tail.follow || query_.record_format.kind == FormatKind::framed || offset_ > 0 ||
@@ -345,20 +349,25 @@ private:
             return true;
         }
         if (has_begun_ && next_lsn_ == Lsn{}) return finish(now);  // `to` was reached before the start time
-        if (has_begun_) return close_tail(), false;  // the member lacks records that are still due
-        // A log without records, and one that has none after the last one asked for, have nothing to show.
+        if (has_begun_) {  // The member lacks records that the response still needs.
+            close_tail();
+            return false;
+        }
+        // Reading an empty log, or starting right after the last record, gives an empty result, not an error.
         const client::TailOptions& options = query_.tail;
         const bool is_next = options.value == raw(tail.nearest_lsn()) + 1 && !query_.is_single;
         const bool is_empty =
             failure && failure->code == Errc::not_found && (options.from != StartPosition::lsn || is_next);
         if (failure && !is_empty) return respond_error(tail_error(*failure, tail));
         if (query_.is_single)
-            return respond_error(gateway::to_http_error(error(Errc::not_found, "there is no such record")));
+            return respond_error(gateway::to_http_error(error(Errc::not_found, "the record does not exist")));
         return finish(now);
     }
 
     HttpError timeout_error() const {
-        if (tail_) return gateway::to_http_error(error(Errc::unavailable, "no member answered in time"));
+        if (tail_)
+            return gateway::to_http_error(
+                error(Errc::unavailable, "timed out waiting for a member to respond"));
         return quota_error("timed out waiting for memory to read records",
                            "caller_buffer_bytes_max and memory_bytes_max");
     }
@@ -373,20 +382,20 @@ private:
         return http_error;
     }
 
-    ReadQuery query_;  // query_.count is the number of records that remain from next_ on
+    ReadQuery query_;  // query_.count is the number of records that remain from next_lsn_ on
     const std::string last_event_id_;
     Quotas::Usage usage_;
     const Instant headers_deadline_;  // for the response headers
 
     Lsn next_lsn_{};                  // the first record that has not been sent completely; 0 until known
-    uint64_t offset_ = 0;             // encoded bytes from next_ on that have been sent
+    uint64_t offset_ = 0;             // encoded bytes from next_lsn_ on that have been sent
     uint64_t last_lsn_ = kUnbounded;  // the last LSN of the range
     Lsn log_end_{};                   // the LSN after the log's last record, when the reader last caught up
     bool has_begun_ = false;
 
     std::optional<client::TailId> tail_;
     uint64_t tail_bytes_ = 0;  // reserved for tail_
-    std::string pending_;      // encoded records from next_ on
+    std::string pending_;      // encoded records from next_lsn_ on
     uint64_t pending_records_ = 0;
     bool is_last_chunk_ = false;   // the record after pending_ is beyond query_.to_ms
     bool has_used_slice_ = false;  // the reader has sent data or caught up since it opened tail_

@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <charconv>
 
+#include "base/format.h"
 #include "conf/units.h"
 #include "gateway/http/middleware.h"
 #include "view/position.h"
@@ -25,7 +26,7 @@ bool consume_number(std::string_view& text, uint64_t& number) {
     return parse_status == std::errc() && number < uint64_t{1} << 53;
 }
 
-/// Removes "-" and an optional number from the front of `text`. Returns false if the text starts otherwise.
+/// Removes "-" and an optional number from the front of `text`. Returns false if the text is malformed.
 bool consume_bound(std::string_view& text, uint64_t& bound) {
     if (!text.starts_with('-')) return false;
     text.remove_prefix(1);
@@ -41,7 +42,8 @@ ReadQuery::ReadQuery(const ParsedRequest& parsed, const io::HttpRequest& request
     if (!format.empty() && format != "jsonl") record_format.kind = FormatKind::framed;
     if (is_event_stream) record_format.kind = FormatKind::event_stream;
     if (is_event_stream && !format.empty() && format != "jsonl")
-        reject("format=" + format + " has no place in a stream of events", "leave out format, or Accept");
+        reject(fmt::format("cannot use format={} with an event stream", format),
+               "remove `format` or the Accept header");
     record_format.framing = format == "nul"      ? Framing::nul
                             : format == "length" ? Framing::length
                             : format == "raw"    ? Framing::raw
@@ -52,7 +54,8 @@ ReadQuery::ReadQuery(const ParsedRequest& parsed, const io::HttpRequest& request
     tail.follow = is_event_stream || parsed.flag("follow");
     tail.linearizable = !parsed.flag("local") && !tail.follow;
     if (parsed.has("max_lag")) {
-        if (!parsed.flag("local") || tail.follow) reject("max_lag is for local reads", "local=true");
+        if (!parsed.flag("local") || tail.follow)
+            reject("`max_lag` applies only to local reads without `follow`", "pass local=true");
         tail.max_lag_ms = static_cast<uint32_t>(conf::parse_duration(parsed.text("max_lag"))->ns / 1'000'000);
     }
     if (parsed.has("bytes")) record_format.bytes_max = parsed.number("bytes");
@@ -69,7 +72,7 @@ void ReadQuery::set_single(const std::string& text) {
     uint64_t lsn = 0;
     const auto [end, parse_status] = std::from_chars(text.data(), text.data() + text.size(), lsn);
     if (parse_status != std::errc() || end != text.data() + text.size() || lsn == 0) {
-        reject("`" + text.substr(0, 200) + "` is no LSN", "LSNs are numbers from 1 on");
+        reject(fmt::format("invalid LSN `{}`", text.substr(0, 200)), "an LSN is a positive integer");
         return;
     }
     tail.from = StartPosition::lsn;
@@ -80,7 +83,7 @@ void ReadQuery::set_single(const std::string& text) {
 
 void ReadQuery::set_range(const ParsedRequest& parsed, int64_t now_ms) {
     if (parsed.has("from") && parsed.has("last"))
-        reject("from and last both say where to begin", "leave out one of them");
+        reject("cannot combine `from` and `last`", "remove one of them");
     tail.from = StartPosition::last_n;
     tail.value = parsed.has("last") ? parsed.number("last") : kDefaultRecordCount;
     using Kind = view::LogPosition::Kind;
@@ -93,17 +96,17 @@ void ReadQuery::set_range(const ParsedRequest& parsed, int64_t now_ms) {
                                                 : StartPosition::time_ms;
     }
     if (!parsed.has("to") || parsed.text("to") == "end") {
-        if (parsed.has("to") && tail.follow) reject("to=end stops at the last record, and following goes on");
+        if (parsed.has("to") && tail.follow) reject("cannot use to=end when following the log");
         return;
     }
-    if (!parsed.has("from")) reject("to needs from: where to begin", "from=first");
+    if (!parsed.has("from")) reject("`to` requires `from`", "pass from=first to start at the oldest record");
     const auto to = view::parse_position(parsed.text("to"), now_ms);
-    if (to->kind == Kind::first) reject("to needs an LSN, end, or a time");
+    if (to->kind == Kind::first) reject("invalid value for `to`: expected an LSN, `end` or a time");
     if (to->kind == Kind::time) to_ms = to->value;
     if (to->kind == Kind::lsn) tail.to = Lsn{to->value};
     const bool backwards = (tail.from == StartPosition::lsn && tail.to && raw(*tail.to) < tail.value) ||
                            (tail.from == StartPosition::time_ms && to_ms < tail.value);
-    if (backwards) reject("to is before from");
+    if (backwards) reject("`to` is before `from`");
 }
 
 std::string ReadQuery::id_suffix(uint64_t count_left) const {
@@ -126,15 +129,15 @@ bool ReadQuery::resume(const std::string& id) {
     uint64_t position = 0;
     if (prefix_bytes == 0 || !consume_number(rest, position) ||
         !(rest.empty() || (consume_bound(rest, count) && consume_bound(rest, to_ms) && rest.empty()))) {
-        reject("invalid Last-Event-ID `" + id.substr(0, 100) + "`",
+        reject(fmt::format("invalid Last-Event-ID `{}`", id.substr(0, 100)),
                "send the ID of the last event unchanged");
         return false;
     }
     if (id.substr(0, prefix_bytes) != record_format.id_prefix && !id.starts_with(kAnyClusterPrefix)) {
         parse_error =
             HttpError{409, error(Errc::conflict,
-                                 "Last-Event-ID is of another cluster: this one may have other records there",
-                                 "GET /v1/records?from=first shows what is there")};
+                                 "Last-Event-ID belongs to a different cluster, whose records may differ",
+                                 "GET /v1/records?from=first returns the records of this cluster")};
         parse_error->error.reason = Reason::wrong_cluster;
         return false;
     }

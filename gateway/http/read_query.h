@@ -11,26 +11,29 @@ namespace raftd::gateway {
 
 inline constexpr uint64_t kUnbounded = UINT64_MAX;
 
+/// The range, format and consistency options of a request to read records.
 struct ReadQuery {
-    /// Sets `problem` if the parameters are invalid. Relative times are resolved against `now_ms`.
+    /// Sets `parse_error` if the parameters are invalid. Relative times are resolved against `now_ms`.
     ReadQuery(const ParsedRequest& parsed, const io::HttpRequest& request, int64_t now_ms);
 
-    /// Replaces the start and the bounds with those in a Last-Event-ID header. Requires: form.id_prefix is
-    /// set. Returns false and sets `problem` if the ID is malformed or belongs to another cluster.
+    /// Replaces the start and the bounds with those in `id`, the value of a Last-Event-ID header. Returns
+    /// false and sets `parse_error` if the ID is malformed or belongs to another cluster. Requires that
+    /// record_format.id_prefix is set.
     bool resume(const std::string& id);
-    /// Returns the part of an event ID after the position: "-COUNT-TIME" if `count` or a time bounds the
-    /// stream, and otherwise nothing. A bound that does not apply is empty. `count_left` is the number of
-    /// records after the event.
+    /// Returns the part of an event ID after the position: "-COUNT-TIME" if a count or a time bounds the
+    /// stream, and an empty string otherwise. A bound that does not apply is left empty. `count_left` is the
+    /// number of records that remain after the event.
     std::string id_suffix(uint64_t count_left) const;
 
-    /// Returns an event ID that fixes a start at the end of the log or at a time, for a stream that could not
-    /// be opened. Returns an empty string for any other start. The ID is valid in every cluster.
+    /// Returns the event ID with which a client retries a stream that could not be opened. If the stream
+    /// starts at the end of the log or at a time, the ID contains that absolute time, so the retry skips no
+    /// records. The ID is valid in every cluster. Returns an empty string for any other start.
     std::string retry_id(int64_t now_ms) const;
 
     RecordFormat record_format;
     client::TailOptions tail;
-    bool is_single = false;  // the request is for the bytes of one record
-    uint64_t count = kUnbounded, to_ms = kUnbounded;
+    bool is_single = false;                           // the request is for the bytes of one record
+    uint64_t count = kUnbounded, to_ms = kUnbounded;  // maximum number of records; latest timestamp
     std::optional<HttpError> parse_error;
 
 private:

@@ -1,5 +1,6 @@
 #include "gateway/http/request_handler.h"
 
+#include "base/format.h"
 #include "gateway/backend/signer.h"
 #include "view/errors.h"
 
@@ -42,13 +43,13 @@ HttpError to_http_error(const Error& error) {
             http_error.retry_after_s = 1;
             return http_error;
         }
-        default: return {502, error};  // what a member said makes no sense, or its log is damaged there
+        default: return {502, error};  // a member sent an invalid response, or its log is corrupt
     }
 }
 
 HttpError quota_error(std::string message, const std::string& settings) {
     HttpError http_error{429, error(Errc::unavailable, Reason::busy, std::move(message),
-                                    "retry later, or raise " + settings + " in gateway.toml")};
+                                    fmt::format("retry later, or raise {} in gateway.toml", settings))};
     http_error.retry_after_s = 1;
     return http_error;
 }

@@ -1,4 +1,4 @@
-// One request and its answer, as a part of the gate works on it over many turns; and what all of them share.
+// The base class of the request handlers, the components that they share, and helpers for error responses.
 #pragma once
 
 #include <memory>
@@ -18,21 +18,23 @@ class ClusterPoller;
 class Quotas;
 class RejectionLog;
 
+/// The gateway's components and counters that all request handlers share.
 struct Context {
     io::Http& http;
     io::Clock& clock;
-    client::Session& session;  // for all but appends
+    client::Session& session;  // for all requests except appends
     AppendQueue& append_queue;
     ClusterPoller& poller;
     TailFanout& fanout;
     LeaderProbe& probe;
     Quotas& quotas;
     const RejectionLog& rejections;
-    Duration timeout;                                      // for an answer that depends on the cluster
-    std::map<const Route*, uint64_t> request_counts = {};  // since the start
-    size_t open_requests = 0;                              // requests that aren't answered yet
+    Duration timeout;                                      // how long a request waits for the cluster
+    std::map<const Route*, uint64_t> request_counts = {};  // since the gateway started
+    size_t open_requests = 0;                              // requests whose response is not complete
 };
 
+/// Processes one HTTP request and sends its response, possibly over many turns of the event loop.
 class RequestHandler {
 public:
     RequestHandler(Context& context, io::HttpId id) : context_(context), id_(id) {}
@@ -40,29 +42,32 @@ public:
     RequestHandler(const RequestHandler&) = delete;
     RequestHandler& operator=(const RequestHandler&) = delete;
 
-    /// Once a turn, or more often; true: it is over, and may go.
+    /// Advances the request without blocking. Called at least once per turn, unless is_waiting_for_records()
+    /// is true. Returns true if the request is finished and the handler can be destroyed.
     virtual bool run(Instant now) = 0;
-    /// A piece of the body that it has asked for.
-    virtual void on_body(io::HttpBodyChunk& /*piece*/) {}
-    /// Returns the memory that the exchange holds for the request body, which counts against the caller's
-    /// quota.
+    /// Processes a chunk of the request body that the handler requested with io::Http::read_body().
+    virtual void on_body(io::HttpBodyChunk& /*chunk*/) {}
+    /// Returns the number of bytes that the handler buffers for the request body. They count against the
+    /// caller's quota.
     virtual uint64_t buffered_bytes() const { return 0; }
-    /// Called when the client has disconnected. Returns true if the exchange has to keep running, because the
-    /// cluster is still working on a request that counts against the caller's quota.
+    /// Notifies the handler that the client has disconnected. Returns true if the handler must keep running,
+    /// because the cluster is still working on a request that counts against the caller's quota.
     virtual bool detach() { return false; }
-    /// It ends only when somebody ends it.
+    /// Returns true if the response is a stream that follows new data, such as a read with `follow`. Shutdown
+    /// aborts such streams instead of waiting for them.
     virtual bool is_unbounded_stream() const { return false; }
-    /// It has nothing to do before the broadcast has news, but to look after its heartbeat.
+    /// Returns true if the handler is idle, apart from heartbeats, until TailFanout has new records. The
+    /// gateway then skips the handler in most turns.
     virtual bool is_waiting_for_records() const { return false; }
-    /// When it wants the next turn, whatever happens.
+    /// Returns the time at which run() must be called even if no event arrives, or kNever.
     virtual Instant deadline() const { return kNever; }
 
-    conf::Token token = {};  // by which its visitor came in, if any
+    conf::Token token = {};  // the bearer token that authenticated the request, if any
 
 protected:
-    /// Always true: as run() returns it.
+    /// Sends `http_error` as the response. Always returns true, so that run() can return the result.
     bool respond_error(const HttpError& http_error);
-    /// One JSON document.
+    /// Sends `document` with status 200. Always returns true, so that run() can return the result.
     bool respond_json(const view::Json& document);
     /// Adds the Raftd-Cluster header, which tells the client to which cluster the LSNs in a response belong.
     io::HttpResponse with_cluster_header(io::HttpResponse response_head) const;
@@ -72,29 +77,34 @@ protected:
 };
 using HandlerPtr = std::unique_ptr<RequestHandler>;
 
-/// The document of an error, as all routes give it.
+/// Returns the JSON body of an error response. All routes use this format.
 std::string format_error_body(const HttpError& http_error);
+/// Responds to request `id` with the status, headers and JSON body of `http_error`.
 void send_error(io::Http& http, io::HttpId id, const HttpError& http_error);
-/// What an error of the client library is in HTTP, if nothing finer is known.
+/// Converts an error from the client library to an HttpError, with the default status for its error code.
 HttpError to_http_error(const Error& error);
-/// Returns the 429 for an exhausted quota. `settings` names the settings that raise the quota.
+/// Returns a 429 error for an exhausted quota. `settings` names the settings that raise the quota.
 HttpError quota_error(std::string message, const std::string& settings);
-/// Returns the response for a cursor that the leader refused to set because `lsn` is outside the log: 410 if
-/// `lsn` was trimmed, and 416 if it is beyond the end. A 0.1.0 leader sends no reason in `why`. In that case
-/// `first_lsn`, the start of the log, decides; if it is unknown too, the status is 503.
+/// Returns the error for a cursor that the leader refused to set because `lsn` is outside the log: 410 if
+/// `lsn` was trimmed, and 416 if it is beyond the end. A 0.1.0 leader sets no reason in `cause`. In that case
+/// `lsn` is compared with `first_lsn`, the start of the log. If `first_lsn` is also unknown, the status is
+/// 503.
 HttpError cursor_range_error(Error cause, uint64_t lsn, std::optional<uint64_t> first_lsn);
-/// Returns a problem if a request that changes something has a header or a body that the gateway would
-/// otherwise ignore, although the caller relies on it.
+/// Returns an error if a request other than GET has a header or a body that the gateway would otherwise
+/// silently ignore, such as Idempotency-Key. Returns std::nullopt if the request is acceptable.
 std::optional<HttpError> check_headers(const io::HttpRequest& request, const ParsedRequest& parsed);
 
+/// Creates the handler for POST /v1/records. `caller` is the name whose quotas the request uses.
 HandlerPtr make_append_handler(Context& context, io::HttpId id, const ParsedRequest& parsed,
                                const io::HttpRequest& request, const std::string& caller);
+/// Creates the handler for GET /v1/records and GET /v1/records/LSN.
 HandlerPtr make_read_handler(Context& context, io::HttpId id, const ParsedRequest& parsed,
                              const io::HttpRequest& request, const std::string& caller);
-/// Questions to the leader: cursors and producers.
+/// Creates the handler for a cursor, producer or retention request, which is forwarded to the leader.
 HandlerPtr make_control_handler(Context& context, io::HttpId id, const ParsedRequest& parsed,
                                 const std::string& caller);
-/// What the observer sees.
+/// Creates the handler for a route that reports cluster status: /v1/status, /v1/why, /v1/events, /v1/watch,
+/// /metrics or /readyz.
 HandlerPtr make_status_handler(Context& context, io::HttpId id, const ParsedRequest& parsed);
 
 }  // namespace raftd::gateway

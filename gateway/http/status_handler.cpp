@@ -1,4 +1,5 @@
-// What the observer sees: documents, metrics, and the stream of both that the page lives on.
+// Serves the ClusterPoller's results as JSON documents, as Prometheus metrics, and as the event stream that
+// drives the dashboard.
 #include "gateway/backend/cluster_poller.h"
 #include "gateway/backend/quotas.h"
 #include "gateway/http/rejection_log.h"
@@ -23,9 +24,9 @@ view::Json diagnosis_json(const view::ClusterView& cluster, uint64_t lsn) {
     return view::to_json(cluster, view::diagnose(cluster, {}, lsn));
 }
 
-/// The gate's own numbers, beside the members'.
+/// Returns the gateway's own metrics, which /metrics reports after those of the members.
 std::vector<view::MetricFamily> gateway_metrics(const Context& context) {
-    view::MetricFamily requests{"raftgate_requests_total", "Requests since the gate was started.", true, {}};
+    view::MetricFamily requests{"raftgate_requests_total", "Requests since the gateway started.", true, {}};
     for (const auto& [route, count] : context.request_counts)
         requests.samples.push_back(
             {{{"method", std::string(route->method)}, {"path", std::string(route->path)}},
@@ -46,12 +47,12 @@ std::vector<view::MetricFamily> gateway_metrics(const Context& context) {
             rejected,
             buffered,
             {"raftgate_requests_open",
-             "Requests under way, streams among them.",
+             "Requests in progress, including streams.",
              false,
              {{{}, static_cast<double>(context.open_requests)}}}};
 }
 
-/// Waits for a look that is recent enough, and shows it once.
+/// Waits for a fresh poll of the cluster and sends one response.
 class StatusHandler final : public RequestHandler {
 public:
     StatusHandler(Context& context, io::HttpId id, const ParsedRequest& parsed)
@@ -86,9 +87,10 @@ private:
         if (cluster.refusal_name.empty())
             return respond_json(
                 view::Json::object().add("ready", true).add("state", view::to_string(cluster.state)));
-        // With TLS anybody may ask this, and who leads isn't for everybody.
-        const std::string message =
-            request_.permissions.read ? view::format_summary(cluster) : "appends aren't taken";
+        // With TLS, /readyz needs no authentication, so the details are limited to callers with read
+        // permission.
+        const std::string message = request_.permissions.read ? view::format_summary(cluster)
+                                                              : "the cluster is not accepting appends";
         return respond_error(
             gateway::to_http_error(error(Errc::unavailable, cluster.refusal(), message, "GET /v1/why")));
     }
@@ -97,6 +99,7 @@ private:
     const Instant deadline_;
 };
 
+/// Streams changes to the status, the diagnosis and the events as server-sent events.
 class WatchHandler final : public RequestHandler {
 public:
     WatchHandler(Context& context, io::HttpId id) : RequestHandler(context, id) {
@@ -109,7 +112,7 @@ public:
     bool run(Instant now) override {
         ClusterPoller& poller = context_.poller;
         const bool is_fresh = poller.request_refresh(now);
-        // A reader that is behind gets the newest look once it has taken the others.
+        // A slow client skips polls, and gets the latest poll once its send buffer has drained.
         if (context_.http.queued_bytes(id_) == 0 && is_fresh && poller.poll_count() != sent_poll_) {
             sent_poll_ = poller.poll_count();
             const view::ClusterView& cluster = poller.cluster();
@@ -135,7 +138,8 @@ private:
         context_.http.send_body(id_, bytes);
         sent_at_ = now;
     }
-    /// Unless it is what was told before. A document is one line, and ends it.
+    /// Sends `document` as an event unless it equals `previous`. `document` is one line that ends with a
+    /// newline.
     void send_if_changed(const char* event, std::string document, std::string& previous, Instant now) {
         if (document == previous) return;
         send(std::string("event: ") + event + "\ndata: " + document + "\n", now);
