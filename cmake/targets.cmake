@@ -84,11 +84,10 @@ endfunction()
 
 # raftd_add_program(<name> LINK <library>...)
 #
-# Defines a program from the main.cpp of the current directory. main.cpp may include CLI11 and use RAFTD_VERSION.
+# Defines a program from the main.cpp of the current directory. main.cpp may use RAFTD_VERSION.
 function(raftd_add_program name)
     cmake_parse_arguments(ARG "" "" "LINK" ${ARGN})
     add_executable(${name} main.cpp)
-    target_link_libraries(${name} PRIVATE ${ARG_LINK} CLI11::CLI11)
+    target_link_libraries(${name} PRIVATE ${ARG_LINK})
     target_compile_definitions(${name} PRIVATE RAFTD_VERSION="${PROJECT_VERSION}")
-    target_compile_options(${name} PRIVATE ${RAFTD_CLI11_OPTIONS})
 endfunction()

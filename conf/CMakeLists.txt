@@ -9,3 +9,9 @@ raftd_add_library(raftd_conf PCH raftd_fmt_pch
         tokens.cpp
         units.cpp
     LINK raftd_base fmt::fmt PkgConfig::TOML OpenSSL::Crypto)
+
+# This library is separate because it is compiled with less optimization. Programs link it last, so that the linker
+# prefers the optimized copies of inline functions in the other libraries.
+add_library(raftd_argument_parser STATIC argument_parser.cpp)
+target_link_libraries(raftd_argument_parser PRIVATE raftd_flags Boost::headers CLI11::CLI11)
+target_compile_options(raftd_argument_parser PRIVATE ${RAFTD_CLI11_OPTIONS})

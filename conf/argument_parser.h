@@ -1,86 +1,42 @@
-// The command line of raftd, raftgate and raftsim, parsed with CLI11. CLI11 takes seconds to compile, so only
-// a main.cpp may include this header.
+// Parses the command line of raftd, raftgate and raftsim with CLI11. CLI11 takes seconds to compile, so only
+// argument_parser.cpp includes it.
 #pragma once
 
-#include <CLI/CLI.hpp>
-
-#include <cstdio>
+#include <functional>
+#include <memory>
+#include <sstream>
+#include <string>
 
 #include "base/result.h"
 
+namespace CLI {
+class App;
+}
+
 namespace raftd::conf {
 
+/// A parser for a program that has flags but no subcommands.
 class ArgumentParser {
 public:
     /// `--help` prints `header`, the flags and `footer`. `--version` prints `program` and `version`.
-    ArgumentParser(std::string program, std::string version, std::string header, std::string footer)
-        : app_(std::move(header), std::move(program)),
-          version_(std::move(version)),
-          footer_(std::move(footer)) {
-        app_.allow_extras()->set_help_flag();
-    }
+    ArgumentParser(std::string program, std::string version, std::string header, std::string footer);
+    ~ArgumentParser();
 
-    void add_flag(const std::string& name, bool& target, const std::string& description) {
-        app_.add_flag(name, target);
-        describe(name, description);
-    }
-    /// Adds a flag with a value, such as `--seed N`. Calls `store` for each occurrence, in order. `store`
-    /// returns false if the value is invalid.
+    /// Adds a flag without a value. parse() sets `target` to true if the flag is given.
+    void add_flag(const std::string& name, bool& target, const std::string& description);
+    /// Adds a flag with a value, such as `--seed N`. parse() calls `store` for each occurrence, in order.
+    /// `store` returns false if the value is invalid.
     void add_option(const std::string& name, const std::string& description,
-                    std::function<bool(const std::string&)> store) {
-        app_.add_option(name.substr(0, name.find(' ')))->take_all()->check([store](const std::string& value) {
-            return store(value) ? std::string() : "invalid value `" + value + "`";
-        });
-        describe(name, description);
-    }
-    void add_string(const std::string& name, std::string& target, const std::string& description) {
-        add_option(name, description, [&target](const std::string& value) {
-            target = value;
-            return true;
-        });
-    }
+                    std::function<bool(const std::string&)> store);
+    /// Adds a flag with a value. parse() stores the value of the last occurrence in `target`.
+    void add_string(const std::string& name, std::string& target, const std::string& description);
 
-    /// Parses the arguments. Call it once. Returns false if it printed the help or the version, in which case
-    /// the program should exit with 0. Fails with Errc::bad_input.
-    Result<bool> parse(int argc, char** argv) {
-        bool wants_version = false, wants_help = false;
-        add_flag("-V,--version", wants_version, "print the version");
-        add_flag("-h,--help", wants_help, "print this help");
-        std::vector<std::string> reversed;
-        for (int i = argc - 1; i > 0; --i) {
-            std::string word = argv[i];
-            if (word.starts_with("--") && word.find('=') == word.size() - 1) {
-                reversed.emplace_back();  // otherwise CLI11 would use the next word as the value of `--flag=`
-                word.pop_back();
-            }
-            reversed.push_back(std::move(word));
-        }
-        const std::string& program = app_.get_name();
-        try {
-            app_.parse(reversed);
-        } catch (const CLI::ArgumentMismatch&) {
-            return error(Errc::bad_input, std::string(argv[argc - 1]) + " needs a value",
-                         program + " --help");
-        } catch (const CLI::ParseError& e) {
-            return error(Errc::bad_input, e.what(), program + " --help");
-        }
-        if (wants_help)
-            std::printf("%s\n%s\n%s", app_.get_description().c_str(), flags_help_.str().c_str(),
-                        footer_.c_str());
-        else if (wants_version)
-            std::printf("%s %s\n", program.c_str(), version_.c_str());
-        else if (const auto unknown = app_.remaining(); !unknown.empty())
-            return error(Errc::bad_input, "unknown argument " + unknown[0].substr(0, unknown[0].find('=')),
-                         program + " --help");
-        return !wants_help && !wants_version;
-    }
+    /// Parses the arguments. Call this function once. Returns false if it printed the help or the version, in
+    /// which case the program should exit with 0. Fails with Errc::bad_input if an argument is invalid.
+    Result<bool> parse(int argc, char** argv);
 
 private:
-    void describe(const std::string& name, const std::string& description) {
-        CLI::detail::format_help(flags_help_, name, description, 24);
-    }
-
-    CLI::App app_;
+    std::unique_ptr<CLI::App> app_;
     std::string version_, footer_;
     std::ostringstream flags_help_;
 };

@@ -59,4 +59,4 @@ raftd_add_library(raftd_daemon PCH raftd_daemon_pch
         storage/snapshot_installer.cpp
     LINK raftd_raft raftd_wal raftd_snapshot raftd_proto raftd_conf raftd_io fmt::fmt)
 
-raftd_add_program(raftd LINK raftd_daemon raftd_asio)
+raftd_add_program(raftd LINK raftd_daemon raftd_asio raftd_argument_parser)

@@ -21,7 +21,7 @@ raftd_add_library(raftd_gateway PCH raftd_daemon_pch
         member_files.cpp
     LINK raftd_client raftd_view raftd_conf fmt::fmt)
 
-raftd_add_program(raftgate LINK raftd_gateway raftd_asio)
+raftd_add_program(raftgate LINK raftd_gateway raftd_asio raftd_argument_parser)
 
 # The dashboard's Content-Security-Policy allows only the inline script and style, identified by their hashes.
 raftd_read_page(page.html html)

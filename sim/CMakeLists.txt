@@ -40,7 +40,7 @@ raftd_add_library(raftd_sim PCH raftd_daemon_pch
         world/store.cpp
     LINK raftd_daemon raftd_client raftd_view fmt::fmt)
 
-raftd_add_program(raftsim LINK raftd_sim)
+raftd_add_program(raftsim LINK raftd_sim raftd_argument_parser)
 
 # A seed reproduces a run only with the same code, so raftsim reports its commit. The fixed length makes the
 # abbreviation the same in every clone. The revision is empty outside a Git checkout.

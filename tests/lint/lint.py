@@ -45,7 +45,7 @@ SUBDIRECTORIES = {
     "snapshot": ("state datadir backup", "*"),
 }
 # These files choose the real implementation of the I/O interfaces.
-ASIO_USERS = ["daemon/main.cpp", "gateway/main.cpp", "client/asio_runner*"]
+ASIO_USERS = ["daemon/main.cpp", "gateway/main.cpp", "gateway/credential_reloader.h", "client/asio_runner*"]
 # The directories that make up the installed libraries.
 INSTALLED = ["lib/base/*", "lib/io/*", "lib/proto/*", "client/*", "raft/*"]
 
@@ -53,7 +53,7 @@ INSTALLED = ["lib/base/*", "lib/io/*", "lib/proto/*", "client/*", "raft/*"]
 HEAVY = {
     "boost/beast": ["lib/io/asio/http_parser.cpp"],
     "boost/asio": ["lib/io/asio/*", "client/asio_runner*"],
-    "CLI/": ["cli/framework/flags.cpp", "conf/argument_parser.h", "examples/kv/*main.cpp"],
+    "CLI/": ["cli/framework/flags.cpp", "conf/argument_parser.cpp", "examples/kv/*main.cpp"],
     "toml++/": ["conf/*", "examples/kv/cluster_file.cpp"],
     "nlohmann/": ["snapshot/*", "daemon/*", "cli/*", "examples/kv/*"],
     "openssl/": ["snapshot/*", "lib/base/*", "lib/io/asio/tls*", "cli/files/authority.cpp", "conf/tokens.cpp",
@@ -191,7 +191,7 @@ word_rule("coroutines", "GCC 12 destroys temporaries of co_await expressions twi
 
 
 @rule("message-text", "messages may be reworded, so compare Error::reason or another field (docs/decisions/0027)",
-      {"gateway/a.cpp": '// A.\nbool f(const Error& e) { return e.what.ends_with("limit"); }\n'})
+      {"gateway/a.cpp": '// A.\nbool f(const Error& e) { return e.message.ends_with("limit"); }\n'})
 def message_text(tree):
     """Finds searches in messages. The comment `lint: allow message-text` exempts the rest of its paragraph."""
     message = r"\b(?:what|hint|why|failure|summary|message|sentence|refusal)(?:\(\))?"

@@ -111,11 +111,11 @@ bool HttpParser::parse_headers(HttpRequest& into) {
     for (const auto& field : message) into.headers.emplace_back(to_lower(field.name_string()), field.value());
     is_http10_ = message.version() < 11;
     expects_continue_ = !is_http10_ && to_lower(into.header("expect")) == "100-continue";
-    const bool has_transfer_encoding = message.find(http::field::transfer_encoding) != message.end();
+    const bool has_transfer_encoding = message.count(http::field::transfer_encoding) != 0;
     const bool is_unambiguous =
         !has_transfer_encoding ||
         (parser_->chunked() && !is_http10_ && to_lower(into.header("transfer-encoding")) == "chunked" &&
-         message.find(http::field::content_length) == message.end());
+         message.count(http::field::content_length) == 0);
     if (!is_unambiguous || message.version() > 11) {
         has_failed_ = true;
         into.parse_error = HttpParseError::malformed;

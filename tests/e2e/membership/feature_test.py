@@ -15,7 +15,7 @@ from cluster import BASE_PORT, BUILD, ENVIRONMENT, TIMEOUT, Cluster, main, until
 
 NEWER = BUILD / "newer"
 TOO_NEW = 24
-NEXT = 3  # as cmake/layers.cmake has it
+NEXT = 3  # as tests/CMakeLists.txt has it
 
 
 class Mixed(Cluster):
