@@ -12,6 +12,8 @@
 #include <ctime>
 #include <memory>
 
+#include "base/format.h"
+
 namespace raftd::cli {
 namespace {
 
@@ -30,7 +32,7 @@ template <class T>
 using OpensslPtr = std::unique_ptr<T, OpensslDeleter>;
 
 constexpr int kSerialBits = 128;
-/// Seconds. A machine whose clock is slow by hours trusts a new certificate at once, too.
+/// New certificates are backdated by this much, so that a machine with a slow clock accepts them immediately.
 constexpr long kClockSkewSeconds = 24 * 3600;
 
 std::string openssl_reason() {
@@ -38,10 +40,10 @@ std::string openssl_reason() {
     return text == nullptr ? "no reason given" : text;
 }
 Error openssl_error(const char* action) {
-    return error(Errc::failed, std::string("can't ") + action + ": OpenSSL: " + openssl_reason());
+    return error(Errc::failed, fmt::format("cannot {}: OpenSSL: {}", action, openssl_reason()));
 }
 
-/// Of a BIO that was written to.
+/// Returns the contents of a memory BIO.
 std::string openssl_to_string(BIO* bio) {
     char* text = nullptr;
     const long bytes = BIO_get_mem_data(bio, &text);
@@ -62,7 +64,7 @@ OpensslPtr<X509> parse_pem_certificate(const std::string& pem) {
     return OpensslPtr<X509>(PEM_read_bio_X509(text.get(), nullptr, nullptr, nullptr));
 }
 OpensslPtr<EVP_PKEY> parse_pem_key(const std::string& pem) {
-    // Doesn't ask for the password of an encrypted key: there may be no terminal.
+    // Never prompt for the password of an encrypted key, because there may be no terminal.
     auto no_password = [](char*, int, int, void*) { return -1; };
     OpensslPtr<BIO> text(BIO_new_mem_buf(pem.data(), static_cast<int>(pem.size())));
     return OpensslPtr<EVP_PKEY>(PEM_read_bio_PrivateKey(text.get(), nullptr, no_password, nullptr));
@@ -80,7 +82,7 @@ bool set_subject(X509* certificate, const std::string& subject) {
                                       static_cast<int>(subject.size()), -1, 0) == 1;
 }
 
-/// All that every certificate has: version, serial, subject, times and the key.
+/// Sets the version, serial number, subject, validity period and public key.
 bool set_common_fields(X509* certificate, EVP_PKEY* key, const std::string& subject, int days) {
     return X509_set_version(certificate, X509_VERSION_3) == 1 && set_serial(certificate) &&
            set_subject(certificate, subject) &&
@@ -89,8 +91,9 @@ bool set_common_fields(X509* certificate, EVP_PKEY* key, const std::string& subj
            X509_set_pubkey(certificate, key) == 1;
 }
 
-/// As in OpenSSL's configuration files. The key's identifier must come before the authority's, which a
-/// self-signed certificate copies from it.
+/// Adds extensions whose values use the syntax of OpenSSL's configuration files. The subject key identifier
+/// must precede the authority key identifier, because a self-signed certificate copies the latter from the
+/// former.
 bool add_extensions(X509* certificate, X509* issuer,
                     std::initializer_list<std::pair<int, std::string>> extensions) {
     X509V3_CTX context{};
@@ -119,7 +122,7 @@ std::string openssl_to_string(const ASN1_STRING* text) {
             static_cast<size_t>(ASN1_STRING_length(text))};
 }
 
-/// Whom it is for. No URI when there is none, or more than one.
+/// Reads the subject alternative names into `info`. Leaves the URI empty unless there is exactly one.
 void read_alt_names(const X509* certificate, CertificateInfo& info) {
     OpensslPtr<GENERAL_NAMES> names(
         static_cast<GENERAL_NAMES*>(X509_get_ext_d2i(certificate, NID_subject_alt_name, nullptr, nullptr)));
@@ -142,22 +145,22 @@ void read_alt_names(const X509* certificate, CertificateInfo& info) {
 
 int64_t seconds_between(const ASN1_TIME* from, const ASN1_TIME* to) {
     int days = 0, rest = 0;
-    ASN1_TIME_diff(&days, &rest, from, to);  // null: now
+    ASN1_TIME_diff(&days, &rest, from, to);  // a null argument means the current time
     return int64_t{days} * 86'400 + rest;
 }
 
 }  // namespace
 
 std::string make_subject(const std::string& cluster, const std::string& role, const std::string& name) {
-    constexpr size_t kClusterMax = 24, kNameMax = 30;  // X.509 allows 64 in all
+    constexpr size_t kClusterMax = 24, kNameMax = 30;  // X.509 limits the common name to 64 characters
     return cluster.substr(0, kClusterMax) + " " + role + " " + name.substr(0, kNameMax);
 }
 
 Result<std::string> make_principal_uri(const Principal& principal) {
     std::string uri = uri_of(principal);
     if (parse_principal(uri) == principal) return uri;
-    return error(Errc::bad_input, "`" + principal.name + "` can't be the name of a client",
-                 "it has 1 to 64 letters, digits, - _ and .");
+    return error(Errc::bad_input, fmt::format("`{}` is not a valid client name", principal.name),
+                 "use 1 to 64 letters, digits, hyphens, underscores or periods");
 }
 
 Result<KeyPair> create_ca(const std::string& subject, int days) {
@@ -171,7 +174,7 @@ Result<KeyPair> create_ca(const std::string& subject, int days) {
                                     {NID_subject_key_identifier, "hash"},
                                     {NID_authority_key_identifier, "keyid:always"}}) &&
                     X509_sign(certificate.get(), key.get(), EVP_sha256()) != 0;
-    if (!ok) return openssl_error("make an authority");
+    if (!ok) return openssl_error("create a certificate authority");
     return encode_pem(certificate.get(), key.get());
 }
 
@@ -180,8 +183,8 @@ Result<void> check_hosts(const std::vector<std::string>& hosts) {
     for (const std::string& host : hosts)
         if (!is_ip_address(host) && (host.empty() || host.size() > 253 || host.front() == '.' ||
                                      host.find_first_not_of(kAllowed) != std::string::npos))
-            return error(Errc::bad_input, "`" + host + "` is neither the name nor the address of a host",
-                         "--host log.example.org --host 10.0.0.1, without a port");
+            return error(Errc::bad_input, fmt::format("`{}` is not a valid host name or IP address", host),
+                         "omit the port, as in --host log.example.org --host 10.0.0.1");
     return {};
 }
 
@@ -196,8 +199,7 @@ Result<KeyPair> issue_certificate(const KeyPair& ca, const Principal& principal,
     const OpensslPtr<EVP_PKEY> signing_key = parse_pem_key(ca.key);
     if (issuer == nullptr || signing_key == nullptr ||
         X509_check_private_key(issuer.get(), signing_key.get()) != 1)
-        return error(Errc::bad_input,
-                     "the authority's certificate and key don't fit each other, or can't be read");
+        return error(Errc::bad_input, "the CA certificate and key are unreadable or do not match");
     OpensslPtr<X509> certificate(X509_new());
     OpensslPtr<EVP_PKEY> key(old_key.empty() ? OpensslPtr<EVP_PKEY>(EVP_EC_gen("P-256"))
                                              : parse_pem_key(old_key));
@@ -213,7 +215,7 @@ Result<KeyPair> issue_certificate(const KeyPair& ca, const Principal& principal,
                                     {NID_authority_key_identifier, "keyid:always"},
                                     {NID_subject_alt_name, names}}) &&
                     X509_sign(certificate.get(), signing_key.get(), EVP_sha256()) != 0;
-    if (!ok) return openssl_error("make a certificate");
+    if (!ok) return openssl_error("create a certificate");
     return encode_pem(certificate.get(), key.get());
 }
 
@@ -221,9 +223,9 @@ Result<void> check_key_pair(const KeyPair& pair) {
     const OpensslPtr<X509> certificate = parse_pem_certificate(pair.certificate);
     const OpensslPtr<EVP_PKEY> key = parse_pem_key(pair.key);
     if (certificate == nullptr || key == nullptr)
-        return error(Errc::bad_input, "certificate or key can't be read");
+        return error(Errc::bad_input, "cannot read the certificate or its key");
     if (X509_check_private_key(certificate.get(), key.get()) != 1)
-        return error(Errc::bad_input, "the key is of another certificate");
+        return error(Errc::bad_input, "the key does not match the certificate");
     return {};
 }
 
@@ -231,12 +233,13 @@ Result<void> verify_certificate(const KeyPair& pair, const std::string& ca, cons
     TRY_VOID(check_key_pair(pair));
     const OpensslPtr<X509> certificate = parse_pem_certificate(pair.certificate),
                            issuer = parse_pem_certificate(ca);
-    if (issuer == nullptr) return error(Errc::bad_input, "the authority can't be read");
+    if (issuer == nullptr) return error(Errc::bad_input, "cannot read the CA certificate");
     CertificateInfo info;
     read_alt_names(certificate.get(), info);
     if (info.uri != uri_of(principal))
         return error(Errc::bad_input,
-                     "it is for " + (info.uri.empty() ? "nobody" : info.uri) + ", not " + uri_of(principal));
+                     fmt::format("the certificate was issued to {}, not {}",
+                                 info.uri.empty() ? "an unknown principal" : info.uri, uri_of(principal)));
     const OpensslPtr<X509_STORE> trusted(X509_STORE_new());
     const OpensslPtr<X509_STORE_CTX> chain(X509_STORE_CTX_new());
     if (X509_STORE_add_cert(trusted.get(), issuer.get()) != 1 ||
@@ -251,7 +254,7 @@ Result<void> verify_certificate(const KeyPair& pair, const std::string& ca, cons
 
 Result<CertificateInfo> parse_certificate_info(const std::string& certificate) {
     const OpensslPtr<X509> x509 = parse_pem_certificate(certificate);
-    if (x509 == nullptr) return error(Errc::bad_input, "no certificate: " + openssl_reason());
+    if (x509 == nullptr) return error(Errc::bad_input, "not a valid certificate: " + openssl_reason());
     CertificateInfo info;
     std::string subject(256, '\0');
     const int length = X509_NAME_get_text_by_NID(X509_get_subject_name(x509.get()), NID_commonName,

@@ -1,7 +1,10 @@
-// A cluster's own certificate authorities, as PEM texts: two of them, so that a key that signs clients can't
-// make a member. A URI in each certificate says who it is for (lib/base/principal.h); that of a gate, which
-// is a client of members, also has the hosts under which others reach it. No files, and no clock but
-// OpenSSL's. Read next: tls_files.h, which knows what lies where.
+// Creates and verifies a cluster's X.509 certificates as PEM strings. A cluster has two certificate
+// authorities (CAs), one for members and one for clients, so the key that signs client certificates cannot be
+// used to impersonate a member. A URI in each certificate identifies the principal (base/principal.h). A
+// gateway has a client certificate that also lists the hosts at which the gateway is reached.
+//
+// These functions do not access files and read the time only through OpenSSL. See tls_files.h for the file
+// layout.
 #pragma once
 
 #include <string>
@@ -14,51 +17,57 @@ namespace raftd::cli {
 
 inline constexpr int kCaValidityDays = 3650, kCertificateValidityDays = 365;
 
-/// A certificate and its key, both as PEM.
+/// A certificate and its private key, both PEM-encoded.
 struct KeyPair {
     std::string certificate, key;
 };
 
-/// `demo member n1`: for people who look at a certificate; programs go by the URI. Long names are cut.
+/// Returns a human-readable certificate subject such as `demo member n1`, truncating long names. Programs
+/// identify the principal by the URI instead.
 std::string make_subject(const std::string& cluster, const std::string& role, const std::string& name);
 
-/// uri_of() that can be read back. Errors: bad_input (a client's name can't stand there).
+/// Returns the URI that identifies `principal` in a certificate. Fails with bad_input if the URI would not
+/// parse back to the same principal, as with an invalid client name.
 Result<std::string> make_principal_uri(const Principal& principal);
 
-/// Names and addresses of a gate, for issue_certificate(). Errors: bad_input.
+/// Fails with bad_input unless each of `hosts` is a valid DNS name or IP address.
 Result<void> check_hosts(const std::vector<std::string>& hosts);
 
-/// A self-signed authority; the certificates that it signs can't sign others. Errors: failed (OpenSSL
-/// refused).
+/// Creates a self-signed CA that is valid for `days`. The CA cannot issue intermediate CAs. Returns
+/// Errc::failed if OpenSSL reports an error.
 Result<KeyPair> create_ca(const std::string& subject, int days = kCaValidityDays);
-/// It expires after `days`, or with its authority if that is sooner. `hosts`: of a gate. `old_key`: the key
-/// to keep, in PEM; empty: a new one. Errors: bad_input (`who` can't be written as a URI, or the authority
-/// isn't one), failed.
+/// Issues a certificate for `principal`, signed by `ca`. The certificate expires after `days`, or together
+/// with the CA if that is sooner. `hosts` lists the names and addresses of a gateway. `old_key` is a PEM
+/// private key to reuse; if it is empty, a new key is generated.
+///
+/// Errors: bad_input if the principal, a host or the CA is invalid; failed if OpenSSL reports an error.
 Result<KeyPair> issue_certificate(const KeyPair& ca, const Principal& principal, const std::string& subject,
                                   int days, const std::vector<std::string>& hosts = {},
                                   const std::string& old_key = {});
 
-/// Errors: bad_input (the key can't be read, or is of another certificate, as after a crash between the two).
+/// Fails with bad_input if the certificate or the key cannot be parsed, or if they do not match. A crash
+/// between writing the two files can cause a mismatch.
 Result<void> check_key_pair(const KeyPair& pair);
-/// Whether `pair` serves `who` now, where `authority` is trusted. Errors: bad_input, with the reason.
+/// Verifies that `pair` is currently valid, was issued to `principal` and is signed by the PEM certificate
+/// `ca`. Otherwise, fails with bad_input and the reason.
 Result<void> verify_certificate(const KeyPair& pair, const std::string& ca, const Principal& principal);
 
-/// What a certificate says of itself.
+/// The identity and validity period read from a certificate.
 struct CertificateInfo {
     std::string subject;
-    std::string uri;                      // empty: an authority
-    std::vector<std::string> hosts = {};  // of a gate
-    int64_t expires_at_s = 0;             // since 1970
-    int64_t remaining_s = 0;              // from now on; 0 or less: it has expired
-    bool has_started = true;              // to be valid
+    std::string uri;                      // identifies the principal; empty for a CA
+    std::vector<std::string> hosts = {};  // DNS names and IP addresses (gateways only)
+    int64_t expires_at_s = 0;             // seconds since the Unix epoch
+    int64_t remaining_s = 0;              // seconds until expiry; 0 or less if expired
+    bool has_started = true;              // false if the certificate is not valid yet
+    /// Returns true if the certificate has expired or expires within 30 days.
     bool ends_soon() const { return remaining_s < 30 * 86'400; }
-    int days_left() const {
-        return remaining_s <= 0 ? 0 : static_cast<int>((remaining_s + 86'399) / 86'400);
-    }  // begun ones too
+    /// Returns the number of days until expiry, rounded up, or 0 if the certificate has expired.
+    int days_left() const { return remaining_s <= 0 ? 0 : static_cast<int>((remaining_s + 86'399) / 86'400); }
 };
-/// `2027-12-19T04:41:09Z`
+/// Returns the expiry time in RFC 3339 format, such as `2027-12-19T04:41:09Z`.
 std::string format_expiry(const CertificateInfo& info);
-/// Errors: bad_input.
+/// Parses a PEM certificate without verifying its signature. Fails with bad_input if the text is malformed.
 Result<CertificateInfo> parse_certificate_info(const std::string& certificate);
 
 }  // namespace raftd::cli

@@ -3,6 +3,7 @@
 #include <cerrno>
 #include <cstring>
 
+#include "base/format.h"
 #include "cli/files/staging_dir.h"
 #include "snapshot/backup/backup_reader.h"
 
@@ -31,11 +32,11 @@ void BackupFile::discard() {
 }
 
 Error BackupFile::io_error(const char* verb, const std::string& path, int err) const {
-    return os_error(Errc::io, std::string("can't ") + verb + " " + path, err);
+    return os_error(Errc::io, fmt::format("cannot {} {}", verb, path), err);
 }
 
 Error BackupFile::already_exists_error() const {
-    return error(Errc::conflict, path_ + " exists already",
+    return error(Errc::conflict, path_ + " already exists",
                  "--force replaces an older backup once the new one is complete");
 }
 
@@ -47,15 +48,15 @@ Result<void> BackupFile::open(bool force) {
     if ((existing != io::kNoFile || err != ENOENT) && !force) return already_exists_error();
     force_ = force;
     file_ = files_->open(temp_path_, io::OpenMode::create_new, err);
-    if (file_ == io::kNoFile) return io_error("make", temp_path_, err);
+    if (file_ == io::kNoFile) return io_error("create", temp_path_, err);
     has_temp_file_ = true;
     return {};
 }
 
 Result<void> BackupFile::begin_file(std::string_view name, uint64_t bytes) {
     if (bytes > snapshot::backup_file_bytes_max(name))
-        return error(Errc::damaged, "the member offers a file that no backup has, or a larger one: " +
-                                        std::string(name.substr(0, 100)));
+        return error(Errc::damaged, fmt::format("the member sent an unexpected or oversized backup file: {}",
+                                                name.substr(0, 100)));
     return tar_.begin_file(name, bytes);
 }
 
@@ -82,7 +83,7 @@ Result<void> BackupFile::finish() {
         TRY_VOID(backup.verify());
     }
     err = (force_ ? files_->rename(temp_path_, path_) : files_->rename_no_replace(temp_path_, path_)).error;
-    if (err == EEXIST && !force_) return already_exists_error();  // somebody made it meanwhile
+    if (err == EEXIST && !force_) return already_exists_error();  // created since open() checked
     if (err != 0) return io_error("rename", temp_path_, err);
     has_temp_file_ = false;
     err = files_->sync_dir(parent_dir(path_)).error;

@@ -1,5 +1,5 @@
-// Where a backup goes: a tar, written beside its name and renamed once it is whole and was read back, or
-// standard output. Over io::Files, so that a test can cut the power at any call. Blocking.
+// Writes a backup as a tar archive, either to a file or to a stream such as standard output. File access is
+// blocking and goes through io::Files, so tests can simulate a power loss at any call.
 #pragma once
 
 #include <functional>
@@ -13,32 +13,41 @@
 
 namespace raftd::cli {
 
+/// The destination of a backup. A file is written under a temporary name and renamed only after it has been
+/// synced and verified.
 class BackupFile final : public client::BackupSink {
 public:
     using WriteCallback = std::function<Result<void>(ByteView)>;
-    /// Into `path`; `mark` makes the temporary name beside it unique to this process. `mtime_s`: of the files
-    /// in it.
+    /// Creates a writer for the file `path`. `unique_suffix` makes the temporary name unique to this process.
+    /// `mtime_s` is the modification time of the archived files, in seconds since the Unix epoch.
     BackupFile(io::Files& files, std::string path, const std::string& unique_suffix, uint64_t mtime_s);
-    /// Into `write`; what it has written can't be taken back.
+    /// Creates a writer that streams the archive to `callback`. Streamed data cannot be verified or
+    /// discarded.
     BackupFile(WriteCallback callback, uint64_t mtime_s);
     ~BackupFile() override;
     BackupFile(const BackupFile&) = delete;
     BackupFile& operator=(const BackupFile&) = delete;
 
-    /// Records in the backup whether the cluster uses TLS. Must be called before begin().
+    /// Records in the backup whether the cluster uses TLS. Must be called before begin_file().
     void record_tls(bool has_tls);
-    /// Makes the temporary file. Errors: conflict (the name exists, and `force` isn't given), io.
+    /// Creates the temporary file. Does nothing for a stream. Errors: conflict if the destination exists and
+    /// `force` is false; io.
     Result<void> open(bool force);
     Result<void> begin_file(std::string_view name, uint64_t bytes) override;
     Result<void> write(ByteView bytes) override;
-    /// Reads all of it back and gives it its name; on error there is none. Errors: damaged (of the member's
-    /// files), conflict (the name is taken by now, and `force` wasn't given), io.
+    /// Completes the archive. For a file, also syncs it, reads it back to verify it and renames it to its
+    /// final name.
+    ///
+    /// Errors: damaged if the member sent corrupt files; conflict if the destination now exists and open()
+    /// was called without `force`; io.
     Result<void> finish();
-    /// Removes what was written. Call it on every path that doesn't end in finish().
+    /// Deletes the temporary file, if any. Must be called unless finish() succeeded.
     void discard();
 
+    /// Returns the number of archive bytes written so far.
     uint64_t bytes() const { return tar_.bytes(); }
-    snapshot::Sha256 sha256() { return hasher_.finish(); }  // of the file
+    /// Returns the SHA-256 digest of the archive. Call once, after finish().
+    snapshot::Sha256 sha256() { return hasher_.finish(); }
 
 private:
     Result<void> write_bytes(ByteView bytes);

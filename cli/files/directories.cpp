@@ -11,6 +11,7 @@
 #include <memory>
 #include <vector>
 
+#include "base/format.h"
 #include "cli/files/owner.h"
 #include "cli/framework/command.h"
 #include "cli/framework/deadline.h"
@@ -21,12 +22,12 @@ namespace {
 
 constexpr Duration kLockPollInterval = milliseconds(50);
 
-std::vector<ino_t> locked_dir_inodes;  // of this process
+std::vector<ino_t> locked_dir_inodes;  // directories that this process has locked
 
 Error directory_error(const char* verb, const fs::path& path) {
     const int err = errno;
     return os_error(err == EACCES || err == EPERM ? Errc::denied : Errc::io,
-                    std::string("can't ") + verb + " " + path.string(), err);
+                    fmt::format("cannot {} {}", verb, path.string()), err);
 }
 
 struct stat stat_fd(int fd) {
@@ -42,12 +43,12 @@ Result<PinnedDirectory> PinnedDirectory::open(const fs::path& parent, const char
     const std::optional<User> user = find_path_owner(parent);
     if (!user) {
         if (create && ::mkdir(path.c_str(), 0700) != 0 && errno != EEXIST)
-            return directory_error("make folder", path);
+            return directory_error("create directory", path);
         return PinnedDirectory(path, -1);
     }
-    const Error wrong_owner =
-        error(Errc::denied, path.string() + " isn't a folder that root or " + user->name + " owns",
-              "check who created it before you sign anything");
+    const Error wrong_owner = error(
+        Errc::denied, fmt::format("{} is not a directory owned by root or {}", path.string(), user->name),
+        "check who created it before you sign anything");
     int parent_fd = -1;
     {
         const ScopedImpersonation as_owner(parent);
@@ -55,7 +56,8 @@ Result<PinnedDirectory> PinnedDirectory::open(const fs::path& parent, const char
     }
     if (parent_fd < 0) return directory_error("open", parent);
     int dir_fd = -1, err = 0;
-    const bool is_user_owned = stat_fd(parent_fd).st_uid == user->id;  // else a link led out of what they own
+    // A different owner means that a symlink led out of the user's directory.
+    const bool is_user_owned = stat_fd(parent_fd).st_uid == user->id;
     if (is_user_owned && create && ::mkdirat(parent_fd, name, 0700) != 0 && errno != EEXIST) err = errno;
     if (is_user_owned && err == 0) {
         dir_fd = ::openat(parent_fd, name, O_RDONLY | O_DIRECTORY | O_NOFOLLOW | O_CLOEXEC);
@@ -93,7 +95,7 @@ Result<ClusterDirLock> ClusterDirLock::acquire(const fs::path& dir, Duration tim
         return ClusterDirLock(-1);
     }
     Deadline deadline(timeout);
-    // Where folders can't be locked (NFS), nothing protects two calls from each other.
+    // If the file system cannot lock directories (NFS), concurrent commands proceed unprotected.
     while (::flock(fd, LOCK_EX | LOCK_NB) != 0 && errno == EWOULDBLOCK) {
         // The directory changes for as long as the holder of the lock makes progress.
         const timespec mtime = stat_fd(fd).st_mtim;
@@ -102,8 +104,8 @@ Result<ClusterDirLock> ClusterDirLock::acquire(const fs::path& dir, Duration tim
         if (deadline.wait_to_poll(kLockPollInterval)) continue;
         ::close(fd);
         if (is_interrupted()) return error(Errc::failed, "interrupted; nothing was changed");
-        return error(Errc::conflict, "another raftctl is changing " + dir.string(),
-                     "run the command again once that one has finished");
+        return error(Errc::conflict, "another raftctl process is modifying " + dir.string(),
+                     "try again after that process has finished");
     }
     locked_dir_inodes.push_back(inode);
     return ClusterDirLock(fd);

@@ -1,5 +1,6 @@
-// Folders that others work in at the same time: held open, so that nobody puts another one in their place,
-// and locked, so that two raftctl don't take each other's work for their own.
+// Protects directories against concurrent changes. Pinning prevents another user from substituting a
+// different directory, and locking prevents two raftctl processes from modifying a cluster directory at the
+// same time.
 #pragma once
 
 #include <filesystem>
@@ -10,13 +11,16 @@
 
 namespace raftd::cli {
 
-/// A folder held open: what takes its name later is another one. path() works where any path does, and root
-/// has all its rights in it.
+/// A directory that is held open, so that path() still refers to it if another user renames or replaces it.
+/// Root accesses files below path() with its own permissions instead of impersonating the parent's owner.
 class PinnedDirectory {
 public:
-    /// Opens `name` in `above`, which may be somebody else's; `make`: makes it if it is missing. If `name` is
-    /// theirs too, or no other user is involved, nothing is held and path() is the usual path. Errors: denied
-    /// (it is a link, or leads out of their folder), io.
+    /// Opens the directory `name` in `parent`, which may belong to another user. If `create` is true, creates
+    /// the directory if it is missing. The directory is pinned only if root owns it and another user owns
+    /// `parent`; otherwise, path() is the ordinary path.
+    ///
+    /// Errors: denied if `name` is a symlink or belongs to a third user, or if `parent` leads out of its
+    /// owner's directory; io.
     static Result<PinnedDirectory> open(const std::filesystem::path& parent, const char* name, bool create);
     PinnedDirectory(PinnedDirectory&& other) noexcept
         : path_(std::move(other.path_)), fd_(std::exchange(other.fd_, -1)) {}
@@ -30,12 +34,12 @@ private:
     int fd_;
 };
 
-/// One raftctl at a time changes what is in a cluster's folder; the lock goes with the process, and leaves no
-/// file. Taken again by the same process it is the same one.
+/// An exclusive lock on a cluster directory, so that only one raftctl process modifies it at a time. The lock
+/// creates no file and is released on destruction or process exit. It is reentrant within a process.
 class ClusterDirLock {
 public:
-    /// Waits while another one works there. Errors: conflict (it takes longer than `patience`), failed
-    /// (interrupted), io.
+    /// Locks `dir`, blocking while another process holds the lock. `timeout` restarts whenever the directory
+    /// changes. Errors: conflict on timeout; failed if interrupted; denied or io if `dir` cannot be opened.
     static Result<ClusterDirLock> acquire(const std::filesystem::path& dir, Duration timeout);
     ClusterDirLock(ClusterDirLock&& other) noexcept : fd_(std::exchange(other.fd_, -1)) {}
     ClusterDirLock& operator=(ClusterDirLock&&) = delete;
@@ -43,7 +47,7 @@ public:
 
 private:
     explicit ClusterDirLock(int fd) : fd_(fd) {}
-    int fd_;  // -1: another ClusterDirLock of this process has the lock
+    int fd_;  // -1 if another ClusterDirLock in this process holds the lock
 };
 
 }  // namespace raftd::cli

@@ -5,6 +5,7 @@
 #include <fstream>
 
 #include "base/check.h"
+#include "base/format.h"
 #include "base/uuid.h"
 #include "conf/load.h"
 #include "wal/wal.h"
@@ -19,7 +20,7 @@ std::string normalized_parent(const fs::path& path) {
 }
 
 Error builder_error(const char* action, const fs::path& path, int err) {
-    return os_error(Errc::io, std::string("can't ") + action + " " + path.string(), err);
+    return os_error(Errc::io, fmt::format("cannot {} {}", action, path.string()), err);
 }
 
 }  // namespace
@@ -28,7 +29,7 @@ uint64_t random_number() {
     uint64_t value = 0;
     std::ifstream source("/dev/urandom", std::ios::binary);
     source.read(reinterpret_cast<char*>(&value), sizeof value);
-    CHECK(source.good());  // ids and tokens that can be guessed are worse than an end
+    CHECK(source.good());  // aborting is safer than generating predictable IDs and tokens
     return value;
 }
 
@@ -39,9 +40,9 @@ Result<void> check_cluster_id_unused(const std::string& cluster_file, const conf
         auto identity = conf::read_text_file((data / "identity.toml").string());
         if (!identity || identity->find(to_hex(spec.id)) == std::string::npos) continue;
         return error(Errc::conflict,
-                     cluster_file + " is of a cluster that exists: " + data.string() + " has its id",
-                     "two clusters with one id can't be told apart: give the new one a cluster.toml with "
-                     "another [cluster] id");
+                     fmt::format("{} describes an existing cluster: {} has the same cluster ID", cluster_file,
+                                 data.string()),
+                     "cluster IDs must be unique: set a different [cluster] id in the new cluster.toml");
     }
     return {};
 }
@@ -54,7 +55,7 @@ DirectoryBuilder::~DirectoryBuilder() {
 Result<void> DirectoryBuilder::create_dir(const fs::path& path) {
     io::FileResult result = files_.create_dir(path.string());
     if (result.error == EEXIST) return {};
-    if (result.error != 0) return builder_error("make folder", path, result.error);
+    if (result.error != 0) return builder_error("create directory", path, result.error);
     created_.push_back({path});
     if (auto synced = files_.sync_dir(normalized_parent(path)); synced.error != 0)
         return builder_error("sync", path, synced.error);
@@ -86,10 +87,10 @@ Result<void> create_member_dir(DirectoryBuilder& builder, const fs::path& dir, c
     settings.name = member.name;
     settings.data_dir = "data";
     std::error_code ec;
-    if (!fs::exists(member_dir / "raftd.toml", ec))  // settings that somebody made stay as they are
+    if (!fs::exists(member_dir / "raftd.toml", ec))  // keep existing settings
         TRY_VOID(builder.write_file(member_dir, "raftd.toml", conf::render_node_toml(settings)));
-    // Under another name until it is whole, so that a call that was cut short leaves nothing that looks like
-    // a member. An empty folder that is there already may be a disk of its own.
+    // Build under a temporary name, so that an interrupted call leaves nothing that looks like a member. An
+    // existing empty directory is used in place because it may be a mount point.
     const bool exists = fs::exists(final_dir, ec);
     const fs::path data = exists ? final_dir : member_dir / "data.unfinished";
     if (!exists) remove_tree(data);
@@ -106,8 +107,9 @@ Result<void> create_member_dir(DirectoryBuilder& builder, const fs::path& dir, c
     TRY_VOID(wal::create_first_segment(builder.files(), options));
     if (exists) return {};
     const io::FileResult renamed = builder.files().rename_no_replace(data.string(), final_dir.string());
-    if (renamed.error != 0) return builder_error("make folder", final_dir, renamed.error);
-    builder.track_tree(final_dir);  // not before: what somebody else has put there meanwhile is theirs
+    if (renamed.error != 0) return builder_error("create directory", final_dir, renamed.error);
+    // Track the final name only after the rename. Before that, another process could have created it.
+    builder.track_tree(final_dir);
     return {};
 }
 

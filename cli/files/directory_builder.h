@@ -1,4 +1,4 @@
-// Makes a member's folder: raftd.toml and a complete data directory, for `init` and `member add`.
+// Creates a member's directory, with raftd.toml and a complete data directory, for `init` and `member add`.
 #pragma once
 
 #include <filesystem>
@@ -12,32 +12,33 @@
 
 namespace raftd::cli {
 
-/// From the system's random source.
+/// Returns 64 random bits from /dev/urandom. Aborts if they cannot be read.
 uint64_t random_number();
 
-/// Makes files and folders, and removes them again unless it is told that all is well. If others have put
-/// something into its folders meanwhile, that stays, and so do the folders.
+/// Creates files and directories, and removes them on destruction unless commit() was called. A directory
+/// from create_dir() is kept if another process has added files to it.
 class DirectoryBuilder {
 public:
     ~DirectoryBuilder();
+    /// Makes everything created so far permanent.
     void commit() { created_.clear(); }
     io::Files& files() { return files_; }
 
-    /// A folder that exists already is fine, and is never removed. Errors: io.
+    /// Creates a directory. Succeeds if the directory already exists, and then never removes it. Errors: io.
     Result<void> create_dir(const std::filesystem::path& path);
-    /// Makes a folder that stays this user's wherever it lies. Returns the path to it, valid while this
-    /// object lives.
+    /// Creates and pins a directory that belongs to the current user, even if another user owns `parent`.
+    /// Returns a path to the directory that is valid for the lifetime of this builder.
     Result<std::filesystem::path> create_pinned_dir(const std::filesystem::path& parent, const char* name);
-    /// replace_file(). One that was there before is replaced for good.
+    /// Atomically writes the file `name` in `dir`. Overwriting an existing file is never rolled back.
     Result<void> write_file(const std::filesystem::path& dir, const std::string& name,
                             const std::string& content);
-    /// This folder, which doesn't exist yet, will be removed with all that is in it.
+    /// Registers `dir` to be removed recursively on rollback. The caller must be the creator of `dir`.
     void track_tree(const std::filesystem::path& dir) { created_.push_back({dir, true}); }
 
 private:
     struct CreatedPath {
         std::filesystem::path path;
-        bool is_tree = false;  // with all that is in it
+        bool is_tree = false;  // remove recursively
     };
     io::asio::FileTable table_;
     OwnerFiles files_{table_};
@@ -45,11 +46,12 @@ private:
     std::vector<CreatedPath> created_;
 };
 
-/// A new cluster may take the id in this cluster.toml: no member's data directory beside the file has it yet.
-/// Errors: conflict.
+/// Fails with conflict if the data directory of a local member listed in `cluster_file` already has the
+/// cluster ID of `spec`.
 Result<void> check_cluster_id_unused(const std::string& cluster_file, const conf::ClusterSpec& spec);
 
-/// `folder`/`member.data` with all that `raftd` needs. Errors: conflict (a data directory is there), io.
+/// Creates the directory `member.data` in `dir` with all files that raftd needs to start. Keeps an existing
+/// raftd.toml. Errors: conflict if a data directory already exists there; io.
 Result<void> create_member_dir(DirectoryBuilder& builder, const std::filesystem::path& dir,
                                const conf::MemberSpec& member, const snapshot::Genesis& manifest,
                                Incarnation incarnation);

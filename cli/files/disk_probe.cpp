@@ -11,6 +11,7 @@
 #include <cstring>
 #include <sstream>
 
+#include "base/format.h"
 #include "cli/files/files.h"
 #include "cli/framework/command.h"
 #include "cli/framework/deadline.h"
@@ -20,17 +21,18 @@ namespace {
 
 constexpr size_t kProbeBlockBytes = 4096, kProbeBlocks = 256;
 
-/// What the measuring process says, one at a time: a sync's time in ns, or -errno.
+/// Runs in the child process. Writes an int64_t to `report_fd` for each sync: the latency in nanoseconds, or
+/// -errno on failure.
 void run_sync_probe(const std::string& path, size_t count_max, Duration time_max, int report_fd) {
     auto report = [report_fd](int64_t value) {
         if (::write(report_fd, &value, sizeof value) != sizeof value) ::_exit(1);
     };
-    errno = EINVAL;  // of what is no regular file
+    errno = EINVAL;  // reported if the path is not a regular file
     const auto opened = open_for_writing(path, WriteMode::truncate);
     if (!opened) return report(-errno);
     const int file = *opened;
-    remove_file(path);  // nothing stays, however this ends
-    // Over zeros written before, so that a sync has no metadata to commit.
+    remove_file(path);  // unlink now so that the file disappears even if this process is killed
+    // Preallocate by writing zeros, so that the measured syncs have no metadata to commit.
     const std::vector<char> zeros(kProbeBlocks * kProbeBlockBytes);
     if (::pwrite(file, zeros.data(), zeros.size(), 0) != static_cast<ssize_t>(zeros.size()))
         return report(errno != 0 ? -errno : -ENOSPC);
@@ -47,7 +49,7 @@ void run_sync_probe(const std::string& path, size_t count_max, Duration time_max
     }
 }
 
-/// `\040` and the like stand for bytes that would end a field.
+/// Decodes octal escapes such as `\040` (space) in a field of /proc/self/mountinfo.
 std::string unescape_mount_field(const std::string& field) {
     std::string text;
     for (size_t i = 0; i < field.size(); ++i) {
@@ -105,7 +107,7 @@ SyncTimes measure_syncs(const std::string& dir, size_t count_max, Duration time_
     ::close(pipe_fds[0]);
     if (child > 0) {
         ::kill(child, SIGKILL);
-        // A process that hangs in a disk call can't end now, so we don't wait for it.
+        // A process stuck in disk I/O cannot exit yet, so do not wait for it.
         ::waitpid(child, nullptr, times.is_hung ? WNOHANG : 0);
     }
     std::sort(times.sorted.begin(), times.sorted.end());
@@ -127,7 +129,7 @@ std::optional<Mount> find_mount(std::string_view mountinfo, std::string_view rea
         const bool contains_path = real_path == point || point == "/" ||
                                    (real_path.starts_with(point) && real_path.size() > point.size() &&
                                     real_path[point.size()] == '/');
-        // Of several at one place the last one counts.
+        // The last mount on a mount point hides the earlier ones.
         if (contains_path && (!best || point.size() >= best->point.size()))
             best = Mount{point, type, options + (super_options.empty() ? "" : "," + super_options)};
     }
@@ -139,33 +141,33 @@ std::optional<std::string> durability_risk(const Mount& mount) {
         std::string_view type, reason;
     };
     static constexpr Kind kKinds[] = {
-        {"tmpfs", "is in memory: a power cut loses all of it, synced or not"},
-        {"ramfs", "is in memory: a power cut loses all of it, synced or not"},
-        {"nfs",
-         "is on another machine: locks and syncs are only as good as its server and its mount options"},
-        {"nfs4",
-         "is on another machine: locks and syncs are only as good as its server and its mount options"},
-        {"cifs", "is on another machine: locks and syncs are only as good as its server"},
-        {"smb3", "is on another machine: locks and syncs are only as good as its server"},
-        {"9p", "belongs to a host: its syncs may end in the host's memory"},
-        {"virtiofs", "belongs to a host: its syncs may end in the host's memory"},
-        {"ceph", "is on other machines: a sync is as slow as the slowest of them"},
-        {"glusterfs", "is on other machines: a sync is as slow as the slowest of them"},
-        {"ecryptfs", "is stacked on another file system: make sure that it passes syncs on"},
-        {"vboxsf", "belongs to a host: its syncs may end in the host's memory"},
+        {"tmpfs", "is in memory: all data is lost on power failure, even if synced"},
+        {"ramfs", "is in memory: all data is lost on power failure, even if synced"},
+        {"nfs", "is a network file system: locks and syncs depend on the server and the mount options"},
+        {"nfs4", "is a network file system: locks and syncs depend on the server and the mount options"},
+        {"cifs", "is a network file system: locks and syncs depend on the server"},
+        {"smb3", "is a network file system: locks and syncs depend on the server"},
+        {"9p", "is shared from a host: synced data may reach only the host's memory"},
+        {"virtiofs", "is shared from a host: synced data may reach only the host's memory"},
+        {"ceph", "is a distributed file system: each sync waits for the slowest server"},
+        {"glusterfs", "is a distributed file system: each sync waits for the slowest server"},
+        {"ecryptfs", "is stacked on another file system: make sure that it forwards syncs"},
+        {"vboxsf", "is shared from a host: synced data may reach only the host's memory"},
     };
     for (const Kind& kind : kKinds)
         if (mount.type == kind.type) return std::string(kind.reason);
     if (mount.type.starts_with("fuse") && mount.type != "fuseblk")
-        return "is a FUSE file system: make sure that it passes syncs on to a disk";
+        return "is a FUSE file system: make sure that it forwards syncs to a disk";
     if (mount.type == "overlay")
-        return has_mount_option(mount, "volatile")
-                   ? "is mounted with `volatile`: syncs do nothing"
-                   : "is a container's own layer: it goes with the container; put the data on a volume";
+        return has_mount_option(mount, "volatile") ? "is mounted with `volatile`: syncs do nothing"
+                                                   : "is a container's writable layer, which is deleted with "
+                                                     "the container; put the data on a volume";
     for (const char* option : {"nobarrier", "barrier=0"})
         if (has_mount_option(mount, option))
-            return "is mounted with `" + std::string(option) +
-                   "`: a sync doesn't make the disk empty its cache, so a power cut loses what was synced";
+            return fmt::format(
+                "is mounted with `{}`: syncs do not flush the disk cache, so synced data can be lost on "
+                "power failure",
+                option);
     return std::nullopt;
 }
 

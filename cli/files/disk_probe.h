@@ -1,5 +1,5 @@
-// What `raftctl doctor` measures and reads of the place where a member's data lies: how long a sync takes,
-// and what kind of file system it is.
+// Disk checks for `raftctl doctor`: measures sync latency and identifies the file system that holds a
+// member's data.
 #pragma once
 
 #include <optional>
@@ -11,30 +11,34 @@
 
 namespace raftd::cli {
 
-/// Times of syncs, in ascending order.
+/// The sync latencies measured by measure_syncs().
 struct SyncTimes {
-    std::vector<Duration> sorted;
-    std::string failure;   // why there are none, or no more; empty: all went well
-    bool is_hung = false;  // the last one hadn't come back when the time was over
+    std::vector<Duration> sorted;  // in ascending order
+    std::string failure;           // the error that ended the measurement; empty on success
+    bool is_hung = false;          // the last sync did not return within the timeout
 
-    /// The smallest time that `per_mille` of 1000 syncs don't exceed. Requires: there are some.
+    /// Returns the latency at a quantile given in thousandths (999 for p99.9). `sorted` must not be empty.
     Duration quantile(uint64_t per_mille) const;
 };
-/// Writes and syncs blocks of a nameless file in `folder`, as the log does: until there are so many, or so
-/// much time has passed. Gives up on a disk that hangs `patience` after its last sync: another process makes
-/// the syncs, and it can't be killed before its disk answers. Blocking.
+/// Measures sync latency by writing and syncing blocks of an unlinked file in `dir`, as the write-ahead log
+/// does. Blocks until `count_max` syncs are done, `time_max` has passed or one sync exceeds `hang_timeout`.
+/// The syncs run in a child process, because a process stuck in disk I/O cannot be killed.
 SyncTimes measure_syncs(const std::string& dir, size_t count_max, Duration time_max, Duration hang_timeout);
 
-/// The mount that a path lies on, from /proc/self/mountinfo's text.
+/// A mounted file system, as listed in /proc/self/mountinfo.
 struct Mount {
-    std::string point, type, options;  // options: of the mount and of the file system, with commas
+    std::string point, type, options;  // `options`: comma-separated mount and file system options
     bool operator==(const Mount&) const = default;
 };
+/// Returns the mount that contains the canonical path `real_path`, or std::nullopt if there is none.
+/// `mountinfo` is the text of /proc/self/mountinfo.
 std::optional<Mount> find_mount(std::string_view mountinfo, std::string_view real_path);
-/// Why synced data may not survive a power cut there, or why locks may not work; nothing: no reason is known.
+/// Returns a warning if syncs or locks may be unreliable on `mount`, or std::nullopt if no risk is known. The
+/// warning is a phrase without a subject, such as "is in memory: ...".
 std::optional<std::string> durability_risk(const Mount& mount);
 
-/// The smallest election timeout for a disk with this p99.9 of a sync: ten times that, in round numbers.
+/// Returns the minimum recommended election timeout for a disk whose p99.9 sync latency is `p999`: ten times
+/// that latency, rounded up to a round number.
 Duration recommend_election_timeout(Duration p999);
 
 }  // namespace raftd::cli

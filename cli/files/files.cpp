@@ -8,6 +8,7 @@
 #include <cstdlib>
 #include <cstring>
 
+#include "base/format.h"
 #include "cli/framework/command.h"
 #include "io/asio/posix.h"
 
@@ -16,7 +17,7 @@ namespace fs = std::filesystem;
 namespace posix = io::asio::posix;
 namespace {
 
-constexpr int kOutputSymlinksMax = 40;  // as the kernel
+constexpr int kOutputSymlinksMax = 40;  // same limit as the kernel
 constexpr mode_t kFileModeMask = 0777, kKeyFileModeMask = 0750;
 
 fs::path absolute_parent(const fs::path& path) {
@@ -26,19 +27,21 @@ fs::path absolute_parent(const fs::path& path) {
 
 Error file_access_error(const char* verb, const fs::path& path, int err) {
     const bool denied = err == EACCES || err == EPERM;
-    return error(denied ? Errc::denied : Errc::io, reason_of_errno(err),
-                 std::string("can't ") + verb + " " + path.string() + ": " +
-                     (err == ELOOP ? "it is a link" : std::strerror(err)),
-                 denied && impersonation_hint().empty() ? "run it as a user who may write there" : "");
+    return error(
+        denied ? Errc::denied : Errc::io, reason_of_errno(err),
+        fmt::format("cannot {} {}: {}", verb, path.string(),
+                    err == ELOOP ? "it is a symbolic link" : std::strerror(err)),
+        denied && impersonation_hint().empty() ? "run the command as a user with write permission" : "");
 }
 
-/// Whether `link` may decide what is written.
+/// Returns true if the symlink `from`, whose status is `link`, is trusted to redirect a write to `to`.
 bool can_follow_symlink(const struct stat& link, const fs::path& from, const fs::path& to) {
     if (::geteuid() != 0) return link.st_uid == 0 || link.st_uid == ::geteuid();
     return can_redirect_to(from, to);
 }
 
-/// What was there decides who may read the new file. Where its group can't be kept, the new one gets nothing.
+/// Copies the owner, group and mode of a replaced file to `fd`, limiting the mode to `mode_max`. If the group
+/// cannot be preserved, clears the group permissions.
 void copy_owner_and_mode(int fd, const struct stat& old_stat, mode_t mode_max) {
     mode_t mode = old_stat.st_mode & mode_max;
     if (::fchown(fd, old_stat.st_uid, old_stat.st_gid) != 0 &&
@@ -81,21 +84,21 @@ std::vector<std::string> OwnerFiles::list(std::string_view dir, int& error) {
 Result<void> check_writable_dir(const fs::path& dir, uint64_t bytes) {
     const ScopedImpersonation as_owner(dir);
     if (::eaccess(dir.c_str(), W_OK | X_OK) != 0) {
-        if (errno != ENOENT) return file_access_error("write in", dir, errno);
-        return error(Errc::not_found, "there is no folder " + dir.string(),
+        if (errno != ENOENT) return file_access_error("write to", dir, errno);
+        return error(Errc::not_found, fmt::format("directory {} does not exist", dir.string()),
                      "mkdir -p " + shell_quote(dir.string()));
     }
     std::error_code ec;
     const auto available = fs::space(dir, ec).available;
     if (ec || available >= bytes) return {};
     return error(Errc::io,
-                 dir.string() + ": its disk has " + view::format_bytes(available) + " left, and this needs " +
-                     view::format_bytes(bytes),
-                 "choose a folder on another disk, or make room");
+                 fmt::format("not enough disk space in {}: {} available, {} required", dir.string(),
+                             view::format_bytes(available), view::format_bytes(bytes)),
+                 "free up space or choose a directory on another disk");
 }
 
 Result<fs::path> resolve_output_file(const fs::path& path) {
-    if (path.empty()) return error(Errc::bad_input, "the file's name is empty");
+    if (path.empty()) return error(Errc::bad_input, "the file name is empty");
     fs::path current = path;
     struct stat st {};
     if (::stat(path.c_str(), &st) == 0 && !S_ISREG(st.st_mode))
@@ -111,8 +114,9 @@ Result<fs::path> resolve_output_file(const fs::path& path) {
         const fs::path next = target.is_absolute() ? target : absolute_parent(current) / target;
         if (!can_follow_symlink(st, current, next))
             return error(Errc::denied,
-                         current.string() + " is a symbolic link, made by another user, to " + next.string(),
-                         "if it is right, name that file itself");
+                         fmt::format("{} is a symbolic link to {} that another user created",
+                                     current.string(), next.string()),
+                         "if you trust the link, specify its target directly");
         current = next;
     }
     return file_access_error("follow", path, ELOOP);
@@ -120,7 +124,7 @@ Result<fs::path> resolve_output_file(const fs::path& path) {
 
 Result<AtomicFileWriter> AtomicFileWriter::open(const fs::path& path) {
     TRY(file, resolve_output_file(path));
-    std::string temp_path = file.string() + ".tmp-XXXXXX";  // two at once have one each
+    std::string temp_path = file.string() + ".tmp-XXXXXX";  // unique, so concurrent writers do not collide
     struct stat old_stat {};
     int fd = -1, err = 0;
     bool exists = false;
@@ -131,7 +135,7 @@ Result<AtomicFileWriter> AtomicFileWriter::open(const fs::path& path) {
         err = errno;
     }
     if (fd < 0) return file_access_error("write", path, err);
-    // By descriptor, since its name may be another file's by now.
+    // Use the descriptor, because the name may refer to a different file by now.
     if (exists)
         copy_owner_and_mode(fd, old_stat, file.extension() == ".key" ? kKeyFileModeMask : kFileModeMask);
     return AtomicFileWriter(std::move(file), std::move(temp_path), fd);
@@ -169,14 +173,15 @@ Result<int> open_for_writing(const fs::path& path, WriteMode mode) {
     const ScopedImpersonation as_owner(absolute_parent(path));
     const int flags = O_WRONLY | O_CREAT | (mode == WriteMode::append ? O_APPEND : 0);
     int err = 0;
-    const int fd = posix::open_file(path.string(), flags, err);  // a pipe without a reader: ENXIO
+    const int fd =
+        posix::open_file(path.string(), flags, err);  // fails with ENXIO on a FIFO that has no reader
     if (fd < 0) return file_access_error("write", path, err);
     struct stat st {};
     if (::fstat(fd, &st) == 0 && S_ISREG(st.st_mode) &&
         (mode == WriteMode::append || ::ftruncate(fd, 0) == 0))
         return fd;
     ::close(fd);
-    return error(Errc::io, "can't write " + path.string() + ": it is not a regular file");
+    return error(Errc::io, fmt::format("cannot write {}: not a regular file", path.string()));
 }
 
 void remove_file(const fs::path& path) {
@@ -202,20 +207,21 @@ std::string resolve_data_dir(const std::string& path) {
 Result<io::asio::DirectoryLock> acquire_dir_lock(const std::string& data_dir) {
     const ScopedImpersonation as_owner{fs::path(data_dir)};
     TRY(lock, io::asio::DirectoryLock::acquire(data_dir));
-    lock.keep();  // else LOCK would be tidied up later, without the owner's rights
+    lock.keep();  // otherwise LOCK would be removed later, after the impersonation has ended
     return lock;
 }
 
 Result<io::asio::DirectoryLock> lock_data_dir(const std::string& data_dir) {
     const ScopedImpersonation as_owner{fs::path(data_dir)};
-    std::error_code ec;  // what can't be looked into may be one: take() says why it can't
+    // An inaccessible path may still be a data directory. acquire_dir_lock() reports the actual error.
+    std::error_code ec;
     auto has = [&](const char* name) { return fs::exists(data_dir + name, ec) || ec; };
     if (!has("/identity.toml") && !has("/wal") && !has("/snapshot"))
         return error(Errc::not_found,
                      data_dir + " is not a data directory: it has no identity.toml, wal or snapshot",
-                     "a data directory is a member's data/, such as n1/data");
+                     "specify a member's data directory, such as n1/data");
     TRY(lock, acquire_dir_lock(data_dir));
-    // A file that this user may not read would pass for lost data.
+    // Check permissions first, so that an unreadable file is not mistaken for lost data.
     for (const auto& entry : fs::recursive_directory_iterator(data_dir, ec))
         if (::eaccess(entry.path().c_str(), entry.is_directory(ec) ? R_OK | X_OK : R_OK) != 0)
             return file_access_error("read", entry.path(), errno);

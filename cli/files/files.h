@@ -1,5 +1,6 @@
-// All changes that raftctl makes in folders go through these functions. They work with the rights of the
-// folder's owner (owner.h) and never write through a link that somebody else may have put there. Blocking.
+// File operations for raftctl, which makes all file system changes through these functions. When run as root,
+// they use the permissions of the directory's owner (owner.h). They never write through a symlink that
+// another user may have planted. All calls block.
 #pragma once
 
 #include <filesystem>
@@ -13,7 +14,8 @@
 
 namespace raftd::cli {
 
-/// Blocking files as everywhere else.
+/// Blocking file access that, when run as root, impersonates the directory's owner for each operation on a
+/// path.
 class OwnerFiles final : public io::asio::PosixFiles {
 public:
     using PosixFiles::PosixFiles;
@@ -26,21 +28,22 @@ public:
     std::vector<std::string> list(std::string_view dir, int& error) override;
 };
 
-/// What makes a long work vain if it is found at its end: the folder isn't there, or this user can't write in
-/// it, or its disk has less room than `bytes`. Errors: not_found, denied, io.
+/// Checks that `dir` exists, is writable and has at least `bytes` of free space, so that a long operation can
+/// fail early. Errors: not_found, denied, io (including insufficient space).
 Result<void> check_writable_dir(const std::filesystem::path& dir, uint64_t bytes = 0);
 
-/// The file that `path` names, perhaps by links, and that may be written; it needn't exist. Errors: bad_input
-/// (no name, a device, a pipe, a folder), denied (a link of somebody who couldn't write there), those of
-/// check_place().
+/// Follows trusted symlinks in `path` and returns the file to write, which does not have to exist.
+///
+/// Errors: bad_input if `path` is empty or is not a regular file; denied if an untrusted user controls a
+/// symlink; any error of check_writable_dir().
 Result<std::filesystem::path> resolve_output_file(const std::filesystem::path& path);
 
-/// A file's new content, under a temporary name until it is complete: after a crash there is the old file or
-/// the new one. A file that existed keeps owner, group and mode, except that no key becomes readable for
-/// everybody; a new one is for its owner alone. A link stays, and its target is replaced.
+/// Replaces a file atomically by writing a temporary file and renaming it, so a crash leaves either the old
+/// or the new content. An existing file keeps its owner, group and mode, except that a .key file never stays
+/// world-readable. A new file is accessible only to its owner. For a symlink, the target is replaced.
 class AtomicFileWriter {
 public:
-    /// Errors: as resolve_output_file(); bad_input (a device, a pipe, a folder).
+    /// Creates the temporary file for `path`. Errors: denied, io, and any error of resolve_output_file().
     static Result<AtomicFileWriter> open(const std::filesystem::path& path);
     AtomicFileWriter(AtomicFileWriter&& other) noexcept
         : path_(std::move(other.path_)),
@@ -48,8 +51,9 @@ public:
           fd_(std::exchange(other.fd_, -1)),
           offset_(other.offset_) {}
     AtomicFileWriter& operator=(AtomicFileWriter&&) = delete;
-    ~AtomicFileWriter();  // without finish() nothing has changed
+    ~AtomicFileWriter();  // discards the temporary file unless commit() renamed it
     Result<void> append(ByteView bytes);
+    /// Syncs the new content, renames it into place and syncs the directory. Errors: denied, io.
     Result<void> commit();
 
 private:
@@ -60,23 +64,27 @@ private:
     int fd_;
     uint64_t offset_ = 0;
 };
-/// All of it in one go.
+/// Atomically creates or replaces the file `path` with `content`, using an AtomicFileWriter.
 Result<void> replace_file(const std::filesystem::path& path, std::string_view content);
 
-/// A descriptor to write to a file: from its end on, or emptied. Errors: io, also of a link and of what is no
-/// regular file.
+/// Whether open_for_writing() keeps or discards the existing content of a file.
 enum class WriteMode : uint8_t { append, truncate };
+/// Opens or creates the file `path` for writing and returns a descriptor that the caller must close. Errors:
+/// denied; io, including if `path` is a symlink or is not a regular file.
 Result<int> open_for_writing(const std::filesystem::path& path, WriteMode mode);
 
-void remove_file(const std::filesystem::path& path);  // or an empty folder; links aren't followed
+/// Removes a file or an empty directory. Does not follow symlinks and ignores errors.
+void remove_file(const std::filesystem::path& path);
+/// Removes `path` recursively and ignores errors.
 void remove_tree(const std::filesystem::path& path);
 
-/// A member's folder stands for the data directory in it.
+/// Returns `path`/data if `path` is a member's directory. Otherwise, returns `path` without trailing slashes.
 std::string resolve_data_dir(const std::string& path);
-/// io::asio::DirectoryLock::acquire(), with the rights of the folder's owner. LOCK stays.
+/// Locks `data_dir` through its LOCK file, with the permissions of the directory's owner. The LOCK file
+/// remains after the lock is released.
 Result<io::asio::DirectoryLock> acquire_dir_lock(const std::string& data_dir);
-/// The same, but leaves no LOCK in a folder of something else: not_found. Errors
-/// besides: denied, where this user can't read all files.
+/// Checks that `data_dir` is a readable data directory and locks it. Errors: not_found if it is not a data
+/// directory (no LOCK file is created then); denied if a file is unreadable; any error of acquire_dir_lock().
 Result<io::asio::DirectoryLock> lock_data_dir(const std::string& data_dir);
 
 }  // namespace raftd::cli

@@ -4,6 +4,7 @@
 #include <cerrno>
 #include <cstring>
 
+#include "base/format.h"
 #include "base/uuid.h"
 #include "cli/files/fsck_run.h"
 #include "cli/framework/command.h"
@@ -15,11 +16,11 @@ namespace {
 
 constexpr uint64_t kSmallFileBytesMax = 16u << 20;
 
-/// What a data directory holds; nothing else belongs there.
+/// The only entries that belong in a data directory.
 constexpr std::string_view kDataDirEntries[] = {"LOCK", "identity.toml", "boots",     "snapshot",
                                                 "wal",  "state",         "admin.sock"};
 
-/// A small file that must be there and that `parse` takes.
+/// Reads and parses a required file. On failure, adds a finding and returns std::nullopt.
 template <class T>
 std::optional<T> parse_small_file(FsckRun& run, const char* part, const std::string& name,
                                   Result<T> (*parse)(std::string_view)) {
@@ -50,10 +51,10 @@ void fsck_unknown_files(FsckRun& run) {
             std::end(kDataDirEntries))
             continue;
         if (name.ends_with(".tmp"))
-            run.add_removable("files", name, "was being written when the process ended");
+            run.add_removable("files", name, "temporary file left by an interrupted write");
         else
             run.add_finding(Severity::leftover, "files", name,
-                            "isn't a file of a data directory; it is left alone");
+                            "does not belong in a data directory; ignored");
     }
     run.remove_leftovers(first, run.report.dir);
 }
@@ -101,7 +102,8 @@ void FsckRun::add_removable(const char* part, std::string file, std::string mess
 
 void FsckRun::remove_leftovers(size_t first_finding, const std::string& dir) {
     if (!can_repair()) return;
-    // A killed daemon may have left an unsynced rename. If a power loss undid it, the leftovers were needed.
+    // A killed daemon may have left an unsynced rename. Sync it first: if a power loss undid the rename, the
+    // leftover files would be needed again.
     if (first_finding < report.finds.size() && context.files.sync_dir(dir).error != 0) return;
     bool removed = false;
     for (size_t i = first_finding; i < report.finds.size(); ++i) {
@@ -109,7 +111,7 @@ void FsckRun::remove_leftovers(size_t first_finding, const std::string& dir) {
         if (!finding.is_removable) continue;
         const int err = context.files.remove(path(finding.file)).error;
         if (err != 0) {
-            finding.what += std::string("; can't be removed: ") + std::strerror(err);
+            finding.what += std::string("; cannot be removed: ") + std::strerror(err);
             continue;
         }
         finding.repair_action = "removed";
@@ -125,15 +127,15 @@ void fsck_identity(FsckRun& run) {
     if (run.identity) {
         report.name = run.identity->name;
         report.cluster = run.identity->cluster_name;
-        report.facts.emplace_back("identity", report.name + " of " + report.cluster + ", id " +
-                                                  std::to_string(raw(run.identity->id)) + ", cluster " +
-                                                  to_hex(run.identity->cluster_id));
+        report.facts.emplace_back("identity",
+                                  fmt::format("{} of {}, id {}, cluster {}", report.name, report.cluster,
+                                              run.identity->id, to_hex(run.identity->cluster_id)));
     }
     if (auto boots = parse_small_file<snapshot::BootsFile>(run, "boots", "boots", parse_boots_text)) {
         report.facts.emplace_back("boots", format_count(boots->boots.own.number, "start"));
         run.durable_end = boots->boots.durable_end;
         if (boots->version != 0 && boots->is_copy_corrupt)
-            run.add_finding(Severity::repairable, "boots", "boots", "one of its two copies isn't whole");
+            run.add_finding(Severity::repairable, "boots", "boots", "one of its two copies is corrupt");
     }
 }
 
@@ -149,7 +151,7 @@ FsckReport fsck_directory(const FsckContext& context, const std::string& dir) {
         run.add_finding(Severity::damaged, "snapshot", current.error());
     if (current && !run.current->corrected_line.empty())
         run.add_finding(Severity::repairable, "snapshot", "snapshot/CURRENT",
-                        "a byte of it is damaged; the manifest that it names says which");
+                        "one byte is corrupt but can be recovered from the manifest");
     const bool is_corrupt =
         std::any_of(report.finds.begin(), report.finds.end(),
                     [](const FsckFinding& finding) { return finding.weight == Severity::damaged; });
@@ -160,10 +162,10 @@ FsckReport fsck_directory(const FsckContext& context, const std::string& dir) {
         for (FsckFinding& finding : report.finds) {
             if (!inspected || !run.can_repair()) break;
             if (finding.part == "boots" && snapshot::write_boots(context.files, dir, inspected->boots))
-                finding.repair_action = "written again from the other";
+                finding.repair_action = "rewritten from the intact copy";
             if (finding.file == "snapshot/CURRENT" &&
                 snapshot::repair_current(context.files, dir + "/snapshot", *run.current))
-                finding.repair_action = "written again from the manifest";
+                finding.repair_action = "rewritten from the manifest";
         }
     }
     fsck_log(run);

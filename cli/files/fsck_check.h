@@ -1,5 +1,5 @@
-// What `raftctl fsck` finds in the files of one stopped member, and what it repairs. It reads everything with
-// the code that a start and a running member use. Blocking; takes no lock: the caller holds it.
+// Checks and repairs the data directory of a stopped member for `raftctl fsck`. Files are read with the same
+// code that the daemon uses. All calls block, and the caller must hold the lock on the data directory.
 #pragma once
 
 #include <functional>
@@ -13,45 +13,50 @@
 
 namespace raftd::cli {
 
-/// What a find costs.
+/// How serious an fsck finding is.
 enum class Severity : uint8_t {
-    leftover,    // what a crash left, or a foreign file: the next start removes or ignores it
-    harmless,    // damage to what is never read again, or what is written again elsewhere
-    repairable,  // damage to what can be made again from other files of this directory
-    damaged,     // only the other members have it
+    leftover,    // a crash remnant or an unknown file, which the next start removes or ignores
+    harmless,    // corruption in data that is never read again or is duplicated elsewhere
+    repairable,  // corruption in data that can be rebuilt from other files in this directory
+    damaged,     // corruption in data that only the other members can supply
 };
 const char* severity_name(Severity weight);
 
+/// One problem that fsck found in a data directory.
 struct FsckFinding {
     Severity weight = Severity::damaged;
     std::string part;                // identity, boots, addresses, log, snapshot, state, files
-    std::string file;                // in the data directory
+    std::string file;                // relative to the data directory
     std::optional<uint64_t> offset;  // in bytes
-    std::string what;
-    std::string repair_action;  // what --repair did about it; empty: nothing
-    bool is_removable = false;  // raftd wrote the file and no longer needs it, so --repair may delete it
+    std::string what;                // description of the problem
+    std::string repair_action;       // what --repair did; empty if not repaired
+    bool is_removable = false;       // raftd wrote the file and no longer needs it, so --repair may delete it
 };
 
+/// The result of checking one data directory.
 struct FsckReport {
     std::string dir;
-    std::string name, cluster;                               // of the member; empty: not known
-    std::vector<std::pair<std::string, std::string>> facts;  // part, what it holds
+    std::string name, cluster;                               // member and cluster name; empty if unknown
+    std::vector<std::pair<std::string, std::string>> facts;  // pairs of a part and a summary of its contents
     std::vector<FsckFinding> finds;
-    bool is_only_member = false;  // its cluster has no other member, as far as the snapshot tells
+    bool is_only_member = false;  // the snapshot lists no other member
 
-    /// Damage that is still there.
+    /// Returns the number of findings that are still unrepaired, not counting leftovers.
     uint64_t damages() const;
+    /// Returns the number of findings that were repaired.
     uint64_t repaired() const;
 };
 
+/// The dependencies and options of fsck_directory().
 struct FsckContext {
     io::Files& files;
-    snapshot::StoreFactory* store = nullptr;  // nothing: there is no state/
+    snapshot::StoreFactory* store = nullptr;  // null if there is no state/ directory
     bool repair = false;
-    /// Asked before each file that may be large; false: to end early.
+    /// Called before each potentially large file is read. Returning false skips the file.
     std::function<bool(const std::string& path)> should_continue = [](const std::string&) { return true; };
 };
-/// Changes nothing without `repair`, except for state/, which LevelDB opens as at a start.
+/// Checks the data directory `dir` and returns the findings. Modifies files only if `context.repair` is set,
+/// except that LevelDB may write to state/ when it is opened.
 FsckReport fsck_directory(const FsckContext& context, const std::string& dir);
 
 }  // namespace raftd::cli

@@ -1,10 +1,12 @@
-// The write-ahead log: each segment alone, every chain and body of it, then what a start would make of them
-// together; and the store of the replicated state, which must stand at an entry of this log.
+// Checks the write-ahead log in two passes: first the checksum chain and entry bodies of each segment, then
+// the log that recovery would assemble from the segments. Also checks that the last entry applied to the
+// state store is in that log.
 #include <algorithm>
 #include <cerrno>
 #include <cstring>
 #include <set>
 
+#include "base/format.h"
 #include "cli/files/fsck_run.h"
 #include "cli/files/stored_state.h"
 #include "cli/framework/command.h"
@@ -20,7 +22,7 @@ constexpr uint64_t kSegmentBytesMin = 64u << 10;
 
 struct ScannedSegment {
     uint64_t id = 0;
-    std::string file;  // in the data directory
+    std::string file;  // relative to the data directory
     wal::SegmentDump dumped;
 };
 
@@ -36,9 +38,9 @@ std::vector<ScannedSegment> scan_segments(FsckRun& run) {
         const auto id = wal::parse_segment_name(name);
         if (!id &&
             (name.ends_with(".tmp") || name.ends_with(".repair") || name.ends_with(io::kUnfinishedSuffix)))
-            run.add_removable("log", file, "was being written when the process ended");
+            run.add_removable("log", file, "temporary file left by an interrupted write");
         else if (!id)
-            run.add_finding(Severity::leftover, "log", file, "isn't a segment; it is left alone");
+            run.add_finding(Severity::leftover, "log", file, "is not a segment; ignored");
         if (!id || !run.context.should_continue(run.path(file))) continue;
         auto dumped = wal::dump_segment(run.context.files, run.path(file), wal::DumpFormat::none);
         if (dumped)
@@ -57,13 +59,13 @@ wal::Options fsck_wal_options(const FsckRun& run) {
     options.incarnation = run.identity->incarnation;
     options.base = run.current->base();
     options.segment_bytes = options.first_segment_bytes = kSegmentBytesMin;
-    options.allow_holes = true;  // as a start does
+    options.allow_holes = true;  // as the daemon does at startup
     options.durable_end = run.durable_end;
     options.was_installing = snapshot::is_installing(run.context.files, run.report.dir);
     return options;
 }
 
-/// What the log as a whole says of its files; nothing: it can't be put together.
+/// The result of a read-only recovery of the whole log.
 struct AssembledLog {
     wal::RecoveryResult recovered;
     wal::RecoveredFiles files;
@@ -89,11 +91,11 @@ std::optional<AssembledLog> assemble_log(FsckRun& run, const std::vector<Scanned
         return log;
     }
     if (log.recovered.stats.finished_reset) {
-        run.report.facts.emplace_back("log",
-                                      "a snapshot was being installed over it: the next start finishes that");
+        run.report.facts.emplace_back(
+            "log", "a snapshot installation was interrupted; the next start will complete it");
         return std::nullopt;
     }
-    // Damage that one file alone has shown isn't reported twice.
+    // Do not report corruption that the scan of an individual segment has already found.
     FsckFinding finding = run.add_finding(Severity::damaged, "log", recovery.error());
     run.report.finds.pop_back();
     for (const ScannedSegment& scanned : segments)
@@ -115,7 +117,7 @@ Severity classify_corruption(const ScannedSegment& scanned, const wal::Corruptio
         case wal::SegmentPart::group: break;
     }
     const wal::Segment* segment = log ? log->find_segment(scanned.id) : nullptr;
-    // A later segment has replaced these entries: they are never read again.
+    // Entries that a later segment has superseded are never read again.
     const bool is_superseded = segment != nullptr && corruption.part == wal::SegmentPart::group &&
                                segment->is_sealed &&
                                corruption.last_valid_index >= segment->logical_end.index;
@@ -128,7 +130,7 @@ void report_segments(FsckRun& run, const std::vector<ScannedSegment>& segments,
         if (log && log->is_torn(run.path(scanned.file))) {
             if (scanned.id > log->files.segments.front().key.id) {
                 run.add_finding(Severity::leftover, "log", scanned.file,
-                                "a segment whose creation a crash cut short");
+                                "incomplete segment left by a crash");
                 continue;
             }
             // The snapshot replaces this segment, so removing the file repairs its corruption.
@@ -139,33 +141,32 @@ void report_segments(FsckRun& run, const std::vector<ScannedSegment>& segments,
         }
         if (log && !scanned.dumped.is_unused && log->find_segment(scanned.id) == nullptr) {
             run.add_finding(Severity::leftover, "log", scanned.file,
-                            "a segment of a log that a snapshot has replaced");
+                            "obsolete segment that a snapshot has replaced");
             continue;
         }
         for (const wal::Corruption& corruption : scanned.dumped.corruptions)
             run.add_finding(classify_corruption(scanned, corruption, log), "log", scanned.file,
                             corruption.message, corruption.offset);
-        // What comes after an unreadable seal is a footer, not a torn write.
+        // If the seal is unreadable, the trailing bytes are a footer and not a torn write.
         const bool has_corrupt_seal =
             std::any_of(scanned.dumped.corruptions.begin(), scanned.dumped.corruptions.end(),
                         [](const wal::Corruption& d) { return d.part == wal::SegmentPart::seal; });
         if (scanned.dumped.torn_offset && !has_corrupt_seal)
             run.add_finding(Severity::leftover, "log", scanned.file,
-                            "the last write was under way when the process ended: the next start cuts it off",
+                            "the last write is incomplete; the next start will truncate it",
                             scanned.dumped.torn_offset);
     }
     if (!log) return;
     const wal::RecoveryResult& recovered = log->recovered;
     run.report.facts.emplace_back(
-        "log", format_count(log->files.segments.size(), "segment") + ", entries " +
-                   std::to_string(raw(recovered.base.index) + 1) + "-" +
-                   std::to_string(raw(recovered.last.index)) + ", term " +
-                   std::to_string(raw(recovered.hard_state.term)) + ", vote " +
-                   std::to_string(raw(recovered.hard_state.vote)) +
-                   (log->files.holes.empty() ? "" : ", " + format_count(log->files.holes.size(), "hole")));
+        "log",
+        fmt::format("{}, entries {}-{}, term {}, vote {}{}",
+                    format_count(log->files.segments.size(), "segment"), raw(recovered.base.index) + 1,
+                    recovered.last.index, recovered.hard_state.term, recovered.hard_state.vote,
+                    log->files.holes.empty() ? "" : ", " + format_count(log->files.holes.size(), "hole")));
 }
 
-/// The parts of a segment that are still not as written.
+/// Rereads the segment `file` and returns true if it is unreadable or `part` is still corrupt.
 bool is_still_corrupt(FsckRun& run, const std::string& file, wal::SegmentPart part) {
     auto dumped = wal::dump_segment(run.context.files, run.path(file), wal::DumpFormat::none);
     if (!dumped) return true;
@@ -173,10 +174,11 @@ bool is_still_corrupt(FsckRun& run, const std::string& file, wal::SegmentPart pa
                        [&](const wal::Corruption& corruption) { return corruption.part == part; });
 }
 
-/// Does what a start would do first: seals that a successor vouches for, torn creations, a torn end.
+/// Runs the daemon's startup recovery, which restores seals from the following segment, removes incomplete
+/// segments and truncates a torn tail. Returns false on failure.
 bool run_wal_recovery(FsckRun& run, const AssembledLog& log) {
     wal::Options options = *run.log_options;
-    if (log.files.spare_id != 0) options.segment_bytes = log.files.spare_bytes;  // it stays
+    if (log.files.spare_id != 0) options.segment_bytes = log.files.spare_bytes;  // keep the existing spare
     wal::RecoveryResult recovered;
     auto result = wal::recover(run.context.files, options, recovered, wal::RecoveryMode::repair);
     if (!result) run.add_finding(Severity::damaged, "log", result.error());
@@ -187,7 +189,8 @@ void repair_log(FsckRun& run, const std::vector<ScannedSegment>& segments,
                 const std::optional<AssembledLog>& log) {
     if (!run.can_repair()) return;
     const bool is_recovered = log && run_wal_recovery(run, *log);
-    std::set<std::string> not_rebuilt;  // what can be read there may be in memory only
+    std::set<std::string>
+        not_rebuilt;  // these may read back intact from the page cache without being durable
     for (const ScannedSegment& scanned : segments)
         for (const wal::Corruption& corruption : scanned.dumped.corruptions)
             if (corruption.part == wal::SegmentPart::footer &&
@@ -204,16 +207,16 @@ void repair_log(FsckRun& run, const std::vector<ScannedSegment>& segments,
             (is_seal ? is_recovered : !not_rebuilt.contains(finding.file)) &&
             !is_still_corrupt(run, finding.file, is_seal ? wal::SegmentPart::seal : wal::SegmentPart::footer))
             finding.repair_action =
-                is_seal ? "written again from its successor's header" : "made again from the groups";
+                is_seal ? "rewritten from the next segment's header" : "rebuilt from the groups";
         const bool is_removed =
             std::find(remaining.begin(), remaining.end(), finding.file.substr(4)) == remaining.end();
         if (finding.weight != Severity::damaged && is_removed) finding.repair_action = "removed";
         if (finding.weight == Severity::leftover && is_recovered && finding.offset)
-            finding.repair_action = "cut off and zeroed";
+            finding.repair_action = "truncated and zeroed";
     }
 }
 
-/// The log's end after entry `index`; nothing: it can't be read.
+/// Returns the log point after entry `index`, or std::nullopt if the entry cannot be read.
 std::optional<LogPoint> log_point_at(const FsckRun& run, Index index) {
     auto walk = wal::OfflineReader::open(run.context.files, *run.log_options);
     if (!walk) return std::nullopt;
@@ -230,18 +233,18 @@ std::optional<LogPoint> log_point_at(const FsckRun& run, Index index) {
 std::optional<std::string> compare_with_log(FsckRun& run, const snapshot::AppliedMarker& mark, LogPoint first,
                                             LogPoint last) {
     if (mark.cluster_id != run.identity->cluster_id || mark.incarnation != run.identity->incarnation)
-        return "it is of another data directory";
+        return "the store belongs to another data directory";
     const Index applied = mark.applied.index;
-    const std::string entry = "entry " + std::to_string(raw(applied));
-    if (applied < first.index) return "it stands at " + entry + ", before the log begins";
+    if (applied < first.index)
+        return fmt::format("the store is at entry {}, before the start of the log", applied);
     if (applied > last.index)
         run.add_finding(
             Severity::damaged, "log", "wal",
-            "the log ends at entry " + std::to_string(raw(last.index)) + ", but state/ has applied " + entry);
+            fmt::format("the log ends at entry {}, but state/ has applied entry {}", last.index, applied));
     else if (const std::optional<LogPoint> point = log_point_at(run, applied);
              point && *point != mark.applied)
         run.add_finding(Severity::damaged, "log", "wal",
-                        entry + " differs from the entry that state/ has applied");
+                        fmt::format("entry {} differs from the entry that state/ has applied", applied));
     return std::nullopt;
 }
 
@@ -259,21 +262,21 @@ void fsck_state(FsckRun& run) {
     std::optional<std::string> reason;
     {
         auto store = run.context.store->open();
-        if (!store && store.error().code != Errc::damaged)  // a full disk, say: nothing is known of it
+        if (!store && store.error().code != Errc::damaged)  // an error such as a full disk is not corruption
             return void(run.add_finding(Severity::leftover, "state", "state",
-                                        "can't be opened: " + store.error().message + "; it is left alone"));
+                                        fmt::format("cannot be opened: {}; skipped", store.error().message)));
         if (!store) {
             reason = store.error().message;
         } else if (auto state = read_stored_state(**store); state) {
             auto walk = run.log_options
                             ? wal::OfflineReader::open(run.context.files, *run.log_options)
-                            : Result<wal::OfflineReader>(error(Errc::damaged, "the log is damaged"));
+                            : Result<wal::OfflineReader>(error(Errc::damaged, "the log is corrupt"));
             if (walk)
                 reason = compare_with_log(run, state->mark, walk->recovery_result().base,
                                           walk->recovery_result().last);
             if (!reason)
                 run.report.facts.emplace_back(
-                    "state", "applied up to entry " + std::to_string(raw(state->mark.applied.index)));
+                    "state", fmt::format("applied up to entry {}", state->mark.applied.index));
         } else if (state.error().code != Errc::not_found) {
             reason = state.error().message;
         }
@@ -281,13 +284,13 @@ void fsck_state(FsckRun& run) {
     if (!reason) return;
     FsckFinding& finding =
         run.add_finding(Severity::repairable, "state", "state",
-                        *reason + "; a start makes it again from the snapshot and the log");
+                        *reason + "; the next start will rebuild the store from the snapshot and the log");
     if (!run.can_repair()) return;
     auto removed = run.context.store->remove();
     if (removed)
         finding.repair_action = "removed";
     else
-        finding.what += "; can't be removed: " + removed.error().message;
+        finding.what += "; cannot be removed: " + removed.error().message;
 }
 
 }  // namespace raftd::cli

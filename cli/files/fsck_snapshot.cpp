@@ -1,4 +1,5 @@
-// The snapshot folder: what CURRENT leads to, archive by archive, and what it doesn't lead to.
+// Checks the snapshot directory: verifies the files that CURRENT references and reports all others.
+#include "base/format.h"
 #include "cli/files/fsck_run.h"
 #include "cli/files/stored_state.h"
 #include "cli/framework/command.h"
@@ -15,11 +16,11 @@ void check_archive(FsckRun& run, const std::string& dir, const ArchiveInfo& arch
     if (!run.context.should_continue(run.path(file))) return;
     auto verified = snapshot::verify_archive(run.context.files, dir, archive.name());
     if (!verified && verified.error().code == Errc::not_found)
-        run.add_finding(Severity::damaged, "snapshot", file, "is missing; the manifest names it");
+        run.add_finding(Severity::damaged, "snapshot", file, "is missing but listed in the manifest");
     else if (!verified)
         run.add_finding(Severity::damaged, "snapshot", verified.error());
     else if (*verified != archive)
-        run.add_finding(Severity::damaged, "snapshot", file, "isn't the archive that the manifest names", 0);
+        run.add_finding(Severity::damaged, "snapshot", file, "does not match the manifest", 0);
 }
 
 void check_state_file(FsckRun& run, const std::string& dir) {
@@ -34,7 +35,7 @@ void check_state_file(FsckRun& run, const std::string& dir) {
     }
     if (state->at() != manifest.at)
         run.add_finding(Severity::damaged, "snapshot", file,
-                        "is the state at another entry than the manifest's", 0);
+                        "was taken at a different entry than the manifest specifies", 0);
     else if (auto read = read_stored_state(*state); !read)
         run.add_finding(Severity::damaged, "snapshot", file, read.error().message);
 }
@@ -45,11 +46,11 @@ void check_leftovers(FsckRun& run, const std::string& dir) {
     const size_t first = run.report.finds.size();
     if (!names) return void(run.add_finding(Severity::damaged, "snapshot", names.error()));
     for (const std::string& name : *names)
-        run.add_removable("snapshot", "snapshot/" + name, "CURRENT doesn't lead to it");
+        run.add_removable("snapshot", "snapshot/" + name, "is not referenced by CURRENT");
     run.remove_leftovers(first, dir);
     if (!incoming.empty())
-        run.report.facts.emplace_back("incoming", "a snapshot is being fetched: " +
-                                                      format_count(incoming.size() - 1, "file") + " of it");
+        run.report.facts.emplace_back("incoming", fmt::format("a snapshot is being fetched: {} so far",
+                                                              format_count(incoming.size() - 1, "file")));
 }
 
 }  // namespace
@@ -63,8 +64,8 @@ void fsck_snapshot(FsckRun& run) {
         run.report.is_only_member = manifest->configs.back().infos.size() == 1;
         for (const ArchiveInfo& archive : manifest->archives) check_archive(run, dir, archive);
         check_state_file(run, dir);
-        summary = "at entry " + std::to_string(raw(manifest->at.index)) + ", " +
-                  format_count(manifest->archives.size(), "archive");
+        summary = fmt::format("at entry {}, {}", manifest->at.index,
+                              format_count(manifest->archives.size(), "archive"));
     }
     run.report.facts.emplace_back("snapshot", summary);
     check_leftovers(run, dir);

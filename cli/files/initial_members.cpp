@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "base/format.h"
 #include "cli/files/ports.h"
 #include "conf/http_address.h"
 #include "conf/units.h"
@@ -17,10 +18,11 @@ Result<void> add_local_members(const InitialMembers& options, conf::ClusterSpec&
     uint32_t count = options.voters + options.learners;
     if (options.voters == 0 || options.voters > kVotersMax)
         return error(Errc::bad_input,
-                     "--nodes " + std::to_string(options.voters) + ": a cluster has 1 to 9 voters",
-                     "3 survive the loss of one, 5 of two");
+                     fmt::format("--nodes {}: a cluster must have 1 to 9 voters", options.voters),
+                     "3 voters tolerate one failure, and 5 tolerate two");
     if (count > kMembersMax)
-        return error(Errc::bad_input, std::to_string(count) + " members: a cluster has at most 16");
+        return error(Errc::bad_input,
+                     fmt::format("cannot create {} members: a cluster has at most 16", count));
     PortAllocator ports(options.host, options.parent_directory, options.replaced_cluster);
     PortAllocator other_host_ports(options.http_host, options.parent_directory, options.replaced_cluster);
     PortAllocator& http_ports = options.http_host == options.host ? ports : other_host_ports;
@@ -28,7 +30,8 @@ Result<void> add_local_members(const InitialMembers& options, conf::ClusterSpec&
     for (uint32_t i = 1; i <= count; ++i) {
         TRY(peer_port, ports.allocate(peer));
         TRY(client_port, ports.allocate(client));
-        peer = peer_port + 1u, client = client_port + 1u;
+        peer = peer_port + 1u;
+        client = client_port + 1u;
         conf::MemberSpec member;
         member.id = NodeId{i};
         member.name = member.data = "n" + std::to_string(i);

@@ -1,4 +1,4 @@
-// Members that a new cluster has on this machine.
+// Chooses the names and addresses of a new cluster's members on this machine.
 #pragma once
 
 #include <string>
@@ -9,17 +9,20 @@
 
 namespace raftd::cli {
 
+/// The number of local members to create and the addresses that they listen on.
 struct InitialMembers {
     uint32_t voters = 3, learners = 0;
-    uint32_t base_port = 7101;  // of peers; clients are kClientPortOffset above, and HTTP as much again
-    std::string http_host = "127.0.0.1";  // where the gateways listen; empty: no gateways
+    /// The first peer port to try. Client ports start kClientPortOffset higher, and HTTP ports twice that.
+    uint32_t base_port = 7101;
+    std::string http_host = "127.0.0.1";  // where the gateways listen; empty for no gateways
     std::string host = "127.0.0.1";
     std::string parent_directory;  // absolute; the ports of the clusters in this directory are avoided
     ClusterId replaced_cluster{};  // a cluster whose ports may be reused
 };
 using conf::kClientPortOffset;
 
-/// Adds them, with ids from 1 and ports that are free now. Errors: bad_input, conflict (no port is free).
+/// Adds the members n1, n2, ... to `spec`, with IDs from 1 and ports that are currently free. Errors:
+/// bad_input if a count or a host is invalid; conflict if no port is free.
 Result<void> add_local_members(const InitialMembers& options, conf::ClusterSpec& spec);
 
 /// Returns the default `http` for a new member: the first port from 100 above its client port that none of

@@ -12,14 +12,16 @@
 #include <cerrno>
 #include <deque>
 
+#include "base/format.h"
+
 namespace raftd::cli {
 namespace fs = std::filesystem;
 namespace {
 
-constexpr int kSymlinksMax = 40;   // as the kernel
-constexpr gid_t kNoGroup = 65534;  // `nogroup`: has no files
+constexpr int kSymlinksMax = 40;   // same limit as the kernel
+constexpr gid_t kNoGroup = 65534;  // `nogroup`, which owns no files
 constexpr uid_t kRootUid = 0;
-bool is_impersonating = false;  // by an ScopedImpersonation that lives
+bool is_impersonating = false;  // true while a ScopedImpersonation is active
 std::optional<User> last_impersonated;
 
 struct FileOwner {
@@ -27,7 +29,8 @@ struct FileOwner {
     gid_t group = 0;
 };
 
-/// The user with all groups, as after a login; one that the system doesn't know gets the folder's group.
+/// Returns the user with all supplementary groups, as after a login. A user without a passwd entry gets the
+/// directory's group.
 User look_up_user(const FileOwner& owner) {
     User user;
     user.id = owner.id;
@@ -47,7 +50,7 @@ User look_up_user(const FileOwner& owner) {
     return user;
 }
 
-/// For this thread alone, unlike the C library's function.
+/// Sets the supplementary groups of the calling thread only, unlike the C library's setgroups().
 bool set_thread_groups(const std::vector<gid_t>& groups) {
     return ::syscall(SYS_setgroups, groups.size(), groups.data()) == 0;
 }
@@ -69,7 +72,7 @@ void end_impersonation() {
     set_thread_groups(original_groups());
 }
 
-/// To search folders and read, wherever it is; not to write.
+/// Allows the calling thread to search and read any directory or file, but not to write.
 void enable_read_capability() {
     __user_cap_header_struct version{_LINUX_CAPABILITY_VERSION_3, 0};
     __user_cap_data_struct sets[_LINUX_CAPABILITY_U32S_3]{};
@@ -78,14 +81,14 @@ void enable_read_capability() {
     ::syscall(SYS_capset, &version, sets);
 }
 
-/// False where the system doesn't let root do this (a container without that right). There root can do little
-/// more than others, and goes on as itself.
+/// Switches the thread's file system credentials to `user`. Returns false if that is not permitted, as in a
+/// container without the capability. There, root has few extra privileges and continues as itself.
 bool begin_impersonation(const User& user) {
     original_groups();
     if (!set_thread_groups(user.groups)) return false;
     ::setfsgid(user.group);
     ::setfsuid(user.id);
-    if (::setfsuid(static_cast<uid_t>(-1)) != static_cast<int>(user.id)) {  // which only tells
+    if (::setfsuid(static_cast<uid_t>(-1)) != static_cast<int>(user.id)) {  // -1 only queries the ID
         end_impersonation();
         return false;
     }
@@ -98,8 +101,8 @@ void prepend_components(std::deque<fs::path>& components, const fs::path& path) 
 }
 
 struct PathOwners {
-    FileOwner first, last;  // of those on it that aren't root
-    fs::path owned_root;    // what the first one owns
+    FileOwner first, last;  // the first and last owner along the path other than root
+    fs::path owned_root;    // the first path component that root does not own
 };
 
 PathOwners trace_path_owners(const fs::path& path) {
@@ -108,7 +111,7 @@ PathOwners trace_path_owners(const fs::path& path) {
     std::deque<fs::path> remaining;
     prepend_components(remaining, fs::absolute(path, ec));
     fs::path current = "/";
-    bool via_user_link = false;  // by a link that might be theirs: it can lead into anybody's folder
+    bool via_user_link = false;  // a symlink that a user controls can lead into anyone's directory
     for (int links = 0; !remaining.empty() && links <= kSymlinksMax;) {
         const fs::path component = std::move(remaining.front());
         remaining.pop_front();
@@ -141,11 +144,11 @@ PathOwners trace_path_owners(const fs::path& path) {
 }  // namespace
 
 std::optional<User> find_path_owner(const fs::path& path) {
-    // A held folder can't be turned elsewhere.
+    // A pinned directory cannot be redirected.
     if (::geteuid() != 0 || is_impersonating || path.string().starts_with("/proc/self/fd/")) return {};
     const PathOwners owners = trace_path_owners(path);
     if (owners.owned_root.empty() || !begin_impersonation(look_up_user(owners.first))) return {};
-    // They may be somewhere else altogether, in a container that has the folder as a volume.
+    // The owner may be unable to reach the directory from /, for example if it is a container's volume.
     struct stat st {};
     const bool can_reach = ::lstat(owners.owned_root.c_str(), &st) == 0 || errno != EACCES;
     end_impersonation();
@@ -183,12 +186,12 @@ ScopedImpersonation::~ScopedImpersonation() {
 
 std::string impersonation_hint() {
     if (!last_impersonated) return {};
-    return "raftctl acts as " + last_impersonated->name + " here, who owns " +
-           last_impersonated->owned_root.string() + ": chown the denied file to " + last_impersonated->name;
+    return fmt::format("raftctl acts as {0}, the owner of {1}: chown the inaccessible file to {0}",
+                       last_impersonated->name, last_impersonated->owned_root.string());
 }
 
 bool become_user(const User& user) {
-    ::close_range(STDERR_FILENO + 1, ~0u, CLOSE_RANGE_CLOEXEC);  // what root had open isn't theirs
+    ::close_range(STDERR_FILENO + 1, ~0u, CLOSE_RANGE_CLOEXEC);  // do not leak root's descriptors
     return ::setgroups(user.groups.size(), user.groups.data()) == 0 && ::setgid(user.group) == 0 &&
            ::setuid(user.id) == 0;
 }

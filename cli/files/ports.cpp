@@ -12,6 +12,7 @@
 #include <map>
 #include <sstream>
 
+#include "base/format.h"
 #include "conf/http_address.h"
 #include "conf/load.h"
 #include "conf/units.h"
@@ -87,8 +88,8 @@ int probe_listen_errno(const std::string& address) {
     if (local_address == resolution.addresses.end()) return EADDRNOTAVAIL;
     int probe = ::socket(local_address->storage.ss_family, SOCK_STREAM | SOCK_CLOEXEC, 0);
     int on = 1;
-    ::setsockopt(probe, SOL_SOCKET, SO_REUSEADDR, &on,
-                 sizeof on);  // as the daemon does: TIME_WAIT is no hindrance
+    // Like the daemon, ignore connections in TIME_WAIT.
+    ::setsockopt(probe, SOL_SOCKET, SO_REUSEADDR, &on, sizeof on);
     bool is_free = ::bind(probe, local_address->get(), local_address->bytes) == 0 && ::listen(probe, 1) == 0;
     int err = errno;
     ::close(probe);
@@ -166,17 +167,16 @@ void PortAllocator::reserve_cluster(const fs::path& directory, ClusterId replace
 }
 
 Result<uint16_t> PortAllocator::allocate(uint32_t first) {
-    // Of what is no host nothing is free, and another port wouldn't help.
+    // Reject an invalid host first. Otherwise, the error would wrongly suggest trying other ports.
     if (!conf::parse_host_port(conf::format_host_port(conf::HostPort{host_, 1})))
-        return error(Errc::bad_input, "`" + host_ + "` is no host name",
-                     "a name or an address without a port, such as 127.0.0.1, ::1 or db1.example.org");
+        return error(Errc::bad_input, fmt::format("`{}` is not a valid host name", host_),
+                     "use a name or an address without a port, such as 127.0.0.1, ::1 or db1.example.org");
     for (uint32_t port = first; port < 32768; ++port)
         if (can_listen(conf::format_host_port(conf::HostPort{host_, static_cast<uint16_t>(port)})) &&
             reserved_.insert(port).second)
             return static_cast<uint16_t>(port);
-    return error(Errc::conflict,
-                 "no port of " + host_ + " from " + std::to_string(first) + " to 32767 is free",
-                 "raftctl init --base-port P begins elsewhere");
+    return error(Errc::conflict, fmt::format("no free port on {} between {} and 32767", host_, first),
+                 "raftctl init --base-port P selects a different range");
 }
 
 }  // namespace raftd::cli

@@ -1,4 +1,4 @@
-// Which addresses of this machine are free to listen on, asked by binding, and who has the others.
+// Finds free ports on this machine by binding to them, and identifies the processes that use the others.
 #pragma once
 
 #include <sys/types.h>
@@ -16,24 +16,24 @@
 
 namespace raftd::cli {
 
-/// Why no daemon could listen there now, as errno; 0: one could. EADDRNOTAVAIL: the address isn't this
-/// machine's, or its host isn't known here.
+/// Tries to listen on `address`. Returns 0 on success, or the errno value on failure. EADDRNOTAVAIL means
+/// that the address does not belong to this machine or that its host name does not resolve.
 int probe_listen_errno(const std::string& address);
-/// True when a daemon could listen there now; also when the address isn't this machine's (it can't be known
-/// then).
+/// Returns true if a daemon could listen on `address` now. Also returns true if the address does not belong
+/// to this machine, because it cannot be tested then.
 bool can_listen(const std::string& address);
-/// The process, one of these, that listens on the port of `address`; 0: none of them, as far as we can see.
+/// Returns the process among `processes` that listens on the port of `address`, or 0 if none is found.
 pid_t find_listener(std::span<const pid_t> processes, const std::string& address);
-/// Returns the IP address to which `process` has bound the port of `address`, or std::nullopt if the process
+/// Returns the IP address to which `pid` has bound the port of `address`, or std::nullopt if the process
 /// does not listen on that port or cannot be inspected.
 std::optional<io::asio::SocketAddress> bound_address(pid_t pid, const std::string& address);
-/// Returns the address (HOST:PORT) on which `process` listens, or an empty string if it does not listen or
+/// Returns the address (HOST:PORT) on which `pid` listens, or an empty string if it does not listen or
 /// cannot be inspected.
 std::string listening_address(pid_t pid);
 /// Returns why the host name of `address` does not resolve, or an empty string if it does. Blocks for up to
 /// `timeout`.
 std::string lookup_error(const std::string& address, Duration timeout);
-/// All processes of this machine that we can see.
+/// Returns the IDs of all processes that are visible in /proc.
 std::vector<pid_t> list_processes();
 
 /// Chooses ports for new members. Skips ports that are in use, that it has already returned, or that a
@@ -41,7 +41,7 @@ std::vector<pid_t> list_processes();
 class PortAllocator {
 public:
     /// Reserves the ports in the cluster.toml files of `directory` and its immediate subdirectories, except
-    /// those of the cluster `replaced`. If `directory` does not exist, its nearest existing ancestor is used.
+    /// those of `replaced_cluster`. If `directory` does not exist, its nearest existing ancestor is used.
     PortAllocator(std::string host, std::filesystem::path directory, ClusterId replaced_cluster = {});
 
     /// Returns the first free port at or above `first` and below 32768, where the ephemeral ports begin.

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "base/format.h"
 #include "snapshot/backup/restored_state.h"
 #include "snapshot/incoming.h"
 #include "wal/offline.h"
@@ -24,7 +25,7 @@ Result<wal::OfflineReader> open_member_log(io::Files& files, const snapshot::Dat
     return wal::OfflineReader::open(files, options);
 }
 
-/// The newest configuration, and the highest id of all that ever were.
+/// Sets `source.config` to the newest configuration and `source.next_id` above every member ID in the log.
 Result<void> load_membership(const wal::RecoveryResult& log, RestoreSource& source) {
     source.config = snapshot::cluster_config_at(source.dir.current, source.dir.base.index);
     NodeId highest = source.dir.identity.id;
@@ -35,8 +36,8 @@ Result<void> load_membership(const wal::RecoveryResult& log, RestoreSource& sour
     for (const auto& entry : log.configs) {
         auto config = snapshot::decode_cluster_config(entry.index, entry.body);
         if (!config)
-            return error(Errc::damaged, source.dir.path + ": the membership entry " +
-                                            std::to_string(raw(entry.index)) + " can't be read");
+            return error(Errc::damaged, fmt::format("{}: cannot decode the membership entry at index {}",
+                                                    source.dir.path, entry.index));
         track_ids(*config);
         if (config->index >= source.config.index) source.config = std::move(*config);
     }
@@ -47,10 +48,9 @@ Result<void> load_membership(const wal::RecoveryResult& log, RestoreSource& sour
 Result<void> check_still_member(const RestoreSource& member) {
     if (member.config.infos.contains(member.dir.identity.id)) return {};
     return error(Errc::conflict,
-                 member.dir.path + ": " + member.dir.identity.name +
-                     " was removed from its cluster by entry " + std::to_string(raw(member.config.index)) +
-                     ", so its log may end before the others'",
-                 "take the data directory of a member that belonged to the cluster to the end");
+                 fmt::format("{}: {} was removed from its cluster at entry {}, so its log may be incomplete",
+                             member.dir.path, member.dir.identity.name, member.config.index),
+                 "use the data directory of a member that was not removed");
 }
 
 Result<RestoreSource> read_member_log(io::Files& files, snapshot::DataDir dir) {
@@ -78,12 +78,12 @@ Result<RestoreSource> read_member_log(io::Files& files, snapshot::DataDir dir) {
     return member;
 }
 
-/// What archives and state say of ids and records.
+/// Adds `backup` to `source` and updates the first LSN and the next member ID from its archives and state.
 Result<void> attach_backup(snapshot::BackupReader backup, RestoreSource& source) {
     TRY(first, snapshot::read_first_lsn(backup));
     TRY(min_next_id, snapshot::next_member_id(backup));
-    source.first_lsn =
-        std::max(first, backup.snapshot().log_start().lsn_next);  // a trim after S frees archives too
+    // A trim after the snapshot point also frees archives.
+    source.first_lsn = std::max(first, backup.snapshot().log_start().lsn_next);
     source.next_id = std::max(source.next_id, min_next_id);
     source.backup = std::move(backup);
     return {};
@@ -104,8 +104,9 @@ Result<RestoreSource> open_backup_source(io::Files& files, const std::string& pa
 Result<RestoreSource> open_member_source(io::Files& files, const std::string& data_dir) {
     TRY(dir, snapshot::inspect_data_dir(files, data_dir));
     if (dir.genesis.is_restored() && !dir.current.snapshot)
-        return error(Errc::conflict, data_dir + ": it never received the restored data, so it has no log",
-                     "take the data directory of a member that had caught up");
+        return error(Errc::conflict,
+                     data_dir + ": the member never received the restored data, so it has no log",
+                     "use the data directory of a member that had caught up");
     TRY(member, read_member_log(files, std::move(dir)));
     TRY_VOID(check_still_member(member));
     if (!member.dir.current.snapshot) return member;
@@ -118,14 +119,16 @@ Result<void> for_each_log_chunk(io::Files& files, const RestoreSource& source,
                                 const std::function<Result<void>(ByteView entries)>& visit) {
     if (!source.has_log || source.last.index == source.dir.base.index) return {};
     TRY(walk, open_member_log(files, source.dir));
-    walk.seek_after(source.dir.base.index);  // archives have all that comes before
+    walk.seek_after(source.dir.base.index);  // earlier entries are in the archives
     walk.set_last_index(source.last.index);
     for (Lsn next = source.dir.base.lsn_next;;) {
         Result<Slice> entries = walk.next(kLogChunkBytes);
         if (!entries && entries.error().code == Errc::damaged && next > source.first_lsn)
-            return wrap_error(entries.error(), Errc::damaged, entries.error().message,
-                              "use another survivor, or add --to " + std::to_string(raw(next) - 1) +
-                                  " to keep only the records before the corruption");
+            return wrap_error(
+                entries.error(), Errc::damaged, entries.error().message,
+                fmt::format(
+                    "use another survivor, or add --to {} to keep only the records before the corruption",
+                    raw(next) - 1));
         if (!entries) return entries.error();
         if (entries->empty()) return {};
         TRY_VOID(visit(entries->view()));
@@ -137,7 +140,7 @@ Result<void> for_each_log_chunk(io::Files& files, const RestoreSource& source,
 void ignore_log_after(io::Files& files, RestoreSource& source, Lsn lsn) {
     std::optional<LogPoint> end;
     if (source.has_log && lsn < source.dir.base.lsn_next) end = source.dir.base;
-    // If this fails before it reaches `lsn`, verify() reports the error.
+    // If this fails before it reaches `lsn`, verify_source() reports the error.
     const Result<void> read = for_each_log_chunk(files, source, [&](ByteView entries) {
         EntryCursor cursor(entries);
         while (const EntryHeader* header = cursor.next())
@@ -155,13 +158,15 @@ Result<void> verify_source(io::Files& files, const RestoreSource& source,
 
 Result<void> truncate_source(io::Files& files, RestoreSource& source, const snapshot::RestoreTarget& upto) {
     if (source.has_log && source.backup) {
-        // The first record alone doesn't tell: an archive may have been kept only for a checkpoint.
+        // Checking the first record is not enough, because an archive may have been kept only for a
+        // checkpoint.
         if (source.backup->has_trimmed_archives())
-            return error(Errc::conflict,
-                         source.dir.path +
-                             ": a trim since its last snapshot removed archives, which a log that ends "
-                             "earlier wouldn't know",
-                         "restore all of it, start it, and restore a backup of that with --to");
+            return error(
+                Errc::conflict,
+                source.dir.path +
+                    ": cannot restore to an earlier point because a trim after the last snapshot removed "
+                    "archives",
+                "restore the full log, start the new cluster, back it up, and restore that backup with --to");
     }
     std::optional<LogPoint> last_kept;
     TRY_VOID(for_each_log_chunk(files, source, [&](ByteView entries) {
@@ -177,8 +182,9 @@ Result<void> truncate_source(io::Files& files, RestoreSource& source, const snap
         return {};
     }
     if (last_kept || !source.backup)
-        return error(Errc::not_found, "no whole batch ends there; the last record is " +
-                                          std::to_string(raw(source.last.lsn_next) - 1));
+        return error(Errc::not_found,
+                     fmt::format("no complete batch ends at the requested point; the last record is {}",
+                                 raw(source.last.lsn_next) - 1));
     TRY(truncation, snapshot::find_restore_point(*source.backup, upto));
     source.truncation = truncation;
     source.last = truncation.at;

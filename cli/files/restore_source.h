@@ -1,5 +1,5 @@
-// What a new cluster begins with: a backup, or all that a stopped member holds. Nothing here changes a file.
-// Blocking. Read next: cli/files/restored_cluster.h.
+// Reads the data from which a cluster is restored: a backup or the data directory of a stopped member. These
+// functions block and never modify files. See restored_cluster.h for how the new cluster is written.
 #pragma once
 
 #include <functional>
@@ -13,37 +13,43 @@
 
 namespace raftd::cli {
 
+/// The data from which a new cluster is restored: a snapshot, a member's log, or both.
 struct RestoreSource {
-    snapshot::DataDir dir;  // of the stopped member; of a backup only its `manifest`
-    std::optional<snapshot::BackupReader>
-        backup;  // archives, and the state at their end; nothing: only a log
-    std::optional<snapshot::RestorePoint> truncation;  // in them
-    bool has_log = false;                              // of the member; it goes on behind them
-    LogPoint last;                                     // after the last entry
-    snapshot::ClusterConfig config;                    // the newest, committed or not
-    Lsn first_lsn{};                                   // of the records that are there
-    NodeId next_id{};                                  // above every id that was ever used
+    snapshot::DataDir dir;  // the stopped member's directory; for a backup, only `genesis` is set
+    /// The archives and the state at their end. Unset if the source has only a log.
+    std::optional<snapshot::BackupReader> backup;
+    std::optional<snapshot::RestorePoint> truncation;  // set if the restore ends within the archives
+    bool has_log = false;                              // the member's log continues after the archives
+    LogPoint last;                                     // the point after the last entry to restore
+    snapshot::ClusterConfig config;                    // the newest configuration, committed or not
+    Lsn first_lsn{};                                   // the LSN of the oldest available record
+    NodeId next_id{};                                  // higher than every member ID ever used
     std::vector<std::string> warnings;                 // corruption that does not prevent a restore
+    /// Returns the stopped member's own entry in `config`. Must not be called for a backup.
     const snapshot::MemberInfo& self() const { return config.infos.at(dir.identity.id); }
 };
 
-/// Errors: those of BackupReader::open().
+/// Opens the backup at `path` as a restore source. Returns any error of BackupReader::open().
 Result<RestoreSource> open_backup_source(io::Files& files, const std::string& path);
-/// Errors: anything that leaves a doubt, with the reason: not_found, damaged, conflict (half-made, foreign,
-/// removed from its cluster, interrupted while a snapshot came), too_new, io.
+/// Opens the data directory of a stopped member as a restore source.
+///
+/// Errors: conflict if the directory is incomplete or mixes files of different members, if the member was
+/// removed, or if a snapshot installation was interrupted; not_found; damaged; too_new; io.
 Result<RestoreSource> open_member_source(io::Files& files, const std::string& data_dir);
 
-/// Checks every entry of archives and log. `go_on` is asked before each archive. Errors: damaged, too_new,
-/// io, failed (go_on said so).
+/// Verifies every entry in the archives and the log of `source`. Calls `should_continue` before each archive.
+/// Errors: failed if `should_continue` returns false; damaged; too_new; io.
 Result<void> verify_source(
     io::Files& files, const RestoreSource& source,
     const std::function<bool(size_t archive)>& should_continue = [](size_t) { return true; });
 /// If the member's log is corrupt only after the batch that contains `lsn`, ends the source with that batch.
 void ignore_log_after(io::Files& files, RestoreSource& source, Lsn lsn);
-/// Ends it with the last whole batch up to there. Errors: not_found, conflict (it can't be cut), damaged, io.
+/// Shortens `source` so that it ends with the last complete batch within `upto`. Errors: not_found if there
+/// is no such batch; conflict if archives were trimmed after the last snapshot; damaged; io.
 Result<void> truncate_source(io::Files& files, RestoreSource& source, const snapshot::RestoreTarget& upto);
 
-/// Calls `take` with whole entries of the member's log behind the archives, up to the source's last one.
+/// Calls `visit` with successive chunks of complete entries from the member's log, from the end of the
+/// archives through `source.last`. Stops at the first error and returns it.
 Result<void> for_each_log_chunk(io::Files& files, const RestoreSource& source,
                                 const std::function<Result<void>(ByteView entries)>& visit);
 

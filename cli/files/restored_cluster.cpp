@@ -4,6 +4,7 @@
 #include <cstring>
 
 #include "base/checksum.h"
+#include "base/format.h"
 #include "cli/files/staging_dir.h"
 #include "conf/edit.h"
 #include "conf/load.h"
@@ -13,7 +14,7 @@
 namespace raftd::cli {
 namespace {
 
-constexpr const char* kNoOverwriteHint = "choose another folder: a restore never overwrites anything";
+constexpr const char* kNoOverwriteHint = "choose another directory: a restore never overwrites anything";
 
 Result<void> check_restore_dirs(const RestoredCluster& cluster) {
     bool has_local_member = false;
@@ -21,13 +22,15 @@ Result<void> check_restore_dirs(const RestoredCluster& cluster) {
         if (member.data.empty()) continue;
         has_local_member = true;
         if (!conf::is_valid_name(member.data))
-            return error(Errc::bad_input, "member " + member.name + ": data = \"" + member.data +
-                                              "\" isn't the plain name of a folder, so it can't be made in " +
-                                              cluster.dir);
+            return error(
+                Errc::bad_input,
+                fmt::format(
+                    "member {}: data = \"{}\" is not a plain directory name, so it cannot be created in {}",
+                    member.name, member.data, cluster.dir));
     }
     if (has_local_member) return {};
     return error(Errc::bad_input, "no member of the new cluster has `data`, so none is on this machine",
-                 "give the members of this machine data = \"NAME\" in cluster.toml");
+                 "set data = \"NAME\" in cluster.toml for each member on this machine");
 }
 
 snapshot::RestorePlan make_restore_plan(const RestoreSource& source, const RestoredCluster& cluster) {
@@ -37,8 +40,8 @@ snapshot::RestorePlan make_restore_plan(const RestoreSource& source, const Resto
     plan.restore_point = source.truncation;
     plan.compression_level = cluster.compression_level;
     plan.should_continue = cluster.should_continue;
-    // The incarnations, and with them the genesis, also tell where the log ends: machines that began with
-    // different logs refuse each other.
+    // Derive the incarnations, and therefore the genesis, from the end of the log. Members that were restored
+    // from different logs then reject each other.
     const ClusterId id{cluster.spec.id.high, cluster.spec.id.low ^ source.last.chain};
     for (const conf::MemberSpec& member : cluster.spec.members)
         plan.members.push_back({member.id, member.name, member.peer, member.client,
@@ -49,7 +52,7 @@ snapshot::RestorePlan make_restore_plan(const RestoreSource& source, const Resto
     return plan;
 }
 
-/// The data directory but for its log, which begins at the genesis.
+/// Creates the data directory without its log, and returns the genesis at which the log must begin.
 Result<snapshot::Genesis> create_restored_data_dir(io::Files& files, const std::string& data_dir,
                                                    const RestoreSource& source,
                                                    const snapshot::RestorePlan& plan, NodeId self) {
@@ -61,13 +64,13 @@ Result<snapshot::Genesis> create_restored_data_dir(io::Files& files, const std::
     genesis.cluster_id = plan.cluster_id;
     genesis.cluster_name = plan.cluster_name;
     genesis.chain_before = source.dir.base.chain;
-    genesis.min_members = 0;  // a rule of the former membership
+    genesis.min_members = 0;  // the minimum applied only to the old membership
     genesis.members = plan.members;
     TRY_VOID(snapshot::create_data_dir(files, data_dir, genesis, self));
     return genesis;
 }
 
-/// The entry that ends all the old configurations.
+/// Returns a membership entry that supersedes all configurations of the old cluster.
 std::vector<std::byte> make_configuration_entry(const snapshot::Genesis& genesis, const LogPoint& before) {
     const snapshot::ClusterConfig config = snapshot::genesis_config(genesis);
     const std::vector<std::byte> body = snapshot::encode_cluster_config(config.membership, config.infos);
@@ -82,7 +85,7 @@ std::vector<std::byte> make_configuration_entry(const snapshot::Genesis& genesis
     return entry;
 }
 
-/// Returns the index of the configuration in force.
+/// Copies the source's log entries into `data_dir` and returns the index of the active configuration.
 Result<Index> write_restored_log(io::Files& files, const std::string& data_dir, const RestoreSource& source,
                                  const snapshot::Genesis& genesis, const RestoredCluster& cluster,
                                  NodeId self) {
@@ -96,11 +99,11 @@ Result<Index> write_restored_log(io::Files& files, const std::string& data_dir, 
     options.salt_seed = cluster.salt_seed + raw(self);
     wal::OfflineWriter writer(files, options, {source.last.term, NodeId{}});
     TRY_VOID(for_each_log_chunk(files, source, [&](ByteView entries) -> Result<void> {
-        if (!cluster.should_continue()) return error(Errc::failed, "interrupted; nothing was made");
+        if (!cluster.should_continue()) return error(Errc::failed, "interrupted; nothing was created");
         return writer.append(entries);
     }));
     if (writer.end().index != source.last.index)
-        return error(Errc::conflict, source.dir.path + " changed while it was read");
+        return error(Errc::conflict, source.dir.path + " changed while it was being read");
     if (source.last.index != options.base.index)
         TRY_VOID(writer.append(make_configuration_entry(genesis, writer.end())));
     TRY_VOID(writer.finish());
@@ -145,7 +148,7 @@ Result<snapshot::Genesis> create_restored_cluster(io::Files& files, const Restor
         genesis = std::move(member_genesis);
         spec.config_index = raw(config_index);
     }
-    // `member apply` refuses a file that names an older configuration.
+    // Record the new config_index, because `member apply` rejects a file that names an older configuration.
     std::string text = conf::render_cluster_toml(spec);
     if (!cluster.cluster_toml.empty()) {
         TRY(edited, conf::edit_cluster_toml(cluster.cluster_toml, spec));

@@ -1,5 +1,5 @@
-// The folder of a cluster that begins with a backup, or with what a stopped member holds: what `snapshot
-// restore` and `recover` do to files. Over io::Files, so that a test can cut the power at any call. Blocking.
+// Creates a new cluster directory from a RestoreSource, for `snapshot restore` and `recover`. File access is
+// blocking and goes through io::Files, so tests can simulate a power loss at any call.
 #pragma once
 
 #include "cli/files/restore_source.h"
@@ -7,26 +7,29 @@
 
 namespace raftd::cli {
 
+/// Describes the cluster that create_restored_cluster() creates.
 struct RestoredCluster {
-    std::string dir;              // of cluster.toml and the members' folders; must not exist, or be empty
-    conf::ClusterSpec spec;       // its id is not the old one's; members with `data` are made here
-    std::string cluster_toml;     // text that the file keeps, where it agrees with `spec`; or empty
-    conf::NodeSettings settings;  // of each member made here, but for its name and its paths
-    int compression_level = 1;    // of zstd, where an archive is cut
-    uint64_t salt_seed = 0;       // of the logs
+    std::string dir;              // the new cluster directory; must be absent or empty
+    conf::ClusterSpec spec;       // must have a new cluster ID; members with `data` are created locally
+    std::string cluster_toml;     // optional existing text, which is edited to match `spec`
+    conf::NodeSettings settings;  // for each local member; the name and paths are overridden
+    int compression_level = 1;    // zstd level for rewriting a truncated archive
+    uint64_t salt_seed = 0;       // seeds the salts of the new write-ahead logs
     std::function<bool()> should_continue = [] { return true; };
-    /// Called once the unfinished folder is this call's own: if an error follows, what lies there may go.
+    /// Called once this call has created the staging directory. After that, the caller may delete the staging
+    /// directory if the restore fails.
     std::function<void()> on_staging_created = [] {};
 };
-/// If the old cluster used any of the ids, raises all of them by the same number above its own, and returns
-/// true.
+/// If any member ID in `spec` is below `next_id`, adds `next_id` - 1 to every ID, so that no ID of the old
+/// cluster is reused. Returns true if the IDs were changed.
 bool renumber_members(conf::ClusterSpec& spec, NodeId next_id);
-/// Each member begins with a genesis of the new cluster at the end of the archives, their state, and the log
-/// behind them as it is, which a configuration of the new members ends. After a crash at any point the folder
-/// is complete, or isn't there. Returns the genesis, the same on all machines that began alike. Requires:
-/// verify() returned well. Errors: conflict (the folder has something in it, or another call makes it or left
-/// a part), bad_input (a member's folder isn't one in it, or no member is on this machine), damaged, io,
-/// failed (go_on said so).
+/// Creates the directory `cluster.dir` from `source`, which must have passed verify_source(). Each local
+/// member gets a new genesis at the end of the archives, the state at that point, and an unchanged copy of
+/// the remaining log followed by the new membership. After a crash, the directory is either complete or
+/// absent. Returns the genesis, which is identical on all machines that restore the same source and spec.
+///
+/// Errors: conflict if the directory is not empty or its staging directory exists; bad_input if a member's
+/// `data` is not a plain name or no member is local; failed if `should_continue` returns false; damaged; io.
 Result<snapshot::Genesis> create_restored_cluster(io::Files& files, const RestoreSource& source,
                                                   const RestoredCluster& cluster);
 

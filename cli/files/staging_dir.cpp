@@ -4,13 +4,14 @@
 #include <cstring>
 #include <filesystem>
 
+#include "base/format.h"
 #include "cli/framework/command.h"
 
 namespace raftd::cli {
 namespace {
 
 Error staging_error(const char* verb, const std::string& path, int err) {
-    return os_error(Errc::io, std::string("can't ") + verb + " " + path, err);
+    return os_error(Errc::io, fmt::format("cannot {} {}", verb, path), err);
 }
 
 }  // namespace
@@ -23,7 +24,7 @@ std::string parent_dir(const std::string& path) {
 }
 
 Result<void> create_dir(io::Files& files, const std::string& path) {
-    if (int err = files.create_dir(path).error; err != 0) return staging_error("make", path, err);
+    if (int err = files.create_dir(path).error; err != 0) return staging_error("create", path, err);
     return {};
 }
 
@@ -39,16 +40,16 @@ Result<void> create_staging_dir(io::Files& files, const std::string& dir, const 
     int err = 0;
     const std::vector<std::string> entries = files.list(dir, err);
     if (err != ENOENT && (err != 0 || !entries.empty()))
-        return error(Errc::conflict, dir + " exists already", hint);
+        return error(Errc::conflict, dir + " already exists", hint);
     const std::string staging = staging_dir_path(dir);
-    // Making it is the check: after a separate look, another call could make it first.
+    // Creating the directory is also the existence check. A separate check would race with other processes.
     err = files.create_dir(staging).error;
     if (err == EEXIST)
-        return error(
-            Errc::conflict,
-            staging + " exists: another " + command + " is writing it, or an interrupted one left it behind",
-            "if no other one runs: rm -r " + shell_quote(staging));
-    if (err != 0) return staging_error("make", staging, err);
+        return error(Errc::conflict,
+                     fmt::format("{} exists: another {} is writing it, or an interrupted one left it behind",
+                                 staging, command),
+                     fmt::format("if no other {} is running: rm -r {}", command, shell_quote(staging)));
+    if (err != 0) return staging_error("create", staging, err);
     return {};
 }
 
@@ -59,9 +60,9 @@ Result<void> commit_staging_dir(io::Files& files, const std::string& dir,
         if (int err = files.sync_dir(path).error; err != 0) return staging_error("sync", path, err);
     for (const std::string& path : {staging, parent_dir(staging)})
         if (int err = files.sync_dir(path).error; err != 0) return staging_error("sync", path, err);
-    const int rename_err = files.rename(staging, dir).error;  // in place of an empty one at most
+    const int rename_err = files.rename(staging, dir).error;  // can replace only an empty directory
     if (rename_err == ENOTEMPTY || rename_err == EEXIST || rename_err == ENOTDIR)
-        return error(Errc::conflict, dir + " exists already", hint);
+        return error(Errc::conflict, dir + " already exists", hint);
     if (rename_err != 0) return staging_error("rename", staging, rename_err);
     if (int err = files.sync_dir(parent_dir(dir)).error; err != 0)
         return staging_error("sync", parent_dir(dir), err);

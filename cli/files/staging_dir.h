@@ -1,5 +1,6 @@
-// Folders that are complete or not there at all: made under another name, synced, and renamed last. Over
-// io::Files, so that a test can cut the power at any call. Blocking.
+// Creates a directory atomically: the contents are written to a staging directory, which is synced and then
+// renamed. File access is blocking and goes through io::Files, so tests can simulate a power loss at any
+// call.
 #pragma once
 
 #include <string>
@@ -10,23 +11,26 @@
 
 namespace raftd::cli {
 
-/// The name that `folder` has until all is there; a crash leaves it behind.
+/// Returns the path of the staging directory for `dir`. A crash can leave that directory behind.
 std::string staging_dir_path(const std::string& dir);
-/// Makes the folder of that name. Of several calls at once only one succeeds, and only that one may remove
-/// what lies there. `command`: whose it is, for words; `hint`: how to choose another folder. Errors: conflict
-/// (`folder` has something in it, or the other is there: a call that still runs, or was interrupted), io.
+/// Creates the staging directory for `dir`. Among concurrent callers, only one succeeds, and only that caller
+/// may delete the staging directory. `command` names the operation in error messages, and `hint` explains how
+/// to choose another directory.
+///
+/// Errors: conflict if `dir` is not empty or the staging directory already exists; io.
 Result<void> create_staging_dir(io::Files& files, const std::string& dir, const std::string& command,
                                 const std::string& hint);
-/// Gives it its name, once every folder in it that is named here has been synced. Errors: conflict (`folder`
-/// has something in it by now), io.
+/// Syncs `dirs_to_sync` and the staging directory, and then durably renames the staging directory to `dir`.
+/// Errors: conflict (with `hint`) if `dir` is no longer empty; io.
 Result<void> commit_staging_dir(io::Files& files, const std::string& dir,
                                 const std::vector<std::string>& dirs_to_sync, const std::string& hint);
 
-/// Errors: io.
+/// Creates the directory `path` without syncing its parent. Fails with io, including if `path` exists.
 Result<void> create_dir(io::Files& files, const std::string& path);
+/// Atomically writes `text` to the file `name` in `dir`. Errors: io.
 Result<void> write_text_file(io::Files& files, const std::string& dir, const char* name,
                              const std::string& text);
-/// Of a path without a slash at its end.
+/// Returns the parent of `path`, or "." for a bare name. `path` must not end with a slash.
 std::string parent_dir(const std::string& path);
 
 }  // namespace raftd::cli

@@ -1,11 +1,12 @@
 #include "cli/files/stored_state.h"
 
+#include "base/format.h"
 #include "cli/framework/command.h"
 
 namespace raftd::cli {
 namespace {
 
-/// False: the key or its value can't be read.
+/// Decodes one key-value pair into `state`. Returns false if the key is unknown or the value is malformed.
 bool decode_state_entry(StoredState& state, std::string_view key, std::string_view value) {
     if (key == snapshot::kStateHeaderKey) {
         if (auto header = snapshot::decode_state_header(value)) {
@@ -60,7 +61,8 @@ Result<StoredState> read_stored_state(const snapshot::Store& store) {
         if (bad_key.empty() && !decode_state_entry(state, key, value)) bad_key = key;
     }));
     if (!bad_key.empty())
-        return error(Errc::damaged, "the key " + escape_unprintable(bad_key) + " or its value can't be read");
+        return error(Errc::damaged,
+                     fmt::format("cannot decode the key {} or its value", escape_unprintable(bad_key)));
     return state;
 }
 

@@ -1,5 +1,4 @@
-// What the store of a member's replicated state holds, key by key: for `raftctl debug state` and `raftctl
-// fsck`.
+// Decodes a member's replicated state from its key-value store, for `raftctl debug state` and `raftctl fsck`.
 #pragma once
 
 #include <string>
@@ -11,23 +10,26 @@
 
 namespace raftd::cli {
 
+/// A producer's record as read from the state store.
 struct StoredProducer {
     uint64_t id;
     snapshot::ProducerRecord record;
     std::string name;
 };
 
+/// The decoded contents of a state store.
 struct StoredState {
-    snapshot::AppliedMarker mark;
+    snapshot::AppliedMarker mark;  // identifies the last applied entry
     snapshot::StateHeader header{};
     std::vector<StoredProducer> producers;
-    std::vector<uint64_t> used_ids, configs;
+    std::vector<uint64_t> used_ids, configs;  // member IDs ever used; log indexes of configurations
     std::vector<std::pair<uint64_t, snapshot::ArchiveMarkRecord>> marks;
-    std::vector<std::string> cursors;
-    std::vector<uint64_t> checkpoints;
+    std::vector<std::string> cursors;   // cursor names
+    std::vector<uint64_t> checkpoints;  // checkpoint IDs
 };
 
-/// Errors: not_found (an empty store), damaged (names the key that can't be read), io.
+/// Reads and decodes every key in `store`. Errors: not_found if the store is empty; damaged, with the first
+/// key that cannot be decoded; io.
 Result<StoredState> read_stored_state(const snapshot::Store& store);
 
 }  // namespace raftd::cli

@@ -5,6 +5,7 @@
 
 #include <algorithm>
 
+#include "base/format.h"
 #include "cli/framework/command.h"
 #include "conf/edit.h"
 #include "conf/gateway.h"
@@ -16,12 +17,12 @@ namespace raftd::cli {
 namespace fs = std::filesystem;
 namespace {
 
-constexpr const char* kUserTlsDirSuffix = "-tls";  // how the folder of a user's certificate ends
+constexpr const char* kUserTlsDirSuffix = "-tls";  // suffix of a directory with a user's certificate
 constexpr const char *kTlsDir = "tls", *kCaDir = "authority";
 constexpr const char *kMembersCaStem = "members-ca", *kClientsCaStem = "clients-ca", *kMemberStem = "member",
                      *kClientStem = "client", *kGatewayStem = "gate";
 constexpr const char *kTokensFile = "tokens", *kGatewayCopiesDir = "gateways";
-constexpr const char* kAdminName = "admin";  // of raftctl's certificate here
+constexpr const char* kAdminName = "admin";  // the client name in raftctl's own certificate
 
 std::string read_text_or_empty(const fs::path& file) {
     auto text = conf::read_text_file(file.string());
@@ -32,9 +33,9 @@ KeyPair read_key_pair(const fs::path& dir, const std::string& name) {
     return {read_text_or_empty(dir / (name + ".pem")), read_text_or_empty(dir / (name + ".key"))};
 }
 
-/// Writes the key first: so a certificate without a key means that somebody keeps the key elsewhere, and a
-/// key without a certificate means a crash. After a crash while the key was replaced, too, the two don't
-/// match, which ensure_certificate() repairs.
+/// Writes the key before the certificate. A certificate without a key therefore means that the key is kept
+/// elsewhere, and a key without a certificate means a crash. A crash while replacing a pair can leave files
+/// that do not match, which ensure_certificate() repairs.
 Result<void> write_key_pair(DirectoryBuilder& builder, const fs::path& dir, const std::string& name,
                             const KeyPair& pair, WrittenPaths& written) {
     TRY_VOID(builder.write_file(dir, name + ".key", pair.key));
@@ -44,7 +45,8 @@ Result<void> write_key_pair(DirectoryBuilder& builder, const fs::path& dir, cons
     return {};
 }
 
-/// tls/authority under its name for people, and held open: all machines trust what it signs.
+/// The tls/authority directory. `path` is for messages. Files are accessed through `pinned_path`, because
+/// every machine would trust the signatures of a substituted CA.
 struct CaDirectory {
     fs::path path, pinned_path;
 };
@@ -54,22 +56,25 @@ Result<KeyPair> load_ca(const CaDirectory& ca_dir, const std::string& name) {
     const std::string file = (ca_dir.path / name).string();
     for (const auto& [text, suffix] : {std::pair{&pair.certificate, ".pem"}, std::pair{&pair.key, ".key"}})
         if (::access((ca_dir.pinned_path / (name + suffix)).c_str(), R_OK) != 0 && errno == EACCES)
-            return error(Errc::denied, "can't sign: " + file + suffix + " isn't readable for this user",
+            return error(Errc::denied,
+                         fmt::format("cannot sign: {}{} is not readable by this user", file, suffix),
                          "run the command as the owner of " + ca_dir.path.string());
         else if (text->empty())
-            return error(Errc::not_found, "can't sign: " + file + suffix + " is missing, or can't be read",
-                         "put it back; if it is lost: rm -f " + shell_quote(file) + ".* && raftctl tls init");
+            return error(Errc::not_found,
+                         fmt::format("cannot sign: {}{} is missing or unreadable", file, suffix),
+                         fmt::format("restore the file; if it is lost: rm -f {}.* && raftctl tls init",
+                                     shell_quote(file)));
     TRY(info, parse_certificate_info(pair.certificate));
     if (!info.has_started)
-        return error(Errc::failed, "can't sign: " + file + ".pem isn't valid yet",
-                     "this machine's clock is behind: set it, then give the same command again");
+        return error(Errc::failed, fmt::format("cannot sign: {}.pem is not valid yet", file),
+                     "this machine's clock is behind: correct it and try again");
     if (info.remaining_s <= 0)
-        return error(Errc::failed, "can't sign: " + file + ".pem has expired",
-                     "rm " + shell_quote(file) + ".* && raftctl tls init makes a new one");
+        return error(Errc::failed, fmt::format("cannot sign: {}.pem has expired", file),
+                     fmt::format("to create a new CA: rm {}.* && raftctl tls init", shell_quote(file)));
     return pair;
 }
 
-/// Only if nothing of it is left: an authority whose key is kept elsewhere isn't replaced.
+/// Creates the CA unless its certificate exists. A CA whose key is kept elsewhere is thus never replaced.
 Result<void> create_ca_if_missing(DirectoryBuilder& builder, const CaDirectory& ca_dir,
                                   const std::string& name, const std::string& subject,
                                   WrittenPaths& written) {
@@ -82,7 +87,8 @@ Result<void> create_ca_if_missing(DirectoryBuilder& builder, const CaDirectory& 
     return {};
 }
 
-/// The file may hold other authorities too, added by an operator who is changing from one to the next.
+/// Writes a copy of the CA certificate unless the file already contains it. The file may also contain other
+/// CAs that an operator added during a rotation.
 Result<void> write_ca_copy(DirectoryBuilder& builder, const fs::path& dir, const std::string& name,
                            const KeyPair& ca, WrittenPaths& written) {
     const std::string file = name + ".pem";
@@ -92,8 +98,9 @@ Result<void> write_ca_copy(DirectoryBuilder& builder, const fs::path& dir, const
     return {};
 }
 
-/// The text of a raftd.toml with the setting; nothing if it has one, or isn't there. The setting that let
-/// others in without TLS is removed: it would apply again as soon as the certificates are gone.
+/// Returns the text of the member's raftd.toml with TLS enabled, or std::nullopt if the file is missing or
+/// already enables TLS. Also resets `listen.exposure`, which would otherwise allow unauthenticated access
+/// again as soon as the certificates were removed.
 Result<std::optional<std::string>> settings_with_tls(const fs::path& member_dir) {
     const std::string file = (member_dir / "raftd.toml").string();
     std::error_code ec;
@@ -169,8 +176,8 @@ Result<conf::Tokens> load_tokens(const fs::path& cluster_dir) {
     if (!text) return text.error();
     auto tokens = conf::parse_tokens(*text);
     if (!tokens)
-        return wrap_error(tokens.error(), Errc::bad_input, file + ": " + tokens.error().message,
-                          "correct or remove that line");
+        return wrap_error(tokens.error(), Errc::bad_input,
+                          fmt::format("{}: {}", file, tokens.error().message), "correct or remove that line");
     return tokens;
 }
 
@@ -184,7 +191,7 @@ Result<void> save_tokens(const fs::path& cluster_dir, const conf::Tokens& tokens
 CaLocation locate_ca(const fs::path& cluster_dir, const conf::ClusterSpec& spec) {
     std::error_code ec;
     if (fs::exists(cluster_dir / kTlsDir / kCaDir, ec)) return CaLocation::local;
-    // It is made after the authorities, so the folder isn't half made.
+    // These certificates are created after the CAs, so finding one rules out an interrupted local setup.
     bool has_certificates = fs::exists(cluster_dir / kTlsDir / (std::string(kClientStem) + ".pem"), ec);
     for (const fs::path& dir : member_tls_dirs(cluster_dir, spec))
         has_certificates |= fs::exists(dir / (std::string(kMemberStem) + ".pem"), ec);
@@ -193,8 +200,9 @@ CaLocation locate_ca(const fs::path& cluster_dir, const conf::ClusterSpec& spec)
 
 Error remote_ca_error(const fs::path& cluster_dir, const std::string& hint) {
     return error(Errc::conflict,
-                 "certificates of this cluster are signed on another machine: " +
-                     (cluster_dir / kTlsDir).string() + " has no authority; nothing was changed",
+                 fmt::format("certificates of this cluster are signed on another machine: {} has no "
+                             "certificate authority; nothing was changed",
+                             (cluster_dir / kTlsDir).string()),
                  hint);
 }
 
@@ -222,11 +230,11 @@ CertificateHolder admin_holder(const fs::path& cluster_dir, const conf::ClusterS
 CertificateHolder member_holder(const fs::path& member_dir, const conf::ClusterSpec& spec,
                                 const conf::MemberSpec& member) {
     CertificateHolder holder{member_dir / kTlsDir, {spec.id, member.id}, member.name};
-    // One that takes the place of another has its id in cluster.toml only when it has caught up.
+    // cluster.toml lists a replacement member's ID only after it has caught up, so prefer identity.toml.
     const auto settings = conf::load_node_settings((member_dir / "raftd.toml").string());
     const fs::path data = settings ? fs::path(settings->data_dir) : member_dir / "data";
     const auto identity = snapshot::parse_identity(read_text_or_empty(data / "identity.toml"));
-    // That file may be somebody else's, who must not become another member by it.
+    // Another user may control identity.toml and must not be able to claim a different member's ID.
     const bool is_id_free =
         identity && std::ranges::none_of(spec.members, [&](const conf::MemberSpec& other) {
             return other.id == identity->id && other.name != member.name;
@@ -239,7 +247,7 @@ CertificateHolder member_holder(const fs::path& member_dir, const conf::ClusterS
 Result<void> check_new_tls_dir(const std::string& dir) {
     std::error_code ec;
     if (fs::exists(dir, ec))
-        return error(Errc::conflict, dir + " exists already", "--into DIR names another folder");
+        return error(Errc::conflict, dir + " already exists", "choose another directory with --into DIR");
     return check_writable_dir((fs::absolute(dir).lexically_normal() / "").parent_path().parent_path());
 }
 
@@ -250,16 +258,16 @@ Result<void> ensure_certificate(DirectoryBuilder& builder, const ClusterCas& cas
     const std::string name = is_member ? kMemberStem : holder.hosts.empty() ? kClientStem : kGatewayStem;
     TRY_VOID(builder.create_dir(holder.dir));
     TRY_VOID(write_ca_copy(builder, holder.dir, kMembersCaStem, cas.members, written));
-    TRY_VOID(
-        write_ca_copy(builder, holder.dir, kClientsCaStem, cas.clients, written));  // it signs gates, too
+    // The client CA also signs gateway certificates, so clients need a copy too.
+    TRY_VOID(write_ca_copy(builder, holder.dir, kClientsCaStem, cas.clients, written));
     const KeyPair& signer = is_member ? cas.members : cas.clients;
     const KeyPair old = read_key_pair(holder.dir, name);
     const bool is_trusted = verify_certificate(old, signer.certificate, holder.principal).has_value();
     const std::string secret =
         name == kGatewayStem ? conf::make_signing_secret_line(cas.clients.key) : std::string();
     if (!issue_options.replace && is_trusted && old.key.ends_with(secret)) return {};
-    // A renewal keeps the key. So a program that reads the two files meanwhile finds a pair that fits, and so
-    // does a start after a crash. Against a stolen key only a new authority helps, and that gets new keys.
+    // Renewal keeps the key, so the two files always match, even for a concurrent reader or after a crash. A
+    // stolen key can be revoked only by replacing the CA, and then new keys are generated.
     TRY(issued, issue_certificate(signer, holder.principal, make_subject(cas.cluster_name, name, holder.name),
                                   issue_options.days, holder.hosts, is_trusted ? old.key : ""));
     issued.key += secret;
@@ -293,8 +301,8 @@ Result<TlsSetup> set_up_cluster_tls(DirectoryBuilder& builder, const fs::path& c
         TRY_VOID(create_ca_if_missing(builder, ca_dir, name, make_subject(spec.name, role, kCaDir),
                                       setup.written));
     TRY(cas, load_cas(cluster_dir, spec.name));
-    // Where certificates are in use, copies of a new authority replace those of an old one, for good: it has
-    // to outlast a failure as well.
+    // If members already use TLS, the steps below irreversibly overwrite their copies of the old CA. A new CA
+    // must therefore survive a later failure.
     if (setup.settings.size() < members.size()) builder.commit();
     TRY_VOID(ensure_certificate(builder, cas, admin_holder(cluster_dir, spec), issue_options, setup.written));
     for (const auto& [member, member_dir] : members) {
@@ -363,7 +371,7 @@ std::vector<CertificateFile> list_certificates(const std::vector<fs::path>& dirs
         const std::string& ca = principal->member != NodeId{} ? members_ca : clients_ca;
         return ca.empty() || verify_certificate(pair, ca, *principal)
                    ? ""
-                   : "another authority than the cluster's present one has signed it";
+                   : "not signed by the cluster's current certificate authority";
     };
     auto add_certificate = [&](const fs::path& dir, const std::string& name) {
         const fs::path file = dir / (name + ".pem"), key = dir / (name + ".key");
@@ -371,8 +379,8 @@ std::vector<CertificateFile> list_certificates(const std::vector<fs::path>& dirs
         if (!fs::exists(file, ec)) return;
         auto text = conf::read_text_file(file.string());
         struct stat key_stat {};
-        const mode_t forbidden =
-            name == kGatewayStem ? 037 : 077;  // the gateway's own user reads it through the group
+        // A gateway that runs as its own user reads its key through the group.
+        const mode_t forbidden = name == kGatewayStem ? 037 : 077;
         const bool is_exposed = ::stat(key.c_str(), &key_stat) == 0 && (key_stat.st_mode & forbidden) != 0;
         certificates.push_back(
             {file.string(), text ? parse_certificate_info(*text) : text.error(), is_exposed});
@@ -380,7 +388,7 @@ std::vector<CertificateFile> list_certificates(const std::vector<fs::path>& dirs
             certificates.back().problem = find_problem(pair, *certificates.back().info);
     };
     for (const fs::path& dir : dirs) {
-        const bool is_ca_dir = dir.filename() == kCaDir;  // elsewhere those are copies
+        const bool is_ca_dir = dir.filename() == kCaDir;  // CA files in other directories are copies
         for (const char* name :
              {is_ca_dir ? kMembersCaStem : kClientStem, is_ca_dir ? kClientsCaStem : kMemberStem})
             add_certificate(dir, name);
@@ -396,15 +404,15 @@ std::string renewal_hint(const CertificateFile& certificate) {
         dir.filename().string().ends_with(kUserTlsDirSuffix)) {
         std::string hosts;
         for (const std::string& host : certificate.info->hosts) hosts += " --host " + host;
-        return "rm -r " + shell_quote(dir.string()) + " && raftctl tls gate " + principal->name + hosts +
-               " --into " + shell_quote(dir.string());
+        return fmt::format("rm -r {0} && raftctl tls gate {1}{2} --into {0}", shell_quote(dir.string()),
+                           principal->name, hosts);
     }
     if (principal && dir.filename().string().ends_with(kUserTlsDirSuffix))
-        return "rm -r " + shell_quote(dir.string()) + " && raftctl tls client " + principal->name +
-               " --rights " + text_of(principal->permissions);
+        return fmt::format("rm -r {} && raftctl tls client {} --rights {}", shell_quote(dir.string()),
+                           principal->name, text_of(principal->permissions));
     if (dir.filename() != kCaDir) return "raftctl tls renew";
-    return "rm " + shell_quote(certificate.file.substr(0, certificate.file.rfind('.'))) +
-           ".* && raftctl tls init";
+    return fmt::format("rm {}.* && raftctl tls init",
+                       shell_quote(certificate.file.substr(0, certificate.file.rfind('.'))));
 }
 
 void remove_certificates(const fs::path& dir) {

@@ -1,7 +1,10 @@
-// Where a cluster's certificates lie, and how missing ones are made. A member's folder has `tls/`, where also
-// the certificate of the gate beside it is; beside
-// cluster.toml, `tls/` is what raftctl itself uses, and `tls/authority/` is what signs: it belongs on one
-// machine. Good files stay as they are, so the next call continues an interrupted one.
+// Manages the certificate files of a cluster. The paths are relative to the directory of cluster.toml:
+//
+//   tls/            raftctl's own client certificate, and the gateway tokens
+//   tls/authority/  the two certificate authorities (CAs); belongs on one machine only
+//   MEMBER/tls/     the certificates of a member and its gateway
+//
+// Valid files are left unchanged, so repeating an interrupted call completes it.
 #pragma once
 
 #include <filesystem>
@@ -16,65 +19,72 @@
 
 namespace raftd::cli {
 
-/// Both authorities of a cluster: anyone who has them can make any certificate of it.
+/// The member CA and the client CA of a cluster, with their keys. They can issue any certificate for it.
 struct ClusterCas {
-    std::string cluster_name;  // its name
+    std::string cluster_name;
     KeyPair members, clients;
     std::filesystem::path cluster_dir = {};
 };
+/// Where the certificate authorities of a cluster are stored.
 enum class CaLocation : uint8_t {
-    none,    // the cluster has no certificates, as far as this folder tells
-    local,   //
-    remote,  // it has, and its authorities are on another machine
+    none,    // the cluster directory contains no certificates
+    local,   // in tls/authority on this machine
+    remote,  // on another machine: there are certificates here, but no CAs
 };
-/// Of the folder of a cluster.toml.
+/// Determines from the files in `cluster_dir`, the directory of cluster.toml, where the cluster's CAs are.
 CaLocation locate_ca(const std::filesystem::path& cluster_dir, const conf::ClusterSpec& spec);
-/// The error when they are needed here but are elsewhere; `default_hint` is the hint.
+/// Returns the conflict error, with `hint`, for a command that needs CAs that are on another machine.
 Error remote_ca_error(const std::filesystem::path& cluster_dir, const std::string& hint);
-/// Errors: not_found, failed (one has ended), bad_input.
+/// Loads both CAs from tls/authority in `cluster_dir`. Errors: not_found or denied if a file cannot be read;
+/// bad_input if a certificate is malformed; failed if a CA has expired or is not valid yet.
 Result<ClusterCas> load_cas(const std::filesystem::path& cluster_dir, const std::string& cluster_name);
 
-/// What a command that signs needs. `default_hint`: where the authorities are on another machine. Errors:
-/// those of load_cas(), and conflict.
+/// Loads the CAs for a command that signs certificates. Errors: conflict (with `hint`) if the CAs are on
+/// another machine; not_found if the cluster has no certificates; any error of load_cas().
 Result<ClusterCas> require_local_cas(const std::filesystem::path& cluster_dir, const conf::ClusterSpec& spec,
                                      const std::string& hint);
 
-/// Who gets certificates, and the folder that they lie in.
+/// The member, client or gateway to which a certificate is issued, and the directory for its files.
 struct CertificateHolder {
     std::filesystem::path dir;
     Principal principal;
-    std::string name;                     // for people
-    std::vector<std::string> hosts = {};  // of a gate: under which others reach it
+    std::string name;                     // appears in the certificate's subject
+    std::vector<std::string> hosts = {};  // DNS names and IP addresses (gateways only)
 };
-/// raftctl here, with all rights.
+/// Describes raftctl's own client certificate, which has all permissions.
 CertificateHolder admin_holder(const std::filesystem::path& cluster_dir, const conf::ClusterSpec& spec);
-/// Of the member whose folder is `own`.
+/// Describes the certificate of the member in `member_dir`. Takes the member ID from the data directory if
+/// that ID is consistent with `spec`, and otherwise from `member`.
 CertificateHolder member_holder(const std::filesystem::path& member_dir, const conf::ClusterSpec& spec,
                                 const conf::MemberSpec& member);
-/// The gate whose certificate is in that folder; nothing: there is none.
+/// Describes the existing gateway certificate in `dir`. Returns std::nullopt if it is missing or malformed.
 std::optional<CertificateHolder> load_gateway_holder(const std::filesystem::path& dir);
-/// What a gate's certificate allows, unless told otherwise: cursors that hold records back are for others.
+/// The default permissions of a gateway certificate. They do not allow cursors with holds, which block
+/// trimming.
 inline constexpr Permissions kDefaultGatewayPermissions{.read = true, .append = true};
-/// A folder for somebody else's certificate can be made there. Errors: conflict, bad_input.
+/// Checks that a new certificate directory can be created at `dir`. Errors: conflict if `dir` exists; any
+/// error of check_writable_dir() for its parent.
 Result<void> check_new_tls_dir(const std::string& dir);
 
+/// Options for issuing certificates.
 struct IssueOptions {
-    int days = kCertificateValidityDays;
-    bool replace = false;  // also in place of a good certificate
+    int days = kCertificateValidityDays;  // validity period
+    bool replace = false;                 // reissue even if the existing certificate is valid
 };
-using WrittenPaths = std::vector<std::string>;  // paths
+/// The paths of the files that an operation wrote.
+using WrittenPaths = std::vector<std::string>;
 
-/// Makes or repairs what `holder` needs: its certificate, its key, and copies of the authorities that it
-/// trusts.
+/// Creates or repairs the certificate, the key and the copies of the CA certificates in `holder.dir`. Appends
+/// the paths of the files that changed to `written`.
 Result<void> ensure_certificate(DirectoryBuilder& builder, const ClusterCas& cas,
                                 const CertificateHolder& holder, const IssueOptions& issue_options,
                                 WrittenPaths& written);
 
-/// Describes the certificate that the gateway of `member` should have in `folder`. The permissions and hosts
+/// Describes the certificate that the gateway of `member` should have in `dir`. The permissions and hosts
 /// of an earlier certificate are kept, and the host of the member's `http` is added.
 CertificateHolder gateway_holder(const std::filesystem::path& cluster_dir, const std::filesystem::path& dir,
                                  const conf::ClusterSpec& spec, const conf::MemberSpec& member);
-/// Creates or repairs the certificate of the member's gateway in `folder`. Does nothing if the member has
+/// Creates or repairs the certificate of the member's gateway in `dir`. Does nothing if the member has
 /// neither a gateway nor such a certificate.
 Result<void> ensure_gateway_certificate(DirectoryBuilder& builder, const ClusterCas& cas,
                                         const std::filesystem::path& dir, const conf::ClusterSpec& spec,
@@ -85,43 +95,51 @@ Result<void> ensure_gateway_certificate(DirectoryBuilder& builder, const Cluster
 Result<void> save_gateway_certificate(DirectoryBuilder& builder, const std::filesystem::path& cluster_dir,
                                       const CertificateHolder& gateway);
 
+/// The result of set_up_cluster_tls().
 struct TlsSetup {
     WrittenPaths written;
-    std::vector<std::pair<std::filesystem::path, std::string>> settings;  // folders and texts of raftd.toml
-    bool has_new_ca = false;  // members trusted another authority before
+    /// The raftd.toml files that remain to be written, as pairs of a member directory and the new text.
+    std::vector<std::pair<std::filesystem::path, std::string>> settings;
+    bool has_new_ca = false;  // a member previously trusted a different CA
 };
-/// Authorities, raftctl's own certificate, and those of all members with a folder here. `settings` are yet to
-/// be written, by write_tls_settings(): the last step, as from there on a member needs the rest. Errors:
-/// bad_input (a raftd.toml), failed, io.
+/// Creates or repairs the CAs, raftctl's certificate and the certificates of all local members and their
+/// gateways. The caller must call write_tls_settings() last, because a member needs its certificates as soon
+/// as TLS is enabled. Errors: bad_input if a raftd.toml is invalid; failed; io.
 Result<TlsSetup> set_up_cluster_tls(DirectoryBuilder& builder, const std::filesystem::path& cluster_dir,
                                     const conf::ClusterSpec& spec, const IssueOptions& issue_options);
+/// Enables TLS by writing the raftd.toml files that set_up_cluster_tls() prepared.
 Result<void> write_tls_settings(DirectoryBuilder& builder, const TlsSetup& setup);
-/// For a member that is to join, whose folder `own` exists already.
+/// Issues the certificates of a joining member and enables TLS in its raftd.toml. `member_dir` must exist.
 Result<void> set_up_member_tls(DirectoryBuilder& builder, const ClusterCas& cas,
                                const std::filesystem::path& member_dir, const conf::ClusterSpec& spec,
                                const conf::MemberSpec& member);
 
+/// A certificate file and the result of inspecting it.
 struct CertificateFile {
     std::string file;
     Result<CertificateInfo> info;
-    bool is_key_exposed = false;  // others than this user may read its key
-    std::string problem = {};     // why nobody takes it, though it can be read; empty: they do
+    bool is_key_exposed = false;  // the key file is accessible to other users
+    std::string problem = {};     // why peers would reject this well-formed certificate; empty if none
 };
-/// In these folders, without the copies of authorities.
+/// Inspects the certificates in `dirs`, skipping copies of CA certificates. Also verifies their signatures if
+/// the first directory is tls/authority.
 std::vector<CertificateFile> list_certificates(const std::vector<std::filesystem::path>& dirs);
-/// The command that puts another one in its place.
+/// Returns the shell command that replaces `certificate`.
 std::string renewal_hint(const CertificateFile& certificate);
-/// The folders of a cluster in which there may be some: NODE/tls of members here.
+/// Returns the path of MEMBER/tls for each member whose directory is on this machine.
 std::vector<std::filesystem::path> member_tls_dirs(const std::filesystem::path& cluster_dir,
                                                    const conf::ClusterSpec& spec);
-/// And before them tls/authority, tls, and those of users that are still here.
+/// Returns all directories that may contain the cluster's certificates, in this order: tls/authority, tls,
+/// the NAME-tls directories of clients and gateways, and the tls directories of local members.
 std::vector<std::filesystem::path> all_tls_dirs(const std::filesystem::path& cluster_dir,
                                                 const conf::ClusterSpec& spec);
-/// Who may use the gates of a cluster by a token; none if the file isn't there. Errors: bad_input, io.
+/// Loads the access tokens for the cluster's gateways. Returns an empty list if tls/tokens does not exist.
+/// Errors: bad_input if a line is malformed; io.
 Result<conf::Tokens> load_tokens(const std::filesystem::path& cluster_dir);
+/// Atomically replaces tls/tokens in `cluster_dir` with `tokens`.
 Result<void> save_tokens(const std::filesystem::path& cluster_dir, const conf::Tokens& tokens);
 
-/// Removes all that is made here from a folder, and then the folder if it is empty.
+/// Deletes the certificates, keys and tokens in `dir`, and then `dir` itself if it is empty. Ignores errors.
 void remove_certificates(const std::filesystem::path& dir);
 
 }  // namespace raftd::cli

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "base/format.h"
 #include "cli/files/ports.h"
 #include "conf/load.h"
 #include "io/asio/resolver.h"
@@ -47,17 +48,18 @@ std::optional<AddressProblem> check_listen_address(const conf::ClusterSpec& spec
     if (bound && io::asio::is_loopback_alias(address, *bound))
         return AddressProblem{
             Kind::loopback, name,
-            "other machines cannot reach " + name + " at " + text + ": on its machine, " + address.host +
-                " resolves to the loopback address " + io::asio::host_of(*bound),
+            fmt::format("other machines cannot reach {} at {}: on its machine, {} resolves to the loopback "
+                        "address {}",
+                        name, text, address.host, io::asio::host_of(*bound)),
             "on each member's machine, map the member's host name to its network address in /etc/hosts (or "
             "set peer and client to 0.0.0.0:PORT under [listen] in raftd.toml), then restart the member",
             !is_multi_machine(spec)};
 
-    const std::string prefix = name + " cannot listen on " + text + ": ";
+    const std::string prefix = fmt::format("{} cannot listen on {}: ", name, text);
     const std::string retry = "; a member that was started waits and retries automatically";
     if (resolution.addresses.empty())
         return AddressProblem{Kind::unresolved, name,
-                              prefix + "cannot resolve " + address.host + ": " + resolution.error,
+                              fmt::format("{}cannot resolve {}: {}", prefix, address.host, resolution.error),
                               "check the name, the name server and /etc/hosts" + retry};
     if (local_address == resolution.addresses.end())
         return AddressProblem{

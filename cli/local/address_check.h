@@ -7,6 +7,7 @@
 
 namespace raftd::cli {
 
+/// A problem with an address on which a local member listens.
 struct AddressProblem {
     enum class Kind : uint8_t {
         unresolved,  // the host name does not resolve, so the daemon waits at startup

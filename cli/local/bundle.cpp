@@ -4,6 +4,7 @@
 #include <filesystem>
 #include <fstream>
 
+#include "base/format.h"
 #include "cli/files/owner.h"
 #include "cli/local/systemd.h"
 
@@ -12,14 +13,14 @@ namespace fs = std::filesystem;
 namespace {
 
 constexpr uint64_t kSettingsBytesMax = 256u << 10, kLogTailBytes = 1u << 20;
-constexpr size_t kListedFilesMax = 10'000;  // a member with an archive each 64 MiB has as many at 600 GiB
-constexpr size_t kBlackBoxesMax = 2;        // the newest ones; each has up to 16 MiB of events
+constexpr size_t kListedFilesMax = 10'000;  // reached at about 600 GiB with 64 MiB archives
+constexpr size_t kBlackBoxesMax = 2;        // only the newest; each holds up to 16 MiB of events
 
-/// The last lines, at most that many bytes; all of a shorter file, nothing of one that can't be read.
+/// Returns the last lines of a file, up to `bytes_max` bytes, or an empty string if the file is unreadable.
 std::string read_file_tail(const std::string& path, uint64_t bytes_max) {
     std::error_code ec;
     if (!fs::is_regular_file(fs::symlink_status(path, ec)))
-        return "";  // a link or a pipe that somebody put there
+        return "";  // never read a symlink or FIFO that another user may have planted
     std::ifstream file(path, std::ios::binary | std::ios::ate);
     const auto size = static_cast<uint64_t>(std::max<std::streamoff>(file.tellg(), 0));
     if (!file || size == 0) return "";
@@ -28,20 +29,20 @@ std::string read_file_tail(const std::string& path, uint64_t bytes_max) {
     file.seekg(static_cast<std::streamoff>(size - length));
     file.read(text.data(), static_cast<std::streamsize>(length));
     text.resize(static_cast<size_t>(file.gcount()));
-    if (length < size) text.erase(0, text.find('\n') + 1);  // the first line is cut
+    if (length < size) text.erase(0, text.find('\n') + 1);  // drop the partial first line
     return text;
 }
 
-/// The list doesn't even name keys, so that nobody has to ask whether one was sent along.
+/// Returns true for key files. They are omitted even from listings, so that nobody suspects a leaked key.
 bool is_secret(const fs::path& path) { return path.filename() == "tls" || path.extension() == ".key"; }
 
-/// `bytes  name` of each file.
+/// Returns one line with the relative path and the size in bytes for each file below `dir`.
 std::string list_file_sizes(const std::string& dir) {
     std::vector<std::string> lines;
     std::error_code ec;
     fs::recursive_directory_iterator it(dir, fs::directory_options::skip_permission_denied, ec), end;
     for (; !ec && it != end && lines.size() < kListedFilesMax; it.increment(ec)) {
-        std::error_code entry_ec;  // a daemon at work removes files meanwhile
+        std::error_code entry_ec;  // a running daemon may delete files during the scan
         if (is_secret(it->path())) {
             it.disable_recursion_pending();
         } else if (it->is_regular_file(entry_ec)) {
@@ -52,7 +53,7 @@ std::string list_file_sizes(const std::string& dir) {
     }
     std::sort(lines.begin(), lines.end());
     if (lines.size() == kListedFilesMax) lines.emplace_back("... and more");
-    if (ec) lines.push_back("can't list " + dir + ": " + ec.message());
+    if (ec) lines.push_back(fmt::format("cannot list {}: {}", dir, ec.message()));
     std::string text;
     for (const std::string& line : lines) text += line + "\n";
     return text;
@@ -79,8 +80,8 @@ void Bundle::add_log(const LocalMember& process, const std::string& name) {
         if (!journal.empty()) add(name, std::move(journal));
         return;
     }
-    const ScopedImpersonation as_owner{
-        fs::path(process.dir)};            // a link could bring in what only root may read
+    // Otherwise, a symlink could add a file that only root may read.
+    const ScopedImpersonation as_owner{fs::path(process.dir)};
     for (const char* suffix : {".1", ""})  // the log may have been rotated a moment ago
         if (std::string tail = read_file_tail(log_file + suffix, kLogTailBytes); !tail.empty())
             add(name + suffix, std::move(tail));
@@ -107,7 +108,7 @@ void Bundle::add_black_boxes(const LocalMember& member) {
         std::error_code ec;
         const uintmax_t bytes = fs::file_size(paths[i], ec);
         const std::string name = member.spec.name + "." + fs::path(paths[i]).filename().string();
-        // Half a black box can't be replayed.
+        // A truncated black box cannot be replayed, so include all of it or nothing.
         if (i >= kBlackBoxesMax || ec || bytes > kBundleBytesMax)
             omitted_.push_back(name);
         else
@@ -121,7 +122,7 @@ std::string bundle_dir_name(const std::string& file) {
     const std::string name = path.stem().string();
     if (name.find_first_not_of(".-") == std::string::npos || name.size() > kDirNameBytesMax)
         return "raftd-bundle";
-    return path.has_extension() ? name : name + "-files";  // the tar itself has the name
+    return path.has_extension() ? name : name + "-files";  // must differ from the tar file's own name
 }
 
 Result<void> Bundle::write(const snapshot::TarWriter::Sink& sink, uint64_t mtime_s,

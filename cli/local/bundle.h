@@ -1,5 +1,5 @@
-// The files of a bug report, gathered in memory and written as one tar. Bounded: only the ends of logs, and a
-// limit for all of it.
+// Collects diagnostic files for a bug report in memory and writes them as a tar archive. Logs are limited to
+// their last lines, and the total size is limited to kBundleBytesMax.
 #pragma once
 
 #include <string>
@@ -13,25 +13,31 @@ namespace raftd::cli {
 
 inline constexpr uint64_t kBundleBytesMax = 64u << 20;
 
-/// The folder in the tar `file`, named like it: among the files of a cluster, `tar xf` must replace none.
+/// Returns the name of the top-level directory for the tar archive `file`, derived from the file name. The
+/// directory keeps `tar xf` from overwriting the files of a cluster.
 std::string bundle_dir_name(const std::string& file);
 
+/// A size-limited set of diagnostic files for a bug report.
 class Bundle {
 public:
     struct Entry {
         std::string name, text;
     };
-    /// `name`: without a folder. What would exceed the bound is left out, and named in omitted().
+    /// Adds a file. `name` must not contain a directory. If the bundle would exceed kBundleBytesMax, lists
+    /// the name in omitted() instead.
     void add(std::string name, std::string text);
-    /// What surrounds a member of this machine: settings, ends of logs, names and sizes of its data files.
-    /// Nothing from inside its data directory, where the records are, and no key.
+    /// Adds a local member's settings, the tails of its logs, and the names and sizes of its data files.
+    /// Never adds keys or the contents of data files, which hold the records.
     void add_member_files(const LocalMember& member);
-    /// What it wrote when a check failed: events of the core, with the sizes of entries, but not their bytes.
+    /// Adds the newest black boxes that the member wrote after failed checks. They contain Raft events with
+    /// the sizes of entries, but not their contents.
     void add_black_boxes(const LocalMember& member);
 
     const std::vector<Entry>& entries() const { return entries_; }
+    /// Returns the names of the files that were left out because of the limits.
     const std::vector<std::string>& omitted() const { return omitted_; }
-    /// As a tar of one folder; its files have this modification time. Errors: the sink's.
+    /// Writes the files to `sink` as a tar archive with the top-level directory `dir` and the modification
+    /// time `mtime_s`. Returns any error of the sink.
     Result<void> write(const snapshot::TarWriter::Sink& sink, uint64_t mtime_s, const std::string& dir) const;
 
 private:

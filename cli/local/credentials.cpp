@@ -3,6 +3,8 @@
 #include <cstdlib>
 #include <filesystem>
 
+#include "base/format.h"
+
 namespace raftd::cli {
 namespace {
 
@@ -34,15 +36,15 @@ Result<std::string> load_credentials(const Context& context, const std::string& 
     if (!loaded) {
         Error failure = loaded.error();
         failure.message = source.origin + ": " + failure.message;
-        failure.hint = source.dir == source.origin ? "raftctl tls init repairs it"
-                                                   : "raftctl tls client NAME --rights append+read makes a "
-                                                     "folder with a certificate, where the cluster's "
-                                                     "authority is";
+        failure.hint = source.dir == source.origin
+                           ? "raftctl tls init repairs it"
+                           : "to issue a new certificate, run this on the machine with the cluster's CA: "
+                             "raftctl tls client NAME --rights append+read";
         return failure;
     }
     loaded_tls_keys = std::move(*loaded);
-    print_verbose(context,
-                  "certificate found by " + source.origin + ": " + uri_of(loaded_tls_keys->principal()));
+    print_verbose(context, fmt::format("certificate found via {}: {}", source.origin,
+                                       uri_of(loaded_tls_keys->principal())));
     return source.dir;
 }
 

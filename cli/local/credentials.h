@@ -1,5 +1,5 @@
-// The client certificate that this process shows to members; it was found with the cluster. One for the whole
-// process, like interrupted(), since a process runs one command.
+// Loads the client certificate with which raftctl authenticates to members. The certificate is process-wide
+// state, because each process runs only one command.
 #pragma once
 
 #include <memory>
@@ -10,11 +10,13 @@
 
 namespace raftd::cli {
 
-/// First hit wins, and -v says which: --credentials DIR, $RAFTCTL_CREDENTIALS, `tls` beside cluster.toml
-/// (`folder`; empty: none was found). The folder has client.pem, client.key and members-ca.pem. None: no TLS.
-/// Returns the folder. Errors: those of the files.
+/// Loads client.pem, client.key and members-ca.pem from the first of these directories: --credentials,
+/// $RAFTCTL_CREDENTIALS, and tls/ in `cluster_dir` (which may be empty). With -v, prints which was used.
+///
+/// Returns the directory, or an empty string if there is none and TLS is not used. Fails if the files are
+/// unreadable or invalid.
 Result<std::string> load_credentials(const Context& context, const std::string& cluster_dir);
-/// What was taken; nullptr: none.
+/// Returns the keys loaded by the last call to load_credentials(), or null if there are none.
 const std::shared_ptr<const io::asio::TlsKeys>& current_credentials();
 
 }  // namespace raftd::cli

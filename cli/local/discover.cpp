@@ -6,6 +6,7 @@
 #include <cstdlib>
 #include <filesystem>
 
+#include "base/format.h"
 #include "cli/files/ports.h"
 #include "cli/local/credentials.h"
 #include "cli/local/local_member.h"
@@ -25,19 +26,20 @@ Result<LocatedCluster> cluster_from_endpoints(const std::vector<std::string>& en
     for (const std::string& endpoint : endpoints) {
         bool is_unix_socket = endpoint.starts_with("unix:") && endpoint.size() > 5;
         if (!is_unix_socket && !conf::parse_host_port(endpoint))
-            return error(Errc::bad_input, origin + ": `" + endpoint + "` is not HOST:PORT or unix:PATH",
+            return error(Errc::bad_input,
+                         fmt::format("{}: `{}` is not HOST:PORT or unix:PATH", origin, endpoint),
                          "raftctl --endpoint 127.0.0.1:7201 status");
         cluster.endpoints.push_back(endpoint);
     }
-    if (cluster.endpoints.empty()) return error(Errc::bad_input, origin + " names no endpoint");
+    if (cluster.endpoints.empty()) return error(Errc::bad_input, origin + " contains no endpoints");
     return cluster;
 }
 
-/// Users often name a member's folder instead of its cluster's.
+/// Suggests the parent directory if it has a cluster.toml, since users often pass a member's directory.
 std::string missing_cluster_file_hint(const fs::path& missing) {
     std::error_code ec;
     fs::path parent = fs::absolute(missing, ec).lexically_normal().parent_path().parent_path();
-    if (ec || !fs::exists(parent / kClusterFileName, ec)) return "raftctl init DIR makes a cluster";
+    if (ec || !fs::exists(parent / kClusterFileName, ec)) return "raftctl init DIR creates a cluster";
     return "--cluster " + shell_quote(parent.string());
 }
 
@@ -46,7 +48,7 @@ Result<LocatedCluster> cluster_from_file(const fs::path& path, const std::string
     fs::path file = fs::is_directory(path, ec) ? path / kClusterFileName : path;
     auto spec = conf::load_cluster_spec(file.string());
     if (!spec && spec.error().code == Errc::not_found)
-        return error(Errc::not_found, origin + ": there is no " + file.string(),
+        return error(Errc::not_found, fmt::format("{}: {} does not exist", origin, file.string()),
                      missing_cluster_file_hint(file));
     if (!spec) return spec.error();
     LocatedCluster cluster;
@@ -61,7 +63,7 @@ Result<LocatedCluster> cluster_from_file(const fs::path& path, const std::string
 std::vector<std::string> split_at_commas(std::string_view text) {
     std::vector<std::string> parts;
     while (!text.empty()) {
-        text.remove_prefix(std::min(text.find_first_not_of(' '), text.size()));  // "a, b" is a list, too
+        text.remove_prefix(std::min(text.find_first_not_of(' '), text.size()));  // allow spaces after commas
         size_t comma = std::min(text.find(','), text.size());
         if (comma != 0) parts.emplace_back(text.substr(0, comma));
         text.remove_prefix(std::min(comma + 1, text.size()));
@@ -79,22 +81,23 @@ struct ClusterPath {
     std::string origin;
 };
 
-/// In the working folder, or above it.
+/// Searches the working directory and its ancestors for cluster.toml.
 Result<ClusterPath> search_parent_dirs() {
     std::error_code ec;
     for (fs::path dir = fs::current_path(ec);; dir = dir.parent_path()) {
         fs::path file = dir / kClusterFileName;
         if (fs::exists(file, ec)) return ClusterPath{file, file.string()};
         if (ec == std::errc::permission_denied)
-            return os_error(Errc::denied, "can't look into " + dir.string(), EACCES,
-                            "run it as the owner of that folder, or as root");
+            return os_error(Errc::denied, "cannot access " + dir.string(), EACCES,
+                            "run the command as the owner of that directory or as root");
         if (dir == dir.parent_path()) break;
     }
-    return error(Errc::not_found, "no cluster: there is no cluster.toml in this folder or one above it",
-                 "raftctl init DIR makes a cluster; --cluster PATH or --endpoint HOST:PORT names one");
+    return error(
+        Errc::not_found, "no cluster found: there is no cluster.toml in this directory or its parents",
+        "raftctl init DIR creates a cluster; --cluster PATH or --endpoint HOST:PORT selects an existing one");
 }
 
-/// The cluster.toml that the user named, or one found above.
+/// Returns the path from --cluster or $RAFTCTL_CLUSTER, or else the nearest cluster.toml.
 Result<ClusterPath> find_cluster_path(const Context& context) {
     if (!context.cluster.empty()) return ClusterPath{context.cluster, "--cluster"};
     if (const char* value = nonempty_env("RAFTCTL_CLUSTER")) return ClusterPath{value, "$RAFTCTL_CLUSTER"};
@@ -110,7 +113,7 @@ Result<LocatedCluster> search_cluster(const Context& context, bool local_only) {
     return cluster_from_file(location.path, location.origin);
 }
 
-/// Moved here counts as changed.
+/// Returns true if `file` may have changed since `other` was written. Uses ctime, so a rename counts.
 bool has_changed_since(const std::string& file, const std::string& other) {
     struct stat a {};
     struct stat b {};
@@ -118,8 +121,8 @@ bool has_changed_since(const std::string& file, const std::string& other) {
     return std::pair(a.st_ctim.tv_sec, a.st_ctim.tv_nsec) >= std::pair(b.st_mtim.tv_sec, b.st_mtim.tv_nsec);
 }
 
-/// Members that run here, but not where the file has them: an edit that isn't applied yet may have moved or
-/// replaced them all, and then nobody else could be asked.
+/// Adds the admin sockets of running local members that do not listen at the address in cluster.toml. An
+/// unapplied edit may have moved or replaced every member, which would leave no reachable endpoint.
 void add_unlisted_endpoints(LocatedCluster& cluster) {
     if (!cluster.spec) return;
     for (const LocalMember& member : scan_member_dirs(cluster)) {
@@ -128,7 +131,7 @@ void add_unlisted_endpoints(LocatedCluster& cluster) {
         const conf::MemberSpec* listed = conf::find_member(*cluster.spec, member.spec.name);
         const bool is_listed = listed != nullptr && listed->data == member.spec.data;
         if (is_listed && !has_changed_since(cluster.file, member.pid_file()))
-            continue;  // it took its addresses from there
+            continue;  // the member read its addresses from the current file
         if (!is_listed || find_listener(std::array{pid}, listed->client) == 0)
             cluster.endpoints.push_back("unix:" + member.data_dir + "/admin.sock");
     }
@@ -137,12 +140,12 @@ void add_unlisted_endpoints(LocatedCluster& cluster) {
 Result<LocatedCluster> locate_cluster(const Context& context, bool local_only) {
     TRY(cluster, search_cluster(context, local_only));
     add_unlisted_endpoints(cluster);
-    print_verbose(context, "cluster found by " + cluster.origin);
+    print_verbose(context, "cluster found via " + cluster.origin);
     auto tls = load_credentials(context, cluster.dir);
     if (tls) cluster.tls_dir = std::move(*tls);
     if (tls || !local_only) return tls ? Result<LocatedCluster>(std::move(cluster)) : tls.error();
-    // Commands for processes and files work without it.
-    print_note(context, "warning: " + tls.error().message + " (" + tls.error().hint + ")");
+    // Commands that manage local processes and files work without a certificate.
+    print_note(context, fmt::format("warning: {} ({})", tls.error().message, tls.error().hint));
     return cluster;
 }
 
@@ -161,7 +164,7 @@ Result<ClusterDirLock> lock_cluster(const Context& context, LocatedCluster& clus
 Result<LocatedCluster> load_cluster_file(const Context& context) {
     TRY(file, find_cluster_file(context));
     auto spec = conf::load_cluster_spec(file);
-    if (!spec) return find_local_cluster(context);  // which gives a better error
+    if (!spec) return find_local_cluster(context);  // produces a more helpful error
     LocatedCluster cluster;
     cluster.file = file;
     cluster.dir = fs::absolute(file).parent_path().lexically_normal().string();

@@ -1,5 +1,6 @@
-// Finds the cluster that a command means. First hit wins and nothing else is ever tried: --endpoint,
-// --cluster, $RAFTCTL_ENDPOINTS, $RAFTCTL_CLUSTER, then cluster.toml in the working folder and its parents.
+// Determines which cluster a command applies to. The sources are, in order: --endpoint, --cluster,
+// $RAFTCTL_ENDPOINTS, $RAFTCTL_CLUSTER, and cluster.toml in the working directory or its parents. The first
+// source that is present is used, and there is no fallback if it fails.
 #pragma once
 
 #include <optional>
@@ -12,27 +13,32 @@
 
 namespace raftd::cli {
 
+/// The cluster that a command applies to, and how it was found.
 struct LocatedCluster {
-    std::vector<std::string> endpoints;     // HOST:PORT of members' client listeners
-    std::string origin;                     // "--endpoint", "./cluster.toml", ... for -v
-    std::optional<conf::ClusterSpec> spec;  // when a cluster.toml was found
-    std::string dir;                        // of that cluster.toml
-    std::string file;
-    std::string tls_dir;  // folder of the client certificate; empty: in the clear
+    std::vector<std::string> endpoints;     // client addresses of the members: HOST:PORT or unix:PATH
+    std::string origin;                     // the source, such as "--endpoint"; printed by -v
+    std::optional<conf::ClusterSpec> spec;  // set if a cluster.toml was found
+    std::string dir;                        // absolute path of the directory of cluster.toml
+    std::string file;                       // path of cluster.toml
+    std::string tls_dir;                    // directory of the client certificate; empty without TLS
 };
-/// Says with -v which source won. Errors: not_found (with how to name a cluster), bad_input.
+/// Locates the cluster from the flags, the environment or the nearest cluster.toml, and loads the client
+/// certificate. Errors: not_found if no cluster is found; bad_input; any error of load_credentials().
 Result<LocatedCluster> find_cluster(const Context& context);
-/// The same, for commands on local members: needs a cluster.toml.
+/// Locates and loads cluster.toml for a command that manages local members. Ignores --endpoint and
+/// $RAFTCTL_ENDPOINTS, and only warns if the client certificate cannot be loaded.
 Result<LocatedCluster> find_local_cluster(const Context& context);
-/// The same, but whatever state raftctl's own certificate is in: it may be made or repaired here.
+/// Locates and loads cluster.toml without loading the client certificate, which the caller may be about to
+/// create or repair. Leaves `endpoints` empty.
 Result<LocatedCluster> load_cluster_file(const Context& context);
-/// Locks the cluster's folder and reads its file again: another call may have changed it while this one
-/// waited. Errors: those of ClusterDirLock::acquire() and of load_cluster_file().
+/// Locks the cluster directory and reloads `cluster`, because another process may have changed cluster.toml
+/// during the wait. Returns any error of ClusterDirLock::acquire() or load_cluster_file().
 Result<ClusterDirLock> lock_cluster(const Context& context, LocatedCluster& cluster);
-/// The cluster.toml of the working folder or one above it, whatever else is given. Errors: not_found, and as
-/// above.
+/// Loads the cluster.toml in the working directory or its nearest ancestor, ignoring flags and environment
+/// variables. Errors: not_found, denied, bad_input.
 Result<LocatedCluster> find_enclosing_cluster();
-/// The path of that cluster.toml alone, which may be unreadable or wrong.
+/// Returns the path of the cluster.toml selected by --cluster, $RAFTCTL_CLUSTER or the working directory.
+/// Does not read the file, which may be missing or invalid.
 Result<std::string> find_cluster_file(const Context& context);
 
 }  // namespace raftd::cli

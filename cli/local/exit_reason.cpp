@@ -1,18 +1,19 @@
 #include "cli/local/exit_reason.h"
 
+#include "base/format.h"
 #include "base/log.h"
 #include "cli/framework/command.h"
 
 namespace raftd::cli {
 namespace {
 
-/// `... start_failed why="no data directory" hint="..." exit=23`.
+/// Converts a log record such as `start_failed why="no data directory" hint="..." exit=23`.
 ExitReason to_exit_reason(const LogRecord& record) {
     ExitReason exit_reason{escape_unprintable(record.field("why")), escape_unprintable(record.field("hint"))};
     if (exit_reason.message.empty())
-        return {escape_unprintable(record.event_text()), ""};  // a failed check has other fields, all useful
+        return {escape_unprintable(record.event_text()), ""};  // keep all fields of a failed check
     const std::string exit = escape_unprintable(record.field("exit"));
-    if (!exit.empty()) exit_reason.message += " (exit code " + exit + ")";
+    if (!exit.empty()) exit_reason.message += fmt::format(" (exit code {})", exit);
     return exit_reason;
 }
 

@@ -1,5 +1,4 @@
-// Why a daemon ended or is refused, as its log says: for `start`, which shows it, and `why`, which explains
-// it.
+// Extracts from a daemon's log why it exited or why a peer connection was refused, for `start` and `why`.
 #pragma once
 
 #include <string>
@@ -14,8 +13,8 @@ using view::ExitReason;
 /// Returns why the daemon exited, given the last lines of its log in text or JSON format. The result is empty
 /// if the last run logged no error on exit.
 ExitReason find_exit_reason(const std::vector<std::string>& lines);
-/// Why another member and this one don't get along, when that is the last that was heard of any; empty: they
-/// do.
+/// Returns why a peer connection was refused by either side, given the last lines of a daemon's log. The
+/// result is empty if no refusal was logged after the last successful peer connection.
 ExitReason find_peer_refusal(const std::vector<std::string>& lines);
 
 }  // namespace raftd::cli

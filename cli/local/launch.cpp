@@ -17,6 +17,7 @@
 #include <fstream>
 #include <iterator>
 
+#include "base/format.h"
 #include "cli/files/files.h"
 #include "cli/framework/deadline.h"
 #include "conf/units.h"
@@ -26,22 +27,23 @@ namespace {
 
 constexpr const char* kConfigFlag = "--config";
 
-Error launch_errno_error(const std::string& action) { return os_error(Errc::io, "can't " + action, errno); }
+Error launch_errno_error(const std::string& action) { return os_error(Errc::io, "cannot " + action, errno); }
 
-/// Root runs a daemon as the owner of its folder: they decide by raftd.toml what it opens, and need its
-/// files.
+/// Describes a failed exec. Root runs a daemon as `user`, the owner of the member's directory, because that
+/// user controls raftd.toml and needs access to the daemon's files.
 Error exec_error(const std::string& daemon, const LocalMember& member, const std::optional<User>& user,
                  int err) {
-    const std::string message = "can't run " + daemon;
+    const std::string message = "cannot run " + daemon;
     if (!user) return os_error(Errc::io, message, err);
-    return os_error(Errc::io, message + " as " + user->name + ", who owns " + member.dir, err,
+    return os_error(Errc::io, fmt::format("{} as {}, who owns {}", message, user->name, member.dir), err,
                     user->can_reach_root
-                        ? "install it where " + user->name + " may run it"
-                        : "they can't reach " + user->owned_root.string() + ": move it, or give it to root");
+                        ? fmt::format("install the program where {} can execute it", user->name)
+                        : fmt::format("{} cannot access {}: move the directory or chown it to root",
+                                      user->name, user->owned_root.string()));
 }
 
-/// The daemon's arguments and environment. If it runs as another user, it gets only root's variables for
-/// language, time zone, programs and the service manager: that user may read them.
+/// The arguments and environment for execve(). Another user could read the environment, so a program that
+/// runs as another user inherits only PATH and the locale, time zone, raftd and service manager variables.
 class ExecArgs {
 public:
     ExecArgs(std::vector<std::string> args, bool is_other_user) : args_(std::move(args)) {
@@ -66,7 +68,7 @@ public:
                    text.starts_with("INVOCATION_ID=");
         });
     }
-    /// Returns only when it fails.
+    /// Replaces the current process. Returns only on failure.
     void exec() const { ::execve(argv_[0], argv_.data(), envp_.data()); }
 
 private:
@@ -74,7 +76,8 @@ private:
     std::vector<char*> argv_, envp_;
 };
 
-/// Between fork and exec: only calls that are safe there. Reports errno through the pipe when it fails.
+/// Runs between fork and exec, so it makes only async-signal-safe calls. On failure, writes errno to the pipe
+/// `report`.
 [[noreturn]] void exec_in_child(const ExecArgs& exec_args, const char* dir, const User* user, int log_fd,
                                 int report) {
     ::setsid();
@@ -82,7 +85,7 @@ private:
     ::dup2(null, STDIN_FILENO);
     ::dup2(log_fd, STDOUT_FILENO);
     ::dup2(log_fd, STDERR_FILENO);
-    // A daemon that kept the script's files open would hold its locks, and its pipes would never end.
+    // Inherited descriptors would make the daemon hold a calling script's locks and keep its pipes open.
     ::close_range(STDERR_FILENO + 1, ~0u, CLOSE_RANGE_CLOEXEC);
     struct sigaction default_action {};
     default_action.sa_handler = SIG_DFL;
@@ -113,7 +116,7 @@ Result<LaunchedProcess> spawn_detached(std::vector<std::string> args, const Loca
     int report[2];
     if (::pipe2(report, O_CLOEXEC) != 0) {
         ::close(log_fd);
-        return launch_errno_error("make a pipe");
+        return launch_errno_error("create a pipe");
     }
     ExecArgs exec_args(std::move(args), user.has_value());
     exec_args.hide_service_manager();
@@ -128,7 +131,7 @@ Result<LaunchedProcess> spawn_detached(std::vector<std::string> args, const Loca
         err = child_errno;
     ::close(report[0]);
     if (err != 0) return exec_error(program, member, user, err);
-    // A note for people: what counts is the lock on the data directory.
+    // The PID file is only informational. The lock on the data directory is authoritative.
     if (auto pid = open_for_writing(member.pid_file(), WriteMode::truncate)) {
         ::dprintf(*pid, "%d\n", launched.pid);
         ::close(*pid);
@@ -146,7 +149,7 @@ bool stop_with_parent(pid_t parent) {
 /// Runs in a forked child, so it makes only async-signal-safe calls.
 [[noreturn]] void supervise(const ExecArgs& exec_args, const User* user, pid_t parent) {
     constexpr int kRestartDelayMs = 1000;
-    ::close_range(STDERR_FILENO + 1, ~0u, 0);  // among them the lock on the cluster's directory
+    ::close_range(STDERR_FILENO + 1, ~0u, 0);  // including the lock on the cluster directory
     for (int code : {SIGINT, SIGTERM, SIGHUP}) ::signal(code, SIG_DFL);
     if ((user != nullptr && !become_user(*user)) || !stop_with_parent(parent)) ::_exit(1);
     for (const pid_t self = ::getpid();; ::poll(nullptr, 0, kRestartDelayMs)) {
@@ -228,7 +231,7 @@ Error exec_daemon(const std::string& daemon, const LocalMember& member) {
 
 Result<ProcessOutput> run_program(std::vector<std::string> args, Duration timeout) {
     int output[2];
-    if (::pipe2(output, O_CLOEXEC) != 0) return launch_errno_error("make a pipe");
+    if (::pipe2(output, O_CLOEXEC) != 0) return launch_errno_error("create a pipe");
     const std::string program = args.front();
     const ExecArgs exec_args(std::move(args), false);
     const pid_t child = ::fork();
@@ -253,9 +256,9 @@ Result<ProcessOutput> run_program(std::vector<std::string> args, Duration timeou
     ::waitpid(child, &status, 0);
     result.exit_code = exit_code_of(status);
     if (is_eof) return result;
-    return error(
-        Errc::unavailable,
-        program + (is_interrupted() ? " was interrupted" : " didn't end within " + format_duration(timeout)));
+    return error(Errc::unavailable,
+                 is_interrupted() ? program + " was interrupted"
+                                  : fmt::format("{} timed out after {}", program, format_duration(timeout)));
 }
 
 }  // namespace raftd::cli

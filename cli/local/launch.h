@@ -1,5 +1,6 @@
-// Starts programs. A daemon becomes a detached process (own session, no terminal) that appends its output to
-// NODE/raftd.log; one that systemd runs is started by that (systemd.h).
+// Starts daemons and helper programs. A daemon is started through its systemd unit if it has one (systemd.h).
+// Otherwise, it is detached into its own session and appends its output to the log file in the member's
+// directory.
 #pragma once
 
 #include <optional>
@@ -8,40 +9,44 @@
 
 namespace raftd::cli {
 
-/// A daemon that this process started, so that it can learn how it ended.
+/// A daemon that this process started and can poll for its exit status.
 struct LaunchedProcess {
     LocalMember member;
     pid_t pid = 0;
-    std::optional<int> exit_code;       // once it has ended: exit code, or 128 + signal
-    uint64_t log_offset = 0;            // where in raftd.log its lines begin
-    std::optional<SystemdUnit> unit{};  // that runs it; `process` is 0 until it does
+    std::optional<int> exit_code;       // set after exit: the exit code, or 128 + the signal number
+    uint64_t log_offset = 0;            // byte offset in the log file at which this run's output begins
+    std::optional<SystemdUnit> unit{};  // set if systemd runs the daemon; `pid` is 0 until it has started
 };
 
-/// If root starts it, it runs as the owner of its folder. Writes NODE/raftd.pid. Errors: io; those of
-/// start_unit().
+/// Starts the executable `daemon` for `member` and returns without waiting for it to be ready. Uses the
+/// member's systemd unit if there is one. Otherwise, spawns a detached process and writes its PID file; root
+/// runs the process as the owner of the member's directory. Errors: io; any error of start_unit().
 Result<LaunchedProcess> launch(const Context& context, const std::string& daemon, const LocalMember& member);
-/// The same of another program of ours: `words` are its path and arguments.
+/// Starts a background program for `member`, such as its gateway, through its systemd unit or as a detached
+/// process. `args` holds the executable's path and arguments. Errors: io; any error of start_unit().
 Result<LaunchedProcess> launch(const Context& context, std::vector<std::string> args,
                                const LocalMember& member);
-/// One that joins: cluster.toml doesn't have its addresses yet, so no unit can run it. Errors: io.
+/// Starts a joining member as a detached process, passing its addresses on the command line. A systemd unit
+/// cannot run the member yet, because cluster.toml does not list these addresses. Errors: io.
 Result<LaunchedProcess> launch_joining_member(const std::string& daemon, const LocalMember& member);
-/// Sets `exit` when the process has ended.
+/// Sets `launched.exit_code` if the process has exited. Does not wait for the exit.
 void poll_exit(LaunchedProcess& launched);
-/// The last log lines of a daemon that ended at once.
+/// Returns up to the last `count` lines that the daemon has logged since it was launched. If the daemon logs
+/// to the journal, the result may include earlier lines.
 std::vector<std::string> read_log_since_launch(const LaunchedProcess& launched, size_t count);
-/// Runs a program from a child process that restarts it after a crash, and stops it when this process exits.
-/// The supervision continues after become(). `words` are the program's path and arguments.
+/// Runs a program under a supervisor process that restarts it after a crash and stops it when this process
+/// exits. Supervision continues after exec_daemon(). `args` holds the executable's path and arguments.
 Result<void> launch_supervised(std::vector<std::string> args, const LocalMember& member);
-/// Replaces this process by the daemon; returns only when that fails.
+/// Replaces this process with the executable `daemon`, running `member`. Returns only on failure.
 Error exec_daemon(const std::string& daemon, const LocalMember& member);
 
-/// What another program said, on both of its outputs, and how it ended.
+/// The exit status and output of a program that has finished.
 struct ProcessOutput {
-    int exit_code = 0;  // or 128 + signal
-    std::string text;
+    int exit_code = 0;  // 128 + the signal number if killed by a signal
+    std::string text;   // standard output and standard error, combined
 };
-/// Runs it to its end; `words` are its path and arguments. Errors: io, unavailable (it was ended after
-/// `patience`, or by an interrupt).
+/// Runs a program to completion and captures its output. `args` holds the executable's path and arguments.
+/// Errors: unavailable if the program was killed because of `timeout` or an interrupt; io.
 Result<ProcessOutput> run_program(std::vector<std::string> args, Duration timeout);
 
 }  // namespace raftd::cli

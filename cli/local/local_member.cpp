@@ -16,6 +16,7 @@
 #include <set>
 #include <sstream>
 
+#include "base/format.h"
 #include "cli/files/owner.h"
 #include "conf/load.h"
 #include "conf/units.h"
@@ -25,7 +26,7 @@ namespace raftd::cli {
 namespace fs = std::filesystem;
 namespace {
 
-constexpr std::streamsize kIdentityBytesMax = 64 << 10;  // a real one has some hundred
+constexpr std::streamsize kIdentityBytesMax = 64 << 10;  // a valid file has a few hundred bytes
 
 bool has_file_open(pid_t pid, const struct stat& target) {
     std::error_code ec;
@@ -51,7 +52,7 @@ bool is_run_by_user(pid_t pid, uid_t user) {
     return false;
 }
 
-/// Holders of write locks on a file with this inode number, as the kernel lists them:
+/// Returns the processes that hold a write lock on the inode of `file`. Lines in /proc/locks look like this:
 /// `1: FLOCK  ADVISORY  WRITE 4101 fe:01:1311 0 EOF`.
 std::vector<pid_t> list_lock_holders(const struct stat& file) {
     std::vector<pid_t> holders;
@@ -66,7 +67,8 @@ std::vector<pid_t> list_lock_holders(const struct stat& file) {
     return holders;
 }
 
-/// Somebody else may have replaced the file by a pipe, on which a reader would wait for ever.
+/// Opens `path` only if it is a regular file. Another user could substitute a FIFO, which would block
+/// forever.
 std::ifstream open_regular_file(const std::string& path) {
     std::error_code ec;
     return fs::is_regular_file(path, ec) ? std::ifstream(path, std::ios::binary) : std::ifstream();
@@ -87,13 +89,14 @@ bool is_locked(const std::string& path) {
     return locked;
 }
 
-/// 0: none; -1: a process that we can't see.
+/// Returns the process that has locked `path`, 0 if the file is not locked, or -1 if the holder is not
+/// visible.
 pid_t find_lock_holder(const std::string& path, pid_t recorded_pid) {
     struct stat file {};
     if (::stat(path.c_str(), &file) != 0) return 0;
     for (pid_t holder : list_lock_holders(file))
         if (holder > 0 && has_file_open(holder, file)) return holder;
-    // The list may be hidden from us (another process namespace); the lock itself never is.
+    // /proc/locks omits holders in other PID namespaces, so test the lock itself.
     if (!is_locked(path)) return 0;
     return recorded_pid > 0 && has_file_open(recorded_pid, file) ? recorded_pid : -1;
 }
@@ -103,7 +106,7 @@ std::string configured_data_dir(const LocalMember& member) {
     return settings ? settings->data_dir : member.dir + "/data";
 }
 
-/// As in proc(5): R, S, T, Z ...; 0: unknown.
+/// Returns the state letter from proc(5), such as R, S, T or Z, or '\0' if it is unknown.
 char process_state(pid_t pid) {
     std::ifstream stat("/proc/" + std::to_string(pid) + "/stat");
     std::string line;
@@ -112,18 +115,20 @@ char process_state(pid_t pid) {
     return name_end == std::string::npos || name_end + 2 >= line.size() ? '\0' : line[name_end + 2];
 }
 
-/// Otherwise a member's user could make root stop, start or remove another cluster.
+/// Rejects a path to another user's directory. Following it would let a member's owner trick root into
+/// stopping, starting or removing another cluster.
 Error foreign_owner_error(const std::string& file, const std::string& dir) {
-    return error(Errc::denied,
-                 file + " points to " + dir + ", which belongs to another user; nothing was changed",
-                 "check who edited " + file + "; if it is right, chown both to the same user");
+    return error(
+        Errc::denied,
+        fmt::format("{} points to {}, which belongs to another user; nothing was changed", file, dir),
+        fmt::format("check who edited {}; if the path is correct, chown both to the same user", file));
 }
 
 std::string missing_dir_message(const conf::MemberSpec& member) {
-    return member.name + " has no folder " + member.data + " here";
+    return fmt::format("the directory {} of member {} is missing", member.data, member.name);
 }
 std::string missing_dir_hint(const conf::MemberSpec& member) {
-    return "put it back, or mount its disk; if it is lost: raftctl member replace " + member.name;
+    return "restore it or mount its disk; if it is lost: raftctl member replace " + member.name;
 }
 
 }  // namespace
@@ -133,7 +138,8 @@ void warn_of_missing_dirs(const Context& context, const LocatedCluster& cluster)
     for (const conf::MemberSpec& member : cluster.spec->members)
         if (!member.data.empty() && member.id != NodeId{} &&
             !fs::exists(conf::resolve_relative_to_file(cluster.file, member.data), ec))
-            print_note(context, "warning: " + missing_dir_message(member) + ": " + missing_dir_hint(member));
+            print_note(context,
+                       fmt::format("warning: {}: {}", missing_dir_message(member), missing_dir_hint(member)));
 }
 
 Result<std::vector<LocalMember>> local_members(const LocatedCluster& cluster,
@@ -144,8 +150,8 @@ Result<std::vector<LocalMember>> local_members(const LocatedCluster& cluster,
         if (std::find(known.begin(), known.end(), name) == known.end()) {
             auto closest = conf::closest_match(name, known);
             return error(
-                Errc::not_found, "no member of " + cluster.spec->name + " is called `" + name + "`",
-                closest ? "did you mean " + std::string(*closest) + "?" : "raftctl status lists the members");
+                Errc::not_found, fmt::format("{} has no member named `{}`", cluster.spec->name, name),
+                closest ? fmt::format("did you mean {}?", *closest) : "raftctl status lists the members");
         }
     std::vector<LocalMember> members;
     std::error_code ec;
@@ -157,8 +163,8 @@ Result<std::vector<LocalMember>> local_members(const LocatedCluster& cluster,
             if (!is_named) continue;
             if (!spec.data.empty())
                 return error(Errc::not_found, missing_dir_message(spec), missing_dir_hint(spec));
-            return error(Errc::not_found, spec.name + " isn't on this machine",
-                         "run this command on the machine of " + spec.peer);
+            return error(Errc::not_found, spec.name + " is not on this machine",
+                         "run this command on the machine that hosts " + spec.peer);
         }
         if (!can_redirect_to(cluster.dir, member.dir)) return foreign_owner_error(cluster.file, member.dir);
         member.data_dir = configured_data_dir(member);
@@ -167,7 +173,7 @@ Result<std::vector<LocalMember>> local_members(const LocatedCluster& cluster,
         members.push_back(std::move(member));
     }
     if (members.empty())
-        return error(Errc::not_found, "no member of " + cluster.spec->name + " is on this machine",
+        return error(Errc::not_found, fmt::format("no member of {} is on this machine", cluster.spec->name),
                      "see `data` in " + cluster.file);
     return members;
 }
@@ -228,9 +234,9 @@ Result<void> check_member_dirs(const LocatedCluster& cluster, const std::vector<
     for (const conf::MemberSpec& member : cluster.spec->members) {
         if (member.data.empty() || (!names.empty() && std::ranges::find(names, member.name) == names.end()))
             continue;
-        const std::string data = "data = \"" + member.data + "\" of " + member.name;
-        // Ids only rise: a higher one is of a replacement that was interrupted, and the same command ends
-        // that.
+        const std::string data = fmt::format("data = \"{}\" of {}", member.data, member.name);
+        // IDs only increase. A higher ID on disk comes from an interrupted replacement, which repeating the
+        // command completes.
         const auto is_same_member = [&](const LocalMember& local) {
             return local.spec.name == member.name && (member.id == NodeId{} || local.spec.id >= member.id);
         };
@@ -238,13 +244,13 @@ Result<void> check_member_dirs(const LocatedCluster& cluster, const std::vector<
             std::ranges::find(on_disk, member.data, [](const LocalMember& local) { return local.spec.data; });
         if (in_dir == on_disk.end()) {
             if (const auto other = std::ranges::find_if(on_disk, is_same_member); other != on_disk.end())
-                return make_error(data + ": the folder of " + member.name + " is " + other->spec.data);
+                return make_error(fmt::format("{} is wrong: the directory of {} is {}", data, member.name,
+                                              other->spec.data));
         } else if (in_dir->spec.name != member.name) {
-            return make_error(data + " is the folder of " + in_dir->spec.name +
-                              ", and a member keeps its name");
+            return make_error(fmt::format("{} is the directory of {}, and members cannot be renamed", data,
+                                          in_dir->spec.name));
         } else if (!is_same_member(*in_dir)) {
-            return make_error(member.name + " has the id " + std::to_string(raw(in_dir->spec.id)) + ", not " +
-                              std::to_string(raw(member.id)));
+            return make_error(fmt::format("{} has ID {}, not {}", member.name, in_dir->spec.id, member.id));
         }
     }
     return {};
@@ -253,18 +259,18 @@ Result<void> check_member_dirs(const LocatedCluster& cluster, const std::vector<
 Result<void> check_accessible(const std::vector<LocalMember>& members) {
     for (const LocalMember& member : members)
         if (::eaccess(member.data_dir.c_str(), X_OK) != 0 && errno == EACCES)
-            return os_error(Errc::denied, "can't look into " + member.data_dir, EACCES,
-                            "run it as the owner of " + member.dir + ", or as root");
+            return os_error(Errc::denied, "cannot access " + member.data_dir, EACCES,
+                            fmt::format("run the command as the owner of {} or as root", member.dir));
     return {};
 }
 
 pid_t running_pid(const LocalMember& member) {
     pid_t recorded_pid = read_pid_file(member.pid_file());
     pid_t pid = find_lock_holder(member.data_dir + "/LOCK", recorded_pid);
-    // Its directory may have been removed or replaced under it: then it holds a lock without a name.
+    // If the data directory was removed or replaced while the daemon ran, the daemon locks an unlinked file.
     if (pid == 0 && recorded_pid > 0 && uses_config_file(recorded_pid, member.config_file()))
         pid = recorded_pid;
-    // The folder's owner could have put the lock of somebody else's daemon there, and root would end that.
+    // The directory's owner could link to the lock file of another user's daemon to make root kill it.
     if (pid <= 0) return pid;
     const std::optional<User> owner = find_path_owner(member.dir);
     if (!owner || is_run_by_user(pid, owner->id)) return pid;
@@ -283,13 +289,15 @@ pid_t pid_from_pid_file(const LocalMember& member) {
 
 Result<void> check_process_matches(const LocalMember& member, pid_t pid) {
     const std::string config = pid > 0 ? process_config_file(pid) : "";
-    std::error_code ec;  // a file that is gone was moved with its folder
+    std::error_code ec;  // a missing file means that the member's directory was moved
     if (config.empty() || !fs::exists(config, ec) || uses_config_file(pid, member.config_file())) return {};
-    return error(Errc::conflict,
-                 member.data_dir + " is the data directory of a member that runs with " + config +
-                     ", which isn't this cluster's",
-                 "raftctl --cluster " + shell_quote(fs::path(config).parent_path().parent_path().string()) +
-                     " status; a copy of a cluster's folder still names the data of the original");
+    return error(
+        Errc::conflict,
+        fmt::format("{} is in use by a member that was started with {}, which belongs to another cluster",
+                    member.data_dir, config),
+        fmt::format(
+            "raftctl --cluster {} status; a copied cluster directory still refers to the original's data",
+            shell_quote(fs::path(config).parent_path().parent_path().string())));
 }
 
 std::string process_config_file(pid_t pid) {
@@ -316,11 +324,11 @@ Result<std::string> find_program(const std::string& name) {
     for (std::string dir; std::getline(dirs, dir, ':');)
         if (!dir.empty() && ::access((dir + "/" + name).c_str(), X_OK) == 0) return dir + "/" + name;
     return error(Errc::not_found,
-                 "can't find the program " + name + ": it is neither beside raftctl nor in PATH");
+                 fmt::format("cannot find the program {}: it is neither next to raftctl nor in PATH", name));
 }
 
 std::vector<std::string> list_black_boxes(const LocalMember& member) {
-    std::vector<std::string> paths;  // `blackbox-SECONDS.bin`: in order of time
+    std::vector<std::string> paths;  // `blackbox-SECONDS.bin` sorts chronologically
     std::error_code ec;
     for (const auto& entry : fs::directory_iterator(member.dir, ec)) {
         std::error_code entry_ec;

@@ -1,5 +1,5 @@
-// The members of a cluster that live on this machine: their folders, and the processes that run them. The
-// process that holds the lock on data/LOCK runs the member; a pid file is only a note for people.
+// Finds the members of a cluster that are on this machine, with their directories and processes. A member's
+// process is the one that holds the lock on data/LOCK. The PID file is only informational.
 #pragma once
 
 #include <sys/types.h>
@@ -13,18 +13,20 @@
 
 namespace raftd::cli {
 
+/// A member whose directory is on this machine. Can also describe its gateway; see gateway_process_of().
 struct LocalMember {
     conf::MemberSpec spec;
-    std::string dir;  // absolute; the files below lie in it
+    std::string dir;  // absolute path of the member's directory
     std::string config_file() const { return dir + "/raftd.toml"; }
     std::string log_file() const { return dir + "/" + program + ".log"; }
     std::string pid_file() const { return dir + "/" + program + ".pid"; }
-    std::string data_dir;           // as its raftd.toml says; data/ when that can't be read
-    std::string program = "raftd";  // whose files those are: a gate beside it has its own
+    std::string data_dir;           // from raftd.toml, or data/ if that file is unreadable
+    std::string program = "raftd";  // "raftd" or "raftgate"; determines the log and PID file names
 };
 
-/// Members whose folder is on this machine; all, or those named, in the order of cluster.toml. Errors:
-/// bad_input (no such member, with the nearest name), not_found (none is local).
+/// Returns the local members with the given names, or all local members if `names` is empty, in the order of
+/// cluster.toml. Errors: not_found if a name is unknown or not local, or if no member is local; denied if a
+/// path leads to another user's directory.
 Result<std::vector<LocalMember>> local_members(const LocatedCluster& cluster,
                                                const std::vector<std::string>& names);
 
@@ -34,49 +36,54 @@ Result<std::vector<LocalMember>> local_members(const LocatedCluster& cluster,
 /// not on this machine.
 Result<std::string> resolve_data_path(const Context& context, const std::string& argument);
 
-/// Members whose data directory is here, also those that cluster.toml doesn't have any more, or not yet: id
-/// and name are as the directory says.
+/// Returns the members of `cluster` that have a data directory on this machine, including members that
+/// cluster.toml does not list. IDs and names are read from identity.toml.
 std::vector<LocalMember> scan_member_dirs(const LocatedCluster& cluster);
 
-/// Whether the folders that cluster.toml names have the data of those members, by name and id; of these
-/// names, or all. A member without data is good: it may be lost, or yet to be made. Errors: bad_input, with
-/// the line to correct.
+/// Checks that the directories named in cluster.toml contain the data of the right members, by name and ID.
+/// Checks only `names`, or all members if `names` is empty. Missing data is accepted, because it may be lost
+/// or not created yet. Fails with bad_input and names the setting to correct.
 Result<void> check_member_dirs(const LocatedCluster& cluster, const std::vector<std::string>& names);
 
-/// Warns of members that should be here and whose whole folder is missing.
+/// Prints a warning for each member that cluster.toml places on this machine but whose directory is missing.
 void warn_of_missing_dirs(const Context& context, const LocatedCluster& cluster);
 
-/// Whether this user can find out which of them run. Errors: denied.
+/// Fails with denied if this user cannot access the data directory of one of `members`, and therefore cannot
+/// tell whether that member is running.
 Result<void> check_accessible(const std::vector<LocalMember>& members);
-/// The process that holds the member's lock, also if its data directory was removed meanwhile; 0: none, -1: a
-/// process that we can't see.
+/// Returns the ID of the process that holds the member's lock, even if the data directory has since been
+/// removed. Returns 0 if the member is not running, or -1 if the process is not visible or belongs to an
+/// unexpected user.
 pid_t running_pid(const LocalMember& member);
-/// The same by its pid file alone: it takes no lock, which a daemon that just starts would meet. 0 also if
-/// unknown.
+/// Returns the process ID in the member's PID file if that process is running the member, and otherwise 0.
+/// Unlike running_pid(), never tests the lock, so it cannot interfere with a daemon that is starting.
 pid_t pid_from_pid_file(const LocalMember& member);
-/// Whether that process was started for this member, and not for another one that has the same data
-/// directory: where a folder was copied, its settings and links still lead to the original's. Errors:
-/// conflict.
+/// Fails with conflict if the process `pid` was started with another member's raftd.toml. This happens when a
+/// cluster directory is copied and its settings or symlinks still point to the original data.
 Result<void> check_process_matches(const LocalMember& member, pid_t pid);
-/// FILE of `raftd --config FILE`, as start calls it; empty: it was called otherwise, has ended, or can't be
-/// seen.
+/// Returns the absolute path of FILE if the process `pid` was started as `PROGRAM --config FILE`. Returns an
+/// empty string if the process has other arguments, has exited or is not visible.
 std::string process_config_file(pid_t pid);
-/// Whether that process has ended (a zombie has).
+/// Returns true if the process `pid` no longer exists or is a zombie.
 bool has_exited(pid_t pid);
-/// By a signal, until SIGCONT.
+/// Returns true if the process `pid` is suspended by a signal such as SIGSTOP.
 bool is_paused(pid_t pid);
 
-/// That program of ours, beside this one or in PATH. Errors: not_found.
+/// Returns the path of the executable `name`, searching the directory of raftctl and then PATH. Errors:
+/// not_found.
 Result<std::string> find_program(const std::string& name);
+/// Returns the path of the raftd executable. Errors: not_found.
 inline Result<std::string> find_daemon() { return find_program("raftd"); }
 
-/// Paths of the black boxes in its folder, the newest first. To be asked with the rights of its owner.
+/// Returns the paths of the member's black box files, newest first. The caller should impersonate the owner
+/// of the member's directory.
 std::vector<std::string> list_black_boxes(const LocalMember& member);
 
-/// Last lines of a file, at most so many.
+/// Returns up to the last `count` lines of a file. The result is empty if `path` is not a readable regular
+/// file.
 std::vector<std::string> read_last_lines(const std::string& path, size_t count);
 
-/// The member's folder is on this machine.
+/// Returns the member `name`, or std::nullopt if it is unknown or its directory is not on this machine.
 std::optional<LocalMember> find_local_member(const LocatedCluster& cluster, const std::string& name);
 
 /// Returns a description of the member's gateway for the functions that manage processes and logs.

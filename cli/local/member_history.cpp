@@ -13,10 +13,11 @@
 namespace raftd::cli {
 namespace {
 
-constexpr size_t kHistoryLinesMax = 200'000;  // some more than a full log has
+constexpr size_t kHistoryLinesMax = 200'000;  // slightly more than a full log file contains
 
-/// What a member got before a check failed in it. The box counts time from the start of the machine; it ends
-/// when it was written, at `end_ms`. False: it is of another build.
+/// Appends the Raft messages recorded in a black box to `messages`. The black box uses the time since boot,
+/// so its last event is aligned with the wall-clock time `end_ms`. Returns false if the file cannot be
+/// decoded, as when another build wrote it.
 bool read_black_box(const LocalMember& member, const std::string& path, int64_t end_ms,
                     std::vector<ReceivedMessage>& messages) {
     std::ifstream file(path, std::ios::binary);
@@ -37,7 +38,8 @@ bool read_black_box(const LocalMember& member, const std::string& path, int64_t 
     return true;
 }
 
-/// The name has the second; the log has the moment.
+/// Returns when the black box was written. The file name gives the second, and the `check_failed` event in
+/// the log gives the millisecond.
 int64_t black_box_time_ms(const std::string& path, const std::vector<EventEntry>& events) {
     const std::string name = std::filesystem::path(path).stem().string();  // blackbox-SECONDS
     const int64_t second_ms = std::strtoll(name.c_str() + name.find('-') + 1, nullptr, 10) * 1000;
@@ -51,7 +53,7 @@ int64_t black_box_time_ms(const std::string& path, const std::vector<EventEntry>
 
 MemberHistory read_member_history(const LocalMember& member, const EventEntry* first_reported) {
     MemberHistory history;
-    const std::string rotated = log_location(member) + ".1";  // there is none beside a journal
+    const std::string rotated = log_location(member) + ".1";  // does not exist for a journal
     for (const auto& lines :
          {read_last_lines(rotated, kHistoryLinesMax), read_log_tail(member, kHistoryLinesMax)})
         for (const std::string& line : lines)
@@ -71,11 +73,11 @@ std::map<std::string, MemberHistory> read_member_histories(const LocatedCluster&
     std::map<std::string, MemberHistory> histories;
     if (!cluster.spec) return histories;
     std::vector<LocalMember> members = scan_member_dirs(cluster);
-    if (const auto listed = local_members(cluster, {}))  // also one whose data is lost
+    if (const auto listed = local_members(cluster, {}))  // include members whose data is lost
         for (const LocalMember& member : *listed)
             if (std::ranges::find(members, member.dir, &LocalMember::dir) == members.end())
                 members.push_back(member);
-    // One that was replaced has the name of its successor, and came before it.
+    // A replaced member has the same name as its successor but a lower ID, so its history comes first.
     std::ranges::sort(members, {}, [](const LocalMember& member) { return member.spec.id; });
     for (const LocalMember& member : members) {
         const auto first_reported = std::ranges::find(reported, member.spec.name, &EventEntry::member);

@@ -1,5 +1,5 @@
-// What happened to the members whose folders are on this machine: by their logs, which go back beyond the
-// last start, and by their black boxes. Blocking.
+// Reads the history of local members from their logs, which also cover earlier runs, and from their black
+// boxes. All calls block.
 #pragma once
 
 #include <map>
@@ -11,14 +11,17 @@
 
 namespace raftd::cli {
 
+/// The past events of one member, as read from its files.
 struct MemberHistory {
-    std::vector<EventEntry> events;  // that a picture has, in the order of the log
-    std::vector<ReceivedMessage> messages;
-    size_t unreadable_black_boxes = 0;  // black boxes of another build
+    std::vector<EventEntry> events;         // timeline events, in log order
+    std::vector<ReceivedMessage> messages;  // Raft messages from black boxes
+    size_t unreadable_black_boxes = 0;      // for example, those written by another build
 };
-/// `since`: the first event that the member told itself; what its log has from there on is left out.
+/// Reads the history of `member` from its log and black boxes. `first_reported` is the oldest event that the
+/// running member reported, or null. Logged events from that time onward are omitted to avoid duplicates.
 MemberHistory read_member_history(const LocalMember& member, const EventEntry* first_reported);
-/// Of all that have a folder here, former members included, by name. `told`: what members told themselves.
+/// Returns the histories of all local members, including former members, keyed by name. `reported` holds the
+/// events that running members reported, which are omitted from the result.
 std::map<std::string, MemberHistory> read_member_histories(const LocatedCluster& cluster,
                                                            const std::vector<EventEntry>& reported);
 

@@ -4,6 +4,7 @@
 #include <cstring>
 #include <filesystem>
 
+#include "base/format.h"
 #include "cli/files/ports.h"
 #include "conf/load.h"
 #include "io/asio/resolver.h"
@@ -20,14 +21,15 @@ std::optional<snapshot::Identity> read_identity(const std::string& data_dir) {
     return identity ? std::optional(*identity) : std::nullopt;
 }
 
-/// As the daemon does it. Dates count only for one that `runs`: a wrong clock after a power cut must not keep
-/// a member from starting, but one that works with its old certificate needn't be stopped for an expired one.
+/// Checks the member's certificates as the daemon does. Validity dates are checked only if `is_running`: a
+/// wrong clock after a power loss must not prevent a start, but a working member should not be restarted with
+/// an expired certificate.
 Result<void> check_member_certificates(const LocalMember& member, const std::string& dir, bool is_running) {
     if (dir.empty()) return {};
     TRY(keys, io::asio::TlsKeys::load(io::asio::member_tls_files(dir)));
     TRY_VOID(keys->check_trusted(is_running));
     const auto identity = read_identity(member.data_dir);
-    if (!identity) return {};  // the daemon says what is wrong with its directory
+    if (!identity) return {};  // the daemon reports problems with its data directory
     return snapshot::check_certificate(*identity, keys->principal(), dir);
 }
 
@@ -36,31 +38,32 @@ std::string process_name(pid_t pid) {
     return name ? name->substr(0, name->find('\n')) : "process";
 }
 
-/// "n2 of prod (/srv/prod)", or the name of another program.
+/// Returns a description such as "n2 of prod (/srv/prod)" for a member, or else the program name and PID.
 std::string describe_process(pid_t pid) {
     const std::string config = process_config_file(pid);
     const auto settings = conf::load_node_settings(config);
     if (!settings) {
-        return process_name(pid) + " (pid " + std::to_string(pid) + ")";
+        return fmt::format("{} (pid {})", process_name(pid), pid);
     }
     const std::string file = conf::resolve_relative_to_file(config, settings->cluster);
     const auto spec = conf::load_cluster_spec(file);
-    return settings->name + (spec ? " of " + spec->name : std::string()) + " (" +
-           fs::path(file).parent_path().string() + ")";
+    return fmt::format("{}{} ({})", settings->name, spec ? " of " + spec->name : std::string(),
+                       fs::path(file).parent_path().string());
 }
 
-/// What the daemon would refuse: a typing mistake in a file must not stop a member that runs. A directory
-/// that isn't there keeps only a restart from its work: who starts a cluster wants the others, at least.
+/// Checks that the daemon would accept its data directory, so that a typo cannot take down a running member.
+/// A missing directory is an error only for a restart. A start should still bring up the other members.
 Result<void> check_data_dir(const LocalMember& member, const conf::NodeSettings& settings,
                             std::optional<ClusterId> cluster_id, bool is_running) {
     const auto text = conf::read_text_file(settings.data_dir + "/identity.toml");
     if (!text && !is_running) return {};
     if (!text)
         return wrap_error(
-            text.error(), text.error().code, member.config_file() + ": data_dir: " + text.error().message,
-            "correct data_dir there; if the data is lost: raftctl member replace " + member.spec.name);
+            text.error(), text.error().code,
+            fmt::format("{}: data_dir: {}", member.config_file(), text.error().message),
+            "correct data_dir in that file; if the data is lost: raftctl member replace " + member.spec.name);
     const auto identity = snapshot::parse_identity(*text);
-    if (!identity) return {};  // the daemon says what is wrong with it
+    if (!identity) return {};  // the daemon reports a malformed identity file
     for (const std::string& name : {settings.name, member.spec.name})
         if (auto checked = snapshot::check_owner(*identity, settings.data_dir, cluster_id, name); !checked)
             return wrap_error(checked.error(), Errc::bad_input, checked.error().message,
@@ -68,7 +71,8 @@ Result<void> check_data_dir(const LocalMember& member, const conf::NodeSettings&
     return {};
 }
 
-/// Two of them would write two histories under one id. The other one may listen elsewhere.
+/// Fails if a copy of the member is already running, possibly on other ports. The two processes would write
+/// diverging histories under one member ID.
 Result<void> check_no_copy_running(const LocalMember& member, const conf::NodeSettings& settings) {
     const auto identity = read_identity(settings.data_dir);
     if (!identity) return {};
@@ -83,16 +87,16 @@ Result<void> check_no_copy_running(const LocalMember& member, const conf::NodeSe
             other_identity->name == identity->name && other_identity->incarnation == identity->incarnation)
             return error(
                 Errc::conflict,
-                settings.data_dir + " is a copy: " + identity->name + " of " + identity->cluster_name +
-                    " runs already, from " + other_settings->data_dir,
-                "a second cluster with its records: raftctl snapshot save FILE, then raftctl snapshot "
-                "restore FILE DIR; to move a member, stop it before its folder is copied");
+                fmt::format("{} is a copy: member {} of {} is already running from {}", settings.data_dir,
+                            identity->name, identity->cluster_name, other_settings->data_dir),
+                "to clone the cluster: raftctl snapshot save FILE, then raftctl snapshot restore FILE DIR; "
+                "to move a member, stop it before copying its directory");
     }
     return {};
 }
 
 struct ListenAddress {
-    std::string key, address;  // peer or client
+    std::string key, address;  // `key` is "peer" or "client"
     bool is_overridden;        // set in raftd.toml, not in cluster.toml
 };
 
@@ -102,29 +106,33 @@ Result<void> check_can_listen(const LocalMember& member, const std::string& clus
     const Duration timeout = wait == AddressWait::none ? io::asio::kBlockingLookupWait : seconds(1);
     if (const std::string reason = lookup_error(listener.address, timeout); !reason.empty()) {
         if (wait != AddressWait::none) return {};
-        return error(Errc::conflict,
-                     member.spec.name + " can't start: cannot resolve " + listener.address + ": " + reason,
-                     "check the name, the name server and /etc/hosts");
+        return error(
+            Errc::conflict,
+            fmt::format("{} cannot start: cannot resolve {}: {}", member.spec.name, listener.address, reason),
+            "check the name, the name server and /etc/hosts");
     }
     const int err = probe_listen_errno(listener.address);
     if (err == EADDRNOTAVAIL && wait == AddressWait::unresolved_or_not_local) return {};
     if (err == 0 || (err == EADDRINUSE && find_listener(running, listener.address) != 0)) return {};
     const std::string reason = describe_listen_error(listener.address, err);
-    return error(Errc::conflict, member.spec.name + " can't start: " + reason,
-                 listener.is_overridden
-                     ? "set another " + listener.key + " under [listen] in " + member.config_file()
-                     : "set another " + listener.key + " for " + member.spec.name + " in " + cluster_file +
-                           ", then: raftctl start && raftctl member apply");
+    return error(
+        Errc::conflict, fmt::format("{} cannot start: {}", member.spec.name, reason),
+        listener.is_overridden
+            ? fmt::format("set a different {} address under [listen] in {}", listener.key,
+                          member.config_file())
+            : fmt::format(
+                  "set a different {} address for {} in {}, then: raftctl start && raftctl member apply",
+                  listener.key, member.spec.name, cluster_file));
 }
 
 }  // namespace
 
 std::string describe_listen_error(const std::string& address, int err) {
-    if (err == EADDRNOTAVAIL) return address + " is no address of this machine";
-    if (err == EACCES) return address + " is a privileged port, on which this user may not listen";
-    if (err != EADDRINUSE) return address + ": " + std::strerror(err);
+    if (err == EADDRNOTAVAIL) return address + " is not an address of this machine";
+    if (err == EACCES) return address + " uses a privileged port that this user cannot bind";
+    if (err != EADDRINUSE) return fmt::format("{}: {}", address, std::strerror(err));
     const pid_t pid = find_listener(list_processes(), address);
-    return address + " is in use by " + (pid == 0 ? "another process" : describe_process(pid));
+    return fmt::format("{} is in use by {}", address, pid == 0 ? "another process" : describe_process(pid));
 }
 
 Result<std::string> check_ready_to_start(const std::vector<LocalMember>& members,

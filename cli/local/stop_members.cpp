@@ -5,6 +5,7 @@
 #include <cerrno>
 #include <cstring>
 
+#include "base/format.h"
 #include "cli/files/files.h"
 #include "cli/framework/deadline.h"
 #include "cli/local/systemd.h"
@@ -25,15 +26,16 @@ Result<std::vector<StopTarget>> find_stop_targets(const std::vector<LocalMember>
     for (const LocalMember& member : members) {
         pid_t pid = running_pid(member);
         if (pid < 0)
-            return error(Errc::denied, member.spec.name + " runs, but its process can't be seen from here",
-                         "stop it as the user, or in the container, that runs it");
+            return error(Errc::denied,
+                         member.spec.name + " is running, but its process is not visible from here",
+                         "run the command as the user or in the container that runs the process");
         TRY_VOID(check_process_matches(member, pid));
         TRY(unit, find_unit(member));
-        if (!unit && pid > 0 && ::kill(pid, 0) != 0 && errno == EPERM)  // before the first one is stopped
-            return os_error(Errc::denied,
-                            "can't signal " + member.spec.name + " (pid " + std::to_string(pid) + ")", EPERM,
-                            "stop it as the user that runs it");
-        const bool will_restart = unit && unit->is_restarting;  // after a crash, in a moment
+        if (!unit && pid > 0 && ::kill(pid, 0) != 0 && errno == EPERM)  // fail before stopping any member
+            return os_error(Errc::denied, fmt::format("cannot signal {} (pid {})", member.spec.name, pid),
+                            EPERM, "run the command as the user that owns the process");
+        const bool will_restart =
+            unit && unit->is_restarting;  // systemd is about to restart it after a crash
         if (pid > 0 || will_restart) targets.push_back({member, pid, unit});
     }
     return targets;
@@ -41,25 +43,24 @@ Result<std::vector<StopTarget>> find_stop_targets(const std::vector<LocalMember>
 
 Result<void> signal_all(const Context& context, std::vector<StopTarget>& targets, bool kill) {
     const int signal_number = kill ? SIGKILL : SIGTERM;
-    // Services first: systemd may refuse, and then nothing has stopped yet.
+    // Stop services first, so that no member has been stopped yet if systemd refuses.
     std::vector<StopTarget*> order;
     for (const bool by_systemd : {true, false})
         for (StopTarget& target : targets)
             if (target.unit.has_value() == by_systemd) order.push_back(&target);
     for (const StopTarget* next : order) {
         const StopTarget& target = *next;
-        // Checked again right before: another process could have the number by now.
+        // Check again just before signaling, because the PID may have been reused.
         if (target.pid != 0 && running_pid(target.member) != target.pid) continue;
-        if (target.unit) {  // it would start a member again that ended without its order
+        if (target.unit) {  // systemd would restart a member that was signaled directly
             TRY_VOID(stop_unit(context, *target.unit, kill));
             continue;
         }
         if (::kill(target.pid, signal_number) != 0 && errno != ESRCH)
-            return os_error(
-                Errc::denied,
-                "can't signal " + target.member.spec.name + " (pid " + std::to_string(target.pid) + ")",
-                errno);
-        ::kill(target.pid, SIGCONT);  // a paused one (SIGSTOP) wouldn't react
+            return os_error(Errc::denied,
+                            fmt::format("cannot signal {} (pid {})", target.member.spec.name, target.pid),
+                            errno);
+        ::kill(target.pid, SIGCONT);  // a suspended process cannot handle SIGTERM
     }
     return {};
 }
@@ -85,8 +86,8 @@ Result<void> wait_until_stopped(const Context& context, std::vector<StopTarget>&
             for (const StopTarget& target : targets)
                 if (!target.is_stopped) names += (names.empty() ? "" : ", ") + target.member.spec.name;
             return error(Errc::unavailable, Reason::stop_timeout,
-                         names + " didn't stop within " + format_duration(context.timeout),
-                         "raftctl stop --kill ends it at once; nothing acknowledged is lost");
+                         fmt::format("{} did not stop within {}", names, format_duration(context.timeout)),
+                         "raftctl stop --kill stops members immediately; no acknowledged records are lost");
         }
         if (!sleep_interruptibly(milliseconds(10)))
             return error(Errc::failed, "interrupted; the members are still stopping");

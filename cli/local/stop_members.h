@@ -1,14 +1,16 @@
-// Ends daemons of this machine: by systemctl those that systemd runs, others by a signal. That goes only to
-// the process that holds a member's lock; a pid file may be old and name any process.
+// Stops local daemons, using systemctl for systemd services and a signal otherwise. The signal goes to the
+// process that holds the member's lock, because a stale PID file could name an unrelated process.
 #pragma once
 
 #include "cli/local/local_member.h"
 
 namespace raftd::cli {
 
-/// Returns the names of those that ran. With `kill` they end at once, as in a crash; else gracefully, within
-/// the global time-out. Errors: denied, conflict (a process of another member), unavailable (it goes on
-/// stopping).
+/// Stops `members`, waits up to `context.timeout` for them to exit, and returns the names of those that were
+/// running. Sends SIGKILL if `kill` is true, and otherwise shuts them down gracefully.
+///
+/// Errors: denied; conflict if a process belongs to another member; unavailable on timeout, in which case the
+/// shutdown continues.
 Result<std::vector<std::string>> stop_members(const Context& context, const std::vector<LocalMember>& members,
                                               bool kill = false);
 

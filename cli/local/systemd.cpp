@@ -11,6 +11,7 @@
 #include <iterator>
 #include <sstream>
 
+#include "base/format.h"
 #include "cli/local/launch.h"
 
 namespace raftd::cli {
@@ -19,15 +20,15 @@ namespace {
 
 constexpr Duration kSystemctlTimeout = seconds(5);
 
-/// Errors: not_found (there is no systemctl); those of run_program().
+/// Runs systemctl with `args`. Errors: not_found if systemctl is not installed; any error of run_program().
 Result<ProcessOutput> run_systemctl(bool is_user_unit, std::vector<std::string> args) {
     TRY(program, find_program("systemctl"));
     args.insert(args.begin(), {program, is_user_unit ? "--user" : "--system", "--no-ask-password"});
     return run_program(std::move(args), kSystemctlTimeout);
 }
 
-/// Of `{ path=/usr/bin/raftd ; argv[]=/usr/bin/raftd --config FILE --log-file LOG ; ignore_errors=no ; ...
-/// }`, where names with spaces aren't quoted.
+/// Returns the value after `marker` in an ExecStart property. Values may contain unquoted spaces:
+/// `{ path=/usr/bin/raftd ; argv[]=/usr/bin/raftd --config FILE --log-file LOG ; ignore_errors=no ; ... }`
 std::string argument_after(const std::string& line, const std::string& marker) {
     const size_t pos = line.find(marker);
     if (pos == std::string::npos) return "";
@@ -35,8 +36,8 @@ std::string argument_after(const std::string& line, const std::string& marker) {
     return line.substr(begin, std::min(line.find(" --", begin), line.find(" ; ", begin)) - begin);
 }
 
-/// All units that this systemd has in memory: those that run or gave up, and those that it would start with
-/// the machine. Empty where there is no systemd.
+/// Returns the services that systemd has loaded, which include running, failed and enabled units. Finds no
+/// services if systemd is not available.
 Result<std::vector<SystemdUnit>> list_loaded_units(bool is_user_unit) {
     auto output = run_systemctl(is_user_unit,
                                 {"show", "--all", "--property=Id,MainPID,SubState,ExecStart", "*.service"});
@@ -59,8 +60,8 @@ Result<std::vector<SystemdUnit>> list_loaded_units(bool is_user_unit) {
     return units;
 }
 
-/// systemd tells each process that it starts; its children may have heard it, too. True also if we can't
-/// know.
+/// Returns false only if `pid` was certainly not started by systemd. systemd sets INVOCATION_ID for every
+/// service, but child processes may inherit the variable.
 bool can_be_systemd_child(pid_t pid) {
     std::ifstream file("/proc/" + std::to_string(pid) + "/environ", std::ios::binary);
     const std::string variables{std::istreambuf_iterator<char>(file), {}};
@@ -68,7 +69,7 @@ bool can_be_systemd_child(pid_t pid) {
            ('\0' + variables).find(std::string("\0INVOCATION_ID=", 15)) != std::string::npos;
 }
 
-/// Where its standard error leads, if to a file.
+/// Returns the file to which the process's standard error is redirected, or an empty string if there is none.
 std::string stderr_path(pid_t pid) {
     std::error_code ec;
     const fs::path link = fs::read_symlink("/proc/" + std::to_string(pid) + "/fd/2", ec);
@@ -81,7 +82,7 @@ bool is_unit_for(const SystemdUnit& unit, const LocalMember& member) {
            (unit.config == member.config_file() || fs::equivalent(unit.config, member.config_file(), ec));
 }
 
-/// As systemd writes it in the name of a unit, where a dash stands for a slash.
+/// Escapes `path` for use in a unit name, where a dash stands for a slash.
 std::string escape_unit_name(const std::string& path) {
     std::string text;
     for (const char c : path) {
@@ -93,7 +94,7 @@ std::string escape_unit_name(const std::string& path) {
     return text;
 }
 
-/// The first line of what systemctl said, with the way to the right that was missing.
+/// Builds an error from the first line of systemctl's output. Suggests sudo if permission is likely missing.
 Error systemctl_error(const Context& context, const SystemdUnit& unit, const ProcessOutput& output) {
     const std::string reason = escape_unprintable(output.text.substr(0, output.text.find('\n')));
     const bool lacks_permission = ::geteuid() != 0 && !unit.is_user_unit;
@@ -104,7 +105,7 @@ Error systemctl_error(const Context& context, const SystemdUnit& unit, const Pro
 
 Result<void> send_unit_command(const Context& context, const SystemdUnit& unit, const std::string& verb) {
     print_note(context,
-               std::string("systemctl ") + (unit.is_user_unit ? "--user " : "") + verb + " " + unit.name);
+               fmt::format("systemctl {}{} {}", unit.is_user_unit ? "--user " : "", verb, unit.name));
     TRY(output, run_systemctl(unit.is_user_unit, {"--no-block", verb, unit.name}));
     if (output.exit_code != 0) return systemctl_error(context, unit, output);
     return {};
@@ -113,7 +114,7 @@ Result<void> send_unit_command(const Context& context, const SystemdUnit& unit, 
 }  // namespace
 
 Result<std::optional<SystemdUnit>> find_unit(const LocalMember& member) {
-    // systemd forgets a unit that isn't enabled as soon as it has stopped, and then a restart needs it.
+    // systemd unloads a disabled unit as soon as it stops, so remember units for a later start.
     static std::vector<SystemdUnit> known_units;
     static bool has_queried[2] = {};
     const pid_t pid = running_pid(member);
@@ -136,7 +137,7 @@ Result<std::optional<SystemdUnit>> find_unit(const LocalMember& member) {
                              [](const SystemdUnit& unit) { return !unit.config.empty(); });
         const auto match = std::ranges::find_if(units, matches);
         if (match == units.end()) continue;
-        if (pid > 0) {  // perhaps a script of its own led there
+        if (pid > 0) {  // the unit may start the daemon through a wrapper script
             match->program = member.program;
             match->config = member.config_file();
             if (match->log_file.empty()) match->log_file = stderr_path(pid);
@@ -148,13 +149,13 @@ Result<std::optional<SystemdUnit>> find_unit(const LocalMember& member) {
 }
 
 Result<void> start_unit(const Context& context, const SystemdUnit& unit) {
-    (void)run_systemctl(unit.is_user_unit, {"reset-failed", unit.name});  // fails if it didn't
+    (void)run_systemctl(unit.is_user_unit, {"reset-failed", unit.name});  // an error here is harmless
     return send_unit_command(context, unit, "start");
 }
 
 Result<void> stop_unit(const Context& context, const SystemdUnit& unit, bool kill) {
-    TRY_VOID(
-        send_unit_command(context, unit, "stop"));  // before the signal: it would start again after a crash
+    // Request the stop before killing. Otherwise, systemd would see a crash and restart the unit.
+    TRY_VOID(send_unit_command(context, unit, "stop"));
     if (kill) (void)run_systemctl(unit.is_user_unit, {"--signal=SIGKILL", "kill", unit.name});
     return {};
 }
@@ -164,28 +165,28 @@ void print_disable_unit_hint(const Context& context, const LocalMember& member) 
     if (!unit || !*unit || (*unit)->pid != 0) return;
     const auto output = run_systemctl((*unit)->is_user_unit, {"is-enabled", (*unit)->name});
     if (output && output->text.starts_with("enabled"))
-        print_hint(context, std::string("systemctl ") + ((*unit)->is_user_unit ? "--user " : "") +
-                                "disable " + shell_quote((*unit)->name));
+        print_hint(context, fmt::format("systemctl {}disable {}", (*unit)->is_user_unit ? "--user " : "",
+                                        shell_quote((*unit)->name)));
 }
 
 void print_enable_unit_hint(const Context& context, const LocalMember& member,
                             const std::vector<LocalMember>& others,
                             const std::optional<SystemdUnit>& previous_unit) {
-    std::string enable_command;  // raftd@demo-n1.service runs demo/n1, so raftd@demo-n4.service runs demo/n4
+    // Derive the unit name from another member: if raftd@demo-n1 runs demo/n1, raftd@demo-n4 runs demo/n4.
+    std::string enable_command;
     for (const LocalMember& other : others) {
         if (previous_unit || other.spec.data == member.spec.data) continue;
         const auto unit = find_unit(other);
         const std::string suffix = "-" + escape_unit_name(other.spec.data) + ".service";
         if (!unit || !*unit || !(*unit)->name.ends_with(suffix)) continue;
         const std::string& name = (*unit)->name;
-        enable_command = std::string("systemctl ") + ((*unit)->is_user_unit ? "--user " : "") + "enable " +
-                         shell_quote(name.substr(0, name.size() - suffix.size()) + "-" +
-                                     escape_unit_name(member.spec.data)) +
-                         " && ";
+        enable_command = fmt::format("systemctl {}enable {} && ", (*unit)->is_user_unit ? "--user " : "",
+                                     shell_quote(name.substr(0, name.size() - suffix.size()) + "-" +
+                                                 escape_unit_name(member.spec.data)));
         break;
     }
     if (!previous_unit && enable_command.empty()) return;
-    print_note(context, member.spec.name + " runs without a unit for now");
+    print_note(context, member.spec.name + " is not managed by systemd yet");
     print_hint(context, enable_command + "raftctl restart " + member.spec.name);
 }
 
@@ -202,9 +203,9 @@ UnitState query_unit_state(const SystemdUnit& unit) {
         return pos == std::string::npos ? 0 : std::atoi(text.c_str() + pos + std::string_view(name).size());
     };
     state.pid = read_number("\nMainPID=");
-    // While it waits for another start, what it says is of the one before.
+    // While a start job is pending, the exit status still describes the previous run.
     const bool is_down = contains("\nActiveState=failed\n") || contains("\nSubState=auto-restart\n");
-    constexpr int kExited = 1;  // CLD_EXITED; else a signal
+    constexpr int kExited = 1;  // CLD_EXITED; other codes mean a signal
     if (is_down && read_number("\nJob=") == 0)
         state.exit_code =
             read_number("\nExecMainStatus=") + (read_number("\nExecMainCode=") == kExited ? 0 : 128);

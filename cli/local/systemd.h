@@ -1,6 +1,6 @@
-// Members and gates that systemd runs. What it says itself decides, never a name or a path alone: a daemon
-// that somebody started by hand in /var/lib/raftd is no service, and a unit may have any name. Who starts or
-// ends a daemon (launch.cpp, stop_members.cpp) asks here first. Blocking; one thread.
+// Controls members and gateways that run as systemd services. Whether a daemon is a service is determined by
+// querying systemd and never from a name or path alone: a daemon in /var/lib/raftd may have been started
+// manually, and a unit can have any name. All calls block, and none is thread-safe.
 #pragma once
 
 #include <optional>
@@ -12,45 +12,50 @@
 
 namespace raftd::cli {
 
+/// A systemd service that runs a member or a gateway.
 struct SystemdUnit {
-    std::string name;             // raftd@demo-n1.service
-    bool is_user_unit = false;    // this user's own systemd runs it: systemctl --user
-    pid_t pid = 0;                // its main one; 0: it is down
-    bool is_restarting = false;   // after a crash: systemd starts it again in a moment
-    std::string program, config;  // raftd --config FILE, as the unit has it; empty: it calls something else
-    std::string log_file;         // where the lines of a member go; empty: to the journal
+    std::string name;             // for example, raftd@demo-n1.service
+    bool is_user_unit = false;    // managed with `systemctl --user`
+    pid_t pid = 0;                // the main process, or 0 if the unit is not running
+    bool is_restarting = false;   // systemd is about to restart the unit after a crash
+    std::string program, config;  // from `PROGRAM --config FILE` in ExecStart; empty if absent
+    std::string log_file;         // empty if the unit logs to the journal
 };
 
-/// The unit whose main process runs this member. If nothing runs: the one that would after a reboot, that
-/// gave up, or that this raftctl has stopped. Nothing: it is run by hand, or there is no systemd. Errors:
-/// unavailable (systemctl hangs).
+/// Returns the unit whose main process runs `member`. For a stopped member, returns a unit that is enabled,
+/// has failed or was stopped by this process. Returns std::nullopt if the member is run manually or systemd
+/// is not available. Fails with unavailable if systemctl times out.
 Result<std::optional<SystemdUnit>> find_unit(const LocalMember& member);
 
-/// `systemctl start`, or `stop`; says so, and doesn't wait until it is done. A unit that gave up after some
-/// crashes may try again. Errors: denied (with the way to the right), failed.
+/// Prints and runs `systemctl start` without waiting for the unit to start. First resets the unit's failed
+/// state, so that the start limit does not apply. Errors: denied, with a hint to use sudo; failed.
 Result<void> start_unit(const Context& context, const SystemdUnit& unit);
+/// Prints and runs `systemctl stop` without waiting for the unit to stop. Also sends SIGKILL if `kill` is
+/// true. Errors: denied, with a hint to use sudo; failed.
 Result<void> stop_unit(const Context& context, const SystemdUnit& unit, bool kill);
 
-/// A member that goes for good: names the command that keeps its unit from starting it with the machine.
+/// Prints the command that disables the unit of a removed member, if that unit is stopped but still enabled.
 void print_disable_unit_hint(const Context& context, const LocalMember& member);
-/// One that was just made here, and runs by hand since it isn't in cluster.toml yet: what gives it to
-/// systemd, as the `others` of this machine are. `own`: the unit that ran its folder before.
+/// Prints the commands that move a newly added member under systemd, if `others` or the member's predecessor
+/// run as services. `previous_unit` is the unit that previously ran the member's directory, if any.
 void print_enable_unit_hint(const Context& context, const LocalMember& member,
                             const std::vector<LocalMember>& others,
                             const std::optional<SystemdUnit>& previous_unit);
 
-/// How it does after a start.
+/// The state of a unit after a start was requested.
 struct UnitState {
-    pid_t pid = 0;                 // 0: none runs
-    std::optional<int> exit_code;  // it has ended since: exit code, or 128 + signal
+    pid_t pid = 0;                 // 0 if no process is running
+    std::optional<int> exit_code;  // set after a failure: the exit code, or 128 + the signal number
 };
+/// Queries systemd for the state of `unit`. Returns a default UnitState if the query fails.
 UnitState query_unit_state(const SystemdUnit& unit);
 
-/// What a unit says that sends its lines to the journal.
+/// Reads a unit's log lines incrementally from the systemd journal.
 class JournalReader {
 public:
     explicit JournalReader(const SystemdUnit& unit) : unit_(unit) {}
-    /// The last lines, at most so many; from the second call on, all that came since. Errors: denied.
+    /// Returns up to the last `count` lines on the first call, and all new lines on later calls. Fails with
+    /// denied if journalctl reports an error.
     Result<std::vector<std::string>> read(size_t count);
 
 private:
@@ -58,9 +63,9 @@ private:
     std::string cursor_;
 };
 
-/// The last lines of a member, wherever they go.
+/// Returns up to the last `count` lines of the member's log, from its log file or from the journal.
 std::vector<std::string> read_log_tail(const LocalMember& member, size_t count);
-/// As a person would look for them: a path, or `the journal of UNIT`.
+/// Returns where the member logs, for use in messages: a file path or `the journal of UNIT`.
 std::string log_location(const LocalMember& member);
 
 }  // namespace raftd::cli
