@@ -12,7 +12,7 @@ namespace {
 
 using proto::AppendCode;
 
-// From here on a body stays in the chunk it was received in.
+// Bodies of at least this size stay in their receive buffer instead of being copied.
 constexpr uint32_t kInPlaceBytesMin = 64u << 10;
 
 }  // namespace
@@ -60,7 +60,7 @@ std::optional<AppendCode> AppendService::check_format(const proto::AppendRequest
         return AppendCode::bad_batch;
     // A batch is at most batch_bytes_max, or one record of at most record_bytes_max.
     uint64_t limit = std::max(settings.raft.batch_bytes_max, settings.log.record_bytes_max + 4);
-    // One that the queue can't hold would be told "busy" for ever.
+    // A batch larger than the append queue would be refused as `busy` forever.
     limit = std::min(limit, settings.limits.append_queue_bytes_max);
     if (body_bytes > limit || (draft.record_count > 1 && body_bytes > settings.raft.batch_bytes_max))
         return AppendCode::too_large;
@@ -76,8 +76,9 @@ std::optional<AppendCode> AppendService::check_leadership(const ClientConn& conn
     return std::nullopt;
 }
 
-/// The code of a refusal that isn't for the batch's form: nothing happened (H10). That can't be said when the
-/// same batch is in this leader's log already and not committed yet.
+/// Returns `unknown` instead of `code` if the same batch is already in this leader's log and not yet
+/// committed. Any other code would promise that the batch was not appended (H10). Format errors are returned
+/// unchanged.
 AppendCode AppendService::unknown_if_pending(AppendCode code, const EntryHeader& draft) {
     const bool is_malformed = code == AppendCode::bad_batch || code == AppendCode::too_large;
     if (is_malformed || draft.producer == 0 || replica_.core().role() != raft::Role::leader ||
@@ -86,7 +87,8 @@ AppendCode AppendService::unknown_if_pending(AppendCode code, const EntryHeader&
     return producers_.look_up(draft).kind == DedupResult::Kind::pending ? AppendCode::unknown : code;
 }
 
-/// Whether the queue that all clients share is full. One more batch is kept free for operators.
+/// Returns true if `more_bytes` do not fit into the shared append queue. The admin socket may exceed the
+/// limit by one batch.
 bool AppendService::is_queue_full(const ClientConn& conn, uint64_t more_bytes) const {
     const auto& settings = context_.options.settings;
     const uint64_t reserved = conn.is_admin_socket ? settings.raft.batch_bytes_max : 0;
@@ -94,8 +96,8 @@ bool AppendService::is_queue_full(const ClientConn& conn, uint64_t more_bytes) c
 }
 
 bool AppendService::is_out_of_space() const {
-    // Room besides what is admitted and not committed: that isn't on their disks yet, and a disk that it
-    // fills couldn't take votes either.
+    // Admitted but uncommitted bytes may not be on disk yet, so they count against the free space. A full
+    // disk could not even persist a vote.
     return std::min(append_capacity(context_, wal_), quorum_capacity_) <= context_.admitted_bytes;
 }
 
@@ -116,7 +118,8 @@ std::string_view AppendService::refusal_reason() const {
     return is_out_of_space() ? "disk_full" : std::string_view();
 }
 
-/// The body is good and this member leads. Looks for a repetition, then at room, then at the condition (H12).
+/// Checks for a duplicate, for capacity and for the expected LSN (H12), in that order, and then proposes the
+/// batch. Requires a valid body and leadership.
 void AppendService::admit(ClientConn& conn, const io::Frame& frame, const proto::AppendRequest& append,
                           ByteView body) {
     bool sequenced = append.draft.producer != 0;
@@ -129,7 +132,8 @@ void AppendService::admit(ClientConn& conn, const io::Frame& frame, const proto:
     propose(conn, frame, append, body);
 }
 
-/// True when the batch isn't its producer's next one: answered, or to be answered.
+/// Returns false if the batch is its producer's next batch. Otherwise queues or defers a response and returns
+/// true.
 bool AppendService::deduplicate(ClientConn& conn, const io::Frame& frame, const EntryHeader& draft) {
     DedupResult dedup = producers_.look_up(draft);
     auto defer = [&](AppendCode code) { defer_refusal(conn, frame.stream, code, dedup.value, dedup.index); };
@@ -153,7 +157,7 @@ bool AppendService::deduplicate(ClientConn& conn, const io::Frame& frame, const 
     return true;
 }
 
-/// The same batch is on its way already: this one gets its answer, whatever that will be.
+/// Gives a duplicate the same outcome as the uncommitted original at `index`.
 void AppendService::wait_for_original(ClientConn& conn, const io::Frame& frame, Index index) {
     if (!replica_.buffer().contains(index) || is_queue_full(conn, frame.bytes.size()))
         return refuse(conn, frame.stream, AppendCode::unknown, true);
@@ -167,7 +171,7 @@ void AppendService::wait_for_original(ClientConn& conn, const io::Frame& frame, 
 void AppendService::defer_refusal(ClientConn& conn, uint32_t stream, AppendCode code, uint64_t value,
                                   Index depends_on) {
     ++context_.counters.appends_refused;
-    conn.pipeline_broken = true;  // at once: what is on its way after it must not land
+    conn.pipeline_broken = true;  // immediately, so that no pipelined batch is appended after this one
     const Quota quota{conn.deferred_refusals, refusals_.size(), DeferredRefusals::kWaitingMax};
     if (!has_capacity(quota, conn.is_admin_socket))
         return queue_response(conn, {stream, AppendCode::retry, 0, 0, 0});
@@ -185,7 +189,8 @@ void AppendService::queue_ready_refusals() {
     }
 }
 
-/// Of both halves while joint, by the members' last answers. Once a turn, since each append asks for it.
+/// Recomputes the free space and write budget of a quorum from the members' latest responses. Every append
+/// needs these values, so they are cached once per turn.
 void AppendService::update_quorum_capacity() {
     quorum_capacity_ =
         raft::quorum_value(replica_.config_history().active().membership, [this](NodeId id) -> uint64_t {
@@ -195,8 +200,8 @@ void AppendService::update_quorum_capacity() {
     quorum_write_budget_ = quorum_write_budget();
 }
 
-/// Only clients are held back, never entries on their way: a follower that lagged for the sake of its
-/// archives would stop all commits once a majority needs it.
+/// Returns the bytes that a quorum can accept before it has to archive more. Backpressure applies to clients
+/// and never to replication: a throttled follower would block all commits once the majority depends on it.
 uint64_t AppendService::quorum_write_budget() const {
     bool any_behind = false;
     const uint64_t budget = raft::quorum_value(replica_.config_history().active().membership, [&](NodeId id) {
@@ -205,7 +210,7 @@ uint64_t AppendService::quorum_write_budget() const {
         const uint32_t flags = peers_.trailer(id) ? peers_.trailer(id)->flags : 0;
         if ((flags & proto::kTrailerArchiveLag) == 0) return kCapacityUnknown;
         any_behind = true;
-        // So little that its next answer comes in time.
+        // Allow only one batch, so that the follower's next response arrives before the budget is overrun.
         return (flags & proto::kTrailerPauseAppends) != 0 ? 0
                                                           : context_.options.settings.raft.batch_bytes_max;
     });
@@ -225,7 +230,7 @@ void AppendService::propose(ClientConn& conn, const io::Frame& frame, const prot
     draft.sequence = append.draft.sequence;
     LogTime time = context_.next_timestamp(replica_.buffer().end().timestamp_ms);
     EntryHeader header;
-    // In place all of the frame stays in memory, so nothing else may be in it.
+    // Proposing in place keeps the entire frame in memory, so the frame must not contain extra fields.
     const bool has_plain_header = proto::fixed_size(frame.bytes.view()) == sizeof(proto::AppendRequest);
     if (has_plain_header && body.size() >= kInPlaceBytesMin) {
         uint32_t at = proto::fixed_size(frame.bytes.view()) - kEntryHeaderBytes;
@@ -244,7 +249,7 @@ void AppendService::propose(ClientConn& conn, const io::Frame& frame, const prot
 
 void AppendService::add_pending(ClientConn& conn, const PendingAppend& pending) {
     auto later = [](Index index, const PendingAppend& other) { return index < other.index; };
-    auto at = pending_.end();  // except for a repetition it is the newest
+    auto at = pending_.end();  // only a duplicate can belong before the end
     if (!pending_.empty() && pending.index < pending_.back().index)
         at = std::upper_bound(pending_.begin(), pending_.end(), pending.index, later);
     pending_.insert(at, pending)->admitted_at = context_.now;
@@ -255,8 +260,8 @@ void AppendService::add_pending(ClientConn& conn, const PendingAppend& pending) 
 
 void AppendService::refuse(ClientConn& conn, uint32_t stream, AppendCode code, bool sequenced) {
     ++context_.counters.appends_refused;
-    // A bad batch is out for good. Any other is sent again, and nothing after it may overtake it. After a
-    // batch with a sequence, nothing can be taken before the client has numbered them again.
+    // An invalid batch is never resent. Any other batch is, and later batches must not overtake it. If a
+    // sequenced batch is refused, the client has to renumber the batches that follow.
     bool is_permanent = code == AppendCode::bad_batch || code == AppendCode::too_large;
     if (!is_permanent || sequenced) conn.pipeline_broken = true;
     queue_response(conn, {stream, code, 0, 0, 0});
@@ -285,7 +290,8 @@ void AppendService::finish(const PendingAppend& pending, AppendCode code) {
 void AppendService::on_committed(Index upto) {
     refusals_.on_committed(upto);
     while (!pending_.empty() && pending_.front().index <= upto) {
-        CHECK_EQ(raw(replica_.core().term_at(pending_.front().index)), pending_.front().term);  // it is mine
+        CHECK_EQ(raw(replica_.core().term_at(pending_.front().index)),
+                 pending_.front().term);  // not replaced
         if (!pending_.front().is_duplicate)
             latencies_.commits.add(context_.now - pending_.front().admitted_at);
         finish(pending_.front(), AppendCode::committed);
@@ -299,7 +305,8 @@ void AppendService::on_leadership_lost(Index index) {
     for (auto pending = first; pending != pending_.end(); ++pending) {
         ++context_.counters.appends_unknown;
         finish(*pending, AppendCode::unknown);
-        // This member may lead again before the client's next frame: that one must not overtake.
+        // This member may be leader again when the client's next batch arrives. That batch must not overtake
+        // the unresolved batch.
         if (ClientConn* conn = clients_.find(pending->conn)) conn->pipeline_broken = true;
     }
     pending_.erase(first, pending_.end());

@@ -1,9 +1,13 @@
-// Client appends: admission, the check of what clients made (H16), proposing, and the answers. Outcomes
-// (H10): once a batch is in this leader's log it is answered only `committed`, `repeated` or `unknown`; every
-// other answer means that this attempt did nothing. A producer's batch is judged by the projected table (H8):
-// a repetition waits for the first one's commit and gets its answer. Then a condition is checked, against the
-// log's end with all that isn't committed (H12). Loop thread only. Read next:
-// daemon/clients/producer_service.h, daemon/clients/deferred_refusals.h.
+// Handles append requests: admission control, validation of client-built batches (H16), proposal and
+// responses.
+//
+// Once a batch is in this leader's log, the response is `committed`, `repeated` or `unknown`. Any other
+// response means that the attempt had no effect (H10). Batches from idempotent producers are deduplicated
+// against the projected producer table (H8); a duplicate waits until the original is committed and gets the
+// same result. The expected LSN is checked afterwards, against the end of the log including uncommitted
+// entries (H12).
+//
+// Loop thread only. See also daemon/clients/producer_service.h and daemon/clients/deferred_refusals.h.
 #pragma once
 
 #include <deque>
@@ -19,32 +23,38 @@
 
 namespace raftd::daemon {
 
+/// Proposes clients' batches on the leader and reports the outcome of each batch.
 class AppendService final : public LogListener {
 public:
     AppendService(Context& context, Replica& replica, wal::Wal& wal, const Compaction& compaction,
                   Peers& peers, Clients& clients, ProducerService& producers);
 
-    /// An append frame; false when it isn't one (the connection is closed).
+    /// Handles an append frame. Returns false if the frame is malformed, in which case the caller closes the
+    /// connection.
     bool on_frame(ClientConn& conn, const io::Frame& frame);
-    /// Its client may not append.
+    /// Refuses the append on `stream` because the client lacks the append permission.
     void deny(ClientConn& conn, uint32_t stream) { refuse(conn, stream, proto::AppendCode::denied, false); }
-    /// Everything up to `upto` is committed.
+    /// Queues the responses for all pending batches up to and including the committed index `upto`.
     void on_committed(Index upto);
     void on_leadership_lost(Index index) override;
     void on_read_confirmed(ReadId read, Index) override { refusals_.on_read_confirmed(read); }
     void on_read_failed(ReadId read) override { refusals_.on_read_failed(read); }
-    /// Takes refusals that waited, once what they rest on is known. Call after the above, before flush().
+    /// Queues the deferred refusals that can now be sent. Call after this turn's commit and ReadIndex
+    /// notifications and before flush().
     void queue_ready_refusals();
-    /// Sends one answer frame to each connection that has answers.
+    /// Sends the queued responses, one frame per connection. Each frame names `leader` as the current leader.
     void flush(NodeId leader);
+    /// Returns true if no batch is waiting to be committed.
     bool is_idle() const { return pending_.empty(); }
-    /// Since the start: from taking a batch until it is committed, and from taking the first one of a turn
-    /// until all of that turn are taken and can be written and sent.
+    /// Latency histograms since startup. `commits` measures from the admission of a batch to its commit.
+    /// `turns` measures from the first proposal of a turn until all batches of that turn are ready to be
+    /// written and sent.
     struct Latencies {
         Histogram<3> commits, turns;
     };
     const Latencies& latencies() const { return latencies_; }
-    /// Why this leader takes no client's batch now, in one word; empty: it does, or doesn't lead.
+    /// Returns a keyword, such as "disk_full", for the reason why this leader refuses all appends. Returns an
+    /// empty string if it accepts appends or this member is not the leader.
     std::string_view refusal_reason() const;
 
 private:
@@ -86,12 +96,12 @@ private:
     Clients& clients_;
     ProducerService& producers_;
     DeferredRefusals refusals_;
-    std::deque<PendingAppend> pending_;  // in order of index
+    std::deque<PendingAppend> pending_;  // sorted by index
     Latencies latencies_;
     std::optional<Instant> first_proposed_at_;                    // in this turn
-    static constexpr uint64_t kCapacityUnknown = UINT64_MAX - 1;  // enough for anything
-    uint64_t quorum_capacity_ = kCapacityUnknown;                 // bytes, on the disks of a majority
-    uint64_t quorum_write_budget_ = kCapacityUnknown;             // bytes, until a majority has archived more
+    static constexpr uint64_t kCapacityUnknown = UINT64_MAX - 1;  // treated as unlimited
+    uint64_t quorum_capacity_ = kCapacityUnknown;                 // free bytes on a majority of disks
+    uint64_t quorum_write_budget_ = kCapacityUnknown;             // bytes allowed before more is archived
     std::vector<io::ConnId> conns_to_flush_;
 };
 

@@ -1,5 +1,6 @@
 #include "daemon/clients/authorization.h"
 
+#include "base/format.h"
 #include "daemon/state/retention.h"
 #include "proto/control.pb.h"
 
@@ -10,11 +11,11 @@ Permission required_permission(proto::FrameType type) {
     switch (type) {
         case FrameType::append: return Permission::append;
         case FrameType::tail_open: return Permission::read;
-        // For a tail that is open. They may still come for one that was denied, as they were on their way.
+        // These frames refer to an open tail. They may have been in flight when the tail was denied.
         case FrameType::tail_credit:
         case FrameType::tail_close:
         case FrameType::request: return Permission::any;
-        // No client sends these: one that does is disconnected, whatever its rights.
+        // Clients never send these frames. A client that does is disconnected regardless of its permissions.
         case FrameType::hello:
         case FrameType::hello_accept:
         case FrameType::hello_reject:
@@ -37,9 +38,8 @@ Permission required_permission(proto::FrameType type) {
     return Permission::any;
 }
 
-/// A cursor is a mere number, unless it keeps records from being trimmed: the policy may trim at once what
-/// such a cursor lets go. Then its reader, the client of its name, may only move it forward, and no other
-/// reader may change it.
+// Cursors without a hold are harmless. Releasing a hold lets the retention policy trim records immediately,
+// so without the admin permission a client may only advance the held cursor that bears its own name.
 Permission required_permission(const pb::CursorChange& change, const RetentionState& retention,
                                std::string_view client) {
     const auto it = retention.cursors().find(change.name());
@@ -50,10 +50,10 @@ Permission required_permission(const pb::CursorChange& change, const RetentionSt
 }
 
 Error permission_denied(const Principal& principal, Permission needed) {
-    const std::string permission(name_of(needed));
-    return raftd::permission_error(principal, needed,
-                                   "show a certificate with the right " + permission +
-                                       "; on the member's machine its admin.sock needs none");
+    return raftd::permission_error(
+        principal, needed,
+        fmt::format("use a certificate with the {} permission, or connect to admin.sock on the member's host",
+                    name_of(needed)));
 }
 
 }  // namespace raftd::daemon

@@ -1,6 +1,5 @@
-// Which right (P9) each frame of a client needs. What each request needs stands in
-// daemon/clients/request_router.cpp. docs/protocol.md has the same table for people, and a test compares the
-// two. Pure; loop thread.
+// The permission (P9) that each client frame requires. The permissions for control requests are listed in
+// daemon/clients/request_router.cpp. A test checks both against the table in docs/protocol.md.
 #pragma once
 
 #include <string_view>
@@ -16,12 +15,15 @@ namespace raftd::daemon {
 
 class RetentionState;
 
-/// A request frame needs what stands in it.
+/// Returns the permission required to send a frame of `type`. Returns Permission::any for control requests,
+/// which RequestRouter authorizes individually.
 Permission required_permission(proto::FrameType type);
-/// `kept`: cursors as this member knows them, since some hold records back. `client`: who asks.
+/// Returns the permission that the client named `client` needs for `change`. This is `admin` if the cursor
+/// has or gains a hold, unless the client only advances the cursor of its own name. Otherwise it is `read`.
 Permission required_permission(const pb::CursorChange& change, const RetentionState& retention,
                                std::string_view client);
 
+/// Returns the Errc::denied error for a client that lacks the permission `needed`.
 Error permission_denied(const Principal& principal, Permission needed);
 
 }  // namespace raftd::daemon

@@ -5,6 +5,7 @@
 #include <cstring>
 
 #include "base/checksum.h"
+#include "base/format.h"
 #include "base/uuid.h"
 #include "daemon/clients/responses.h"
 #include "proto/control.pb.h"
@@ -13,24 +14,23 @@ namespace raftd::daemon {
 namespace {
 
 Error backup_ended_error() {
-    return error(Errc::not_found,
-                 "this backup has ended: nothing was asked for too long, or it took too long",
-                 "raftctl snapshot save again");
+    return error(Errc::not_found, "the backup is no longer active: it was idle or ran for too long",
+                 "run raftctl snapshot save again");
 }
 
 }  // namespace
 
-/// Reads one part, whose memory was made on the loop thread; or writes the manifest as text, which takes
-/// longer than that thread has when there are many archives.
+/// Reads one chunk into a buffer allocated on the loop thread, or encodes the manifest. With many archives,
+/// encoding is too slow for the loop thread.
 struct BackupRequests::Job {
     uint64_t id = 0;
     io::ConnId conn;
     FileRead read;
-    Compaction::PinnedManifest snapshot;  // to be written as text
+    Compaction::PinnedManifest snapshot;  // if set, the manifest to encode
     std::string text;
     std::string path;
     Slice buffer;
-    std::unique_ptr<snapshot::ChunkVerifier> checker;  // of the file that it is of
+    std::unique_ptr<snapshot::ChunkVerifier> checker;  // verifies the file being read
     uint64_t file_bytes = 0;
     std::optional<Error> error;
 
@@ -46,12 +46,12 @@ struct BackupRequests::Job {
             result = files.read(file, read.offset, buffer.writable());
             files.close(file);
         }
-        const Errc code = result.error == ENOENT ? Errc::damaged : Errc::io;  // a pinned file must be there
+        const Errc code = result.error == ENOENT ? Errc::damaged : Errc::io;  // a pinned file must exist
         if (result.error != 0) error = raftd::os_error(code, path, result.error);
         if (result.error == 0 && result.bytes != buffer.size())
-            error = raftd::error(Errc::damaged, path + " is shorter than the snapshot says");
+            error = raftd::error(Errc::damaged, path + " is shorter than its size in the snapshot manifest");
         if (error || !checker) return;
-        constexpr uint64_t kTag = 1;  // pinned, the file is the same all the time
+        constexpr uint64_t kTag = 1;  // a pinned file does not change
         const uint64_t end = read.offset + buffer.size();
         if (auto checked = checker->verify(files, {kTag, file_bytes, read.offset, end, buffer.view()});
             !checked)
@@ -83,21 +83,21 @@ void BackupRequests::begin(const ClientConn& conn, uint32_t stream, Index index_
         send_error(clients_, {conn.id, stream}, error(Errc::unavailable, reason, hint));
     };
     const auto& newest = compaction_.current();
-    const std::string at = std::to_string(raw(index_min));
     if (!newest || newest->at.index < index_min)
-        return reject("this member has no snapshot at entry " + at + " yet",
-                      compaction_.last_error().empty() ? "it is being taken" : compaction_.last_error());
+        return reject(fmt::format("this member has no snapshot at entry {} yet", index_min),
+                      compaction_.last_error().empty() ? "the snapshot is still in progress"
+                                                       : compaction_.last_error());
     if (compaction_.is_pruned())
         return send_error(clients_, {conn.id, stream},
                           error(Errc::conflict, "the log was trimmed since the snapshot was taken",
-                                "raftctl snapshot save again"),
+                                "run raftctl snapshot save again"),
                           {});
     if (!has_capacity({clients_.count_owned_by(conn, backups_), backups_.size(), kBackupsMax},
                       conn.is_admin_socket))
-        return reject("too many backups are under way", "try another member, or later");
+        return reject("too many backups are in progress", "try another member, or try again later");
     const uint64_t id = ++last_id_;
     auto snapshot = compaction_.pin(id);
-    if (!snapshot) return reject("a newer snapshot is being put in force", "in a moment");
+    if (!snapshot) return reject("a newer snapshot is being committed", "try again in a moment");
     Backup& backup = backups_[id];
     backup.conn = conn.id;
     backup.snapshot = std::move(snapshot);
@@ -113,7 +113,7 @@ void BackupRequests::begin(const ClientConn& conn, uint32_t stream, Index index_
     submit(std::move(job));
 }
 
-/// The manifest is there as text: the client hears what it may ask for.
+/// Responds to the request that began the backup, now that the size of every file is known.
 void BackupRequests::on_manifest_encoded(Backup& backup, const Job& job) {
     backup.manifest = job.text;
     uint64_t bytes = 0;
@@ -161,16 +161,16 @@ void BackupRequests::enqueue(uint64_t id, const ClientConn& conn, const FileRead
         read.file < file_count(*backup) &&
         (read.is_listing || (read.offset < file_of(*backup, read.file).bytes && read.bytes_max != 0));
     if (!valid || backup->reads.size() >= kQueuedReadsMax) {
-        send_error(clients_, {conn.id, read.stream},
-                   error(Errc::bad_input, "no part of a backup is asked for in this way"), {});
-        return end(id, "asked wrongly");
+        send_error(clients_, {conn.id, read.stream}, error(Errc::bad_input, "invalid backup read request"),
+                   {});
+        return end(id, "invalid request");
     }
     backup->reads.push_back(read);
     backup->idle_deadline = context_.now + kIdleTimeout;
     read_next(id, *backup);
 }
 
-/// One at a time, and none while the previous one still waits for the network.
+/// Starts the next queued read, unless a read is in flight or the connection's send buffer is full.
 void BackupRequests::read_next(uint64_t id, Backup& backup) {
     if (backup.reading || backup.reads.empty()) return;
     if (context_.world.network.send_capacity(backup.conn) == 0) return;
@@ -218,9 +218,10 @@ void BackupRequests::on_job_done(Job& job) {
     backup.reading = false;
     if (job.snapshot) return on_manifest_encoded(backup, job);
     if (backup.repair_count != compaction_.repair_count())
-        job.error = error(Errc::conflict, "an archive was repaired meanwhile", "raftctl snapshot save again");
+        job.error = error(Errc::conflict, "an archive was repaired during the backup",
+                          "run raftctl snapshot save again");
     backup.checker = std::move(job.checker);
-    if (job.error && job.error->code == Errc::damaged)  // it is repaired from the other members
+    if (job.error && job.error->code == Errc::damaged)  // triggers a repair from other members
         reader_.corrupt_files().insert(file_of(backup, job.read.file).name);
     if (job.error) {
         send_error(clients_, {backup.conn, job.read.stream}, *job.error);
@@ -252,9 +253,9 @@ void BackupRequests::end_turn() {
     for (auto at = backups_.begin(); at != backups_.end();) {
         auto& [id, backup] = *at++;
         if (clients_.find(backup.conn) == nullptr)
-            end(id, "the connection ended");
+            end(id, "the connection was closed");
         else if (context_.now >= backup.idle_deadline || context_.now >= backup.deadline)
-            end(id, "it took too long");
+            end(id, "timed out");
         else
             read_next(id, backup);
     }

@@ -1,7 +1,6 @@
-// Gives clients the files of this member's newest snapshot, part by part: what `raftctl snapshot save` makes
-// a file of. The client sets the pace. The files stay while it goes on (daemon/storage/compaction.h), for a
-// bounded time and for few at once; nothing else waits for it: parts are read on Lane::transfer. Loop thread
-// only.
+// Serves the files of this member's latest snapshot to `raftctl snapshot save`. The client pulls the files
+// chunk by chunk. The files are pinned (daemon/storage/compaction.h) during a backup, so the number and
+// duration of backups are limited. Loop thread only; chunks are read on WorkQueue::transfer.
 #pragma once
 
 #include <deque>
@@ -20,14 +19,15 @@ class Request;
 
 namespace raftd::daemon {
 
+/// Tracks the backups in progress and handles their requests.
 class BackupRequests final : public Component {
 public:
     static constexpr uint32_t kChunkBytesMax = 512u << 10;
-    static constexpr size_t kBackupsMax = 4;             // backups; more are told `unavailable`
-    static constexpr size_t kQueuedReadsMax = 16;        // parts of one backup; beyond, it ends
-    static constexpr uint32_t kFilesPerResponse = 4096;  // named in one answer
+    static constexpr size_t kBackupsMax = 4;             // further backups get `unavailable`
+    static constexpr size_t kQueuedReadsMax = 16;        // per backup; exceeding this aborts the backup
+    static constexpr uint32_t kFilesPerResponse = 4096;  // page size of the file list
     static constexpr Duration kIdleTimeout = seconds(60);
-    // In all: so much, and a second for each MiB.
+    /// A backup is aborted after this time plus one second per MiB of its size.
     static constexpr Duration kBaseTimeout = seconds(600);
 
     BackupRequests(Context& context, Clients& clients, const State& state, Compaction& compaction,
@@ -39,20 +39,21 @@ public:
           compaction_(compaction),
           reader_(reader) {}
 
+    /// Handles a request to begin a backup, list its files, read a chunk or end the backup.
     void handle_request(const Requester& from, const pb::Request& request);
-    /// Once a turn: ends what has taken too long or lost its connection, and goes on with the rest.
+    /// Aborts backups that timed out or lost their connection, and starts the next read of the others.
     void end_turn() override;
     Instant deadline() const override;
 
 private:
-    static constexpr uint32_t kMetadataFiles = 3;  // the archives: manifest, genesis, state
+    static constexpr uint32_t kMetadataFiles = 3;  // manifest, genesis and state precede the archives
     struct Job;
     void submit(std::unique_ptr<Job> job);
     void on_job_done(Job& job);
     struct FileRead {
         uint32_t stream = 0, file = 0, bytes_max = 0;
         uint64_t offset = 0;
-        bool is_listing = false;  // of files, from `file` on; else a part of it
+        bool is_listing = false;  // list the files from `file` on instead of reading
     };
     struct File {
         std::string name;
@@ -60,13 +61,13 @@ private:
     };
     struct Backup {
         io::ConnId conn;
-        Compaction::PinnedManifest snapshot;  // with the sizes of the files as they are now
-        std::string manifest;                 // as text: the first file
+        Compaction::PinnedManifest snapshot;  // has the current file sizes
+        std::string manifest;                 // encoded; served as file 0
         std::deque<FileRead> reads;
         bool reading = false;
-        std::unique_ptr<snapshot::ChunkVerifier> checker{};  // of the part read last
-        uint64_t repair_count = 0;  // of archives, before it began: another one may have changed a size
-        Instant idle_deadline{}, deadline{};  // it ends then
+        std::unique_ptr<snapshot::ChunkVerifier> checker{};  // carried over from the previous chunk
+        uint64_t repair_count = 0;            // at the start; a later repair may change a file size
+        Instant idle_deadline{}, deadline{};  // the earlier one aborts the backup
     };
     void begin(const ClientConn& conn, uint32_t stream, Index index_min);
     void on_manifest_encoded(Backup& backup, const Job& job);

@@ -25,7 +25,7 @@ void ClientDispatcher::on_hello(ClientConn& conn, const io::Frame& frame) {
     clients_.send(conn.id, encode_hello_accept(context_, replica_.core().leader(), false));
 }
 
-/// Refuses a frame that its client has no right to send, with the answer for its type.
+/// If the client lacks the permission for `frame`, sends a denial and returns true.
 bool ClientDispatcher::reject_unauthorized(ClientConn& conn, const io::Frame& frame) {
     const auto type = static_cast<proto::FrameType>(frame.type);
     if (!clients_.authorize(conn, required_permission(type))) return false;

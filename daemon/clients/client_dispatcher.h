@@ -1,5 +1,5 @@
-// Where each frame of a client goes: the greeting first, then appends, tails and control requests, each only
-// with the right that it needs. Every front end only translates to these. Loop thread only.
+// The entry point for all client frames. Other front ends, such as the gateway, translate their requests into
+// these frames. Loop thread only.
 #pragma once
 
 #include "daemon/clients/append_service.h"
@@ -9,6 +9,8 @@
 
 namespace raftd::daemon {
 
+/// Performs the client handshake, then authorizes each frame and passes it to the service for appends, tails
+/// or control requests.
 class ClientDispatcher {
 public:
     ClientDispatcher(Context& context, Replica& replica, Clients& clients, AppendService& appends,
@@ -20,7 +22,8 @@ public:
           tails_(tails),
           router_(router) {}
 
-    /// Requires: clients.owns(frame.conn).
+    /// Handles one frame and closes the connection if the frame is invalid. Requires
+    /// Clients::owns(frame.conn).
     void on_frame(const io::Frame& frame);
 
 private:

@@ -7,10 +7,10 @@
 namespace raftd::daemon {
 namespace {
 constexpr Duration kClientHelloTimeout = seconds(5);
-constexpr Duration kEvictIdleMin = seconds(10),
-                   kEvictBeforeHelloMin = seconds(1);  // then it may have to make way
+// Idle times after which a connection may be evicted to free its slot.
+constexpr Duration kEvictIdleMin = seconds(10), kEvictBeforeHelloMin = seconds(1);
 constexpr Duration kCertificateMemory = seconds(2 * 86'400);
-constexpr uint32_t kOpenRequestsMax = 64;  // control requests of one connection at a time
+constexpr uint32_t kOpenRequestsMax = 64;  // concurrent control requests per connection
 constexpr uint64_t kConnAppendBytesMax = 16u << 20;
 
 std::pair<std::string, io::ConnId> usage_key(const ClientConn& conn) {
@@ -24,8 +24,8 @@ ClientConn* Clients::find(io::ConnId conn) {
     return found == conns_.end() ? nullptr : found->second.get();
 }
 
-/// Ends the connection that was silent longest and has nothing under way. Those that haven't greeted yet go
-/// first.
+/// Closes the connection that has been idle longest, preferring connections that have not completed the
+/// handshake. Returns false if no connection can be evicted.
 bool Clients::evict_idle_conn() {
     ClientConn* oldest = nullptr;
     for (const auto& [id, conn] : conns_) {
@@ -48,7 +48,7 @@ bool Clients::make_room_for(const io::Opened& opened) {
     if (opened.principal)
         if (auto found = usage_.find({opened.principal->name, io::kNoConn}); found != usage_.end())
             owned = found->second.connections;
-    // A client that has a connection doesn't get the place that another one gives up.
+    // Never evict for a client that already has a connection.
     const bool has_connection = !admin && owned != 0;
     while (!has_capacity({owned, conns_.size(), max}, admin))
         if (conns_.size() < max || has_connection || !evict_idle_conn()) return false;
@@ -60,7 +60,7 @@ void Clients::on_opened(const io::Opened& opened) {
         Slice reject =
             encode_hello_reject(context_, {HandshakeError::Code::busy,
                                            context_.stopping ? "is stopping" : "has too many connections",
-                                           "try another member, or later"});
+                                           "try another member, or try again later"});
         context_.world.network.send(opened.conn, {&reject, 1});
         context_.world.network.close(opened.conn);
         return;
@@ -104,11 +104,11 @@ void Clients::close_all() {
 }
 
 void Clients::update_backpressure(ClientConn& conn) {
-    // No connection may have more in the queue of appends than it leaves to all others.
+    // A connection may not use more of the append queue than remains free for the others.
     const uint64_t max = context_.options.settings.limits.append_queue_bytes_max;
     const uint64_t left = max - std::min(max, context_.admitted_bytes);
     const uint64_t bytes_max = std::min(left, kConnAppendBytesMax);
-    const uint32_t divisor = conn.paused ? 2 : 1;  // once it has paused, until half of it is done
+    const uint32_t divisor = conn.paused ? 2 : 1;  // hysteresis: resume at half the limit
     const bool pause =
         conn.open_requests >= kOpenRequestsMax / divisor || conn.in_flight_bytes > bytes_max / divisor;
     if (pause == conn.paused) return;
@@ -147,7 +147,7 @@ size_t Clients::tail_count() const {
     return total;
 }
 
-/// Many a client comes once a day.
+/// Returns true if the client is connected or was seen recently. Many clients connect only once a day.
 bool Clients::is_remembered(const std::string& name, const SeenCertificate& certificate) const {
     return usage_.contains({name, io::kNoConn}) || context_.now < certificate.seen_at + kCertificateMemory;
 }
@@ -155,7 +155,7 @@ bool Clients::is_remembered(const std::string& name, const SeenCertificate& cert
 void Clients::add_alarms(std::vector<std::string>& alarms) const {
     const int64_t now_s = context_.world.clock.wall_ms() / 1000;
     for (const auto& [name, certificate] : certificates_) {
-        const bool is_gateway = std::ranges::any_of(  // of a member, which has an alarm for it
+        const bool is_gateway = std::ranges::any_of(  // the member raises its own alarm
             context_.members, [&of = name](const auto& member) { return member.second.name == of; });
         if (!is_gateway && certificate.expiry_s - now_s < kExpiryWarningSeconds &&
             is_remembered(name, certificate))

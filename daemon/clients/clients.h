@@ -1,5 +1,5 @@
-// Connections of clients: who gets one, what each has under way, and how answers leave. Their frames go
-// through daemon/clients/client_dispatcher.h. Loop thread only.
+// Client connections: connection limits, per-connection state and backpressure. Incoming frames are handled
+// by daemon/clients/client_dispatcher.h. Loop thread only.
 #pragma once
 
 #include <algorithm>
@@ -15,48 +15,61 @@
 
 namespace raftd::daemon {
 
+/// The state of one client connection.
 struct ClientConn {
     io::ConnId id;
     std::string peer;
-    /// Nothing: anyone who reaches this listener may do everything.
+    /// The authenticated identity. If empty, the listener does not authenticate and the client has all
+    /// permissions.
     std::optional<Principal> principal;
-    bool is_admin_socket = false;  // by admin.sock
-    bool was_denied = false;       // logged once
+    bool is_admin_socket = false;  // connected through admin.sock
+    bool was_denied = false;       // only the first denial is logged
     bool handshake_done = false;
-    Instant last_active_at{};  // the last time
+    Instant last_active_at{};  // when the last frame arrived
     ClientUsage* usage = nullptr;
-    uint32_t open_requests = 0;  // control requests without an answer yet
-    bool paused = false;         // reading: see Clients::update_backpressure()
+    uint32_t open_requests = 0;  // control requests awaiting a response
+    bool paused = false;         // reading is paused for backpressure
     // Appends
-    std::vector<proto::AppendResponseItem> append_responses;  // answers of this turn
-    Duration first_commit_latency{};  // how long the first of them took to be committed
-    uint64_t in_flight_bytes = 0;     // admitted, not yet answered
-    bool pipeline_broken =
-        true;  // a refusal ended the run: everything is refused until kAppendResume begins another
+    std::vector<proto::AppendResponseItem> append_responses;  // queued in this turn
+    Duration first_commit_latency{};                          // commit latency of the first queued response
+    uint64_t in_flight_bytes = 0;                             // admitted and awaiting a response
+    /// If true, appends are refused until one carries kAppendResume. Keeps pipelined batches from overtaking
+    /// a refused batch.
+    bool pipeline_broken = true;
     // Tails
     uint32_t tails = 0;
-    uint32_t backups = 0;            // under way
-    uint32_t deferred_refusals = 0;  // of its appends, until what they rest on is known to hold
+    uint32_t backups = 0;            // in progress
+    uint32_t deferred_refusals = 0;  // entries in DeferredRefusals
 
+    /// Returns true if the client uses admin.sock or has a certificate with the admin permission.
     bool can_administer() const { return is_admin_socket || (principal && principal->permissions.admin); }
 };
 
+/// Owns all client connections of this member and enforces their limits.
 class Clients final : public Component {
 public:
     explicit Clients(Context& context) : Component(context), context_(context) {}
 
+    /// Returns true if `conn` is an open client connection.
     bool owns(io::ConnId conn) const { return conns_.contains(conn); }
-    /// Nothing: the client may do it. A denial is logged once per connection.
+    /// Returns std::nullopt if the client has the permission `needed`, and an Errc::denied error otherwise.
+    /// Logs the first denial on each connection.
     std::optional<Error> authorize(ClientConn& conn, Permission needed);
+    /// Returns the state of `conn`, or nullptr if it is not an open client connection.
     ClientConn* find(io::ConnId conn);
+    /// Registers a new connection, evicting an idle connection if necessary. Rejects the connection as busy
+    /// if no slot is available or the member is stopping.
     void on_opened(const io::Opened& opened);
+    /// Notifies all components that `conn` was closed and discards its state.
     void on_closed(io::ConnId conn);
-    /// Keeps reading only while what this client has under way is bounded. Call when that has changed.
+    /// Pauses or resumes reading from `conn` according to its outstanding requests and append bytes. Call
+    /// whenever either changes.
     void update_backpressure(ClientConn& conn);
-    /// A control request has its answer, of so many bytes.
+    /// Records that a control request on `conn` was completed with a response of `bytes` bytes.
     void on_response_sent(io::ConnId conn, uint64_t bytes);
-    uint64_t response_bytes() const { return response_bytes_; }  // of all, ever
-    /// Places of a kind that this client has; `taken` holds a `conn` for each.
+    /// Returns the total size of all control responses since startup.
+    uint64_t response_bytes() const { return response_bytes_; }
+    /// Counts the values in the map `items` whose `conn` field is a connection of the same client as `conn`.
     template <class Taken>
     uint64_t count_owned_by(const ClientConn& conn, const Taken& items) {
         return static_cast<uint64_t>(std::count_if(items.begin(), items.end(), [&](const auto& item) {
@@ -65,16 +78,18 @@ public:
         }));
     }
     void send(io::ConnId conn, const Slice& frame);
-    void close(io::ConnId conn);  // what is queued still goes out
+    /// Closes `conn`. Frames that are already queued are still sent.
+    void close(io::ConnId conn);
     void close_all();
-    /// The members or the leader changed: every client is told, by another HelloOk.
+    /// Sends the current membership and `leader` to every client, as another hello_accept frame.
     void broadcast_cluster_info(NodeId leader);
     size_t count() const { return conns_.size(); }
     size_t tail_count() const;
 
     Instant deadline() const override;
-    /// Clients that are about to be shut out, since they can't tell by themselves.
+    /// Adds an alarm for each recently seen client whose certificate expires soon.
     void add_alarms(std::vector<std::string>& alarms) const override;
+    /// Closes the connections whose handshake has timed out.
     void tick(Instant now);
 
 private:
@@ -83,9 +98,9 @@ private:
 
     Context& context_;
     std::map<io::ConnId, std::unique_ptr<ClientConn>> conns_;
-    /// By the certificate's name, or by connection.
+    /// Keyed by certificate name, or by connection for clients without a certificate.
     std::map<std::pair<std::string, io::ConnId>, ClientUsage> usage_;
-    /// The certificate that each has shown last, by its name.
+    /// The certificate that a client presented most recently.
     struct SeenCertificate {
         int64_t expiry_s;
         Instant seen_at;
@@ -93,7 +108,7 @@ private:
     bool is_remembered(const std::string& name, const SeenCertificate& certificate) const;
     std::map<std::string, SeenCertificate> certificates_;
     uint64_t response_bytes_ = 0;
-    std::deque<std::pair<Instant, io::ConnId>> handshake_deadlines_;  // in order of their deadlines
+    std::deque<std::pair<Instant, io::ConnId>> handshake_deadlines_;  // earliest first
 };
 
 }  // namespace raftd::daemon

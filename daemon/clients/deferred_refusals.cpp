@@ -32,7 +32,7 @@ bool DeferredRefusals::take_ready(Refusal& out) {
     bool is_leader = core.role() == raft::Role::leader;
     for (auto it = waiting_.begin(); it != waiting_.end();) {
         auto next = std::next(it);
-        // In another term the log may differ, even on the same member.
+        // The log may differ in a later term, even if this member is the leader again.
         if (!is_leader || core.term() != it->second.term) {
             on_read_failed(it->first);
         } else if (it->second.confirmed && it->second.refusal.depends_on <= commit_) {

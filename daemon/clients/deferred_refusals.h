@@ -1,7 +1,7 @@
-// Refusals that rest on the log (H8, H12): on an entry that may not be committed yet, or on the word of a
-// leader that may have been replaced. Each is sent only once the entry it rests on is committed and a round
-// that began after the request has confirmed the leadership (ReadIndex). If the leader steps down first,
-// nothing is known, and the answer is `retry`. Loop thread only.
+// Some append refusals depend on the contents of the log (H8, H12). They could be wrong if the relevant entry
+// is never committed or the leader has been deposed. Such a refusal is therefore sent only after the entry is
+// committed and a ReadIndex round that started after the request has confirmed leadership. If the leader
+// steps down first, the response is `retry`. Loop thread only.
 #pragma once
 
 #include <map>
@@ -13,24 +13,28 @@
 
 namespace raftd::daemon {
 
+/// Holds back append refusals until the log state that they depend on is committed and leadership is
+/// confirmed.
 class DeferredRefusals {
 public:
     DeferredRefusals(Context& context, Replica& replica) : context_(context), replica_(replica) {}
 
+    /// A response to a refused append, and the connection to send it on.
     struct Refusal {
         io::ConnId conn;
         proto::AppendResponseItem item;
-        Index depends_on;  // newest entry that it rests on
+        Index depends_on;  // the last entry that must be committed first
     };
-    static constexpr size_t kWaitingMax = 8192;  // of all clients together; beyond it: answer `retry`
-    /// Begins the round. Requires: leading.
+    static constexpr size_t kWaitingMax = 8192;  // for all clients; further appends get `retry`
+    /// Defers `refusal` and starts a ReadIndex round for it. Requires that this member is the leader.
     void add(const Refusal& refusal);
     size_t size() const { return waiting_.size(); }
     void on_read_confirmed(ReadId read);
     void on_read_failed(ReadId read);
     void on_committed(Index upto) { commit_ = upto; }
     void on_leadership_lost();
-    /// The next one that can be sent now; it says `retry` if it couldn't be confirmed.
+    /// Moves a refusal that is ready to be sent into `out`, or returns false if there is none. The code is
+    /// `retry` if the refusal could not be confirmed.
     bool take_ready(Refusal& out);
 
 private:

@@ -1,5 +1,6 @@
 #include "daemon/clients/fault_requests.h"
 
+#include "base/format.h"
 #include "proto/control.pb.h"
 
 namespace raftd::daemon {
@@ -46,12 +47,10 @@ void FaultRequests::handle_fault(const Requester& from, const pb::Request& reque
 Result<void> FaultRequests::execute(const pb::FaultRequest& request) {
     const std::string& self_name = context_.dir.identity.name;
     if (!context_.options.settings.debug.faults)
-        return error(Errc::denied,
-                     self_name + " takes no faults: its settings don't say that this is a test cluster",
-                     "for a test cluster: faults = true under [debug] in " + self_name +
-                         "/raftd.toml, then raftctl "
-                         "restart " +
-                         self_name);
+        return error(Errc::denied, fmt::format("fault injection is disabled on {}", self_name),
+                     fmt::format("on a test cluster, set faults = true under [debug] in {0}/raftd.toml, then "
+                                 "run raftctl restart {0}",
+                                 self_name));
     TRY(channels, channels_of(request));
     if (auto kind = kind_of(request.kind())) return inject(*kind, request, channels);
     switch (request.kind()) {
@@ -63,10 +62,10 @@ Result<void> FaultRequests::execute(const pb::FaultRequest& request) {
             break;
         case Request::CLEAR: peers_.faults().clear_all(context_.now); break;
         default:
-            return error(Errc::bad_input, self_name + " doesn't know that fault",
-                         "raftctl version on both sides");
+            return error(Errc::bad_input, self_name + " does not support this fault",
+                         "compare the output of raftctl version on both hosts");
     }
-    context_.log(LogLevel::info, "fault_over")("why", "asked to end it");
+    context_.log(LogLevel::info, "fault_over")("why", "cleared on request");
     peers_.on_faults_changed();
     return {};
 }
@@ -75,15 +74,16 @@ Result<void> FaultRequests::inject(FaultKind kind, const pb::FaultRequest& reque
                                    const Channels& channels) {
     Duration duration = capped_microseconds(request.for_ms() * 1000, kFaultDurationMax);
     if (request.for_ms() > 3'600'000 || duration < kFaultDurationMin)
-        return error(Errc::bad_input, "a fault lasts from 10ms to 1h", "--for 1m is the default");
+        return error(Errc::bad_input, "the fault duration must be between 10ms and 1h",
+                     "the default is --for 1m");
     Fault fault{.until = context_.now + duration,
                 .per_million = request.per_million(),
                 .delay = capped_microseconds(request.delay_us(), kFaultDelayMax)};
     bool is_random = kind == FaultKind::drop || kind == FaultKind::duplicate;
     if (is_random && (fault.per_million == 0 || fault.per_million > kOneMillion))
-        return error(Errc::bad_input, "the share of messages is above 0 and at most 100 percent", "");
+        return error(Errc::bad_input, "the percentage of messages must be above 0 and at most 100", "");
     if (kind == FaultKind::delay && (fault.delay.ns == 0 || fault.delay > kFaultDelayMax))
-        return error(Errc::bad_input, "a message is late by 1us to 1m", "");
+        return error(Errc::bad_input, "the delay must be between 1us and 1m", "");
     for (auto [peer, direction] : channels) peers_.faults().set(kind, peer, direction, fault, context_.now);
     for (const std::string& line : peers_.fault_lines())
         context_.log(LogLevel::warn, "fault")("what", line)("for_ms", request.for_ms());
@@ -91,21 +91,22 @@ Result<void> FaultRequests::inject(FaultKind kind, const pb::FaultRequest& reque
     return {};
 }
 
-/// Uses the message with which a leader hands over: what would keep a member from campaigning then (no vote,
-/// a slow disk) keeps it now.
+/// Starts an election by simulating a TimeoutNow message from the leader. As in a leadership transfer, a
+/// non-voter or a member with a slow disk does not campaign.
 Result<void> FaultRequests::campaign() {
     const raft::Core& core = replica_.core();
     const std::string& self_name = context_.dir.identity.name;
     if (core.role() == raft::Role::leader)
-        return error(Errc::conflict, self_name + " leads already", "ask a follower: raftctl status");
+        return error(Errc::conflict, self_name + " is already the leader",
+                     "choose a follower from raftctl status");
     if (core.leader() == NodeId{})
-        return error(Errc::unavailable, self_name + " follows nobody: it campaigns by itself, or waits to",
+        return error(Errc::unavailable, self_name + " has no leader and will start an election on its own",
                      "raftctl wait leader");
     Term before = core.term();
     replica_.step(context_.now, raft::ev::Message{core.leader(), raft::msg::TimeoutNow{before}, {}});
     if (core.term() == before)
         return error(Errc::unavailable,
-                     self_name + " can't campaign: it has no vote, or its disk is slow or full",
+                     self_name + " cannot start an election: it is not a voter, or its disk is slow or full",
                      "raftctl why");
     context_.log(LogLevel::warn, "fault")("what", "fault timeout")("term", raw(core.term()));
     return {};
@@ -120,10 +121,10 @@ Result<FaultRequests::Channels> FaultRequests::channels_of(const pb::FaultReques
             auto has_name = [&](const auto& item) { return item.second.name == name; };
             auto found = std::find_if(context_.members.begin(), context_.members.end(), has_name);
             if (found == context_.members.end())
-                return error(Errc::not_found, Reason::unknown_member, "no member is called `" + name + "`",
-                             "raftctl member list shows the names");
+                return error(Errc::not_found, Reason::unknown_member,
+                             fmt::format("unknown member `{}`", name), "raftctl member list shows the names");
             if (found->first == context_.dir.identity.id)
-                return error(Errc::bad_input, name + " has no link to itself", "name another member");
+                return error(Errc::bad_input, name + " has no link to itself", "specify another member");
             channels.emplace_back(found->first, direction);
         }
     }

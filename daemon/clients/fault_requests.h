@@ -1,5 +1,4 @@
-// Requests of `raftctl fault`: what they may ask of this member, and how its links are then. Loop thread
-// only.
+// The member's side of `raftctl fault`. Loop thread only.
 #pragma once
 
 #include "base/result.h"
@@ -15,15 +14,18 @@ class Request;
 
 namespace raftd::daemon {
 
+/// Injects, clears and lists faults on this member's peer links, and forces elections.
 class FaultRequests {
 public:
     FaultRequests(Context& context, Replica& replica, Peers& peers, Clients& clients)
         : context_(context), replica_(replica), peers_(peers), clients_(clients) {}
 
+    /// Executes a fault request and responds with the active faults. Responds with Errc::denied unless
+    /// `[debug] faults` is enabled.
     void handle_fault(const Requester& from, const pb::Request& request);
 
 private:
-    /// The ways that a request names; peer 0: all.
+    /// The link directions that a request applies to. Peer 0 stands for all peers.
     using Channels = std::vector<std::pair<NodeId, Direction>>;
 
     Result<void> execute(const pb::FaultRequest& request);

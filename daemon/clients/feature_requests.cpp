@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "base/features.h"
+#include "base/format.h"
 #include "proto/control.pb.h"
 
 namespace raftd::daemon {
@@ -23,7 +24,7 @@ uint32_t FeatureRequests::highest_level() const {
     return level;
 }
 
-/// The members that keep the cluster from `level`, with the reason of each: `n2 (older program, level 1)`.
+/// Lists the members that are not known to support `level`, for example `n2 (older version, level 1)`.
 std::string FeatureRequests::members_lacking(uint32_t level) const {
     std::string names;
     for (const auto& [id, info] : context_.members) {
@@ -31,9 +32,8 @@ std::string FeatureRequests::members_lacking(uint32_t level) const {
         std::optional<uint32_t> supported =
             is_self ? std::optional(feature_level_max()) : peers_.feature_level(id);
         if (supported && *supported >= level) continue;
-        names +=
-            (names.empty() ? "" : ", ") + info.name +
-            (supported ? " (older program, level " + std::to_string(*supported) + ")" : " (not connected)");
+        names += (names.empty() ? "" : ", ") + info.name +
+                 (supported ? fmt::format(" (older version, level {})", *supported) : " (not connected)");
     }
     return names;
 }
@@ -42,14 +42,14 @@ void FeatureRequests::handle_raise(const Requester& from, const pb::Request& req
     const uint32_t current = state_.feature_level();
     uint32_t level = request.raise_feature().to();
     if (level == 0) level = std::max(common_level(), current);
-    // Refused below, with the names of those who lack it.
+    // Only some members support a higher level. Try that level, so that the error below names the others.
     if (request.raise_feature().to() == 0 && level == current && highest_level() > current) ++level;
     if (level <= current) return send_features(from, false);
     if (std::string names = members_lacking(level); !names.empty())
         return send_error(clients_, from,
                           error(Errc::conflict,
-                                "feature level " + std::to_string(level) + " is not supported by " + names +
-                                    "; the level stays " + std::to_string(current),
+                                fmt::format("feature level {} is not supported by {}; the level stays {}",
+                                            level, names, current),
                                 "start or upgrade those members first; raftctl feature show lists them"));
     auto on_applied = [this](const Requester& to, const ApplyResult& effects) {
         send_features(to, effects.feature_level.has_value());  // another request may have come first

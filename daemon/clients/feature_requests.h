@@ -1,5 +1,5 @@
-// Requests about the cluster's feature level: show it, raise it. A level is raised by an entry, and only when
-// every member is connected and supports it; it is used once it is applied (H17). Loop thread only.
+// The cluster's feature level is raised by a log entry, and only when every member is connected and supports
+// the new level. The level takes effect when the entry is applied (H17). Loop thread only.
 #pragma once
 
 #include <string>
@@ -9,6 +9,7 @@
 
 namespace raftd::daemon {
 
+/// Handles the requests that show and raise the cluster's feature level.
 class FeatureRequests {
 public:
     FeatureRequests(Context& context, const Replica& replica, const State& state, Peers& peers,
@@ -20,7 +21,10 @@ public:
           clients_(clients),
           pending_(pending) {}
 
+    /// Responds with the current feature level and the highest level that each member supports.
     void handle_show(const Requester& from, const pb::Request& request);
+    /// Raises the feature level to the requested level or, if that is 0, to the highest level that all
+    /// members support. Responds with Errc::conflict if a member is disconnected or too old.
     void handle_raise(const Requester& from, const pb::Request& request);
 
 private:

@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <set>
 
+#include "base/format.h"
 #include "conf/units.h"
 #include "proto/control.pb.h"
 #include "raft/quorum.h"
@@ -12,21 +13,19 @@ namespace {
 
 constexpr uint64_t kIdGapMax = 1000;
 
-const char* const kRetryHint = "raftctl member list shows the members as they are; try again";
-
-std::string text_of(NodeId id) { return std::to_string(raw(id)); }
+const char* const kRetryHint = "raftctl member list shows the current members; try again";
 
 Error error_of(raft::ChangeRefusal refusal) {
     using raft::ChangeRefusal;
     switch (refusal) {
         case ChangeRefusal::not_leader:
-            return error(Errc::unavailable, "this member doesn't lead", kRetryHint);
+            return error(Errc::unavailable, "this member is not the leader", kRetryHint);
         case ChangeRefusal::no_commit_in_term:
-            return error(Errc::unavailable, "the leader is new and has nothing committed yet", kRetryHint);
+            return error(Errc::unavailable, "the new leader has not committed an entry yet", kRetryHint);
         case ChangeRefusal::in_progress:
             return error(Errc::conflict, Reason::change_in_progress,
-                         "another change of the members is under way",
-                         "raftctl wait members-stable, then try again");
+                         "another membership change is in progress",
+                         "run raftctl wait members-stable, then try again");
         case ChangeRefusal::would_lose_quorum:
             return error(
                 Errc::conflict, Reason::would_lose_quorum,
@@ -36,17 +35,18 @@ Error error_of(raft::ChangeRefusal refusal) {
             return error(Errc::conflict, "appends would depend on a member that cannot accept them",
                          "raftctl why shows the cause; correct it and try again");
         case ChangeRefusal::not_caught_up:
-            return error(Errc::unavailable, "a member that is to vote isn't caught up yet",
-                         "add it as a learner first; it becomes a voter by itself once it has caught up");
+            return error(Errc::unavailable, "a new voter has not caught up yet",
+                         "add it as a learner first; it becomes a voter automatically once it has caught up");
         case ChangeRefusal::id_reused:
             return error(Errc::conflict, Reason::member_id_reused,
-                         "an id that a former member had can't be given again",
-                         "raftctl member add takes the next free id by itself");
+                         "the id of a former member cannot be reused",
+                         "raftctl member add picks the next free id automatically");
         case ChangeRefusal::too_many_members:
-            return error(Errc::bad_input, "more members than a cluster may have (9 voters, 16 in all)");
+            return error(Errc::bad_input,
+                         "too many members: a cluster can have at most 9 voters and 16 members");
         case ChangeRefusal::malformed:
-            return error(Errc::bad_input, "no voter would be left, or a member is there twice",
-                         "raftctl stop && raftctl destroy removes a whole cluster");
+            return error(Errc::bad_input, "the new membership has no voters or lists a member twice",
+                         "to remove the entire cluster, run raftctl stop && raftctl destroy");
     }
     return error(Errc::failed, "refused");
 }
@@ -74,16 +74,16 @@ void encode_member(const MemberInfo& info, const Member& member, pb::MemberInfo&
     to.mutable_incarnation()->set_low(info.incarnation.low);
 }
 
-/// What is wrong with one member of a target, whatever the others are.
+/// Validates the id, name and addresses of one requested member.
 std::optional<Error> validate_member(const MemberInfo& info) {
-    std::string label = info.name.empty() ? "member " + text_of(info.id) : info.name;
-    if (info.id == NodeId{}) return error(Errc::bad_input, label + ": an id is missing");
+    std::string label = info.name.empty() ? fmt::format("member {}", info.id) : info.name;
+    if (info.id == NodeId{}) return error(Errc::bad_input, label + ": the id is missing");
     if (!conf::is_valid_name(info.name))
-        return error(Errc::bad_input, "`" + info.name + "` can't be a member's name",
-                     "letters, digits, - and _, at most 63, beginning with a letter");
+        return error(Errc::bad_input, fmt::format("invalid member name `{}`", info.name),
+                     "use up to 63 letters, digits, - and _, starting with a letter");
     for (const std::string* address : {&info.peer, &info.client})
         if (!conf::parse_host_port(*address))
-            return error(Errc::bad_input, label + ": `" + *address + "` is not HOST:PORT");
+            return error(Errc::bad_input, fmt::format("{}: `{}` is not HOST:PORT", label, *address));
     return std::nullopt;
 }
 
@@ -114,7 +114,7 @@ void MemberRequests::handle_genesis(const Requester& from, const pb::Request&) {
     send_response(clients_, from, response);
 }
 
-// Above every id that was ever used, not only above those of the present members.
+// Ids are never reused, so former members count too.
 NodeId MemberRequests::next_id() const { return replica_.core().max_member_id() + 1; }
 
 void MemberRequests::fill(pb::MemberList& list) const {
@@ -128,7 +128,7 @@ void MemberRequests::fill(pb::MemberList& list) const {
     for (const Member& member : target)
         encode_member(active.infos.at(member.id), member, *list.add_members());
     for (const Member& member : active.membership.current) {
-        auto stays = [&](const Member& id_reused) { return id_reused.id == member.id; };
+        auto stays = [&](const Member& other) { return other.id == member.id; };
         if (joint && std::none_of(target.begin(), target.end(), stays)) list.add_leaving(raw(member.id));
     }
     list.set_next_id(raw(next_id()));
@@ -154,7 +154,8 @@ void MemberRequests::handle_change(const Requester& from, const pb::Request& req
     pending_ = std::move(pending);
 }
 
-/// Reads the target members. A present member keeps its incarnation; names and addresses are unique.
+/// Parses the target membership into `pending`. Existing members must keep their incarnations, and names and
+/// addresses must be unique.
 std::optional<Error> MemberRequests::parse_target(const pb::ChangeMembers& params,
                                                   PendingChange& pending) const {
     const MemberInfos& current = replica_.config_history().active().infos;
@@ -168,28 +169,30 @@ std::optional<Error> MemberRequests::parse_target(const pb::ChangeMembers& param
                         .learner = !from.voter(),
                         .priority = static_cast<uint8_t>(from.priority())};
         if (auto err = validate_member(info)) return err;
-        if (from.priority() > 255) return error(Errc::bad_input, info.name + ": a priority is 0 to 255");
+        if (from.priority() > 255)
+            return error(Errc::bad_input, info.name + ": the priority must be between 0 and 255");
         // A learner may have the name and the addresses of a voter that it is to replace. One that is
         // promoted automatically would become a second voter of that name.
         const bool votes = !info.learner || from.promote();
         for (const std::string& text : {info.name, info.peer, info.client})
             if (!seen.insert((votes ? "voter " : "learner ") + text).second)
-                return error(Errc::bad_input, "`" + text + "` is given twice among the wanted members");
+                return error(Errc::bad_input,
+                             fmt::format("`{}` appears twice in the requested membership", text));
         auto before = current.find(info.id);
         if (before != current.end()) {
             bool id_reused =
                 info.incarnation != Incarnation{} && info.incarnation != before->second.incarnation;
             if (id_reused)
-                return error(Errc::conflict,
-                             info.name + " is another data directory than the member of that id",
-                             "a lost disk is replaced by a new member: raftctl member replace " + info.name);
+                return error(
+                    Errc::conflict,
+                    info.name + " has a different data directory than the existing member with that id",
+                    "to replace a lost disk, run raftctl member replace " + info.name);
             info.incarnation = before->second.incarnation;
         } else if (info.id < next_id()) {
             return error_of(raft::ChangeRefusal::id_reused);
-        } else if (raw(info.id) >
-                   raw(next_id()) + kIdGapMax) {  // ids are never used again: they would run out
-            return error(Errc::bad_input, info.name + ": the id " + text_of(info.id) + " is too far above " +
-                                              text_of(next_id()) + ", the next free one");
+        } else if (raw(info.id) > raw(next_id()) + kIdGapMax) {  // large gaps could exhaust the ids
+            return error(Errc::bad_input, fmt::format("{}: id {} is too far above the next free id, {}",
+                                                      info.name, info.id, next_id()));
         }
         pending.target.current.push_back(
             {info.id, info.learner, from.promote() && info.learner, info.priority});
@@ -198,11 +201,11 @@ std::optional<Error> MemberRequests::parse_target(const pb::ChangeMembers& param
     std::sort(pending.target.current.begin(), pending.target.current.end(),
               [](const Member& a, const Member& b) { return a.id < b.id; });
     if (pending.infos.size() != pending.target.current.size())
-        return error(Errc::bad_input, "an id is given twice among the wanted members");
+        return error(Errc::bad_input, "an id appears twice in the requested membership");
     return check_member_limit(pending.infos);
 }
 
-/// Names are counted, not ids: while a member is being replaced there are two of its name.
+/// Enforces --max-members. Counts names rather than ids, because a member and its replacement share a name.
 std::optional<Error> MemberRequests::check_member_limit(const MemberInfos& target) const {
     const uint32_t max = context_.dir.genesis.max_members;
     auto names_of = [](const MemberInfos& infos) {
@@ -213,12 +216,10 @@ std::optional<Error> MemberRequests::check_member_limit(const MemberInfos& targe
     size_t names = names_of(target);
     if (max == 0 || names <= max || names <= names_of(replica_.config_history().active().infos))
         return std::nullopt;
-    return error(Errc::conflict,
-                 std::to_string(names) +
-                     " members are more than this cluster may have: it was made with "
-                     "--max-members " +
-                     std::to_string(max),
-                 "raftctl member remove makes room for another one");
+    return error(
+        Errc::conflict,
+        fmt::format("cannot have {} members: the cluster was created with --max-members {}", names, max),
+        "remove a member first with raftctl member remove");
 }
 
 /// Classifies the current members by their connections and their latest responses.
@@ -251,7 +252,7 @@ std::string MemberRequests::name_of(const PendingChange& pending, NodeId id) con
     return it != pending.infos.end() ? it->second.name : context_.name_of(id);
 }
 
-/// Adds the known problems of `suspects` to the message of `why`. If there are any, the hint names the first
+/// Adds the known problems of `suspects` to the message of `err`. If there are any, the hint names the first
 /// impaired member.
 Error MemberRequests::explain(Error err, const PendingChange& pending, const MemberHealth& health,
                               const std::vector<NodeId>& suspects) const {
@@ -263,9 +264,10 @@ Error MemberRequests::explain(Error err, const PendingChange& pending, const Mem
         if (first.empty()) first = name_of(pending, id);
     }
     if (!first.empty())
-        err.hint = "start or repair " + first +
-                   " (raftctl why shows how) and try again; if it is lost, run raftctl member replace " +
-                   first;
+        err.hint = fmt::format(
+            "start or repair {0} (raftctl why shows how) and try again; if it is lost, run raftctl member "
+            "replace {0}",
+            first);
     return err;
 }
 
@@ -302,17 +304,17 @@ std::optional<MemberRequests::Blocker> MemberRequests::find_blocker(const Pendin
     if (refusal)
         return Blocker{explain(error_of(*refusal), pending, health, raft::voters_of(pending.target)), true};
     if (pending.expected_index != replica_.config_history().active().index)
-        return Blocker{
-            error(Errc::conflict,
-                  "the members changed meanwhile: configuration " +
-                      std::to_string(raw(pending.expected_index)) + " was expected, " +
-                      std::to_string(raw(replica_.config_history().active().index)) + " is in force",
-                  kRetryHint),
-            false};
+        return Blocker{error(Errc::conflict,
+                             fmt::format("the membership changed concurrently: expected configuration {}, "
+                                         "but the current one is {}",
+                                         pending.expected_index, replica_.config_history().active().index),
+                             kRetryHint),
+                       false};
     return std::nullopt;
 }
 
-/// An objection that may pass gets one election timeout to do so: a live member is heard within it.
+/// Starts the change unless it is blocked. A transient blocker is rechecked for one election timeout, which
+/// is long enough for every live member to respond.
 void MemberRequests::try_to_begin(PendingChange pending) {
     auto blocker = find_blocker(pending);
     if (!blocker) return begin(std::move(pending));
@@ -334,18 +336,18 @@ void MemberRequests::begin_turn() {
 }
 
 void MemberRequests::on_probe_result(const Peers::ProbeResult& probe) {
-    // A probe for an earlier change, since refused, says nothing about this one.
+    // Ignore probes that belong to an earlier, refused change.
     if (!pending_ || pending_->probes.erase(probe.number) == 0) return;
     auto found = pending_->infos.find(probe.id);
     if (!probe.incarnation && pending_->dry_run) pending_->absent.insert(probe.id);
     if (!probe.incarnation && !pending_->dry_run) {
         PendingChange failed = std::move(*pending_);
         pending_.reset();
-        const auto& [what, hint] = probe.failure;
+        const auto& [reason, hint] = probe.failure;
         return refuse(failed.from,
                       error(Errc::unreachable,
-                            found->second.name + " at " + found->second.peer + ": " + what +
-                                "; the members were not changed",
+                            fmt::format("{} at {}: {}; the membership was not changed", found->second.name,
+                                        found->second.peer, reason),
                             hint.empty() ? "start the new member there first, and check the address" : hint));
     }
     if (probe.incarnation) found->second.incarnation = *probe.incarnation;
@@ -356,8 +358,8 @@ void MemberRequests::on_probe_result(const Peers::ProbeResult& probe) {
     try_to_begin(std::move(ready));
 }
 
-/// Answers with the steps that the change would take, and what each needs and survives. The last one may be
-/// one that can't be taken.
+/// Responds to a dry run with the steps of the change, including the quorum and fault tolerance of each. If
+/// the change would be refused, the last step is the step that fails.
 void MemberRequests::send_plan(const PendingChange& pending) {
     MemberHealth health = assess_members();
     const ClusterConfig& active = replica_.config_history().active();
@@ -382,7 +384,7 @@ void MemberRequests::send_plan(const PendingChange& pending) {
         to.set_members(names(step.after.current) +
                        (step.after.is_joint() ? " -> " + names(step.after.incoming) : std::string()));
         for (const auto& voter_set : step.voter_sets)
-            to.add_needs(std::to_string(voter_set.majority) + " of " + std::to_string(voter_set.voters));
+            to.add_needs(fmt::format("{} of {}", voter_set.majority, voter_set.voters));
     }
     if (planned.rejection) {
         proto_plan.set_refused(
@@ -442,7 +444,8 @@ Error MemberRequests::explain_failed_check(const PendingChange& pending) const {
 void MemberRequests::handle_transfer(const Requester& from, const pb::Request& request) {
     const NodeId to{request.transfer_leader().to()};
     if (!context_.members.contains(to) || context_.members.at(to).learner)
-        return refuse(from, error(Errc::bad_input, "member " + text_of(to) + " is no voter of this cluster"));
+        return refuse(from,
+                      error(Errc::bad_input, fmt::format("member {} is not a voter in this cluster", to)));
     if (to != context_.dir.identity.id) replica_.step(context_.now, raft::ev::TransferLeadership{to});
     pb::Response response;
     response.mutable_transfer_started();

@@ -1,5 +1,5 @@
-// Requests about members: list, change, hand leadership over. A change names the target members. A new one is
-// first asked for its identity at its address, so that a dead or wrong one costs nothing. Loop thread only.
+// Membership requests. A change specifies the complete target membership. Each new member is first probed for
+// its identity, so that a wrong address or a stopped member leaves the cluster unchanged. Loop thread only.
 #pragma once
 
 #include <map>
@@ -21,20 +21,27 @@ class Request;
 
 namespace raftd::daemon {
 
+/// Handles the requests that list the members, change the membership and transfer leadership.
 class MemberRequests final : public Component {
 public:
     MemberRequests(Context& context, Replica& replica, Peers& peers, Clients& clients,
                    const DiskMonitor& disk);
 
+    /// Responds with the active membership and, if still known, the membership at the requested earlier
+    /// index.
     void handle_list(const Requester& from, const pb::Request& request);
+    /// Responds with the cluster's encoded genesis manifest.
     void handle_genesis(const Requester& from, const pb::Request& request);
+    /// Validates and starts a membership change, or responds with its plan if the request is a dry run. Only
+    /// one change can be pending at a time.
     void handle_change(const Requester& from, const pb::Request& request);
+    /// Starts a leadership transfer to the requested voter and responds without waiting for the result.
     void handle_transfer(const Requester& from, const pb::Request& request);
-    /// Takes the probes that have ended, and looks again at a change that waits: once a turn.
+    /// Processes finished probes and retries a blocked change.
     void begin_turn() override;
     /// Responds to the pending change once the core has appended its first configuration or dropped it.
     void end_turn() override;
-    /// The latest time for the next turn.
+    /// Returns the time at which a blocked change is refused, or kNever if no change is blocked.
     Instant deadline() const override { return pending_ ? pending_->expires_at : kNever; }
 
 private:
@@ -43,14 +50,14 @@ private:
         Index expected_index{};
         Configuration target;
         MemberInfos infos;
-        std::set<uint64_t> probes;  // numbers of those under way
+        std::set<uint64_t> probes;  // probes in flight
         bool dry_run = false;
-        std::set<NodeId> absent;  // of a dry run: new, and not at their addresses
+        std::set<NodeId> absent;  // dry run only: new members whose probe failed
         Instant expires_at = kNever;
         std::optional<EntryId> first_entry;  // the next entry at the time when the core received the change
     };
-    /// `passing`: it may pass by itself. A link that comes back is silent for a moment, and a new leader
-    /// hasn't heard from any member yet.
+    /// The reason why a change cannot start. A transient blocker may clear on its own, for example when a
+    /// link has just reconnected or a new leader has not heard from its followers yet.
     struct Blocker {
         Error cause;
         bool is_transient;
@@ -59,8 +66,8 @@ private:
     /// The leader's knowledge of which members can write.
     struct MemberHealth {
         PlanInputs inputs;
-        std::map<NodeId, std::string>
-            problems;  // for each impaired member, a phrase such as "is shutting down"
+        /// For each impaired member, a phrase such as "is shutting down".
+        std::map<NodeId, std::string> problems;
     };
 
     MemberHealth assess_members() const;
@@ -85,8 +92,8 @@ private:
     Peers& peers_;
     Clients& clients_;
     const DiskMonitor& disk_;
-    std::optional<PendingChange>
-        pending_;  // waits for probes, for an objection to pass, or for the write check
+    /// The change that is waiting for probes, a transient blocker or the write check.
+    std::optional<PendingChange> pending_;
 };
 
 }  // namespace raftd::daemon

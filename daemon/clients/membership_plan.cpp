@@ -26,7 +26,7 @@ PlanStep make_step(PlanStep::Kind kind, Configuration after, const std::set<Node
     return step;
 }
 
-/// The present members, and each new one of the target as a learner. A present learner stays what it is.
+/// Returns the members of `from` unchanged, plus the new members of `to` as learners.
 std::vector<Member> with_learners(const Configuration& from, const Configuration& to) {
     std::vector<Member> members = from.current;
     for (Member member : to.current) {
@@ -39,7 +39,7 @@ std::vector<Member> with_learners(const Configuration& from, const Configuration
     return members;
 }
 
-/// Returns the voters that `step` adds to `before` and that are not in `able`.
+/// Returns the voters that `step` adds to `before` and that are not in `available`.
 std::vector<NodeId> unavailable_new_voters(const PlanStep& step, const Configuration& before,
                                            const std::set<NodeId>& available) {
     std::vector<NodeId> unavailable;
@@ -65,10 +65,10 @@ std::optional<Plan::Rejection> validate_target(const Configuration& from, const 
     return std::nullopt;
 }
 
-/// Why the step can't be taken, as things are.
+/// Returns the reason why `step` would be refused with the members' current health, if any.
 std::optional<Plan::Rejection> check_step(const PlanStep& step, size_t number, const Configuration& before,
                                           const PlanInputs& inputs) {
-    // A voter that never catches up would hold up every decision.
+    // A new voter that never catches up would block the change.
     if (auto absent = unavailable_new_voters(step, before, inputs.up); !absent.empty())
         return Plan::Rejection{number, raft::ChangeRefusal::not_caught_up, absent};
     for (const Configuration* members : {&before, &step.after}) {
@@ -145,7 +145,7 @@ std::vector<std::vector<NodeId>> maximal_failure_sets(const Configuration& membe
     std::vector<std::vector<NodeId>> maximal;
     for (uint32_t mask = 0; mask < (1u << voters.size()); ++mask) {
         if (!survives(members, chosen(mask))) continue;
-        bool can_lose_more = false;  // whether one more could be lost
+        bool can_lose_more = false;
         for (size_t at = 0; at < voters.size() && !can_lose_more; ++at)
             can_lose_more = (mask >> at & 1) == 0 && survives(members, chosen(mask | 1u << at));
         if (!can_lose_more) maximal.push_back(chosen(mask));

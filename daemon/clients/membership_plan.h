@@ -1,5 +1,5 @@
-// What a change of members goes through, worked out before anything is done: the configurations one after the
-// other, what each needs for a decision, and which failures it survives. Pure.
+// Plans a membership change without executing it: the sequence of configurations, and the quorum and fault
+// tolerance of each. All functions are pure.
 #pragma once
 
 #include <cstdint>
@@ -13,52 +13,55 @@
 
 namespace raftd::daemon {
 
+/// One configuration entry that a membership change appends to the log.
 struct PlanStep {
     enum class Kind : uint8_t {
-        add_learners,  // new members receive the log first, and don't count yet
-        joint,         // C_old,new: both halves decide
+        add_learners,  // new members catch up without voting
+        joint,         // C_old,new: needs a majority of both voter sets
         leave_joint,   // C_new
-        settle,        // the voters stay as they are: one entry
+        settle,        // the only step if the voters do not change
     } kind;
-    Configuration after;  // in force once the step is done
+    Configuration after;  // the configuration that this step activates
     struct VoterSet {
         size_t voters, majority;
     };
     std::vector<VoterSet> voter_sets;  // one, or two while joint
-    size_t tolerated_failures;  // how many more voters may fail, whichever they are, before appends stop
+    size_t tolerated_failures;         // further voter failures that appends are certain to survive
 };
 
+/// The steps of a membership change and, if the change would be refused, the reason.
 struct Plan {
-    std::vector<PlanStep> steps;  // none: nothing is to be done
+    std::vector<PlanStep> steps;  // empty if nothing changes or the target is invalid
     struct Rejection {
-        size_t step;  // from 0; of `steps`, which ends with it
+        size_t step;  // zero-based index of the failing step, which is the last in `steps`
         raft::ChangeRefusal reason;
-        std::vector<NodeId> missing;  // the voters that are absent, or the ids that are wrong
+        std::vector<NodeId> missing;  // the unavailable voters, or the reused ids
     };
     std::optional<Rejection> rejection;
 };
 
-/// What is known of the members now.
+/// The member health and the limits that a plan is based on.
 struct PlanInputs {
     std::set<NodeId> up;     // members that respond and can write to their logs, including the leader
     std::set<NodeId> full;   // members in `up` that have too little disk space for clients' appends
-    NodeId ids_used_upto{};  // raft::Core::ids_used_upto()
+    NodeId ids_used_upto{};  // raft::Core::max_member_id()
     size_t voters_max = 9, members_max = 16;
 };
 
-/// From the configuration in force to the members wanted. Neither may be joint: a change that is under way
-/// has to end first (Refusal::in_progress, malformed).
+/// Returns the steps that lead from the active configuration `from` to the target `to`. The plan is rejected
+/// with ChangeRefusal::in_progress if `from` is joint, and with ChangeRefusal::malformed if `to` is joint.
 Plan plan_change(const Configuration& from, const Configuration& to, const PlanInputs& inputs);
 
-/// Returns the voters that are not in `able`, from the first half of `members` that has no majority in
-/// `able`. Returns an empty vector if each half has such a majority.
+/// Finds the first voter set of `members` that has no majority in `available` and returns its unavailable
+/// voters. Returns an empty vector if each voter set has such a majority.
 std::vector<NodeId> missing_voters(const Configuration& members, const std::set<NodeId>& available);
 /// Returns the members that can accept clients' appends.
 std::set<NodeId> accepting_members(const PlanInputs& inputs);
 
-/// Whether the rest can still decide when these are lost.
+/// Returns true if `members` still has a quorum without the members in `lost`.
 bool survives(const Configuration& members, std::span<const NodeId> lost);
-/// The largest sets of voters that may be lost together, each in order of id.
+/// Returns every maximal set of voters that can fail together without a loss of quorum. Each set is sorted by
+/// id.
 std::vector<std::vector<NodeId>> maximal_failure_sets(const Configuration& members);
 
 }  // namespace raftd::daemon

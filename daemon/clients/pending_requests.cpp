@@ -1,5 +1,6 @@
 #include "daemon/clients/pending_requests.h"
 
+#include "base/format.h"
 #include "daemon/log/disk_monitor.h"
 #include "proto/control.pb.h"
 
@@ -7,8 +8,8 @@ namespace raftd::daemon {
 namespace {
 
 constexpr size_t kChangesMax = 8192;
-/// The limit of all large changes that aren't applied yet: uploads share the log with appends, and have to
-/// wait before appends do.
+/// Limits the total size of unapplied large changes. Checkpoint uploads share the log with appends and must
+/// be throttled first.
 constexpr uint64_t kChangeBytesMax = 4u << 20, kSmallChangeBytes = 4096;
 constexpr uint64_t kResponseBytesPerTurn = 1u << 20;
 constexpr size_t kSubjectsMax = 4096;
@@ -17,8 +18,9 @@ constexpr size_t kSubjectsMax = 4096;
 
 bool PendingRequests::check_accepting(const Requester& from) {
     if (!context_.stopping && replica_.core().accepts_proposals()) return true;
-    send_error(clients_, from,
-               error(Errc::unavailable, context_.dir.identity.name + " takes no requests for the moment"));
+    send_error(
+        clients_, from,
+        error(Errc::unavailable, context_.dir.identity.name + " is temporarily not accepting requests"));
     return false;
 }
 
@@ -27,19 +29,18 @@ std::optional<Error> PendingRequests::check_capacity(const Requester& from,
     const pb::Request& request = command.request();
     const uint64_t bytes = command.ByteSizeLong();
     if (bytes > kSmallChangeBytes && !request.has_put_checkpoint())
-        return error(Errc::bad_input,
-                     "the request is longer than " + std::to_string(kSmallChangeBytes) + " bytes");
-    // Requests that free space are taken even when there is little of it.
+        return error(Errc::bad_input, fmt::format("the request is longer than {} bytes", kSmallChangeBytes));
+    // Requests that can free disk space are accepted even when the disk is almost full.
     const bool frees_space =
         request.has_trim() || request.has_change_retention() || request.has_change_cursor();
     if (!frees_space && append_capacity(context_, wal_) == 0)
         return error(Errc::unavailable,
                      context_.dir.identity.name + (context_.world.disk.has_free_inodes()
                                                        ? " has too little disk space left"
-                                                       : " can't make another file: no inode is left"));
+                                                       : " cannot create files: no free inodes"));
     const bool large = bytes > kSmallChangeBytes && bytes_ != 0 && bytes_ + bytes > kChangeBytesMax;
     if (large || !has_capacity({0, changes_.size(), kChangesMax}, clients_.find(from.conn)->can_administer()))
-        return error(Errc::unavailable, "busy: too much of this is under way");
+        return error(Errc::unavailable, "busy: too many requests are in progress");
     return std::nullopt;
 }
 
@@ -48,7 +49,7 @@ std::optional<EntryHeader> PendingRequests::propose(
     std::function<void(const Requester&, const ApplyResult&)> callback) {
     if (!check_accepting(from)) return std::nullopt;
     if (auto err = check_capacity(from, command)) {
-        send_error(clients_, from, *err, context_.dir.identity.id);  // no other member would take it
+        send_error(clients_, from, *err, context_.dir.identity.id);  // do not redirect the client
         return std::nullopt;
     }
     const EntryHeader entry = replica_.propose(context_, command);
@@ -105,12 +106,12 @@ void PendingRequests::on_read_confirmed(ReadId read, Index index) {
 
 void PendingRequests::on_read_failed(ReadId read) {
     if (auto node = queries_.extract(read))
-        send_error(clients_, node.mapped().from, error(Errc::unavailable, "the leader changes"));
+        send_error(clients_, node.mapped().from, error(Errc::unavailable, "the leader is changing"));
 }
 
 void PendingRequests::on_applied(const EntryHeader& header, const ApplyResult& effects) {
     const Index index{header.index};
-    while (!changes_.empty() && changes_.front().index < index) {  // an installed snapshot passed over it
+    while (!changes_.empty() && changes_.front().index < index) {  // skipped by an installed snapshot
         refuse_unknown(changes_.front());
         changes_.pop_front();
     }
@@ -132,17 +133,18 @@ void PendingRequests::on_leadership_lost(Index index) {
 void PendingRequests::refuse_unknown(const PendingChange& change) {
     bytes_ -= change.bytes;
     send_error(clients_, change.from,
-               error(Errc::unknown, "another member leads now: whether this was carried out isn't known"));
+               error(Errc::unknown, "the leader changed; the request may or may not have been applied"));
 }
 
-/// A list of all cursors takes more than a megabyte, and any client that may read can ask for it. So only a
-/// few answers are made per turn, and a leader still gets to its heartbeats.
+// A list of all cursors can exceed a megabyte, and any client with the read permission can request it. Limit
+// the response bytes per turn, so that the leader still sends its heartbeats on time.
 void PendingRequests::end_turn() {
     const uint64_t upto = clients_.response_bytes() + kResponseBytesPerTurn;
     while (!ready_.empty() && clients_.response_bytes() < upto) {
         const PendingQuery query = std::move(ready_.front());
         ready_.pop_front();
-        // Only what is sent counts: without this check, the lists for closed connections would take for ever.
+        // Only bytes that are sent count toward the limit, so queries from closed connections must be
+        // skipped.
         if (clients_.owns(query.from.conn)) query.callback(query.from, query.upto);
     }
 }

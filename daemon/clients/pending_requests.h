@@ -1,6 +1,6 @@
-// Control requests whose answer needs the log. A change is an entry, and is answered once that is applied; a
-// question is a linearizable read, and is answered once all is applied that was committed when it came. Only
-// the leader takes them. Loop thread only.
+// Control requests that go through Raft. A change becomes a log entry and completes when that entry is
+// applied. A query is a linearizable read and completes when all entries committed before its arrival are
+// applied. Only the leader accepts these requests. Loop thread only.
 #pragma once
 
 #include <deque>
@@ -14,6 +14,7 @@
 
 namespace raftd::daemon {
 
+/// Tracks control requests that are waiting for their log entry to be applied or for a linearizable read.
 class PendingRequests final : public Component, public LogListener {
 public:
     PendingRequests(Context& context, Replica& replica, const wal::Wal& wal, const State& state,
@@ -26,24 +27,27 @@ public:
           state_(state),
           clients_(clients) {}
 
-    /// Puts a command into the log; `then` is called once it is applied, and answers. Nothing: there is no
-    /// room, and the client was told.
+    /// Proposes `command` and returns the header of its entry. Once the entry is applied, `callback` is
+    /// called and must send the response. If leadership is lost first, the client gets Errc::unknown instead.
+    ///
+    /// If the command cannot be accepted, sends an error to the client and returns std::nullopt.
     std::optional<EntryHeader> propose(const Requester& from, const pb::Command& command,
                                        std::function<void(const Requester&, const ApplyResult&)> callback);
     /// Checks the precondition of a request that is about to change `subject`. If the precondition is valid
     /// or absent, invalidates all preconditions for `subject` and returns true. Otherwise refuses the request
     /// with a new precondition and returns false.
     bool check_precondition(const Requester& from, const pb::Request& request, const std::string& subject);
-    /// `then` is called once the state has everything up to the entry it names, and answers.
+    /// Starts a linearizable read. Once the read index is applied, `callback` is called with that index and
+    /// must send the response. If the read fails, the client gets Errc::unavailable instead.
     void read(const Requester& from, std::function<void(const Requester&, Index)> callback);
-    /// Changes in the log that aren't applied yet.
+    /// Returns the number of proposed changes that have not been applied yet.
     size_t change_count() const { return changes_.size(); }
 
     void on_applied(const EntryHeader& header, const ApplyResult& effects) override;
     void on_leadership_lost(Index index) override;
     void on_read_confirmed(ReadId read, Index index) override;
     void on_read_failed(ReadId read) override;
-    /// Answers questions, as many as a turn may take.
+    /// Completes ready queries, up to a per-turn limit on response bytes.
     void end_turn() override;
     Instant deadline() const override { return ready_.empty() ? kNever : context_.now; }
 
@@ -72,10 +76,10 @@ private:
     const wal::Wal& wal_;
     const State& state_;
     Clients& clients_;
-    std::deque<PendingChange> changes_;  // in order of index
-    uint64_t bytes_ = 0;                 // of their entries
+    std::deque<PendingChange> changes_;  // sorted by index
+    uint64_t bytes_ = 0;                 // total body size of changes_
     std::map<ReadId, PendingQuery> queries_;
-    std::multimap<Index, PendingQuery> confirmed_;  // wait until this much is applied
+    std::multimap<Index, PendingQuery> confirmed_;  // by the read index that must be applied
     std::deque<PendingQuery> ready_;
     // Preconditions need no replication, because none is valid beyond its term.
     Term precondition_term_{};

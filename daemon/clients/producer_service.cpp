@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "base/format.h"
 #include "proto/control.pb.h"
 
 namespace raftd::daemon {
@@ -29,7 +30,7 @@ bool ProducerService::catch_up() {
     if (state_.applied() > table_.last_index()) table_.on_applied(state_.applied());
     const LogBuffer& buffer = replica_.buffer();
     std::vector<Slice> entry;
-    // What the buffer no longer has is committed, and will be applied in a moment.
+    // Entries that have left the buffer are committed and will be applied shortly.
     while (table_.last_index() < buffer.last() && buffer.contains(table_.last_index() + 1)) {
         Index next = table_.last_index() + 1;
         EntryHeader header = buffer.header(next);
@@ -44,10 +45,10 @@ bool ProducerService::catch_up() {
     return table_.last_index() == buffer.last();
 }
 
-/// Whether a change can be looked at; answers it if not.
+/// Returns true if the projected table is up to date. Otherwise refuses the request and returns false.
 bool ProducerService::check_ready(const Requester& from) {
     if (catch_up()) return true;
-    refuse(from, Errc::unavailable, context_.dir.identity.name + " takes no requests for the moment");
+    refuse(from, Errc::unavailable, context_.dir.identity.name + " is temporarily not accepting requests");
     return false;
 }
 
@@ -56,11 +57,11 @@ void ProducerService::handle_open(const Requester& from, const pb::Request& requ
     if (!check_ready(from)) return;
     if (params.name().size() > kProducerNameBytesMax)
         return refuse(from, Errc::bad_input,
-                      "a producer's name has at most " + std::to_string(kProducerNameBytesMax) + " bytes");
+                      fmt::format("a producer name must be at most {} bytes long", kProducerNameBytesMax));
     if (params.id() == 0 && params.epoch() != 0)
-        return refuse(from, Errc::bad_input, "an epoch goes with the producer's id");
+        return refuse(from, Errc::bad_input, "an epoch requires a producer id");
     if (params.epoch() != 0) {
-        // Sequence 0 is never fresh: this asks for the epoch alone.
+        // Sequence 0 is never valid, so this lookup checks only the epoch.
         auto kind = table_.look_up(params.id(), params.epoch(), 0, 0).kind;
         if (kind == DedupResult::Kind::fenced || kind == DedupResult::Kind::expired)
             return pending_.read(from,
@@ -79,11 +80,11 @@ void ProducerService::handle_open(const Requester& from, const pb::Request& requ
     const bool is_new = table_.would_register(params);
     if (is_new) {
         if (!params.name().empty()) command.set_last_sequence(table_.evicted_last_sequence(params.name()));
-        // A producer that is idle by this time is idle by the entry's own time, which is no earlier.
+        // The entry's timestamp will not be earlier, so a producer that is idle now is also idle then.
         if (!plan_evictions(client, command, context_.log_time(replica_.buffer().end().timestamp_ms))) {
             refused_at_ = context_.now;
             return refuse(from, Errc::unavailable,
-                          "all " + std::to_string(state_.limits().producers_max) + " producers are in use");
+                          fmt::format("all {} producers are in use", state_.limits().producers_max));
         }
     }
     const auto entry = propose(from, command);
@@ -92,20 +93,20 @@ void ProducerService::handle_open(const Requester& from, const pb::Request& requ
     ++owned_counts_[client];
 }
 
-/// When the table is full, names the producers to forget; false when none may be. They must be idle by the
-/// log's time, which is equal everywhere and can't jump with one clock (H9). If none is idle, a client with
-/// many gives one up.
+/// If the producer table is full, adds the producers to evict to `command`. Returns false if too few can be
+/// evicted. Idleness is measured in log time, which is the same on all members and is not affected by a jump
+/// of a single clock (H9). If no producer is idle, a client that is over its quota loses a producer.
 bool ProducerService::plan_evictions(const std::string& client, pb::Command& command, LogTime time) {
     uint64_t limit = state_.limits().producers_max;
     if (table_.producer_count() < limit) return true;
     size_t needed = table_.producer_count() - limit + 1;
-    const uint64_t now_ms = raw(time);  // of the entry itself: time goes on while nobody appends
+    const uint64_t now_ms = raw(time);  // the new entry's time, which advances even without appends
     if (const uint64_t own = needed == 1 ? pick_own_victim(client, now_ms) : 0; own != 0) {
         command.add_evict(own);
         return true;
     }
-    // One look at all producers serves many openings, and as many refusals as come before another may be
-    // idle.
+    // Scanning all producers is expensive, so cache the result: either a list of idle producers, or the
+    // earliest time at which a producer can become idle.
     const auto evictions = [&] { return static_cast<size_t>(command.evict_size()); };
     for (bool scanned = false; evictions() < needed; idle_.pop_back()) {
         if (idle_.empty() && (scanned || now_ms < earliest_idle_ms_)) break;
@@ -128,7 +129,8 @@ bool ProducerService::plan_evictions(const std::string& client, pb::Command& com
     return evictions() == needed && needed <= kEvictionsPerCommandMax;
 }
 
-/// An idle one of this client, if it has more than a tenth of all; 0: there is none.
+/// Returns the id of an idle producer of `client` if the client is over its quota (a tenth of the table), and
+/// 0 otherwise.
 uint64_t ProducerService::pick_own_victim(const std::string& client, uint64_t now_ms) const {
     const auto own = owned_counts_.find(client);
     if (own == owned_counts_.end() ||
@@ -143,8 +145,8 @@ uint64_t ProducerService::pick_own_victim(const std::string& client, uint64_t no
     return 0;
 }
 
-/// The longest unused producer of the client that registered the most, if those are more than a tenth of all
-/// and more than this client has; 0: there is none.
+/// Returns the id of the least recently used producer of the client that has the most producers. Returns 0
+/// unless that client is over its quota and has more producers than `client`.
 uint64_t ProducerService::pick_over_quota_victim(const std::string& client) const {
     auto largest = std::max_element(owned_counts_.begin(), owned_counts_.end(),
                                     [](const auto& a, const auto& b) { return a.second < b.second; });
@@ -167,7 +169,7 @@ void ProducerService::handle_close(const Requester& from, const pb::Request& req
     const pb::CloseProducer& params = request.close_producer();
     if (!check_ready(from)) return;
     if (params.id() == 0 || params.epoch() == 0)
-        return refuse(from, Errc::bad_input, "a producer to be closed is named by id and epoch");
+        return refuse(from, Errc::bad_input, "closing a producer requires its id and epoch");
     propose(from, command_of(request));
 }
 
@@ -210,7 +212,7 @@ void ProducerService::send_result(const Requester& to, const ApplyResult& effect
     if (effects.producer == ApplyResult::ProducerChange::full)
         return refuse(to, Errc::unavailable, "all producers are in use");
     if (effects.producer == ApplyResult::ProducerChange::unknown)
-        return refuse(to, Errc::not_found, "there is no such producer");
+        return refuse(to, Errc::not_found, "no such producer");
     pb::Response response;
     pb::ProducerResponse& info = *response.mutable_producer();
     if (effects.producer == ApplyResult::ProducerChange::opened)
@@ -218,12 +220,12 @@ void ProducerService::send_result(const Requester& to, const ApplyResult& effect
     send_response(clients_, to, response);
 }
 
-/// Answers a client that wanted to open it with an epoch that is no longer its own.
+/// Responds to a request to open a producer with a stale epoch.
 void ProducerService::send_fenced(const Requester& to, const pb::OpenProducer& params) const {
     const Producer* producer = state_.find(params.id());
-    if (producer == nullptr) return refuse(to, Errc::not_found, "there is no such producer");
+    if (producer == nullptr) return refuse(to, Errc::not_found, "no such producer");
     if (producer->epoch == params.epoch())
-        return refuse(to, Errc::unavailable, "the producer is being opened by somebody else");
+        return refuse(to, Errc::unavailable, "the producer is being opened by another client");
     pb::Response response;
     fill(*response.mutable_producer(), *producer);
     response.mutable_producer()->set_fenced(true);
@@ -279,7 +281,7 @@ void ProducerService::fill(pb::ProducerResponse& out, const Producer& producer) 
 }
 
 void ProducerService::refuse(const Requester& to, Errc code, const std::string& message) const {
-    // While this member leads on, no other one would say anything else.
+    // While this member remains the leader, the client should not be redirected.
     const bool still_leader = !context_.stopping && replica_.core().accepts_proposals();
     daemon::send_error(clients_, to, error(code, message),
                        still_leader ? context_.dir.identity.id : NodeId{});

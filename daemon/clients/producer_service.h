@@ -1,7 +1,6 @@
-// The producers of a leader: the projected table in step with its log, and the requests that open, close and
-// ask about them. An opening is an entry; it is answered from the state once that is applied, so it is right
-// about everything that was sent before. Loop thread only. Read next: daemon/state/producer_table.h,
-// daemon/clients/append_service.cpp.
+// The leader's side of idempotent producers. Opening a producer is a log entry. The response is built when
+// that entry is applied, so it reflects every earlier batch. Loop thread only. See also
+// daemon/state/producer_table.h and daemon/clients/append_service.cpp.
 #pragma once
 
 #include <map>
@@ -19,22 +18,32 @@ class SequenceInfo;
 
 namespace raftd::daemon {
 
+/// Keeps the projected producer table in sync with the leader's log, and handles requests to open, close and
+/// query producers.
 class ProducerService final : public Component, public LogListener {
 public:
     ProducerService(Context& context, Replica& replica, const State& state, Clients& clients,
                     PendingRequests& pending);
 
-    /// This member leads, and the table knows every entry of its log: only then may it judge a batch.
+    /// Adds new log entries to the projected table. Returns true if this member is the leader and the table
+    /// covers its entire log.
     bool catch_up();
-    /// Requires: caught_up().
+    /// Classifies the batch `draft` as its producer's next batch, a duplicate or an error. Requires that
+    /// catch_up() has returned true.
     DedupResult look_up(const EntryHeader& draft) const {
         return table_.look_up(draft.producer, draft.producer_epoch, draft.sequence, draft.body_checksum);
     }
-    /// A batch was placed after the log's end. Requires: caught_up() before that.
+    /// Adds a newly proposed batch to the projected table. Requires that catch_up() returned true before the
+    /// proposal.
     void on_proposed(const EntryHeader& header) { table_.push(header, {}); }
 
+    /// Registers or reopens a producer and responds with its id, epoch and last sequence number. Evicts other
+    /// producers if the table is full.
     void handle_open(const Requester& from, const pb::Request& request);
+    /// Closes the producer with the requested id and epoch, and responds once the entry is applied.
     void handle_close(const Requester& from, const pb::Request& request);
+    /// Responds, after a linearizable read, with a producer's state and the results of the requested sequence
+    /// numbers.
     void handle_query(const Requester& from, const pb::Request& request);
 
     void on_applied(const EntryHeader& header, const ApplyResult& effects) override;
@@ -43,8 +52,8 @@ public:
 
 private:
     bool check_ready(const Requester& from);
-    /// `client`: who has a share of the producers. `time`: the stamp that the entry will get, or an earlier
-    /// one.
+    /// `client` identifies the quota to charge. `time` must not be later than the timestamp that the entry
+    /// will get.
     bool plan_evictions(const std::string& client, pb::Command& command, LogTime time);
     uint64_t pick_own_victim(const std::string& client, uint64_t now_ms) const;
     uint64_t pick_over_quota_victim(const std::string& client) const;
@@ -59,7 +68,7 @@ private:
     void fill_evicted(pb::ProducerResponse& out, const std::string& name) const;
 
     static constexpr size_t kIdleScanCount = 256;
-    static constexpr Duration kAlarmDuration = seconds(60);  // after a refusal, the alarm lasts this long
+    static constexpr Duration kAlarmDuration = seconds(60);  // measured from the last refusal
 
     Context& context_;
     Replica& replica_;
@@ -67,12 +76,12 @@ private:
     Clients& clients_;
     PendingRequests& pending_;
     ProducerTable table_;
-    Term term_{};                             // that the table was begun for
-    std::map<uint64_t, std::string> owners_;  // clients, by the producers that they registered in this term
-    std::map<std::string, uint64_t> owned_counts_;  // how many of those each client has
-    std::vector<uint64_t> idle_;         // were so at the last look at all producers; the longest at the end
-    uint64_t earliest_idle_ms_ = 0;      // before this log time no producer may be forgotten
-    Instant refused_at_ = kDistantPast;  // for lack of room
+    Term term_{};                                   // the term that table_ is valid for
+    std::map<uint64_t, std::string> owners_;        // client by id of each producer registered in this term
+    std::map<std::string, uint64_t> owned_counts_;  // entries in owners_ per client
+    std::vector<uint64_t> idle_;                    // result of the last scan, longest idle last
+    uint64_t earliest_idle_ms_ = 0;                 // no producer is idle before this log time
+    Instant refused_at_ = kDistantPast;             // last refusal because the table was full
 };
 
 }  // namespace raftd::daemon

@@ -1,24 +1,26 @@
-// How clients share connections, tails, backups and the like: no client takes more than it leaves to all
-// others, and an operator on admin.sock finds a place when the clients have taken them all. A client is a
-// certificate, or without one a connection.
+// Fair sharing of limited slots such as connections, tails and backups. No client may use more slots than
+// remain free for the others, and extra slots are reserved for admin.sock. A client is identified by its
+// certificate, or by its connection if it has no certificate.
 #pragma once
 
 #include <cstdint>
 
 namespace raftd::daemon {
 
-/// What one client has, all its connections together.
+/// The slots that one client uses across all its connections.
 struct ClientUsage {
     uint32_t connections = 0, tails = 0;
 };
 
+/// The usage and the limit of one kind of slot.
 struct Quota {
-    uint64_t own_used, total_used;  // taken
+    uint64_t own_used, total_used;  // by the requesting client, and by all clients
     uint64_t limit;
 };
-inline constexpr uint64_t kAdminReserve = 16;  // beyond the limit
+inline constexpr uint64_t kAdminReserve = 16;  // slots above the limit, for admin.sock
 
-/// Whether one more may be taken.
+/// Returns true if the client may use another slot. A client that already has slots must have fewer than
+/// remain free. If `admin` is true, only the total counts, and it may exceed the limit by kAdminReserve.
 constexpr bool has_capacity(const Quota& quota, bool admin) {
     if (admin) return quota.total_used < quota.limit + kAdminReserve;
     return quota.total_used < quota.limit &&

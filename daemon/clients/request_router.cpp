@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "base/format.h"
 #include "proto/control.pb.h"
 #include "proto/frame.h"
 
@@ -14,13 +15,13 @@ template <class Part>
 Part& handler_for(const Handlers& handlers, void (Part::*)(const Requester&, const ControlRequest&)) {
     return std::get<Part&>(handlers);
 }
-/// Calls a function of the part that has it.
+/// Calls the member function `kFunction` on the handler of the matching class.
 template <auto kFunction>
 void dispatch(const Handlers& handlers, const Requester& from, const ControlRequest& request) {
     (handler_for(handlers, kFunction).*kFunction)(from, request);
 }
 
-/// Which member answers.
+/// Which members may handle a request.
 enum class RunsOn : uint8_t { any, leader };
 
 struct Route {
@@ -31,7 +32,7 @@ struct Route {
 };
 
 constexpr Route kRoutes[] = {
-    // Each client asks for it when a member is silent, so that it learns whether it is alive.
+    // Every client uses the status request to check whether a silent member is alive.
     {ControlRequest::kStatus, Permission::any, RunsOn::any, dispatch<&StatusRequests::handle_status>},
     {ControlRequest::kTimes, Permission::any, RunsOn::any, dispatch<&StatusRequests::handle_latencies>},
     {ControlRequest::kEvents, Permission::read, RunsOn::any, dispatch<&StatusRequests::handle_events>},
@@ -40,8 +41,8 @@ constexpr Route kRoutes[] = {
 
     {ControlRequest::kListMembers, Permission::read, RunsOn::any, dispatch<&MemberRequests::handle_list>},
     {ControlRequest::kGenesis, Permission::read, RunsOn::any,
-     dispatch<&MemberRequests::handle_genesis>},  // a backup has it too
-    // Even a dry run makes this member connect to any address.
+     dispatch<&MemberRequests::handle_genesis>},  // backups contain the genesis too
+    // Even a dry run makes this member connect to arbitrary addresses.
     {ControlRequest::kChangeMembers, Permission::admin, RunsOn::leader,
      dispatch<&MemberRequests::handle_change>},
     {ControlRequest::kTransferLeader, Permission::admin, RunsOn::leader,
@@ -64,16 +65,16 @@ constexpr Route kRoutes[] = {
      dispatch<&RetentionRequests::handle_set_policy>},
     {ControlRequest::kCursors, Permission::read, RunsOn::leader,
      dispatch<&RetentionRequests::handle_list_cursors>},
-    // Admin, where a cursor keeps records: the function asks for it.
+    // The handler also requires the admin permission if a hold is involved.
     {ControlRequest::kChangeCursor, Permission::read, RunsOn::leader,
      dispatch<&RetentionRequests::handle_change_cursor>},
     {ControlRequest::kCheckpoints, Permission::read, RunsOn::leader,
      dispatch<&RetentionRequests::handle_list_checkpoints>},
-    // The newest checkpoint is what the application begins with, and the oldest one makes room for it.
+    // Applications restore from the latest checkpoint, and a new checkpoint can evict the oldest.
     {ControlRequest::kPutCheckpoint, Permission::admin, RunsOn::leader,
      dispatch<&RetentionRequests::handle_put_checkpoint>},
 
-    // Each backup begins with it. It removes nothing, and too many requests are told to wait.
+    // Every backup starts with this request. Taking a snapshot deletes no records and is rate-limited.
     {ControlRequest::kTakeSnapshot, Permission::read, RunsOn::leader,
      dispatch<&SnapshotRequests::handle_take>},
     {ControlRequest::kSnapshots, Permission::read, RunsOn::any, dispatch<&SnapshotRequests::handle_list>},
@@ -82,11 +83,11 @@ constexpr Route kRoutes[] = {
     {ControlRequest::kReadBackup, Permission::read, RunsOn::any, dispatch<&BackupRequests::handle_request>},
     {ControlRequest::kEndBackup, Permission::read, RunsOn::any, dispatch<&BackupRequests::handle_request>},
     {ControlRequest::kChain, Permission::read, RunsOn::any, dispatch<&VerifyRequests::handle_chain>},
-    // Reads all files, at the expense of everything else.
+    // Reads every file, which slows down other work.
     {ControlRequest::kVerify, Permission::admin, RunsOn::any, dispatch<&VerifyRequests::handle_verify>},
 };
 
-/// Larger ones upload checkpoints, or change members. To parse one takes long, and much memory.
+/// Only checkpoint uploads and membership changes are larger. Parsing a large request costs time and memory.
 constexpr size_t kNonAdminRequestBytesMax = 4096;
 
 }  // namespace
@@ -100,8 +101,8 @@ bool RequestRouter::on_frame(ClientConn& conn, const io::Frame& frame) {
         }
     ControlRequest request;
     if (!request.ParseFromArray(bytes.data(), static_cast<int>(bytes.size()))) return false;
-    // Some requests become entries of the log. A field that this version doesn't know would get there
-    // unchecked, and a newer member would apply it.
+    // Some requests become log entries. An unknown field would enter the log unvalidated, and a newer member
+    // would apply it.
     request.DiscardUnknownFields();
     const Requester from{conn.id, frame.stream};
     const raft::Core& core = replica_.core();
@@ -110,19 +111,18 @@ bool RequestRouter::on_frame(ClientConn& conn, const io::Frame& frame) {
     });
     if (route == std::end(kRoutes))
         send_error(clients_, from,
-                   error(Errc::bad_input, "this member doesn't know the request",
+                   error(Errc::bad_input, "this member does not support the request",
                          "compare the versions: raftctl version, raftctl status"));
     else if (auto err = clients_.authorize(conn, route->permission))
         send_error(clients_, from, *err);
     else if (route->runs_on == RunsOn::leader && core.role() != raft::Role::leader)
-        send_error(
-            clients_, from,
-            error(Errc::unavailable,
-                  context_.dir.identity.name + " doesn't lead" +
-                      (core.leader() != NodeId{} ? "" : ", and knows of no leader"),
-                  core.leader() != NodeId{} ? "raftctl status says who does"
-                                            : "raftctl why says what keeps the members from electing one"),
-            core.leader());
+        send_error(clients_, from,
+                   error(Errc::unavailable,
+                         fmt::format("{} is not the leader{}", context_.dir.identity.name,
+                                     core.leader() != NodeId{} ? "" : ", and no leader is known"),
+                         core.leader() != NodeId{} ? "raftctl status shows the leader"
+                                                   : "raftctl why shows why no leader is elected"),
+                   core.leader());
     else
         route->handler(handlers_, from, request);
     return true;

@@ -1,5 +1,6 @@
-// The one door for control requests: a table says who may send each, whether only the leader answers it, and
-// which function does (requests.cpp). A new request is a row there and that function. Loop thread only.
+// The entry point for control requests. A table in request_router.cpp lists each request's required
+// permission, whether it needs the leader, and its handler. To add a request, add a row and a handler. Loop
+// thread only.
 #pragma once
 
 #include <tuple>
@@ -16,17 +17,20 @@
 
 namespace raftd::daemon {
 
-/// The parts that answer.
+/// The objects that handle control requests.
 using Handlers =
     std::tuple<StatusRequests&, MemberRequests&, ProducerService&, FeatureRequests&, FaultRequests&,
                RetentionRequests&, SnapshotRequests&, VerifyRequests&, BackupRequests&>;
 
+/// Parses and authorizes control requests and calls their handlers.
 class RequestRouter {
 public:
     RequestRouter(Context& context, Replica& replica, Clients& clients, const Handlers& handlers)
         : context_(context), replica_(replica), clients_(clients), handlers_(handlers) {}
 
-    /// A request frame; false when it isn't one (the connection is closed).
+    /// Dispatches a request frame, or responds with an error if the request is unknown, is unauthorized or
+    /// needs the leader. Returns false if the frame cannot be parsed, in which case the caller closes the
+    /// connection.
     bool on_frame(ClientConn& conn, const io::Frame& frame);
 
 private:

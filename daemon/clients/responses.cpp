@@ -10,7 +10,7 @@
 namespace raftd::daemon {
 namespace {
 
-/// Maps are written in order, so that a run of the simulator repeats.
+/// Serializes map fields in a fixed order, so that simulator runs are reproducible.
 std::string serialize(const pb::Response& response) {
     std::string text;
     google::protobuf::io::StringOutputStream stream(&text);

@@ -1,4 +1,4 @@
-// Answers to clients' control requests, the same from every part that takes them. Loop thread only.
+// Helpers for responding to control requests. Loop thread only.
 #pragma once
 
 #include "base/result.h"
@@ -11,15 +11,15 @@ class Request;
 
 namespace raftd::daemon {
 
-/// Whom an answer goes to.
+/// The connection and stream on which a control request arrived and its response is sent.
 struct Requester {
     io::ConnId conn{};
     uint32_t stream = 0;
 };
 
-/// Nothing is sent when the client has gone. The same answer is always the same bytes.
+/// Serializes `response` deterministically and sends it. Does nothing if the client has disconnected.
 void send_response(Clients& clients, const Requester& to, const pb::Response& response);
-/// `leader`: whom to ask instead; 0: not known.
+/// Sends `err` as the response. `leader` is the member that the client should retry with, or 0 if unknown.
 void send_error(Clients& clients, const Requester& to, const Error& err, NodeId leader = {});
 
 }  // namespace raftd::daemon

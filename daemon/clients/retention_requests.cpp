@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "base/format.h"
 #include "proto/control.pb.h"
 
 namespace raftd::daemon {
@@ -9,11 +10,10 @@ namespace {
 
 using Rejection = RetentionResult::Rejection;
 
-constexpr uint64_t kAdminCursorDivisor = 100;  // one in so many is kept for them: readers can't take all
+constexpr uint64_t kAdminCursorDivisor = 100;  // 1 in this many cursors is reserved for admins
 
-std::string lsn_text(Lsn lsn) { return std::to_string(raw(lsn)); }
-
-/// Encoded bytes of all records below `lsn`: counted where an archive begins, estimated in between.
+/// Returns the encoded size of all records below `lsn`. The result is exact at archive boundaries and
+/// interpolated between them.
 uint64_t bytes_below(const State& state, Lsn lsn) {
     const auto& marks = state.archives().marks();
     auto after = std::upper_bound(marks.begin(), marks.end(), lsn,
@@ -28,7 +28,7 @@ uint64_t bytes_below(const State& state, Lsn lsn) {
     return bytes + static_cast<uint64_t>(fraction * static_cast<double>(next - bytes));
 }
 
-/// Where the newest records of this size begin.
+/// Returns the LSN at which the newest `keep_bytes` bytes of records begin.
 Lsn lsn_of_newest(const State& state, uint64_t keep_bytes) {
     const uint64_t total = state.archives().record_bytes_total();
     uint64_t low = raw(state.first_lsn()), high = raw(state.point().lsn_next) + 1;
@@ -39,7 +39,7 @@ Lsn lsn_of_newest(const State& state, uint64_t keep_bytes) {
     return Lsn{low};
 }
 
-/// Without its bytes.
+/// Returns the fields that identify the checkpoint, without the chunk's data.
 pb::CheckpointChunk without_data(const pb::CheckpointChunk& chunk) {
     pb::CheckpointChunk name;
     name.set_upto(chunk.upto());
@@ -50,32 +50,34 @@ pb::CheckpointChunk without_data(const pb::CheckpointChunk& chunk) {
 
 }  // namespace
 
-/// Why a change did nothing.
+/// Converts the rejection of a retention command into an error for the client.
 Error RetentionRequests::error_of(Rejection rejection, const std::string& cursor) const {
-    const std::string first = lsn_text(state_.first_lsn()), last = lsn_text(state_.point().lsn_next - 1);
+    const Lsn first = state_.first_lsn(), last = state_.point().lsn_next - 1;
     switch (rejection) {
         case Rejection::not_found:
             return !cursor.empty()
                        ? error(Errc::not_found, "there is no cursor " + cursor, "raftctl cursor list")
-                       : error(Errc::not_found, "the upload was dropped: trimmed past, or abandoned for long",
-                               "raftctl checkpoint put again");
+                       : error(Errc::not_found,
+                               "the upload was discarded because its LSN was trimmed or it was idle for too "
+                               "long",
+                               "run raftctl checkpoint put again");
         case Rejection::full:
-            return error(
-                Errc::unavailable,
-                "all " + std::to_string(state_.limits().retention.cursors_max) + " cursors are in use",
-                "raftctl cursor delete NAME");
+            return error(Errc::unavailable,
+                         fmt::format("all {} cursors are in use", state_.limits().retention.cursors_max),
+                         "raftctl cursor delete NAME");
         case Rejection::trimmed:
-            return error(Errc::not_found, Reason::trimmed, "the first record there is has LSN " + first);
+            return error(Errc::not_found, Reason::trimmed,
+                         fmt::format("the oldest available LSN is {}", first));
         case Rejection::beyond_end:
-            return error(Errc::not_found, Reason::beyond_end, "the last record is LSN " + last);
+            return error(Errc::not_found, Reason::beyond_end, fmt::format("the last record is LSN {}", last));
         case Rejection::stale_checkpoint:
-            return error(Errc::conflict, "there is a checkpoint already that stands for as much, or more",
+            return error(Errc::conflict, "a checkpoint at the same or a later LSN already exists",
                          "raftctl checkpoint list");
-        case Rejection::chunk_gap: return error(Errc::conflict, "the part isn't the next one of its upload");
+        case Rejection::chunk_gap: return error(Errc::conflict, "the checkpoint chunk is out of order");
         case Rejection::malformed:
         case Rejection::none: break;
     }
-    return error(Errc::failed, "the request made an entry that changes nothing");
+    return error(Errc::failed, "the request was committed but had no effect");
 }
 
 void RetentionRequests::handle_trim(const Requester& from, const pb::Request& request) {
@@ -83,10 +85,11 @@ void RetentionRequests::handle_trim(const Requester& from, const pb::Request& re
     if (const std::string divergent = context_.divergent_member(); !divergent.empty())
         return send_error(clients_, from,
                           error(Errc::conflict,
-                                divergent + " has another log or state than " + context_.dir.identity.name +
-                                    ": nothing is trimmed, so that the difference can be looked at",
-                                "raftctl verify --deep says which member is wrong; raftctl member replace "
-                                "puts a new one in its place"));
+                                fmt::format("cannot trim: the log or state of {} differs from that of {}, "
+                                            "and the records are kept for diagnosis",
+                                            divergent, context_.dir.identity.name),
+                                "run raftctl verify --deep to find the faulty member, then raftctl member "
+                                "replace to replace it"));
     if (before == Lsn{}) return send_error(clients_, from, error(Errc::bad_input, "the first LSN is 1"));
     if (before > replica_.buffer().end().lsn_next)
         return send_error(clients_, from, error_of(Rejection::beyond_end));
@@ -133,13 +136,14 @@ void RetentionRequests::handle_list_cursors(const Requester& from, const pb::Req
     });
 }
 
-/// Who may change a cursor depends on whether it holds records back, which was looked up in the applied
-/// state. So that must include what an earlier leader answered, and any hold that is under way.
+/// Returns true if the applied state includes all entries from earlier terms and every hold proposed in this
+/// term. Cursor changes are authorized against the applied state, so a missing hold would bypass the
+/// permission check.
 bool RetentionRequests::has_applied_all_holds() const {
     const raft::Core& core = replica_.core();
     if (core.term_at(state_.applied()) != core.term()) return false;
-    return last_hold_.term != core.term() ||
-           last_hold_.index <= state_.applied();  // of an older term: applied, or cut off
+    // A hold from an earlier term has been applied or truncated.
+    return last_hold_.term != core.term() || last_hold_.index <= state_.applied();
 }
 
 void RetentionRequests::handle_change_cursor(const Requester& from, const pb::Request& request) {
@@ -152,26 +156,25 @@ void RetentionRequests::handle_change_cursor(const Requester& from, const pb::Re
         return send_error(clients_, from, *err);
     if (params.name().empty() || params.name().size() > kCursorNameBytesMax)
         return send_error(clients_, from,
-                          error(Errc::bad_input, "a cursor's name has 1 to " +
-                                                     std::to_string(kCursorNameBytesMax) + " bytes"));
+                          error(Errc::bad_input, fmt::format("a cursor name must be 1 to {} bytes long",
+                                                             kCursorNameBytesMax)));
     const bool remove = params.op() == pb::CursorChange::REMOVE;
     if (!remove && params.lsn() == 0)
         return send_error(clients_, from, error(Errc::bad_input, "the first LSN is 1"));
-    // A part of them is kept for operators: readers can't take all.
+    // Reserve some cursors for admins, so that consumers cannot use them all.
     const auto& cursors = state_.retention().cursors();
     const uint64_t max = state_.limits().retention.cursors_max;
     if (!remove && !conn.can_administer() && !cursors.contains(params.name())) {
         const uint64_t limit = max - max / kAdminCursorDivisor;
         if (cursors.size() >= limit) return send_error(clients_, from, error_of(Rejection::full));
-        if (cursors.size() + pending_.change_count() >= limit)  // some of these may be new cursors
+        if (cursors.size() + pending_.change_count() >= limit)  // pending changes may create cursors
             return send_error(clients_, from,
-                              error(Errc::unavailable, "busy: too much of this is under way"));
+                              error(Errc::unavailable, "busy: too many requests are in progress"));
     }
     if (conn.principal && !conn.can_administer() && !has_applied_all_holds())
         return send_error(
             clients_, from,
-            error(Errc::unavailable,
-                  context_.dir.identity.name + " has still to apply what was asked of it before this"));
+            error(Errc::unavailable, context_.dir.identity.name + " has not applied earlier requests yet"));
     if (!pending_.check_precondition(from, request, "cursor " + params.name())) return;
     auto on_applied = [this, name = params.name()](const Requester& to, const ApplyResult& effects) {
         if (effects.retention->rejection != Rejection::none)
@@ -211,11 +214,12 @@ void RetentionRequests::handle_put_checkpoint(const Requester& from, const pb::R
     const pb::Command command = command_of(request);
     const uint64_t limit = context_.options.settings.raft.batch_bytes_max;
     if (chunk.upto() == 0 || chunk.sha256().size() != sizeof(Checkpoint::sha256))
-        return send_error(clients_, from, error(Errc::bad_input, "a checkpoint has an LSN and a SHA-256"));
+        return send_error(clients_, from,
+                          error(Errc::bad_input, "a checkpoint requires an LSN and a SHA-256 hash"));
     if (command.ByteSizeLong() > limit)
         return send_error(clients_, from,
-                          error(Errc::bad_input, "a part of a checkpoint has at most " +
-                                                     std::to_string(limit) + " bytes, encoded"));
+                          error(Errc::bad_input,
+                                fmt::format("an encoded checkpoint chunk must be at most {} bytes", limit)));
     auto on_applied = [this, params = without_data(chunk)](const Requester& to, const ApplyResult& effects) {
         if (effects.retention->rejection != Rejection::none)
             return send_error(clients_, to, error_of(effects.retention->rejection));
@@ -240,7 +244,7 @@ void RetentionRequests::send_checkpoints(const Requester& to, uint64_t only_id) 
     send_response(clients_, to, response);
 }
 
-/// Which records there are.
+/// Returns a response that contains the first and last available LSN.
 pb::Response RetentionRequests::make_response() const {
     pb::Response response;
     response.mutable_retained()->set_first_lsn(raw(state_.first_lsn()));

@@ -1,6 +1,5 @@
-// Requests about what stays of the log: trim, policy, cursors, checkpoints. A change is an entry, answered
-// from the state once that is applied; a question is a linearizable read. Loop thread only. Read next:
-// daemon/state/retention.h.
+// Retention requests. A change is a log entry whose response is sent once the entry is applied. A query is a
+// linearizable read. Loop thread only. See also daemon/state/retention.h.
 #pragma once
 
 #include <string>
@@ -13,25 +12,34 @@ class RetentionRequest;
 
 namespace raftd::daemon {
 
+/// Handles the requests for trims, the retention policy, cursors and checkpoints.
 class RetentionRequests {
 public:
     RetentionRequests(Context& context, const Replica& replica, const State& state, Clients& clients,
                       PendingRequests& pending)
         : context_(context), replica_(replica), state_(state), clients_(clients), pending_(pending) {}
 
+    /// Trims the records before the requested LSN, as far as holds allow. Refuses while a member is known to
+    /// have diverged.
     void handle_trim(const Requester& from, const pb::Request& request);
+    /// Responds with the retention policy and the size of the retained records.
     void handle_get_policy(const Requester& from, const pb::Request& request);
+    /// Changes the retention policy and responds with the new policy.
     void handle_set_policy(const Requester& from, const pb::Request& request);
+    /// Responds with the requested cursor, or with all cursors if the request has no name.
     void handle_list_cursors(const Requester& from, const pb::Request& request);
+    /// Creates, moves or deletes a cursor. Changes that involve a hold may require the admin permission.
     void handle_change_cursor(const Requester& from, const pb::Request& request);
+    /// Responds with all checkpoints, including incomplete uploads.
     void handle_list_checkpoints(const Requester& from, const pb::Request& request);
+    /// Appends one chunk of a checkpoint upload to the log and responds with the state of that checkpoint.
     void handle_put_checkpoint(const Requester& from, const pb::Request& request);
 
 private:
     bool has_applied_all_holds() const;
     void send_policy(const Requester& to, const pb::RetentionRequest& query) const;
-    void send_cursors(const Requester& to, const std::string& name) const;  // empty: all
-    void send_checkpoints(const Requester& to, uint64_t id) const;          // 0: all
+    void send_cursors(const Requester& to, const std::string& name) const;  // all cursors if `name` is empty
+    void send_checkpoints(const Requester& to, uint64_t id) const;          // all checkpoints if `id` is 0
     pb::Response make_response() const;
     Error error_of(RetentionResult::Rejection rejection, const std::string& cursor = {}) const;
 
@@ -40,7 +48,7 @@ private:
     const State& state_;
     Clients& clients_;
     PendingRequests& pending_;
-    EntryId last_hold_;  // the newest entry that makes a cursor keep records
+    EntryId last_hold_;  // the last proposed entry that sets a hold
 };
 
 }  // namespace raftd::daemon

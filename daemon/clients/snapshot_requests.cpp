@@ -12,7 +12,7 @@ void SnapshotRequests::handle_take(const Requester& from, const pb::Request& req
         if (waiting_.size() >= kPendingMax)
             return send_error(
                 clients_, to,
-                error(Errc::unavailable, "too many ask for a snapshot at once", "ask again in a moment"));
+                error(Errc::unavailable, "too many concurrent snapshot requests", "try again in a moment"));
         waiting_.push_back({to, covers == Index{} ? committed : std::min(covers, committed)});
     });
 }
@@ -30,12 +30,12 @@ void SnapshotRequests::end_turn() {
     if (!waiting_.empty() && !is_boundary_in_flight()) propose_boundary();
 }
 
-/// True: it is answered.
+/// Responds to `pending` and returns true, or returns false if the request must wait for an archive boundary.
 bool SnapshotRequests::try_respond(const PendingSnapshot& pending) {
     const raft::Core& core = replica_.core();
     if (core.role() != raft::Role::leader || !core.accepts_proposals()) {
         send_error(clients_, pending.from,
-                   error(Errc::unavailable, "another member leads now", "raftctl snapshot take again"),
+                   error(Errc::unavailable, "the leader changed", "run raftctl snapshot take again"),
                    core.leader());
         return true;
     }
@@ -43,7 +43,7 @@ bool SnapshotRequests::try_respond(const PendingSnapshot& pending) {
     const ArchiveBounds& archives = state.archives();
     pb::Response response;
     pb::SnapshotStarted& begun = *response.mutable_snapshot_started();
-    // After the last archive there may be entries that say nothing: the snapshot there has everything.
+    // If the entries after the last archive change nothing, the snapshot at that boundary is sufficient.
     const Index end = archives.open_first() - 1;
     if (end >= pending.covers || archives.open().changes == 0) {
         begun.set_index(raw(end));

@@ -1,7 +1,7 @@
-// Requests about snapshots: take one now (an entry ends the archive on every member), and what there is on
-// this one. One such entry serves all pending requests, none is made when archives have everything already,
-// and a client that asks too often is told to wait (ArchiveBounds::next_boundary_ms). Loop thread only. Read
-// next: daemon/storage/compaction.h.
+// A snapshot is requested through a log entry that ends the open archive on every member. One entry serves
+// all pending requests, and no entry is proposed if the archives are already up to date. Clients that request
+// snapshots too often are told how long to wait (ArchiveBounds::next_boundary_ms). Loop thread only. See also
+// daemon/storage/compaction.h.
 #pragma once
 
 #include <vector>
@@ -15,6 +15,7 @@ class Snapshots;
 
 namespace raftd::daemon {
 
+/// Handles the requests that take a snapshot and describe this member's current snapshot.
 class SnapshotRequests final : public Component {
 public:
     SnapshotRequests(Context& context, Replica& replica, Clients& clients, PendingRequests& pending,
@@ -28,20 +29,23 @@ public:
           applier_(applier),
           compaction_(compaction) {}
 
-    static constexpr size_t kArchivesPerResponse = 4096;  // named in one answer
+    static constexpr size_t kArchivesPerResponse = 4096;  // page size of the archive list
 
+    /// Requests a snapshot of the committed log. Responds with the index at which the snapshot is taken, or
+    /// with the time to wait before retrying.
     void handle_take(const Requester& from, const pb::Request& request);
+    /// Responds with this member's current snapshot and one page of its archives.
     void handle_list(const Requester& from, const pb::Request& request);
-    /// Once a turn: answers requests that have waited long enough, and proposes what the others wait for.
+    /// Responds to the requests that can be completed, and proposes an archive boundary for the rest.
     void end_turn() override;
-    /// What was proposed in this turn goes out with the next.
+    /// Returns the current time if a boundary was just proposed, so that another turn replicates it.
     Instant deadline() const override { return proposed_ ? context_.now : kNever; }
 
 private:
     static constexpr size_t kPendingMax = 1000;
     struct PendingSnapshot {
         Requester from;
-        Index covers;  // what its snapshot is to have
+        Index covers;  // the snapshot must include this entry
     };
     void fill(pb::Snapshots& snapshots, Index from) const;
     bool try_respond(const PendingSnapshot& pending);
@@ -56,7 +60,7 @@ private:
     const Applier& applier_;
     const Compaction& compaction_;
     std::vector<PendingSnapshot> waiting_;
-    EntryId boundary_entry_{};  // the last one that was proposed here
+    EntryId boundary_entry_{};  // the last boundary that this member proposed
     bool proposed_ = false;
 };
 

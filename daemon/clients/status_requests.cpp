@@ -7,7 +7,7 @@ namespace raftd::daemon {
 namespace {
 
 const char* role_text(const raft::Status& view, NodeId self) {
-    if (view.role == raft::Role::leader) return "leader";  // also one that is to be, or was, a learner
+    if (view.role == raft::Role::leader) return "leader";  // even if it is configured as a learner
     for (const Member& member : view.membership.members.current)
         if (member.id == self && member.learner) return "learner";
     switch (view.role) {
@@ -176,7 +176,7 @@ void StatusRequests::fill_status(pb::Status& status) const {
         static_cast<uint64_t>(context_.options.settings.raft.election_timeout.ns / 1'000'000));
     status.set_transfer_to(raw(view.transfer_to));
     status.set_appends_refused(std::string(appends_.refusal_reason()));
-    // The state follows what is committed: it knows the first record.
+    // Once an entry of this term is applied, the state is up to date and the first LSN is accurate.
     status.set_has_committed_in_term(view.role == raft::Role::leader &&
                                      replica_.core().term_at(applier_.state().applied()) == view.term);
     fill_members(status, view);
@@ -200,7 +200,7 @@ void StatusRequests::handle_events(const Requester& from, const pb::Request& req
     const pb::EventsRequest& params = request.events();
     pb::Response response;
     pb::Events& events = *response.mutable_events();
-    const uint64_t boot = context_.dir.boots.own.nonce;  // a number may come again, in a new data directory
+    const uint64_t boot = context_.dir.boots.own.nonce;  // boot numbers repeat in a new data directory
     uint64_t after = params.boot() == boot ? params.after() : 0;
     events.set_boot(boot);
     events.set_name(context_.dir.identity.name);

@@ -1,4 +1,4 @@
-// What a member says of itself: status, events, dump. Loop thread only.
+// Monitoring and debugging requests. Loop thread only.
 #pragma once
 
 #include "daemon/clients/append_service.h"
@@ -17,17 +17,23 @@ class Status;
 
 namespace raftd::daemon {
 
+/// Handles the requests for this member's status, latencies, events and debug dump.
 class StatusRequests {
 public:
     StatusRequests(Context& context, Replica& replica, const wal::Wal& wal, const Peers& peers,
                    Clients& clients, const LogReader& reader, const Applier& applier,
                    const Compaction& compaction, const SnapshotInstaller& installer, const DiskMonitor& disk,
                    const AppendService& appends, const FollowerLatencies& followers);
+    /// Responds with this member's role, log positions, disk usage, alarms, counters and view of its peers.
     void handle_status(const Requester& from, const pb::Request& request);
+    /// Responds with the latency histograms for log writes, commits and followers.
     void handle_latencies(const Requester& from, const pb::Request& request);
+    /// Responds with a page of the events after the requested number. Starts from the oldest event if the
+    /// member has restarted since.
     void handle_events(const Requester& from, const pb::Request& request);
+    /// Responds with dump_text().
     void handle_dump(const Requester& from, const pb::Request& request);
-    /// What `raftctl debug dump` shows.
+    /// Returns this member's internal state as `key=value` lines, for `raftctl debug dump`.
     std::string dump_text() const;
 
 private:

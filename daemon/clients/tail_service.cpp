@@ -12,15 +12,15 @@ using proto::TailCode;
 using proto::TailFrom;
 
 constexpr Index kNoEnd{UINT64_MAX};
-constexpr uint64_t kFrameBytesMax = 256u << 10;  // of entries in one frame, or one entry
-// Reads from files grow, so that a reader of one or two records needn't wait for a MiB of them.
+constexpr uint64_t kFrameBytesMax = 256u << 10;  // a single entry may exceed this
+// File reads start small and grow, so that a request for a few records does not wait for a 1 MiB read.
 constexpr uint64_t kFirstReadBytes = 64u << 10;
 constexpr uint64_t kReadGrowth = 4;
 constexpr uint64_t kReadBytesMax = 1u << 20;
-// Many at once get less each: what was read waits in memory for its reader.
+// Concurrent reads share a budget, because their results stay in memory until they are sent.
 constexpr uint64_t kTotalReadBytesMax = 4u << 20, kReadBytesMin = 16u << 10;
-constexpr uint64_t kTurnBytesMax = 4u << 20;            // of all tails in one turn
-constexpr int64_t kLagMsMax = int64_t{UINT32_MAX} * 2;  // more than any reader accepts
+constexpr uint64_t kTurnBytesMax = 4u << 20;            // for all tails together
+constexpr int64_t kLagMsMax = int64_t{UINT32_MAX} * 2;  // larger than any max_lag_ms
 
 bool is_well_formed(const proto::TailOpen& open) {
     bool needs_value = open.from == TailFrom::lsn || open.from == TailFrom::index;
@@ -68,14 +68,15 @@ bool TailService::on_open(ClientConn& conn, const io::Frame& frame) {
               .read_bytes = kFirstReadBytes};
     if (proto::TailOpenWithOptions extended; proto::read_fixed(frame.bytes.view(), extended))
         tail.can_wait = (extended.options & proto::kTailCanWait) != 0;
-    ++conn.tails, ++conn.usage->tails;
+    ++conn.tails;
+    ++conn.usage->tails;
     Tail& added = tails_.emplace(key, tail).first->second;
     if (!is_well_formed(open)) {
         end(added, TailCode::bad_request, 0);
     } else if (linearizable) {
         start_read_index(added);
     } else if (tail.max_lag > Duration{} && last_confirmed_) {
-        added.read_started = last_confirmed_->read_started;  // serve_one() sees whether that is new enough
+        added.read_started = last_confirmed_->read_started;  // serve_one() checks the age
         added.read_index = last_confirmed_->index;
     } else if (tail.max_lag > Duration{}) {
         start_read_index(added);
@@ -83,18 +84,18 @@ bool TailService::on_open(ClientConn& conn, const io::Frame& frame) {
     return true;
 }
 
-/// Begins a linearizable read for it.
+/// Starts a ReadIndex round for `tail`.
 void TailService::start_read_index(Tail& tail) {
     tail.phase = Phase::confirming;
     tail.read_started = {context_.now, context_.world.clock.wall_ms()};
     tail.owns_read = true;
-    // Unique over starts of the process, as the core asks for.
+    // The core requires read ids to be unique across restarts.
     tail.read = ReadId{context_.dir.boots.own.number << 40 | tail.generation};
     reads_.emplace(tail.read, std::pair{tail.key, tail.generation});
     replica_.step(context_.now, raft::ev::Read{tail.read});
 }
 
-/// At most: a clock may run slow by 1 in 64.
+/// Returns an upper bound on the time elapsed since `since`, allowing for a clock that runs slow by 1/64.
 Duration TailService::age(const DualTimestamp& since) const {
     const Duration steady = context_.now - since.at;
     const int64_t wall_ms = context_.world.clock.wall_ms() - since.wall_ms;
@@ -129,14 +130,17 @@ bool TailService::on_credit(ClientConn& conn, const io::Frame& frame) {
     proto::TailCredit grant;
     if (!proto::read_fixed(frame.bytes.view(), grant)) return false;
     auto found = tails_.find({conn.id, frame.stream});
-    if (found == tails_.end()) return true;  // it has ended meanwhile
+    if (found == tails_.end()) return true;  // the tail has already ended
     uint64_t& credit = found->second.credit;
     credit = grant.bytes > UINT64_MAX - credit ? UINT64_MAX : credit + grant.bytes;
     return true;
 }
 
 bool TailService::on_close(ClientConn& conn, const io::Frame& frame) {
-    if (tails_.erase({conn.id, frame.stream}) != 0) --conn.tails, --conn.usage->tails;
+    if (tails_.erase({conn.id, frame.stream}) != 0) {
+        --conn.tails;
+        --conn.usage->tails;
+    }
     return true;
 }
 
@@ -200,7 +204,10 @@ bool TailService::serve(const LogPoint& committed) {
             ++at;
             continue;
         }
-        if (ClientConn* conn = clients_.find(tail.key.first)) --conn->tails, --conn->usage->tails;
+        if (ClientConn* conn = clients_.find(tail.key.first)) {
+            --conn->tails;
+            --conn->usage->tails;
+        }
         at = tails_.erase(at);
     }
     return more;
@@ -208,8 +215,8 @@ bool TailService::serve(const LogPoint& committed) {
 
 bool TailService::serve_one(Tail& tail, uint64_t& budget) {
     if (tail.phase == Phase::catching_up && exceeds_max_lag(tail)) {
-        // What was confirmed for others may be too old; what was confirmed for itself and isn't here in time
-        // means that this member lags more than the reader accepts.
+        // A read index reused from another tail may simply be too old. If the tail's own read index is not
+        // reached in time, this member lags more than the client accepts.
         if (tail.owns_read)
             end(tail, TailCode::lagging, 0);
         else
@@ -219,16 +226,17 @@ bool TailService::serve_one(Tail& tail, uint64_t& budget) {
     if (tail.phase == Phase::awaiting_start && !starts_in_future(tail)) seek(tail);
     if (tail.phase == Phase::catching_up && tail.read_index <= committed_.index) seek(tail);
     if (tail.done) return false;
-    // It may lack what was confirmed for long, as with a full disk: another member has it.
+    // This member may stay behind for a long time, for example with a full disk. Let the client try another
+    // member.
     if (tail.phase == Phase::catching_up && context_.now >= catch_up_deadline(tail)) {
         end(tail, TailCode::lagging, 0);
         return false;
     }
     while (tail.phase == Phase::streaming && !tail.done) {
         if (!tail.announced) {
-            // Says where the stream is, even when there is nothing to send yet. If that place isn't in
-            // memory, the first frame that is read from files says it. What isn't committed may still be
-            // replaced.
+            // Announce the stream's position even if there are no entries to send yet. Otherwise the first
+            // frame with entries announces the position. An uncommitted position is never announced, because
+            // it may be overwritten.
             if (auto before = replica_.point_at(tail.next - 1); before && tail.next == committed_.index + 1)
                 send(tail, *before, *before, {});
             if (tail.done) return false;
@@ -271,8 +279,8 @@ void TailService::wait_for_start(Tail& tail) {
     ++context_.counters.tail_frames;
 }
 
-/// Turns what was asked for into the index of the first entry. Everything up to the read index is committed
-/// here.
+/// Resolves the requested start position to an entry index. Requires that the read index is committed on this
+/// member.
 void TailService::seek(Tail& tail) {
     if (starts_in_future(tail)) return wait_for_start(tail);
     if (!tail.follow) tail.stop_at = committed_.index;
@@ -293,8 +301,8 @@ void TailService::seek(Tail& tail) {
                 return start_streaming(tail, Index{tail.value});
             return end(tail, TailCode::beyond_end, lsn_end - 1);
         case TailFrom::time_ms:
-            // What isn't in files yet is in memory, so memory is asked first. Entries after the commit may
-            // still be replaced by others, with other times.
+            // Search memory first, because recent entries may not be in files yet. Uncommitted entries may be
+            // replaced by entries with other timestamps.
             if (auto index = replica_.buffer().index_at(tail.value)) {
                 const Index at = std::min(*index, committed_.index + 1);
                 auto before = replica_.point_at(at - 1);
@@ -319,7 +327,7 @@ void TailService::seek(Tail& tail) {
     locate(tail, wal::ReadRequest::By::lsn, lsn);
 }
 
-/// A time before that of the first record there is.
+/// Starts at the oldest available record. Used when the requested time precedes that record.
 void TailService::seek_to_first(Tail& tail) {
     tail.from = TailFrom::first;
     seek(tail);
@@ -332,7 +340,7 @@ void TailService::start_streaming(Tail& tail, Index next) {
 
 void TailService::locate(Tail& tail, wal::ReadRequest::By by, uint64_t value) {
     tail.phase = Phase::locating;
-    tail.next = committed_.index + 1;  // unless it is found; more may be committed by then
+    tail.next = committed_.index + 1;  // used if the lookup finds no entry
     read(tail, {by, value, kFrameBytesMax, committed_.index});
 }
 
@@ -367,10 +375,10 @@ void TailService::on_read_done(const Key& key, uint64_t generation, const wal::R
             send(*tail, result.before, result.after, entries);
             return;
         }
-        case wal::ReadCode::past_end:  // nothing in files at or after it: it is in memory, or still to come
+        case wal::ReadCode::past_end:  // the entry is in memory or does not exist yet
             return start_streaming(*tail, tail->next);
         case wal::ReadCode::discarded:
-            // Committed entries are never cut; a read that raced with a roll is simply tried again.
+            // Committed entries are never truncated, so retry a read that raced with a segment roll.
             if (tail->next > reader_.base().index || locating) {
                 tail->phase = locating ? Phase::catching_up : Phase::streaming;
                 return;
@@ -406,14 +414,14 @@ bool TailService::send_from_memory(Tail& tail, uint64_t& budget) {
 
 void TailService::send(Tail& tail, const LogPoint& before, const LogPoint& after,
                        const std::vector<Slice>& entries) {
-    // A trim came while the record was looked for.
+    // The requested record was trimmed during the lookup.
     if (!tail.announced && tail.from == TailFrom::lsn && tail.value < raw(first_lsn()) && tail.value != 0)
         return end(tail, TailCode::trimmed, raw(first_lsn()));
     uint64_t bytes = 0;
     for (const Slice& slice : entries) bytes += slice.size();
     uint32_t flags = after.index >= committed_.index ? proto::kTailCaughtUp : 0;
-    // The first frame says what the end was when the tail was placed: "the last ten" are counted from there,
-    // and reading them from files may have taken a while.
+    // The first frame reports the end of the log as of seek(). The client counts the last N records from that
+    // LSN, and the log may have grown while files were read.
     uint64_t lsn_end = tail.announced ? raw(committed_.lsn_next) : tail.initial_lsn_end;
     const proto::TailData fixed{
         sizeof fixed,         flags,       raw(before.index),     raw(before.term), before.chain,
@@ -431,6 +439,6 @@ void TailService::send(Tail& tail, const LogPoint& before, const LogPoint& after
         end(tail, TailCode::end, raw(committed_.lsn_next) - 1);
 }
 
-void TailService::on_writable(io::ConnId) {}  // the next turn's serve() finds the room
+void TailService::on_writable(io::ConnId) {}  // serve() resumes sending in the next turn
 
 }  // namespace raftd::daemon

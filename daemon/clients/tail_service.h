@@ -1,6 +1,6 @@
-// Delivers committed entries to subscribers: from an LSN, an index, the ends or a time; once or following;
-// with credit, bounded bytes per turn, and nothing kept in memory that isn't on its way. Entries leave
-// exactly as they stand in the log. Loop thread only.
+// A tail is a stream of committed entries to a client. The stream starts at an LSN, an index, a time or
+// either end of the log, and can follow new commits. Flow control is credit-based, the bytes sent per turn
+// are limited, and only data in flight is buffered. Entries are sent in their log format. Loop thread only.
 #pragma once
 
 #include <algorithm>
@@ -13,17 +13,21 @@
 
 namespace raftd::daemon {
 
+/// Streams committed log entries to clients.
 class TailService final : public Component, public LogListener {
 public:
     TailService(Context& context, Replica& replica, LogReader& reader, Clients& clients, const State& state);
 
-    /// Frames of a client; false when it isn't a proper one (the connection is closed).
+    /// Opens a tail. Returns false if the frame is malformed or its stream is in use, in which case the
+    /// caller closes the connection.
     bool on_open(ClientConn& conn, const io::Frame& frame);
-    /// Its client may not read.
+    /// Refuses the tail on `stream` because the client lacks the read permission.
     void deny(const ClientConn& conn, uint32_t stream) {
         send_end({conn.id, stream}, proto::TailCode::denied, 0);
     }
+    /// Adds flow-control credit to a tail. Returns false if the frame is malformed.
     bool on_credit(ClientConn& conn, const io::Frame& frame);
+    /// Closes the tail on the frame's stream, if there is one. Always returns true.
     bool on_close(ClientConn& conn, const io::Frame& frame);
     void on_client_closed(const ClientConn& conn) override;
     void on_writable(io::ConnId conn);
@@ -31,48 +35,50 @@ public:
     void on_read_confirmed(ReadId read, Index index) override;
     void on_read_failed(ReadId read) override;
 
-    /// The log is known to be committed up to `committed` (in memory and delivered here). Sends what there
-    /// is, at most a bounded number of bytes; true when some tail could go on at once in another turn.
+    /// Sends entries up to the commit point `committed` to all tails, within a per-turn byte limit. Returns
+    /// true if a tail can make more progress immediately, so that another turn is needed.
     bool serve(const LogPoint& committed);
-    /// When a bounded read that waits would be too old.
+    /// Returns the earliest time at which a waiting tail times out, exceeds its maximum lag or stops
+    /// lingering.
     Instant deadline() const override;
-    /// A tail waits for the next commit.
+    /// Returns true if a tail is waiting for the commit index to advance.
     bool has_waiters() const { return has_waiters_; }
 
 private:
     using Key = std::pair<io::ConnId, uint32_t>;
-    /// By both clocks: one that stood still (a machine asleep) or was set back makes nothing look fresher.
+    /// A time on both the monotonic and the wall clock. Using both keeps a suspended machine or a clock that
+    /// is set back from making stale data look fresh.
     struct DualTimestamp {
         Instant at{};
         int64_t wall_ms = 0;
     };
     enum class Phase : uint8_t {
-        confirming,      // a ReadIndex is under way
-        catching_up,     // until everything up to read_index is committed here
-        awaiting_start,  // until the log reaches the requested LSN or time
-        locating,        // the first entry is looked up in files
+        confirming,      // waiting for a ReadIndex round
+        catching_up,     // waiting until read_index is committed on this member
+        awaiting_start,  // waiting until the log reaches the requested LSN or time
+        locating,        // looking up the first entry in files
         streaming,
-        reading,  // entries come from files
+        reading,  // reading entries from files
     };
     struct Tail {
         Key key;
-        uint64_t generation;  // a result that comes for an older tail of the same name is dropped
+        uint64_t generation;  // distinguishes tails that reuse a key
         bool follow;
         proto::TailFrom from;
         uint64_t value, to_lsn, credit;
         Phase phase;
         ReadId read{};
         Index read_index{};
-        Duration max_lag{};            // 0: none; else what it sees lacks nothing older than that
-        Duration linger{};             // how long entries may wait, so that they leave together
-        Instant linger_until{};        // what is committed before then waits
-        DualTimestamp read_started{};  // when the read began that read_index is from
-        bool owns_read = false;        // not for another tail
-        Index next{};                  // entry to be sent next
-        Index stop_at{};               // last entry to be sent; ~0 when following
-        uint64_t read_bytes;           // of the next read from files, at most
-        uint64_t initial_lsn_end = 1;  // after the committed end when it was placed
-        bool announced = false;        // the first frame has gone
+        Duration max_lag{};            // maximum staleness, or 0 for no limit
+        Duration linger{};             // how long entries may be delayed for batching
+        Instant linger_until{};        // no entries are sent before this time
+        DualTimestamp read_started{};  // start of the round that produced read_index
+        bool owns_read = false;        // the round was started for this tail
+        Index next{};                  // the next entry to send
+        Index stop_at{};               // the last entry to send, or kNoEnd when following
+        uint64_t read_bytes;           // size limit of the next file read
+        uint64_t initial_lsn_end = 1;  // the committed lsn_next at the time of seek()
+        bool announced = false;        // the first frame has been sent
         bool can_wait = false;         // the client sent kTailCanWait
         bool done = false;
     };
@@ -92,13 +98,13 @@ private:
     void read(Tail& tail, wal::ReadRequest request);
     Instant catch_up_deadline(const Tail& tail) const;
     void on_read_done(const Key& key, uint64_t generation, const wal::ReadResult& result);
-    /// `after`: the log's point after the last of the entries.
+    /// Sends `entries`, which lie between the log points `before` and `after`.
     void send(Tail& tail, const LogPoint& before, const LogPoint& after, const std::vector<Slice>& entries);
     void end(Tail& tail, proto::TailCode code, uint64_t lsn);
     void send_end(const Key& key, proto::TailCode code, uint64_t lsn);
     bool can_send(const Tail& tail) const;
     Index clamp_to_end_lsn(const Tail& tail, Index last) const;
-    /// The first one that may be asked for.
+    /// Returns the oldest LSN that clients can read.
     Lsn first_lsn() const { return std::max(reader_.base().lsn_next, state_.first_lsn()); }
     Tail* find(const Key& key, uint64_t generation);
 
@@ -111,9 +117,9 @@ private:
     std::map<ReadId, std::pair<Key, uint64_t>> reads_;
     LogPoint committed_;
     uint64_t last_generation_ = 0;
-    uint64_t reads_in_flight_ = 0;  // from files, of tails that have ended too
-    /// All that was acknowledged before `asked` lies at or below `index`: the newest confirmed read, of any
-    /// tail.
+    uint64_t reads_in_flight_ = 0;  // file reads, including those of ended tails
+    /// The result of a ReadIndex round. Every append acknowledged before `read_started` is at or below
+    /// `index`.
     struct ConfirmedRead {
         DualTimestamp read_started;
         Index index;

@@ -7,10 +7,10 @@
 namespace raftd::daemon {
 namespace {
 
-/// A state up to this size is also compared as it is in memory; more would hold up the loop.
+/// The in-memory state is hashed only up to this size. A larger state would block the event loop.
 constexpr uint64_t kStateBytesMax = 4u << 20;
 
-/// The entry that is asked for comes after `point`.
+/// Returns true if the requested entry comes after `point`.
 bool is_target_after(const pb::ChainRequest& request, const LogPoint& point) {
     return request.lsn() != 0 ? request.lsn() >= raw(point.lsn_next) : request.index() > raw(point.index);
 }
@@ -38,11 +38,11 @@ void VerifyRequests::handle_chain(const Requester& from, const pb::Request& cont
                       conn->is_admin_socket))
         return send_error(
             clients_, from,
-            error(Errc::unavailable, "too many questions about old entries at once", "ask again in a moment"),
+            error(Errc::unavailable, "too many concurrent queries for old entries", "try again in a moment"),
             replica_.core().leader());
     reads_.emplace(++last_read_id_, from);
     auto done = [this, read_id = last_read_id_, request](wal::ReadResult result) {
-        // A read is also given up when the end of the log is cut meanwhile.
+        // A read is also discarded if the log is truncated concurrently. Do not report that as a trim.
         if (result.code == wal::ReadCode::discarded && is_target_after(request, reader_.base()))
             result.code = wal::ReadCode::failed;
         on_read_done(read_id, Index{request.lsn() != 0 ? 0 : request.index()}, result);
@@ -56,7 +56,7 @@ void VerifyRequests::handle_chain(const Requester& from, const pb::Request& cont
                                 ReadFrom::segments_or_archives, done);
 }
 
-/// What needs no file: how far it is, what isn't there, and entries in the log buffer.
+/// Fills in `chain` and returns true if the request can be answered without reading a file.
 bool VerifyRequests::fill_from_memory(const pb::ChainRequest& request, pb::Chain& chain) const {
     const LogPoint base = reader_.base();
     const LogPoint& committed = context_.committed;
@@ -101,13 +101,15 @@ void VerifyRequests::on_read_done(uint64_t read_id, Index index, const wal::Read
     chain.set_message(result.message);
     EntryCursor cursor(result.entries.view());
     const EntryHeader* header = result.code == wal::ReadCode::ok ? cursor.next() : nullptr;
-    if (header != nullptr)
+    if (header != nullptr) {
         fill_entry(chain, *header);
-    else if (result.code == wal::ReadCode::corrupt)
-        chain.set_availability(pb::Chain::CORRUPT), chain.set_file(file_of(index));
-    else
+    } else if (result.code == wal::ReadCode::corrupt) {
+        chain.set_availability(pb::Chain::CORRUPT);
+        chain.set_file(file_of(index));
+    } else {
         chain.set_availability(result.code == wal::ReadCode::discarded ? pb::Chain::TRIMMED
                                                                        : pb::Chain::UNREADABLE);
+    }
     send_response(clients_, from, response);
 }
 
@@ -135,7 +137,8 @@ void VerifyRequests::fill_entry(pb::Chain& chain, const EntryHeader& header) con
     chain.set_file(file_of(Index{header.index}));
 }
 
-/// The archive, once it is in one: that is what stays.
+/// Returns the relative path of the file that contains entry `index`. Prefers the archive, which outlives the
+/// segment.
 std::string VerifyRequests::file_of(Index index) const {
     if (const auto* archive = snapshot::find_archive(reader_.archives(), index))
         return "snapshot/" + archive->name();
@@ -146,11 +149,12 @@ std::string VerifyRequests::file_of(Index index) const {
 void VerifyRequests::handle_verify(const Requester& from, const pb::Request& control) {
     const pb::VerifyRequest& request = control.verify();
     if (request.run() == 0)
-        return send_error(clients_, from, error(Errc::bad_input, "a verification needs a number"));
+        return send_error(clients_, from,
+                          error(Errc::bad_input, "a verification request requires a run number"));
     if (scrubber_.is_running() && !scrubber_.is_background_run() && scrubber_.report().run != request.run())
         return send_error(clients_, from,
-                          error(Errc::conflict, "another verification reads this member's files",
-                                "raftctl verify --deep again, once that one is done"));
+                          error(Errc::conflict, "another verification is running on this member",
+                                "run raftctl verify --deep again after it finishes"));
     if (scrubber_.report().run != request.run())
         scrubber_.begin_verify(request.run(), Lsn{request.from_lsn()}, replica_.core().status().durable);
     const Scrubber::Report& report = scrubber_.report();

@@ -1,6 +1,5 @@
-// Requests by which members are compared (`raftctl verify`): the chain after an entry, which identifies the
-// whole log up to there, and a run that reads back everything on disk. Each member answers for itself, leader
-// or not. Loop thread only. Read next: daemon/storage/scrubber.h.
+// The member's side of `raftctl verify`, which compares members. Each member responds for itself, whether or
+// not it is the leader. Loop thread only. See also daemon/storage/scrubber.h.
 #pragma once
 
 #include <map>
@@ -17,14 +16,19 @@ class Request;
 
 namespace raftd::daemon {
 
+/// Handles the requests that look up chain checksums and verify this member's files.
 class VerifyRequests {
 public:
-    static constexpr size_t kReadsMax = 16;  // of the disk, for questions about old entries; more are refused
+    static constexpr size_t kReadsMax = 16;  // concurrent disk reads; further queries are refused
 
     VerifyRequests(Context& context, Replica& replica, Clients& clients, wal::Wal& wal, LogReader& reader,
                    const Applier& applier, Scrubber& scrubber);
 
+    /// Responds with the chain checksum at the requested index or LSN, which identifies the entire log up to
+    /// that entry. If the entry is unavailable, the response gives the reason.
     void handle_chain(const Requester& from, const pb::Request& request);
+    /// Starts the verification run with the requested number unless it has already started, and responds with
+    /// its progress. Responds with Errc::conflict if another requested run is in progress.
     void handle_verify(const Requester& from, const pb::Request& request);
 
 private:

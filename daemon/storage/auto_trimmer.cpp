@@ -8,9 +8,9 @@ namespace raftd::daemon {
 namespace {
 
 constexpr Duration kPolicyCheckInterval = seconds(1);
-constexpr int64_t kClockJumpMinMs =
-    1000;  // from one look to the next; less is a clock that is being adjusted
-/// An archive goes as a whole, so with a bound by age this many are begun within that age.
+/// Smaller differences between two checks are normal clock adjustments.
+constexpr int64_t kClockJumpMinMs = 1000;
+/// Archives are deleted as a unit, so an age limit is divided into this many archives.
 constexpr uint64_t kArchivesPerMaxAge = 8;
 constexpr uint64_t kBoundaryIntervalMinMs = 1000;
 
@@ -38,15 +38,15 @@ void AutoTrimmer::end_turn() {
     if (context_.now >= clock_checked_at_ + kPolicyCheckInterval) detect_clock_jump();
     if (is_leader && context_.now < next_check_at_) return end_oversized_archive();
     has_checked_ = is_leader;
-    // A new leader looks a second later: by then the others have answered, and one that differs is known.
+    // A new leader waits for one interval. By then its followers have responded and any divergence is known.
     next_check_at_ = context_.now + kPolicyCheckInterval;
     held_by_.clear();
     if (is_leader && !context_.stopping && core.accepts_proposals() && context_.divergent_member().empty())
         enforce_policy();
 }
 
-/// When a clock that was behind is set right, or one goes wrong, records of a moment ago look old all at
-/// once. So what it jumped ahead isn't counted until all records from before the jump are old by any clock.
+/// Records forward jumps of the wall clock, which make recent records look old. A jump is excluded from
+/// record ages until all records written before the jump have really reached the age limit.
 void AutoTrimmer::detect_clock_jump() {
     const int64_t wall_ms = context_.world.clock.wall_ms();
     const int64_t ahead_ms = wall_ms - wall_ms_ - (context_.now - clock_checked_at_).ns / 1'000'000;
@@ -82,7 +82,7 @@ void AutoTrimmer::end_oversized_archive() {
     const raft::Core& core = replica_.core();
     const ArchiveBounds& archives = state_.archives();
     const OpenArchive& open = archives.open();
-    // A cut has no effect on an archive without changes, or on the old archive that a new leader is
+    // A boundary has no effect on an archive without changes, or on the old archive that a new leader is
     // replaying.
     if (open.changes == 0 || state_.point().term != core.term() || !is_archive_oversized()) return;
     if (context_.stopping || !core.accepts_proposals() || is_proposing()) return;
@@ -98,7 +98,7 @@ void AutoTrimmer::end_oversized_archive() {
 
 void AutoTrimmer::enforce_policy() {
     if (is_proposing()) return;
-    // By age nothing goes while the members' clocks disagree.
+    // Do not trim by age while the members' clocks disagree.
     const bool time_is_reliable = context_.log_clock.clocks_agree() && !context_.log_clock.alarm();
     const uint64_t log_ms =
         time_is_reliable ? raw(context_.next_timestamp(replica_.buffer().end().timestamp_ms)) : 0;
@@ -124,13 +124,14 @@ void AutoTrimmer::enforce_policy() {
     proposed_ = id_of(replica_.propose(context_, command));
 }
 
-/// A slow log would fill its archive for longer than its records may live.
+/// Returns true if the open archive should end because of the age limit. At a low append rate, the archive
+/// would otherwise stay open for longer than its records may be retained.
 bool AutoTrimmer::needs_age_boundary() const {
     const uint64_t age_ms = state_.retention().policy().age_ms;
     const ArchiveBounds& archives = state_.archives();
     if (age_ms == 0 || archives.open_records(state_.point()) == 0) return false;
     const uint64_t newest_ms = state_.point().timestamp_ms, start_ms = archives.marks().back().timestamp_ms;
-    // Where a hold keeps the archives that were cut before, there may be many.
+    // Respect the rate limit on boundaries, because a hold can cause archives to accumulate.
     return newest_ms >= archives.next_boundary_ms() &&
            newest_ms - start_ms > std::max(age_ms / kArchivesPerMaxAge, kBoundaryIntervalMinMs);
 }
@@ -144,13 +145,14 @@ void AutoTrimmer::on_applied(const EntryHeader& header, const ApplyResult& effec
     for (uint64_t id : retention.dropped) context_.log(LogLevel::info, "checkpoint_dropped")("id", id);
     for (const std::string& name : retention.exceeded_holds)
         context_.log(LogLevel::warn, "hold_over")("cursor", name)(
-            "hint", "it keeps more than its limit in bytes, so it counts no more");
+            "hint", "the hold exceeds its byte limit and is now ignored");
     if (const Checkpoint* newest = state_.retention().latest_checkpoint())
         if (newest->committed == Index{header.index})
             context_.log(LogLevel::info, "checkpoint")("upto", raw(newest->upto))("bytes", newest->size);
 }
 
-/// A policy by records trims once a second. Only those that free files, or were asked for, are logged.
+/// Logs a trim. A record limit trims every second, so only trims that free files or were requested are logged
+/// at info level.
 void AutoTrimmer::log_trim(const RetentionResult& effects, uint64_t index) {
     if (effects.trimmed_to == Lsn{}) return;
     const Index first = state_.first_index();
@@ -163,7 +165,7 @@ void AutoTrimmer::log_trim(const RetentionResult& effects, uint64_t index) {
 
 void AutoTrimmer::add_alarms(std::vector<std::string>& alarms) const {
     if (held_by_.empty()) return;
-    // As a line of the log: a cursor's name may have spaces, line breaks and worse in it.
+    // Format the alarm as a log line, which escapes spaces and control characters in the cursor name.
     struct LineCapture final : LogSink {
         bool is_enabled(LogLevel) const override { return true; }
         void write(LogLevel, std::string_view line) override { text = line; }

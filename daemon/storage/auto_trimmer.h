@@ -1,8 +1,9 @@
-// Proposes the trims that the retention policy requires (H23), once a second and whenever an archive ends,
-// and ends archives that use too much of a member's log files. Trims are bounded again when they are applied.
-// Age counts by the log's time alone, not while the clocks disagree (H9), nor by what a clock jumped ahead;
-// nothing is proposed while members differ. Logs what trims and checkpoints did, on every member. Loop thread
-// only. Read next: daemon/state/retention.h, daemon/clients/retention_requests.h.
+// Enforces the retention policy (H23). The leader checks the policy once a second and whenever an archive
+// ends. Each trim is checked against holds again when it is applied. Record age is measured in log time,
+// excluding forward clock jumps, and is ignored while the members' clocks disagree (H9). No trim is proposed
+// while a member is known to have diverged.
+//
+// Loop thread only. See also daemon/state/retention.h and daemon/clients/retention_requests.h.
 #pragma once
 
 #include <string>
@@ -14,6 +15,8 @@
 
 namespace raftd::daemon {
 
+/// On the leader, proposes the trims that the retention policy requires and ends archives that use too much
+/// of a member's log files. On every member, logs applied trims and checkpoints.
 class AutoTrimmer final : public Component, public LogListener {
 public:
     AutoTrimmer(Context& context, Replica& replica, const State& state, const Peers& peers,
@@ -22,7 +25,8 @@ public:
     void end_turn() override;
     Instant deadline() const override;
     void on_applied(const EntryHeader& header, const ApplyResult& effects) override;
-    /// `retention_held cursor=NAME`: its hold keeps what the policy, or a full disk, wants to go.
+    /// Adds `retention_held cursor=NAME` if a cursor's hold blocks a trim by the policy or retains records
+    /// while the disk is full.
     void add_alarms(std::vector<std::string>& alarms) const override;
 
 private:
@@ -48,12 +52,12 @@ private:
     };
     Instant clock_checked_at_{};
     int64_t wall_ms_ = 0;
-    std::vector<ClockJump>
-        jumps_;  // of the clock, while records from before them may be young; a restart forgets them
+    /// Jumps that still affect record ages. Not persisted across restarts.
+    std::vector<ClockJump> jumps_;
 
-    EntryId proposed_{};    // the newest one
-    std::string held_by_;   // the cursor of the alarm
-    Index logged_first_{};  // first_index() when a trim was told last
+    EntryId proposed_{};    // the last proposed command
+    std::string held_by_;   // the cursor named in the alarm
+    Index logged_first_{};  // first_index() at the last logged trim
 };
 
 }  // namespace raftd::daemon

@@ -10,13 +10,13 @@ namespace raftd::daemon {
 namespace {
 
 constexpr Duration kCompactRetryDelay = seconds(1);
-constexpr uint32_t kCompactRetryDoublings = 6;  // 1 s to 64 s between tries
+constexpr uint32_t kCompactRetryDoublings = 6;  // 1 s to 64 s between attempts
 constexpr size_t kDigestsKept = 64;
-constexpr size_t kQueuedStatesMax = 8;  // files; beyond, a snapshot takes several archives at once
+constexpr size_t kQueuedStatesMax = 8;  // beyond this, one snapshot covers several archives
 
 snapshot::SnapshotConfig config_of(Index index, std::string_view body) {
     std::optional<ClusterConfig> config = decode_cluster_config(index, as_bytes(body));
-    CHECK(config.has_value());  // the state keeps only such
+    CHECK(config.has_value());  // the state contains only valid configurations
     snapshot::SnapshotConfig result{index, config->membership, {}};
     for (const auto& [id, info] : config->infos) result.infos.push_back(info);
     return result;
@@ -43,11 +43,11 @@ Compaction::Compaction(Context& context, Replica& replica, wal::Wal& wal, LogRea
 Compaction::~Compaction() = default;
 
 void Compaction::end_turn() {
-    // A snapshot that somebody has asked for may become a backup, so it gets all that was there then.
+    // A requested snapshot may become a backup, so later trims must not remove archives from it.
     if (!is_awaited())
         needed_from_ = std::max(applier_.state().archives().marks().front().first, trimmed_before_);
     poll_saved_state();
-    // First what frees space: what comes next may fail for lack of it, again and again.
+    // Free disk space first. Otherwise the following steps could keep failing for lack of space.
     if (can_prune()) prune_archives();
     if (!in_flight_ && !paused_ && target_ && context_.now >= next_run_at()) resume();
     if (!in_flight_ && !paused_ && sweep_due_) sweep();
@@ -68,7 +68,8 @@ void Compaction::on_file_restored(std::string name) {
     sweep_due_ = true;
 }
 
-/// Each other job removes such files too. If that took one of its own, archiving might never get its turn.
+/// Submits a job that only deletes superseded files. Other jobs delete such files too, because separate jobs
+/// could starve archiving.
 void Compaction::sweep() {
     auto job = std::make_unique<Job>();
     job->superseded = take_superseded();
@@ -89,8 +90,8 @@ bool Compaction::was_pruned(const snapshot::SnapshotManifest& manifest) const {
     return manifest.has_trimmed_archives(restored);
 }
 
-/// Those of the snapshot in force, too: after a restart there would be nothing to compare until the next
-/// archive ends.
+/// Remembers the state digest at an archive boundary. This includes the snapshot loaded at startup, so that
+/// members can be compared before the next archive ends.
 void Compaction::record_digest(Index at, const snapshot::StateFileInfo& state) {
     digests_[at] = state.digest();
     if (digests_.size() > kDigestsKept) digests_.erase(digests_.begin());
@@ -99,11 +100,11 @@ void Compaction::record_digest(Index at, const snapshot::StateFileInfo& state) {
 void Compaction::poll_saved_state() {
     std::optional<SavedState> saved = applier_.take_saved_state();
     if (!saved) return;
-    if (!saved->file) return report_error(saved->file.error().message);  // the applier writes it again
+    if (!saved->file) return report_error(saved->file.error().message);  // the applier retries
     context_.log(LogLevel::debug, "state_saved")("index", raw(saved->point.at.index))("bytes",
                                                                                       saved->file->bytes);
     record_digest(saved->point.at.index, *saved->file);
-    if (current_ && saved->point.at.index <= current_->at.index) {  // an installed one is further
+    if (current_ && saved->point.at.index <= current_->at.index) {  // overtaken by an installed snapshot
         if (saved->file->name != current_->state.name) superseded_.push_back(saved->file->name);
         sweep_due_ = true;
         if (!target_) last_error_.clear();
@@ -118,7 +119,7 @@ void Compaction::poll_saved_state() {
     limit_queued_states(failures_ == 0 ? kQueuedStatesMax : 1);
 }
 
-/// The oldest ones stay, and the newest.
+/// Shrinks the queue to `limit` states, keeping the oldest states and the newest state.
 void Compaction::limit_queued_states(size_t limit) {
     while (queued_.size() > limit) {
         discard_state(*(queued_.end() - 2));
@@ -131,7 +132,7 @@ void Compaction::discard_state(const Target& saved) {
     sweep_due_ = true;
 }
 
-/// The oldest state with an archive that is still needed, or else the newest.
+/// Selects the oldest queued state whose archive is still needed, or else the newest state.
 void Compaction::select_next_target() {
     target_.reset();
     for (; !queued_.empty() && !target_; queued_.pop_front())
@@ -155,11 +156,11 @@ CompactionThrottle::LogStats Compaction::log_stats() const {
 
 LogPoint Compaction::position() const { return builder_ ? builder_->at : archived_upto(); }
 
-/// The next piece of the log, or the manifest when all of it is archived.
+/// Archives the next part of the log, or commits the manifest once the target is reached.
 void Compaction::resume() {
     const LogPoint at = position();
     const Index end = target_->point.at.index;
-    // A snapshot ends with an archive, so that one is made even if it was trimmed.
+    // A snapshot must end with an archive, so the last archive is written even if it was trimmed.
     const Index needed = std::min(needed_from_, target_->point.archive_first);
     if (at.index < end) return read_next(std::max(at.index + 1, needed));
     CHECK_EQ(at.index, end);
@@ -182,13 +183,13 @@ void Compaction::read_next(Index first) {
 void Compaction::on_read_done(Index first, const wal::ReadResult& result) {
     in_flight_ = false;
     if (result.code != wal::ReadCode::ok)
-        return retry_later(result.message.empty() ? "the log can't be read now" : result.message);
+        return retry_later(result.message.empty() ? "the log is temporarily unreadable" : result.message);
     CHECK_EQ(result.first, first);
     if (would_skip(first)) {
         context_.log(LogLevel::info, "archives_skipped")("from", raw(archived_upto().index) + 1)(
             "upto", raw(first) - 1);
         skipped_upto_ = result.before;
-        builder_.reset();  // the next archive is written over the one begun
+        builder_.reset();  // the next archive overwrites the partial file
     }
     submit_archive_job({result.entries}, result.file_bytes);
 }
@@ -218,14 +219,14 @@ void Compaction::commit() {
         job->superseded.push_back(current_name_);
     }
     drop_trimmed(*job, std::max(target_->point.first_index, skipped_upto_.index + 1));
-    // A trim behind this state has removed archives that it still counts on.
+    // A later trim has removed archives that this state refers to, so mark the manifest as pruned.
     if (job->manifest->log_start().index + 1 > target_->point.first_index) ++job->manifest->revision;
     exclude_pinned(*job);
     committing_ = true;
     submit(std::move(job));
 }
 
-/// Files that are still being read go with a later snapshot.
+/// Removes pinned files from the job's deletion list and keeps them for a later job.
 void Compaction::exclude_pinned(Job& job) {
     auto is_pinned = [this](const std::string& name) {
         return std::any_of(pinned_.begin(), pinned_.end(),
@@ -246,7 +247,7 @@ std::optional<snapshot::StateFileInfo> Compaction::pin_state(io::ConnId holder, 
     if (it != pinned_.end() && it->second->state.name == name) return it->second->state;
     if (!current_ || current_->state.name != name) return std::nullopt;
     unpin(holder);
-    snapshot::SnapshotManifest state;  // its archives go by a trim only
+    snapshot::SnapshotManifest state;  // pins no archives, because only a trim deletes those
     state.state = current_->state;
     pinned_[holder_of(holder)] = std::make_shared<snapshot::SnapshotManifest>(std::move(state));
     return current_->state;
@@ -257,7 +258,8 @@ void Compaction::unpin(uint64_t holder) {
     sweep_due_ |= !superseded_.empty();
 }
 
-/// Whole archives that readers may no longer ask for; the last one stays, as the snapshot ends with it.
+/// Moves the archives that end before `first_index` from the job's manifest to its deletion list. Always
+/// keeps the last archive, because a snapshot must end with an archive.
 void Compaction::drop_trimmed(Job& job, Index first_index) {
     std::vector<snapshot::ArchiveInfo>& archives = job.manifest->archives;
     auto kept = archives.begin();
@@ -268,8 +270,8 @@ void Compaction::drop_trimmed(Job& job, Index first_index) {
     archives.erase(archives.begin(), kept);
 }
 
-/// A trim has freed archives, and no snapshot is being taken that would let them go too. A snapshot that
-/// fails, or is taken on an almost full disk, does not count: it may need the space that they take.
+/// Returns true if a trim has freed archives and no snapshot in progress will delete them. A snapshot that is
+/// failing or runs on an almost full disk does not count, because it may need the space first.
 bool Compaction::can_prune() const {
     const bool snapshot_in_progress = target_ && failures_ == 0 && !is_disk_low();
     if (in_flight_ || paused_ || snapshot_in_progress || !current_ || context_.now < prune_retry_at_)
@@ -277,8 +279,8 @@ bool Compaction::can_prune() const {
     return current_->archives.size() > 1 && current_->archives.front().last() < first_retained();
 }
 
-/// Makes the same snapshot without them. Waiting for the next one could take forever: on a full disk no
-/// record comes that would end an archive, and a trim is how space is freed.
+/// Rewrites the current manifest without the trimmed archives. Waiting for the next snapshot could deadlock:
+/// a full disk accepts no records that would end an archive, and trimming is the way to free space.
 void Compaction::prune_archives() {
     auto job = std::make_unique<Job>();
     job->manifest = *current_;
@@ -328,7 +330,7 @@ void Compaction::on_job_done(Job& job) {
 
 void Compaction::on_archive_done(Job& job) {
     new_archives_.insert(new_archives_.end(), job.new_archives.begin(), job.new_archives.end());
-    if (job.error) return retry_later(job.error->message);  // the archive begun goes with its maker
+    if (job.error) return retry_later(job.error->message);  // discards the builder and its partial archive
     builder_ = std::move(job.builder);
     uint64_t bytes = 0;
     for (const Slice& slice : job.entries) bytes += slice.size();
@@ -345,8 +347,8 @@ void Compaction::on_commit_done(Job& job) {
     committing_ = false;
     if (job.error) {
         resized_.clear();
-        // It may be in force all the same, by a name whose directory wasn't synced: the next try takes
-        // another.
+        // The manifest may have become current even though the directory sync failed, so the next attempt
+        // must use another name.
         next_revision_ = job.manifest->revision + 1;
         superseded_.insert(superseded_.end(), job.superseded.begin(), job.superseded.end());
         pruned_ |= job.is_disk_full;
@@ -364,7 +366,7 @@ void Compaction::on_commit_done(Job& job) {
     failures_ = 0;
     last_error_.clear();
     if (job.is_prune) {
-        retry_at_ = context_.now;  // there is room now
+        retry_at_ = context_.now;  // space has been freed
         context_.log(LogLevel::info, "archives_released")("archives", current_->archives.size())(
             "first_index", raw(current_->log_start().index) + 1);
         return;
@@ -379,7 +381,7 @@ void Compaction::on_commit_done(Job& job) {
     select_next_target();
 }
 
-/// One of the next snapshots may have it.
+/// Returns true if an upcoming snapshot may include the file.
 bool Compaction::is_planned(const std::string& name) const {
     const auto sort_key = [](const std::string& state) { return std::pair(state.size(), state); };
     if (snapshot::is_state_file_name(name))
@@ -387,7 +389,7 @@ bool Compaction::is_planned(const std::string& name) const {
     return std::ranges::any_of(new_archives_, [&](const auto& archive) { return archive.name() == name; });
 }
 
-/// Files of the snapshot in force aren't superseded.
+/// Removes duplicates and the files of the current snapshot from superseded_.
 void Compaction::exclude_live_files() {
     std::sort(superseded_.begin(), superseded_.end());
     superseded_.erase(std::unique(superseded_.begin(), superseded_.end()), superseded_.end());
@@ -397,11 +399,14 @@ void Compaction::exclude_live_files() {
 
 void Compaction::on_snapshot_installed(const snapshot::SnapshotManifest& manifest) {
     CHECK(is_paused());
-    // Later ones stay: the log went on meanwhile.
+    // Keep later targets, because the log may have advanced during the installation.
     for (; target_ && target_->point.at.index <= manifest.at.index; select_next_target())
         discard_state(*target_);
-    if (!target_) failures_ = 0, last_error_.clear();  // what failed isn't tried again
-    if (current_) {  // the installer names them too, but only if it can list the folder
+    if (!target_) {  // there is no snapshot left to retry
+        failures_ = 0;
+        last_error_.clear();
+    }
+    if (current_) {  // the installer reports these too, unless it cannot list the directory
         superseded_.push_back(current_->state.name);
         superseded_.push_back(current_name_);
         new_archives_.insert(new_archives_.end(), current_->archives.begin(), current_->archives.end());
@@ -422,7 +427,7 @@ void Compaction::on_snapshot_installed(const snapshot::SnapshotManifest& manifes
     drop_due_ = true;
 }
 
-/// The manifest on disk keeps the former size; a start looks (snapshot::update_archive_sizes).
+// The manifest on disk keeps the old size. snapshot::update_archive_sizes() corrects it at startup.
 void Compaction::on_archive_repaired(const snapshot::ArchiveInfo& archive) {
     if (!current_) return;
     if (committing_) resized_.push_back(archive);
@@ -441,7 +446,7 @@ void Compaction::retry_later(const std::string& reason) {
     builder_.reset();
     retry_at_ = context_.now + kCompactRetryDelay * (1 << std::min(failures_, kCompactRetryDoublings));
     ++failures_;
-    limit_queued_states(1);  // it may lack the room that they take
+    limit_queued_states(1);  // the retry may need the disk space
     sweep_due_ = true;
     report_error(reason);
 }
@@ -449,7 +454,7 @@ void Compaction::retry_later(const std::string& reason) {
 void Compaction::report_error(const std::string& reason) {
     last_error_ = reason;
     context_.log(LogLevel::warn, "snapshot_failed")("why", reason)("failures", failures_)(
-        "hint", "nothing is lost: the log is kept, and the snapshot is tried again");
+        "hint", "no data was lost; the log is kept and the snapshot will be retried");
 }
 
 // The parts of Compaction that limit the disk space of the write-ahead log: when an archive should end, when
@@ -514,7 +519,8 @@ bool Compaction::discard_through(Index upto) {
     return drop_all_ = drop_due_ = true;
 }
 
-/// The core hears of it before the files go. After a start the commit may not be known up to here yet.
+/// Drops the segments that the current snapshot covers, notifying the core first. After a restart, this waits
+/// until the commit index has caught up.
 void Compaction::drop_segments() {
     if (!current_) {
         drop_due_ = false;
@@ -534,7 +540,7 @@ void Compaction::drop_segments() {
     drop_due_ = drop_all_ = false;
     if (point.index <= wal_.base().index) return;
     replica_.step(context_.now, raft::ev::Compacted{point.id()});
-    // After a busy time as much becomes free at once; the next one needs it again.
+    // A burst of writes frees many segments at once. Keep them for recycling in the next burst.
     wal_.drop_below(point, settings.wal_keep_bytes);
     context_.log(LogLevel::debug, "segments_dropped")("upto", raw(point.index));
 }

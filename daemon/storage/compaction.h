@@ -1,11 +1,16 @@
-// Takes a snapshot whenever the replicated state says that an archive ended (H5, H11, H13): the applier has
-// saved the state there as a file; this part archives the log up to there, writes the manifest, renames
-// CURRENT, and only then lets segments go, except for `wal_keep_bytes` of them. Reads through LogReader
-// (H28), a piece at a time, and writes in jobs on Lane::compact. Appends wait for it only when it is far
-// behind (daemon/storage/compaction_throttle.h). If it is behind, it still takes a snapshot at each end, so
-// that segments go as it gets on, and it skips the archives that were trimmed meanwhile. A disk that fails or
-// is full is an alarm, and it tries again. After a kill at any point the older snapshot is in force, and the
-// next start removes what was begun. Loop thread only. Read next: snapshot/snapshot_dir.h.
+// Log compaction (H5, H11, H13). Whenever the replicated state ends an archive, the applier saves the state
+// to a file. Compaction then archives the log up to that entry, writes a manifest and renames CURRENT. Only
+// then are segments dropped, except for the last `wal_keep_bytes`.
+//
+// The log is read in steps through LogReader (H28) and written by jobs on WorkQueue::compact. Appends are
+// throttled only if archiving is far behind (daemon/storage/compaction_throttle.h). While catching up,
+// compaction still takes a snapshot at each boundary, so that segments are freed along the way, and skips
+// archives that have been trimmed.
+//
+// A disk error or a full disk raises an alarm, and the snapshot is retried. After a crash at any point before
+// the rename, the previous snapshot is still current, and startup removes the unfinished files.
+//
+// Loop thread only. See also snapshot/snapshot_dir.h.
 #pragma once
 
 #include <algorithm>
@@ -24,27 +29,30 @@
 
 namespace raftd::daemon {
 
+/// Archives the log, takes snapshots, and deletes the segments and snapshot files that are no longer needed.
 class Compaction final : public Component {
 public:
-    /// While a pin is held, more segments stay.
+    /// Starts from the snapshot in the data directory. While `pin` is held, additional segments are kept.
     Compaction(Context& context, Replica& replica, wal::Wal& wal, LogReader& reader, Applier& applier,
                const TransferPin& pin);
     ~Compaction() override;
 
-    void end_turn() override;  // begins what is due
+    /// Starts any archiving, pruning or deletion that is due.
+    void end_turn() override;
     Instant deadline() const override;
     void add_alarms(std::vector<std::string>& alarms) const override;
 
-    /// The snapshot in force; nothing: the genesis.
+    /// Returns the manifest of the current snapshot, or std::nullopt if there is only the genesis.
     const std::optional<snapshot::SnapshotManifest>& current() const { return current_; }
-    /// The snapshot in force needs this file, and nothing is about to remove it. If it is missing, that is
-    /// damage.
+    /// Returns true if the current snapshot needs the file `name` and no job is deleting it. A missing live
+    /// file indicates corruption.
     bool is_live_file(const std::string& name) const;
-    /// The last tries failed: why. Empty: all is well.
+    /// Returns the error of the last snapshot attempt, or an empty string if that attempt succeeded.
     const std::string& last_error() const { return last_error_; }
+    /// Returns true if archiving lags so much that appends are throttled.
     bool is_far_behind() const { return throttle_.has_backpressure(); }
-    /// Bytes that the log may take before more of it is archived. Unlimited unless is_far_behind() or
-    /// needs_remaining_space().
+    /// Returns the number of bytes that may be appended to the log before more of it must be archived. The
+    /// budget is unlimited unless is_far_behind() or needs_remaining_space() is true.
     uint64_t write_budget() const {
         return needs_remaining_space() ? 0 : throttle_.write_budget(wal_.counters().bytes_written);
     }
@@ -57,40 +65,49 @@ public:
     /// Reports that the cluster has trimmed the archives before entry `first`, although this member has not
     /// applied that trim. Its own copies of those archives are then removed.
     void note_trim(Index first) { trimmed_before_ = std::max(trimmed_before_, first); }
-    /// While held nothing new is begun, and another part may rename CURRENT.
+    /// Pauses or resumes compaction. No new work starts while paused. Once is_paused() returns true, another
+    /// component may rename CURRENT.
     void set_paused(bool paused) { paused_ = paused; }
+    /// Returns true if compaction is paused and its last read or job has finished.
     bool is_paused() const { return paused_ && !in_flight_; }
-    /// A snapshot that another member took is in force. Requires: held.
+    /// Adopts a snapshot installed from another member as the current snapshot. Requires is_paused().
     void on_snapshot_installed(const snapshot::SnapshotManifest& manifest);
-    /// The file of one of its archives was replaced: the same content, maybe packed differently.
+    /// Updates the file size of a repaired archive. The new file has the same content but may be compressed
+    /// differently.
     void on_archive_repaired(const snapshot::ArchiveInfo& archive);
+    /// Returns the number of archives repaired since startup.
     uint64_t repair_count() const { return repair_count_; }
-    /// Another part has put this file in place. If no snapshot has it, it goes again.
+    /// Reports a file that another component placed in the snapshot directory. The file is deleted unless a
+    /// snapshot needs it.
     void on_file_restored(std::string name);
-    /// Entries of the log up to here are lost. When the snapshot covers them and a trim has freed them, the
-    /// log ends up without them, whatever was to be kept of it; false: they are needed.
+    /// Schedules the log's entries through `upto` to be dropped regardless of `wal_keep_bytes`, for use when
+    /// they cannot be repaired. Returns false and does nothing unless the entries are trimmed and their
+    /// segments are covered by the current snapshot.
     bool discard_through(Index upto);
     using PinnedManifest = std::shared_ptr<const snapshot::SnapshotManifest>;
-    /// The files of the newest snapshot stay until unpin(), whatever supersedes it. Nothing while another one
-    /// is being put in force, there is none, or it is released(): ask again. `holder` is any number of the
-    /// caller's.
+    /// Protects the files of the current snapshot from deletion until unpin(holder) and returns its manifest.
+    /// `holder` is an id chosen by the caller. Returns nullptr if there is no snapshot, a new manifest is
+    /// being committed, or is_pruned() is true.
     PinnedManifest pin(uint64_t holder);
-    /// The same of its state file alone, if that has this name or is pinned already: a member fetches it on
-    /// this connection. Nothing: it is no such file.
+    /// Protects the state file `name` from deletion while a member fetches it over the connection `holder`,
+    /// and returns its metadata. Returns std::nullopt unless `name` is the current state file or is already
+    /// pinned by `holder`.
     std::optional<snapshot::StateFileInfo> pin_state(io::ConnId holder, const std::string& name);
+    /// Releases the files that `holder` pinned, if any.
     void unpin(uint64_t holder);
     void unpin(io::ConnId holder) { unpin(holder_of(holder)); }
-    /// Archives were let go since, so a checkpoint that its state names may not be there whole. A trim
-    /// follows it in the log, so another snapshot can be taken.
+    /// Returns true if archives were removed from the current snapshot after it was taken, so that a
+    /// checkpoint in its state may be incomplete. In that case a trim follows the snapshot in the log, so a
+    /// new snapshot can be taken.
     bool is_pruned() const { return pruned_; }
-    /// Of the replicated states where the newest archives ended, since the snapshot in force at the start.
+    /// Returns the digests of the replicated state at recent archive boundaries, by entry index.
     const std::map<Index, uint64_t>& state_digests() const { return digests_; }
 
 private:
     struct ArchiveBuilder;
     struct Job;
     using Target = SavedState;
-    /// Another member's connection, as a holder unlike those of callers.
+    /// Maps a connection to a holder id that cannot collide with the ids passed to pin().
     static uint64_t holder_of(io::ConnId conn) { return 1ull << 63 | static_cast<uint64_t>(conn); }
 
     void poll_saved_state();
@@ -125,12 +142,12 @@ private:
     void update_file_size(const snapshot::ArchiveInfo& archive);
     bool was_pruned(const snapshot::SnapshotManifest& manifest) const;
     LogPoint snapshot_end() const { return current_ ? current_->at : context_.dir.base; }
-    /// What lies before is in archives, or was skipped.
+    /// Returns the point up to which entries have been archived or skipped.
     LogPoint archived_upto() const {
         const LogPoint end = new_archives_.empty() ? snapshot_end() : new_archives_.back().end;
         return skipped_upto_.index > end.index ? skipped_upto_ : end;
     }
-    LogPoint position() const;  // after the last entry that was taken
+    LogPoint position() const;  // after the last entry passed to the builder
     bool would_skip(Index first) const { return first > position().index + 1; }
     bool is_awaited() const { return snapshot_end().index < applier_.awaited_boundary(); }
     CompactionThrottle::LogStats log_stats() const;
@@ -148,34 +165,34 @@ private:
     Applier& applier_;
 
     std::optional<snapshot::SnapshotManifest> current_;
-    std::string current_name_;                         // of its manifest
-    std::optional<Target> target_;                     // being taken
-    std::deque<Target> queued_;                        // that came meanwhile, oldest first
-    std::vector<snapshot::ArchiveInfo> new_archives_;  // after those of the newest snapshot
-    LogPoint skipped_upto_{};                          // the end of the last trimmed archive that wasn't made
-    std::unique_ptr<ArchiveBuilder> builder_;          // nothing: with a job, or not begun
-    std::vector<std::string> superseded_;              // files that no manifest in force names
-    std::vector<std::string> deleting_;                // files that the job under way removes
-    std::vector<std::string> restored_;                // files that may be such ones: sweep() looks
+    std::string current_name_;                         // file name of the current manifest
+    std::optional<Target> target_;                     // the snapshot in progress
+    std::deque<Target> queued_;                        // later targets, oldest first
+    std::vector<snapshot::ArchiveInfo> new_archives_;  // written since the current snapshot
+    LogPoint skipped_upto_{};                          // end of the last skipped (trimmed) archive
+    std::unique_ptr<ArchiveBuilder> builder_;          // null between builds or while a job owns it
+    std::vector<std::string> superseded_;              // files to delete
+    std::vector<std::string> deleting_;                // files that the running job deletes
+    std::vector<std::string> restored_;                // see on_file_restored()
     std::map<uint64_t, PinnedManifest> pinned_;        // by holder
-    std::vector<snapshot::ArchiveInfo> resized_;       // repaired since the manifest under way was made
+    std::vector<snapshot::ArchiveInfo> resized_;       // archives repaired during the running commit
     std::map<Index, uint64_t> digests_;                // see state_digests()
-    Index needed_from_{};                              // the first entry of the oldest archive that is needed
+    Index needed_from_{};                              // first entry of the oldest needed archive
     Index trimmed_before_{};                           // see note_trim()
     std::optional<Index> oversized_after_;
     const TransferPin& transfer_pin_;
-    bool in_flight_ = false;   // a read or a job
-    bool committing_ = false;  // it is the job that renames CURRENT
+    bool in_flight_ = false;   // a read or job is running
+    bool committing_ = false;  // the running job renames CURRENT
     bool pruned_ = false;
     uint64_t repair_count_ = 0;
-    bool sweep_due_ = false;      // some files may go
-    uint64_t next_revision_ = 0;  // of the next manifest: no earlier try had it
+    bool sweep_due_ = false;      // there may be files to delete
+    uint64_t next_revision_ = 0;  // lowest revision that no failed attempt has used
     bool drop_due_ = true;
-    bool drop_all_ = false;          // see let_go()
-    Instant next_drop_at_ = kNever;  // the pin, which kept some, ends
+    bool drop_all_ = false;          // see discard_through()
+    Instant next_drop_at_ = kNever;  // when the transfer pin expires
     bool paused_ = false;
     Instant started_at_{}, retry_at_{};
-    Instant prune_retry_at_{};  // not before: the last try failed
+    Instant prune_retry_at_{};  // backoff after a failed prune
     CompactionThrottle throttle_;
     uint32_t failures_ = 0;
     std::string last_error_;

@@ -1,23 +1,23 @@
-// What daemon/storage/compaction.cpp gives to Lane::compact: a piece of the log to be archived, or a manifest
-// to be put in force and the files that go then. A job owns all that it touches, and blocks. Read next:
-// snapshot/archive.h.
+// The jobs that Compaction runs on WorkQueue::compact. A job owns all the data that it accesses and performs
+// blocking I/O. See also snapshot/archive.h.
 #pragma once
 
 #include "daemon/storage/compaction.h"
 
 namespace raftd::daemon {
 
-/// Archives what it is given, and ends each archive where the replicated state counts its end.
+/// Writes entries to archive files, ending each archive at the same boundary as the replicated state does.
 struct Compaction::ArchiveBuilder {
     ArchiveBuilder(std::string directory, const ArchiveLimits& limit, const LogPoint& begin)
         : dir(std::move(directory)), bounds(limit, begin), at(begin) {}
 
     std::string dir;
     ArchiveBounds bounds;
-    LogPoint at;    // after the last entry taken
-    int level = 0;  // zstd's, for the next archive that is begun
+    LogPoint at;    // after the last entry added
+    int level = 0;  // zstd level for the next archive
     std::optional<snapshot::ArchiveWriter> writer;
 
+    /// Writes the encoded `entries` and adds each archive that they complete to `finished`.
     Result<void> add(io::Files& files, ByteView entries, std::vector<snapshot::ArchiveInfo>& finished) {
         EntryCursor cursor(entries);
         uint64_t from = 0;
@@ -36,26 +36,27 @@ struct Compaction::ArchiveBuilder {
     }
 };
 
+/// Archives a part of the log, commits a manifest, or only deletes superseded files.
 struct Compaction::Job {
-    // archive
+    // For archiving:
     std::unique_ptr<ArchiveBuilder> builder;
     std::vector<Slice> entries;
     uint64_t log_bytes = 0;
     std::vector<snapshot::ArchiveInfo> new_archives;
-    // commit
+    // For committing:
     std::optional<snapshot::SnapshotManifest> manifest;
-    bool is_prune = false;      // the snapshot in force, without what was trimmed
-    bool is_disk_full = false;  // then trimmed archives may be removed before the manifest is written
-    // either, or nothing else
+    bool is_prune = false;      // the manifest is the current one minus trimmed archives
+    bool is_disk_full = false;  // allows deleting trimmed archives before the manifest is written
+    // For all jobs:
     std::string dir;
-    std::vector<std::string> superseded;  // are removed: once the manifest is in force, or else first
+    std::vector<std::string> superseded;  // deleted after a commit, or before archiving
 
     std::optional<Error> error;
 
     void run(io::Files& files) noexcept {
         Result<void> result = builder ? archive(files) : commit(files);
         if (!result) error = result.error();
-        // On a full disk what was begun would take the room that the next try needs, or a trim.
+        // Delete the partial archive. On a full disk, the retry or a trim needs the space.
         if (!result && builder) (void)files.remove(builder->dir + "/" + snapshot::ArchiveWriter::kTempName);
     }
     Result<void> archive(io::Files& files) {
@@ -63,11 +64,12 @@ struct Compaction::Job {
         for (const Slice& slice : entries) TRY_VOID(builder->add(files, slice.view(), new_archives));
         return {};
     }
+    /// Publishes the manifest, if there is one, and then deletes the superseded files.
     Result<void> commit(io::Files& files) {
         Result<void> result = manifest ? snapshot::publish(files, dir, *manifest) : Result<void>();
         if (!result && is_disk_full) {
             // Without any free space, only the trimmed archives can make room for the manifest. No reader
-            // needs them, and if the member crashes now, it repeats the release when it applies the trim.
+            // needs them, and if the member crashes now, it repeats the pruning when it applies the trim.
             for (const std::string& name : superseded)
                 if (snapshot::is_archive_name(name)) (void)files.remove(dir + "/" + name);
             result = snapshot::publish(files, dir, *manifest);
@@ -76,7 +78,8 @@ struct Compaction::Job {
         remove_superseded(files);
         return {};
     }
-    /// What can't be removed here takes space until the next start, and does no other harm.
+    /// Deletes the superseded files. Errors are ignored, because a leftover file only wastes space until the
+    /// next startup.
     void remove_superseded(io::Files& files) const {
         for (const std::string& name : superseded) (void)files.remove(dir + "/" + name);
     }

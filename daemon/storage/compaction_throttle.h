@@ -1,8 +1,10 @@
-// How fast the log is archived. A piece of an archive takes processor and disk from the log's syncs beside
-// it, so a pause follows, nine times as long as those have taken: none while nobody writes, and a longer one
-// where the machine is slow. The pauses shrink as the write-ahead log outgrows what is to stay, and end at
-// twice that. If even full speed is too slow, clients have to wait: the log should take only half as many
-// bytes as are archived (P7). Decided by counted bytes and the loop's clock alone. Loop thread only.
+// Archiving competes with log syncs for CPU and disk. Each archiving step is therefore followed by a pause of
+// nine times the time that the log spent syncing during the step. An idle log causes no pause, and a slow
+// machine causes longer pauses. Pauses shrink as the write-ahead log grows beyond `wal_keep_bytes` and
+// disappear at twice that size.
+//
+// If archiving falls behind even at full speed, backpressure limits the log to half as many bytes as are
+// archived (P7). All decisions depend only on byte counts and the loop's clock. Loop thread only.
 #pragma once
 
 #include <algorithm>
@@ -12,33 +14,36 @@
 
 namespace raftd::daemon {
 
+/// Paces archiving to protect append latency, and throttles appends when archiving falls far behind.
 class CompactionThrottle {
 public:
     static constexpr int64_t kPauseFactor = 9;
-    /// Archiving goes on after a sync that hung, too.
+    /// The longest pause between steps, so that one stalled sync does not stop archiving.
     static constexpr Duration kPauseMax = milliseconds(250);
-    /// Archiving that begins no piece for so long hangs, and the log doesn't wait for it (P8).
+    /// If no step begins for this long, archiving is considered stalled and backpressure is lifted (P8).
     static constexpr Duration kStallTimeout = seconds(10);
-    /// Of what the log took beyond its room, so much is made up for. A member that no majority needs takes
-    /// any amount, and clients mustn't wait for all that when it is needed again.
+    /// The largest overrun of the write budget that must be paid back. A member outside the majority accepts
+    /// entries without limit, and clients must not wait for that entire backlog when the member is needed
+    /// again.
     static constexpr uint64_t kDebtBytesMax = 2u << 20;
 
+    /// The measurements of the write-ahead log that the throttle uses.
     struct LogStats {
-        uint64_t written = 0;     // bytes, since the start
-        uint64_t bytes = 0;       // that its segments take
-        uint64_t keep_bytes = 0;  // that are to stay: its target
-        Duration sync_time{};     // how long its syncs have taken, since the start
-        bool awaited = false;     // somebody has asked for a snapshot of what is being archived
+        uint64_t written = 0;     // bytes written since startup
+        uint64_t bytes = 0;       // current size of the segments
+        uint64_t keep_bytes = 0;  // target size of the segments
+        Duration sync_time{};     // total time spent in syncs since startup
+        bool awaited = false;     // a client has requested the snapshot in progress
     };
-    /// Of the log, to be read and archived at once. An append waits for a small piece less, but each takes
-    /// turns of the loop, and large ones are needed to catch up.
+    /// Returns the number of log bytes to archive in the next step. Small steps delay appends less, but
+    /// catching up requires large steps.
     uint64_t step_bytes() const { return yielded_ ? 256u << 10 : 1u << 20; }
-    /// A piece is begun.
+    /// Records that an archiving step starts at `now`.
     void begin_step(Instant now, const LogStats& log) {
         sync_time_ = log.sync_time;
         started_at_ = now;
     }
-    /// It is done: `bytes` of the log were archived.
+    /// Records that a step has archived `bytes` bytes, extends the write budget and schedules the next step.
     void end_step(Instant now, uint64_t bytes, const LogStats& log) {
         if (written_max_)
             written_max_ =
@@ -47,8 +52,9 @@ public:
         yielded_ = next_step_at_ > now;
         if (yielded_) ++yields_;
     }
-    /// Once a turn. `waiting`: bytes of the log that are to be archived; 0 while that can't be done. The log
-    /// is held back from `waiting_max` on, until half of that is left.
+    /// Enables backpressure when `backlog` reaches `backlog_max`, and disables it at half that size or when
+    /// archiving stalls. `backlog` is the number of unarchived bytes, or 0 while archiving is impossible.
+    /// `written` is LogStats::written. Call once per turn.
     void update_backpressure(Instant now, uint64_t written, uint64_t backlog, uint64_t backlog_max) {
         if (backlog <= backlog_max / 2 || now > started_at_ + kStallTimeout)
             written_max_.reset();
@@ -56,12 +62,14 @@ public:
             written_max_ = written;
     }
     bool has_backpressure() const { return written_max_.has_value(); }
-    /// Bytes that the log may take, of which `written` are written since the start.
+    /// Returns the number of bytes that the log may still accept, given that `written` bytes were written
+    /// since startup. Returns UINT64_MAX if there is no backpressure.
     uint64_t write_budget(uint64_t written) const {
         return written_max_ ? *written_max_ - std::min(written, *written_max_) : UINT64_MAX;
     }
+    /// Returns the earliest time at which the next archiving step may start.
     Instant next_step_at() const { return next_step_at_; }
-    /// How many pieces weren't followed at once by the next one.
+    /// Returns the number of steps that were followed by a pause.
     uint64_t yields() const { return yields_; }
 
 private:
@@ -74,7 +82,7 @@ private:
     }
 
     Instant started_at_{}, next_step_at_{INT64_MIN / 2};
-    Duration sync_time_{};  // when the piece began
+    Duration sync_time_{};  // at the start of the current step
     bool yielded_ = false;
     uint64_t yields_ = 0;
     std::optional<uint64_t> written_max_;

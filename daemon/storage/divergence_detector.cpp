@@ -3,12 +3,13 @@
 #include <bit>
 
 #include "base/check.h"
+#include "base/format.h"
 #include "base/uuid.h"
 
 namespace raftd::daemon {
 namespace {
 
-// One look at this member's memory reads at most this much: some milliseconds.
+// These limits keep one memory check within a few milliseconds.
 constexpr uint64_t kCheckBytesMax = 4u << 20;
 constexpr uint64_t kCheckEntriesMax = 4096;
 
@@ -16,7 +17,7 @@ constexpr uint64_t kCheckEntriesMax = 4096;
 
 void DivergenceDetector::on_append_rejected(NodeId from, const PeerMessage& message,
                                             Replica::AcceptResult outcome) {
-    // Its frame is whole, so the sender's log and mine differ, or one of us damages what it holds.
+    // The frame was intact, so either the two logs differ or one of the members has corrupt memory.
     const auto& append = std::get<raft::msg::AppendEntries>(message.message);
     uint64_t count = ++context_.counters.chain_mismatches;
     std::optional<Index> keep = replica_.core().preview_append(append, message.entries);
@@ -30,7 +31,7 @@ void DivergenceDetector::on_append_rejected(NodeId from, const PeerMessage& mess
     if (!point) return;
     Index first = replica_.buffer().first();
     if (raw(*keep) > kCheckEntriesMax) first = std::max(first, *keep - kCheckEntriesMax);
-    check_memory(first, *keep, "a leader's entries don't follow it");
+    check_memory(first, *keep, "the leader's entries did not continue the chain");
 }
 
 void DivergenceDetector::fill_trailer(proto::Trailer& trailer, const LogPoint& committed) const {
@@ -39,8 +40,10 @@ void DivergenceDetector::fill_trailer(proto::Trailer& trailer, const LogPoint& c
     trailer.chain_index = raw(at.index);
     trailer.chain = at.chain;
     if (disputed) trailer.flags |= proto::kTrailerChainMismatch;
-    if (const auto& digests = compaction_.state_digests(); !digests.empty())
-        trailer.archive_end = raw(digests.rbegin()->first), trailer.state_digest = digests.rbegin()->second;
+    if (const auto& digests = compaction_.state_digests(); !digests.empty()) {
+        trailer.archive_end = raw(digests.rbegin()->first);
+        trailer.state_digest = digests.rbegin()->second;
+    }
 }
 
 bool DivergenceDetector::check_trailer(NodeId from, Term term, const proto::Trailer& trailer,
@@ -49,9 +52,9 @@ bool DivergenceDetector::check_trailer(NodeId from, Term term, const proto::Trai
     const raft::Core& core = replica_.core();
     const bool disputes = (trailer.flags & proto::kTrailerChainMismatch) != 0;
     const Index at{trailer.chain_index};
-    // In the term in which I lead, my log has all that is committed, and all that others dispute: I sent it.
+    // In its own term, a leader has every committed entry and every entry that a follower can dispute.
     if (core.role() != raft::Role::leader || core.term() != term) {
-        if (disputes || at > committed.index) return true;  // the logs may differ there
+        if (disputes || at > committed.index) return true;  // the logs may legitimately differ
     } else if (at > core.last()) {
         report_divergence(from, replica_.buffer().end(), trailer.chain);
         return false;
@@ -62,7 +65,7 @@ bool DivergenceDetector::check_trailer(NodeId from, Term term, const proto::Trai
         report_divergence(from, *local, trailer.chain);
         return false;
     }
-    if (disputes) check_memory(at + 1, core.last(), "a follower can't take it");
+    if (disputes) check_memory(at + 1, core.last(), "a follower rejected the entries");
     return true;
 }
 
@@ -75,7 +78,8 @@ void DivergenceDetector::report_divergence(NodeId from, const LogPoint& local, u
         replica_.step(context_.now, raft::ev::ChainMismatch{from, local.index});
 }
 
-/// Where archives end is part of the state: if one of theirs ends inside one of mine, the states differ too.
+/// Compares the state digests at the peer's last archive boundary. Boundaries are part of the state, so a
+/// peer's boundary inside a local archive is also a mismatch.
 void DivergenceDetector::compare_states(NodeId from, const proto::Trailer& trailer) {
     const Index end{trailer.archive_end};
     const auto& newest = compaction_.current();
@@ -89,7 +93,7 @@ void DivergenceDetector::compare_states(NodeId from, const proto::Trailer& trail
     if (!state_mismatches_.emplace(from, end).second) return;
     context_.log(LogLevel::error, "states_differ")("peer", context_.name_of(from))("entry", raw(end))(
         "mine", to_hex(local))("theirs", to_hex(trailer.state_digest))(
-        "hint", "raftctl verify --deep says which members differ");
+        "hint", "raftctl verify --deep shows which members differ");
 }
 
 bool DivergenceDetector::check_snapshot(NodeId from, const snapshot::SnapshotManifest& offered) {
@@ -104,11 +108,12 @@ bool DivergenceDetector::check_snapshot(NodeId from, const snapshot::SnapshotMan
 void DivergenceDetector::add_alarms(std::vector<std::string>& alarms) const {
     if (context_.counters.chain_mismatches != 0) alarms.push_back(format_alarm(AlarmKind::chain_mismatch));
     for (const auto& [id, entry] : state_mismatches_)
-        alarms.push_back(format_alarm(AlarmKind::state_mismatch, "member=" + context_.name_of(id) +
-                                                                     " entry=" + std::to_string(raw(entry))));
+        alarms.push_back(format_alarm(AlarmKind::state_mismatch,
+                                      fmt::format("member={} entry={}", context_.name_of(id), entry)));
 }
 
-/// As far as the entries are in memory; those in files are verified whenever they are read.
+/// Verifies the buffered entries from `first` to `last` and exits if one is corrupt. Entries in files are
+/// verified whenever they are read.
 void DivergenceDetector::check_memory(Index first, Index last, const char* reason) const {
     const LogBuffer& buffer = replica_.buffer();
     first = std::max(first, buffer.first());
@@ -117,9 +122,9 @@ void DivergenceDetector::check_memory(Index first, Index last, const char* reaso
     last = buffer.last_within(first, last, kCheckBytesMax);
     if (auto bad = buffer.find_corrupt(first, last))
         fatal(ExitCode::diverged,
-              "entry " + std::to_string(raw(bad->first)) + " in this member's memory isn't what it was (" +
-                  text_of(bad->second) + "), found since " + reason,
-              "test this machine's memory before it is started again");
+              fmt::format("entry {} is corrupt in this member's memory ({}); detected because {}", bad->first,
+                          text_of(bad->second), reason),
+              "test this machine's memory before restarting the member");
 }
 
 }  // namespace raftd::daemon

@@ -1,13 +1,16 @@
-// Whether the members' logs are the same, by (index, chain), which names the whole prefix (H15), and whether
-// their replicated states are, where an archive ended (H13). What archives hold follows from the log, and
-// each member reads its own back against the chain (daemon/storage/scrubber.h).
+// Logs are compared by (index, chain), which identifies the entire prefix (H15). Replicated states are
+// compared by their digests at archive boundaries (H13). Archives are derived from the log, so each member
+// verifies its own against the chain (daemon/storage/scrubber.h).
 //
-// Three places compare logs: a follower at the first new entry of each append; a member that gets an answer,
-// at the point its trailer names; and a leader at its own memory, when a follower can't take what it sends. A
-// mismatch is an alarm, and a leader doesn't count what such a follower acknowledges: of what its base
-// covers, that one has seen no more than index and term. A leader exits with 22 when so many contradict it
-// that it has no majority left, and so does a member whose own memory doesn't verify: nothing that it says
-// can be trusted. Of three, one member that differs stops no other. Loop thread only.
+// There are three checks. A follower checks the first new entry of each AppendEntries request. The receiver
+// of a response checks the log point in its trailer. A leader checks its own memory when a follower rejects
+// its entries as invalid.
+//
+// A mismatch raises an alarm, and the leader stops counting that follower's acknowledgments: for compacted
+// entries, the follower has matched only the index and term. A leader exits with exit code 22 if the members
+// that agree with it are no longer a majority. A member that finds corruption in its own memory exits with
+// the same code, because none of its messages can be trusted. In a cluster of three, one divergent member
+// does not stop the other two. Loop thread only.
 #pragma once
 
 #include <optional>
@@ -18,34 +21,38 @@
 
 namespace raftd::daemon {
 
+/// Detects members whose log or replicated state differs from this member's. Trimming stops while committed
+/// data is known to differ. A rejected AppendEntries request alone does not stop trimming, because it may
+/// have been corrupted in transit.
 class DivergenceDetector final : public Component {
 public:
-    /// While what is committed differs, nothing is trimmed. An append that doesn't fit is no such difference:
-    /// it may have been damaged on its way.
     DivergenceDetector(Context& context, Replica& replica, const Compaction& compaction)
         : Component(context), context_(context), replica_(replica), compaction_(compaction) {}
 
-    /// An append whose first new entry doesn't fit my log, or isn't what its own checksums say: nothing of it
-    /// was taken. From now on my answers say where the leader's log doesn't continue mine.
+    /// Records that an AppendEntries request was rejected because its entries do not continue the local chain
+    /// or fail their checksums. Later responses report the disputed position to the leader. Exits if the
+    /// local entries turn out to be corrupt in memory.
     void on_append_rejected(NodeId from, const PeerMessage& message, Replica::AcceptResult outcome);
-    /// New entries of the leader were taken: there is nothing to dispute.
+    /// Clears the disputed position after new entries from the leader were accepted.
     void on_append_accepted() { dispute_.reset(); }
 
-    /// What my answers say of my log: at `committed`, or where it is disputed.
+    /// Adds the local chain checksum and the latest state digest to a response's trailer. The checksum is
+    /// taken at the disputed position if there is one, and at `committed` otherwise.
     void fill_trailer(proto::Trailer& trailer, const LogPoint& committed) const;
-    /// An answer of `from`, sent in `term`. `committed`: up to where my log is known to be committed. False:
-    /// the other log is known to be another one.
+    /// Compares the trailer of a response that `from` sent in `term` with the local log and state.
+    /// `committed` is the local commit point. Returns false if the logs are known to have diverged.
     bool check_trailer(NodeId from, Term term, const proto::Trailer& trailer, const LogPoint& committed);
 
-    /// Whether a snapshot that `from` offers has the history of my archives.
+    /// Returns false, and reports divergence, if the snapshot offered by `from` contradicts the end of the
+    /// local snapshot.
     bool check_snapshot(NodeId from, const snapshot::SnapshotManifest& offered);
 
     void add_alarms(std::vector<std::string>& alarms) const override;
 
 private:
-    /// Where a leader's entries should follow an entry of mine, and don't.
+    /// A local log point that the leader's entries failed to continue.
     struct Dispute {
-        Term term;  // of the leader: in another one it says nothing
+        Term term;  // the dispute applies only in this term
         LogPoint at;
     };
     void report_divergence(NodeId from, const LogPoint& local, uint64_t chain);
@@ -56,7 +63,7 @@ private:
     Replica& replica_;
     const Compaction& compaction_;
     std::optional<Dispute> dispute_;
-    std::map<NodeId, Index> state_mismatches_;  // who had another one first at this entry
+    std::map<NodeId, Index> state_mismatches_;  // first mismatching boundary per member
 };
 
 }  // namespace raftd::daemon

@@ -5,6 +5,7 @@
 
 #include "base/check.h"
 #include "base/checksum.h"
+#include "base/format.h"
 #include "proto/frame.h"
 
 namespace raftd::daemon {
@@ -13,7 +14,7 @@ constexpr std::string_view kRangeNamePrefix = "entries-";
 }
 
 std::string range_name(Index first, Index last) {
-    return std::string(kRangeNamePrefix) + std::to_string(raw(first)) + "-" + std::to_string(raw(last));
+    return fmt::format("{}{}-{}", kRangeNamePrefix, first, last);
 }
 
 std::optional<RequestedRange> parse_range_name(std::string_view name) {
@@ -85,7 +86,7 @@ void EntryFetcher::on_bulk_event(const Peers::BulkEvent& change) {
     if (change.conn != conn_ || !is_busy()) return;
     if (change.up) return send_request();
     conn_ = io::kNoConn;
-    finish(false, "the connection ended");
+    finish(false, "the connection was closed");
 }
 
 void EntryFetcher::send_request() {
@@ -106,17 +107,17 @@ void EntryFetcher::on_frame(io::ConnId conn, const io::Frame& frame) {
     proto::FileChunk chunk;
     const bool valid = static_cast<proto::FrameType>(frame.type) == proto::FrameType::file_chunk &&
                        proto::read_fixed(frame.bytes.view(), chunk) && chunk.request_id == request_id_;
-    if (!valid) return finish(false, "the other end answers what wasn't asked");
+    if (!valid) return finish(false, "unexpected response from the source");
     switch (static_cast<proto::FileCode>(chunk.code)) {
         case proto::FileCode::ok: break;
-        case proto::FileCode::failed: return finish(true, "it can't read them either");
-        default: return finish(true, "it hasn't got them");
+        case proto::FileCode::failed: return finish(true, "the source cannot read the entries");
+        default: return finish(true, "the source does not have the entries");
     }
-    // A copy, so that entries are aligned, whatever the size of what came before them.
+    // Copy the entries, because they may not be aligned within the frame.
     const Slice entries = Slice::copy_of(frame.bytes.suffix(proto::fixed_size(frame.bytes.view())).view());
     if (entries.empty() || checksum(entries.view()) != chunk.checksum)
-        return finish(false, "a part's checksum is wrong");
-    if (!range_->append(entries)) return finish(true, "its entries don't fit the chain");
+        return finish(false, "checksum mismatch in a chunk");
+    if (!range_->append(entries)) return finish(true, "the source's entries do not match the chain");
     if (range_->is_complete()) return finish(true, {});
     send_request();
 }
@@ -124,7 +125,7 @@ void EntryFetcher::on_frame(io::ConnId conn, const io::Frame& frame) {
 Instant EntryFetcher::deadline() const { return is_busy() ? last_progress_at_ + timeout() : kNever; }
 
 void EntryFetcher::tick(Instant now) {
-    if (is_busy() && now >= last_progress_at_ + timeout()) finish(false, "it doesn't answer");
+    if (is_busy() && now >= last_progress_at_ + timeout()) finish(false, "the request timed out");
 }
 
 }  // namespace raftd::daemon

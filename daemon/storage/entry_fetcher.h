@@ -1,7 +1,6 @@
-// Fetches a range of the log from another member, leader or not, when this member's own bytes of it are
-// damaged (H3): what comes is good when it fits the chain on both sides. Asks for it as for a file, by the
-// name `entries-FIRST-LAST` (daemon/storage/file_server.h). Loop thread only. Read next:
-// daemon/storage/repair.h.
+// Fetches log entries from any other member to replace a corrupt local copy (H3). The entries are accepted if
+// they match the chain at both ends of the range. The request uses the file transfer protocol with the name
+// `entries-FIRST-LAST` (daemon/storage/file_server.h). Loop thread only. See also daemon/storage/repair.h.
 #pragma once
 
 #include <optional>
@@ -13,48 +12,57 @@
 
 namespace raftd::daemon {
 
-/// Entries between two points of the log, as they come in.
+/// Collects and validates the entries between two known log points.
 struct EntryRange {
-    LogPoint at, to;  // after the last entry taken; after the last one needed
+    LogPoint at, to;  // after the last entry received, and after the last entry needed
     std::vector<Slice> slices;
     std::vector<TermRun> runs;
     std::vector<ClusterConfig> configs;
 
     EntryRange(const LogPoint& from, const LogPoint& end) : at(from), to(end) {}
     bool is_complete() const { return at == to; }
-    /// False, and nothing is changed: they don't continue from here, end elsewhere or hold other bytes than
-    /// their headers say.
+    /// Adds the encoded `entries` to the range. Returns false and leaves the range unchanged if they do not
+    /// continue the chain, fail their checksums, or conflict with the end point.
     bool append(const Slice& entries);
 
 private:
     bool validate_and_advance(const Slice& entries);
 };
-/// `entries-FIRST-LAST`
+/// Returns `entries-FIRST-LAST`, the pseudo file name that requests a range of log entries.
 std::string range_name(Index first, Index last);
+/// An inclusive range of entry indexes that another member has requested.
 struct RequestedRange {
     Index first, last;
 };
+/// Parses a name of the form `entries-FIRST-LAST`. Returns std::nullopt for any other name or an invalid
+/// range.
 std::optional<RequestedRange> parse_range_name(std::string_view name);
 
+/// Fetches one range of log entries at a time from another member, over a bulk connection.
 class EntryFetcher {
 public:
     EntryFetcher(Context& context, Peers& peers) : context_(context), peers_(peers) {}
 
-    /// Requires: the peer is linked, and !busy().
+    /// Starts fetching the rest of `range` from the member `from`. Requires that the member is connected and
+    /// is_busy() is false.
     void begin(NodeId from, EntryRange range);
     bool is_busy() const { return range_.has_value(); }
+    /// The result of a fetch. `reason` describes the failure if the range is incomplete.
     struct Outcome {
         bool complete = false;
-        bool definitive = false;  // it answered that it doesn't have them: no use to ask again soon
+        bool definitive = false;  // the source cannot supply the entries, so an early retry is pointless
         std::string reason;
-        EntryRange range;  // what is there of it now
+        EntryRange range;  // includes the entries received so far
     };
+    /// Returns the result of a finished fetch once, and std::nullopt otherwise.
     std::optional<Outcome> take_outcome() { return std::exchange(outcome_, std::nullopt); }
+    /// Closes the connection and abandons the current fetch without an outcome.
     void disconnect();
 
     void on_bulk_event(const Peers::BulkEvent& change);
     void on_frame(io::ConnId conn, const io::Frame& frame);
     Instant deadline() const;
+    /// Fails the current fetch if the source has not responded in time.
     void tick(Instant now);
 
 private:

@@ -5,6 +5,7 @@
 
 #include "base/check.h"
 #include "base/checksum.h"
+#include "base/format.h"
 #include "base/uuid.h"
 #include "proto/frame.h"
 #include "snapshot/backup/backup_reader.h"
@@ -13,9 +14,9 @@
 namespace raftd::daemon {
 namespace {
 
-constexpr Duration kRateSlack = milliseconds(50);  // how much of an unused rate may be used later
+constexpr Duration kRateSlack = milliseconds(50);  // burst allowance of the rate limit
 
-/// If it fails, the next start removes the file.
+/// Deletes a partial file. If this fails, the next startup deletes the file.
 struct RemovePartialJob {
     std::string path;
     void run(io::Files& files) noexcept { (void)files.remove(path); }
@@ -23,7 +24,7 @@ struct RemovePartialJob {
 
 }  // namespace
 
-/// Adds a part to the end of its file.
+/// Appends a chunk to the partial file.
 struct FileFetcher::WriteJob {
     std::string path;
     uint64_t offset = 0, generation = 0;
@@ -35,7 +36,7 @@ struct FileFetcher::WriteJob {
         io::FileId file = files.open(path, mode, error);
         if (file == io::kNoFile) return;
         error = io::write_with_periodic_sync(files, file, offset, bytes.view(),
-                                             io::CacheMode::keep);  // for its check
+                                             io::CacheMode::keep);  // verification reads it next
         files.close(file);
     }
 };
@@ -58,7 +59,7 @@ void FileFetcher::dial(NodeId from) {
 }
 
 void FileFetcher::disconnect() {
-    ++generation_;  // what is still being written no longer matters
+    ++generation_;  // ignore the results of writes in flight
     if (conn_ != io::kNoConn) peers_.close_bulk(std::exchange(conn_, io::kNoConn));
     connected_ = manifest_requested_ = false;
     name_.clear();
@@ -69,8 +70,8 @@ void FileFetcher::disconnect() {
 
 void FileFetcher::finish(Outcome::Kind kind, std::string text) {
     std::string path = kind == Outcome::Kind::file ? partial_path() : std::string();
-    // A repair doesn't continue what it has begun. On this lane the file goes after its last write, and
-    // before the first one of the next try.
+    // Repairs never resume a partial file. Using the download queue orders the deletion after this attempt's
+    // writes and before the next attempt's writes.
     if (purpose_ == Purpose::repair && kind != Outcome::Kind::file && !name_.empty())
         context_.world.worker.submit(io::WorkQueue::download,
                                      std::make_unique<RemovePartialJob>(RemovePartialJob{partial_path()}),
@@ -118,7 +119,7 @@ void FileFetcher::fetch(std::string name, const std::map<std::string, uint64_t>&
 void FileFetcher::begin(std::map<std::string, uint64_t> partials) {
     partials_ = std::move(partials);
     tag_ = file_bytes_ = requested_upto_ = received_upto_ = written_upto_ = 0;
-    // The first answer only says which file it is, when an unfinished one may be continued.
+    // If a partial file might be resumed, request a single byte first to learn the source's tag.
     probing_ = !partials_.empty();
     send_request(0, 0, name_, probing_ ? 1 : chunk_bytes());
     if (!probing_) requested_upto_ = chunk_bytes();
@@ -133,13 +134,13 @@ void FileFetcher::send_request(uint64_t offset, uint64_t tag, std::string_view n
     request.tag = tag;
     CHECK_LT(name.size(), sizeof request.name);
     std::memcpy(request.name, name.data(), name.size());
-    if (requests_.empty()) last_progress_at_ = context_.now;  // our own pause isn't the other end's fault
+    if (requests_.empty()) last_progress_at_ = context_.now;  // idle time does not count toward the timeout
     requests_.push_back(request.request_id);
     Slice frame = proto::make_frame(proto::FrameType::file_request, 0, proto::fixed_bytes(request));
     context_.world.network.send(conn_, {&frame, 1});
 }
 
-/// Keeps the window full, no faster than the rate allows.
+/// Requests chunks until the window is full or the rate limit is reached.
 void FileFetcher::fill_window() {
     const uint64_t rate = context_.options.settings.snapshot.transfer_rate;
     while (requested_upto_ < file_bytes_ && requests_.size() + writes_in_flight_ < kChunksInFlightMax) {
@@ -158,7 +159,7 @@ void FileFetcher::on_frame(io::ConnId conn, const io::Frame& frame) {
     const bool valid = static_cast<proto::FrameType>(frame.type) == proto::FrameType::file_chunk &&
                        proto::read_fixed(frame.bytes.view(), fixed) && !requests_.empty() &&
                        fixed.request_id == requests_.front();
-    if (!valid) return finish(Outcome::Kind::failed, "the other end answers what wasn't asked");
+    if (!valid) return finish(Outcome::Kind::failed, "unexpected response from the source");
     requests_.pop_front();
     last_progress_at_ = context_.now;
     proto::FileChunkWithTerm extended{};
@@ -168,16 +169,16 @@ void FileFetcher::on_frame(io::ConnId conn, const io::Frame& frame) {
     switch (static_cast<proto::FileCode>(fixed.code)) {
         case proto::FileCode::ok: break;
         case proto::FileCode::failed:
-            return finish(Outcome::Kind::failed, "the other end can't read its files");
+            return finish(Outcome::Kind::failed, "the source cannot read its files");
         default: return finish(Outcome::Kind::gone);
     }
     if (checksum(bytes.view()) != fixed.checksum && !bytes.empty())
-        return finish(Outcome::Kind::failed, "a part's checksum is wrong");
+        return finish(Outcome::Kind::failed, "checksum mismatch in a chunk");
     bytes_fetched_ += bytes.size();
     on_chunk(fixed, bytes);
 }
 
-/// Says which file it is, and so where to go on.
+/// Records the file's tag and size, and resumes after a matching partial file if there is one.
 void FileFetcher::on_first_chunk(const proto::FileChunk& chunk) {
     tag_ = chunk.tag;
     file_bytes_ = chunk.file_bytes;
@@ -191,16 +192,16 @@ void FileFetcher::on_chunk(const proto::FileChunk& chunk, const Slice& bytes) {
     if (first) on_first_chunk(chunk);
     const bool is_probe = first && probing_;
     if (chunk.tag != tag_ || chunk.file_bytes != file_bytes_ || (!is_probe && chunk.offset != received_upto_))
-        return finish(Outcome::Kind::failed, "parts of different files");
+        return finish(Outcome::Kind::failed, "received chunks of different files");
     const uint64_t expected_bytes =
         std::min<uint64_t>(is_probe ? 1 : chunk_bytes(), file_bytes_ - chunk.offset);
     if (bytes.size() != expected_bytes || file_bytes_ == 0)
-        return finish(Outcome::Kind::failed, "a part of another length");
+        return finish(Outcome::Kind::failed, "received a chunk of unexpected length");
     if (!manifest_requested_ && file_bytes_ > snapshot::backup_file_bytes_max(name_))
-        return finish(Outcome::Kind::failed, "no such file is as large");
+        return finish(Outcome::Kind::failed, "the file exceeds the maximum size");
     if (manifest_requested_) {
         if (file_bytes_ > snapshot::kManifestBytesMax)
-            return finish(Outcome::Kind::failed, "no manifest is as large");
+            return finish(Outcome::Kind::failed, "the manifest exceeds the maximum size");
         manifest_.append(as_text(bytes.view()));
         received_upto_ += bytes.size();
         if (received_upto_ == file_bytes_)
@@ -226,7 +227,9 @@ void FileFetcher::on_write_done(const WriteJob& job) {
     ++jobs_done_;
     if (job.generation != generation_) return;
     --writes_in_flight_;
-    if (job.error != 0) return finish(Outcome::Kind::failed, job.path + ": " + std::strerror(job.error));
+    if (job.error != 0)
+        return finish(Outcome::Kind::failed,
+                      fmt::format("cannot write {}: {}", job.path, std::strerror(job.error)));
     written_upto_ += job.bytes.size();
     if (written_upto_ == file_bytes_) return finish(Outcome::Kind::file);
     fill_window();

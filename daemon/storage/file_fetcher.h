@@ -1,8 +1,9 @@
-// Fetches files of another member's snapshot into this one's snapshot folder, one after the other, part by
-// part, continuing where an earlier connection, process or source left off. A file that isn't whole yet is
-// NAME.TAG.part, where the tag says whose bytes they are: members may pack equal content differently. Knows
-// nothing of what the files mean (daemon/storage/snapshot_installer.h does). Loop thread only; files are
-// written on Lane::download, while the file before is checked.
+// Snapshot file downloads. An incomplete file is named NAME.TAG.part and can be resumed after a reconnect, a
+// restart or a change of source. The tag identifies the exact bytes, because members may compress the same
+// content differently. The files are interpreted by daemon/storage/snapshot_installer.h.
+//
+// Loop thread only. Chunks are written on WorkQueue::download, in parallel with the verification of the
+// previous file.
 #pragma once
 
 #include <deque>
@@ -15,51 +16,60 @@
 
 namespace raftd::daemon {
 
+/// Downloads another member's snapshot files into the local snapshot directory, one file at a time.
 class FileFetcher {
 public:
-    static constexpr size_t kChunksInFlightMax = 8;  // asked for and not yet written: what a kill may cost
+    static constexpr size_t kChunksInFlightMax = 8;  // requested but not yet written
 
-    /// A repair and a catch-up may fetch the same file at the same time: each writes its own.
+    /// The user of the fetcher. A repair and an installation may fetch the same file concurrently, so they
+    /// use different partial file names.
     enum class Purpose : uint8_t { install, repair };
     FileFetcher(Context& context, Peers& peers, Purpose purpose)
         : context_(context), peers_(peers), purpose_(purpose) {}
 
-    /// How a file, or the connection, ended.
+    /// The result of a request, or the loss of the connection.
     struct Outcome {
         enum class Kind : uint8_t {
-            manifest,      // `text` is it
-            file,          // whole, under PATH.part of the last part; `path` is that name
-            gone,          // the source no longer has it, or has another one: begin with the manifest
-            disconnected,  // the connection ended, or stood still
-            failed,        // this disk, or nonsense from the other end; `text` says what
+            manifest,      // `text` contains the manifest
+            file,          // the download is complete; `path` is the .part file
+            gone,          // the source deleted or replaced the file; restart with the manifest
+            disconnected,  // the connection was closed or timed out
+            failed,        // local disk error or bad response, described by `text`
         };
         Kind kind;
         std::string text, path;
     };
 
-    /// Connects; ends what was under way. Requires: the peer is linked.
+    /// Abandons any current transfer and opens a bulk connection to `from`. Requires that the peer link to
+    /// `from` is up.
     void dial(NodeId from);
     bool is_connected() const { return connected_; }
+    /// Returns true while a manifest or file is being fetched.
     bool is_busy() const { return manifest_requested_ || !name_.empty(); }
     NodeId source() const { return source_; }
     void disconnect();
-    /// Parts are still being written, of this file or of one that was given up.
+    /// Returns true while chunks are being written to disk, including chunks of an abandoned transfer.
     bool is_writing() const { return jobs_done_ != jobs_submitted_; }
-    /// Requires: connected and not busy.
+    /// Starts fetching the source's current manifest. Requires is_connected() and !is_busy().
     void request_manifest();
-    /// `parts`: sizes of the unfinished files in the folder, by name; the one of this file is continued.
+    /// Starts fetching the file `name`. `partials` maps the names of existing .part files to their sizes; a
+    /// matching file is resumed. Requires is_connected() and !is_busy().
     void fetch(std::string name, const std::map<std::string, uint64_t>& partials);
+    /// Removes and returns the oldest unreported outcome, or returns std::nullopt if there is none.
     std::optional<Outcome> take_outcome();
 
     void on_bulk_event(const Peers::BulkEvent& change);
     void on_frame(io::ConnId conn, const io::Frame& frame);
     Instant deadline() const;
+    /// Times out an unresponsive source and sends the requests that the rate limit delayed.
     void tick(Instant now);
 
+    /// Returns the total number of payload bytes received by this fetcher.
     uint64_t bytes_fetched() const { return bytes_fetched_; }
-    /// Of the file under way, on this disk.
+    /// Returns the number of bytes of the current file that have been written to disk.
     uint64_t file_bytes_written() const { return written_upto_; }
-    /// The source's term, if bytes came in since this was asked last; 0 if the source doesn't say it.
+    /// Returns the source's term if a chunk has arrived since the last call, and std::nullopt otherwise. The
+    /// term is 0 if the source does not report it.
     std::optional<Term> take_source_term() { return std::exchange(source_term_, std::nullopt); }
 
 private:
@@ -73,7 +83,7 @@ private:
     void finish(Outcome::Kind kind, std::string text = {});
     std::string partial_name() const;
     std::string partial_path() const;
-    bool is_rate_limited() const;  // by the rate alone
+    bool is_rate_limited() const;  // only the rate limit delays the next request
     Duration timeout() const;
     uint32_t chunk_bytes() const { return context_.options.transfer_chunk_bytes; }
 
@@ -84,18 +94,18 @@ private:
     io::ConnId conn_ = io::kNoConn;
     std::optional<Term> source_term_;
     bool connected_ = false, manifest_requested_ = false;
-    bool probing_ = false;                      // the first answer is only to say which file it is
-    std::string name_;                          // of the file being fetched; empty: none, or the manifest
-    std::string manifest_;                      // what has come of it
-    std::map<std::string, uint64_t> partials_;  // of this file, by tag: what is there of it
-    uint64_t tag_ = 0, file_bytes_ = 0;         // tag 0: the first part hasn't come
+    bool probing_ = false;                      // the first response only identifies the file
+    std::string name_;                          // the file being fetched; empty for the manifest
+    std::string manifest_;                      // the part of the manifest received so far
+    std::map<std::string, uint64_t> partials_;  // sizes of the current file's .part files
+    uint64_t tag_ = 0, file_bytes_ = 0;         // the tag is 0 until the first chunk arrives
     uint64_t requested_upto_ = 0, received_upto_ = 0, written_upto_ = 0;
-    std::deque<uint64_t> requests_;  // asked for, oldest first
+    std::deque<uint64_t> requests_;  // ids of outstanding requests, oldest first
     uint64_t last_request_id_ = 0, jobs_submitted_ = 0, jobs_done_ = 0, generation_ = 0;
-    size_t writes_in_flight_ = 0;  // under way
+    size_t writes_in_flight_ = 0;
     uint64_t bytes_fetched_ = 0;
     Instant last_progress_at_{};
-    Instant next_request_at_{};  // the transfer's rate allows the next part then
+    Instant next_request_at_{};  // when the rate limit allows the next request
     std::deque<Outcome> outcomes_;
 };
 

@@ -11,15 +11,15 @@ namespace raftd::daemon {
 namespace {
 
 constexpr Duration kFileRetryDelay = milliseconds(500);
-constexpr uint32_t kFileRetryDoublings = 7;  // 0.5 s to 64 s between rounds of asking all members
+constexpr uint32_t kFileRetryDoublings = 7;  // 0.5 s to 64 s between rounds over all members
 
 }  // namespace
 
-/// Looks at a file that was fetched, piece by piece, and gives it the damaged one's name.
+/// Verifies a fetched file in steps and then renames it over the corrupt file.
 struct FileRepair::Job {
     std::string dir, path, name;
     std::optional<snapshot::FetchedFile> fetched;
-    bool finished = false;  // else it is to be run again
+    bool finished = false;  // if false, the job must be resubmitted
     std::optional<Error> error;
 
     void run(io::Files& files) noexcept {
@@ -59,7 +59,8 @@ bool FileRepair::is_needed(const std::string& name) const {
     return newest && newest->needs_file(name);
 }
 
-/// Takes in the damage that readers met, and drops files that a newer snapshot no longer needs.
+/// Adds the corrupt files that readers have found, and forgets files that the current snapshot no longer
+/// needs.
 void FileRepair::update_corrupt_files() {
     for (const std::string& name : std::exchange(reader_.corrupt_files(), {})) report_corrupt(name);
     std::erase_if(corrupt_, [this](const std::string& name) {
@@ -89,7 +90,7 @@ Instant FileRepair::deadline() const {
 }
 
 void FileRepair::begin() {
-    // In turn: another file may be easier to get.
+    // Rotate through the files, so that an unavailable file does not block the others.
     auto next = corrupt_.upper_bound(name_);
     name_ = next != corrupt_.end() ? *next : *corrupt_.begin();
     tried_.clear();
@@ -113,9 +114,9 @@ void FileRepair::on_fetch_done(FileFetcher::Outcome&& outcome) {
     if (stage_ != Stage::dialing && stage_ != Stage::fetching) return;
     switch (outcome.kind) {
         case Kind::file: return verify(std::move(outcome.path));
-        case Kind::gone: return on_source_failed("it hasn't got this file");
+        case Kind::gone: return on_source_failed("the source does not have the file");
         case Kind::manifest:
-        case Kind::disconnected: return on_source_failed("the connection ended");
+        case Kind::disconnected: return on_source_failed("the connection was closed");
         case Kind::failed: return on_source_failed(outcome.text);
     }
 }
@@ -131,7 +132,7 @@ void FileRepair::verify(std::string path) {
     if (!is_needed(name_)) {
         stage_ = Stage::idle;
         compaction_.on_file_restored(job->path.substr(job->dir.size() + 1));
-        return update_corrupt_files();  // now, or this turn would begin to fetch it again
+        return update_corrupt_files();  // otherwise this turn would fetch the file again
     }
     snapshot::FetchedFile::Expected expected{.name = name_};
     if (newest->state.name == name_) expected.state = newest->state;

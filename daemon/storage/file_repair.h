@@ -1,7 +1,7 @@
-// Fetches damaged files of this member's snapshot again (P5): an archive, or the state at its end, from any
-// other member that has the same one, by the hash of its content. The new file is checked, synced and renamed
-// over the damaged one. As long as no member has it the alarm stays; a later snapshot may make the file
-// unnecessary. Loop thread only; files are checked by jobs. Read next: daemon/storage/repair.h.
+// Repairs snapshot files (P5). An archive or state file can be fetched from any member that has a file with
+// the same content hash. The new copy is verified, synced and renamed over the corrupt file. The alarm stays
+// until the file is repaired or a later snapshot makes it obsolete. Loop thread only; verification runs in
+// worker jobs. See also daemon/storage/repair.h.
 #pragma once
 
 #include <memory>
@@ -15,20 +15,24 @@
 
 namespace raftd::daemon {
 
+/// Replaces corrupt archives and state files with copies from other members.
 class FileRepair {
 public:
     FileRepair(Context& context, Peers& peers, LogReader& reader, Compaction& compaction);
     ~FileRepair();
 
-    /// A file of the snapshot folder is damaged.
+    /// Schedules the repair of the file `name` in the snapshot directory, unless the current snapshot does
+    /// not need it.
     void report_corrupt(const std::string& name);
+    /// Advances the current repair or starts the next. Call once per turn.
     void turn();
     void on_bulk_event(const Peers::BulkEvent& change) { fetcher_.on_bulk_event(change); }
     void on_frame(io::ConnId conn, const io::Frame& frame) { fetcher_.on_frame(conn, frame); }
     Instant deadline() const;
-    /// Those that aren't repaired yet.
+    /// Returns the names of the corrupt files that have not been repaired yet.
     const std::set<std::string>& corrupt_files() const { return corrupt_; }
-    /// One that is intact again.
+    /// Removes and returns the name of a file that was repaired or became obsolete. Returns std::nullopt if
+    /// there is none.
     std::optional<std::string> take_repaired();
 
 private:
@@ -51,8 +55,8 @@ private:
     FileFetcher fetcher_;
     Stage stage_ = Stage::idle;
     std::set<std::string> corrupt_;
-    std::string name_;        // being repaired
-    std::set<NodeId> tried_;  // in this round
+    std::string name_;        // the file being repaired
+    std::set<NodeId> tried_;  // sources tried in this round
     uint32_t rounds_ = 0;
     Instant retry_at_{};
     std::vector<std::string> repaired_;

@@ -11,14 +11,14 @@
 namespace raftd::daemon {
 namespace {
 
-constexpr uint64_t kFooterBytes = 4096;  // of a file: its sizes and checksums stand there
+constexpr uint64_t kFooterBytes = 4096;  // the end of a file contains its sizes and checksums
 constexpr size_t kServedMax = 10'000;
 
 std::string_view requested_name(const proto::FileRequest& request) {
     return {request.name, strnlen(request.name, sizeof request.name)};
 }
 
-/// A name in the snapshot folder and nothing else: what a peer says is never a path.
+/// Returns true if `name` is a plain file name. Prevents path traversal by a peer.
 bool is_safe_name(std::string_view name) {
     auto is_safe_char = [](char c) {
         return (c >= '0' && c <= '9') || (c >= 'a' && c <= 'z') || c == '-' || c == '_' || c == '.';
@@ -28,18 +28,18 @@ bool is_safe_name(std::string_view name) {
 
 }  // namespace
 
-/// Reads one part, and checks it: the member that fetches a file checks it too, and would come back forever
-/// for one that is damaged here. The memory was made on the loop thread.
+/// Reads and verifies one chunk. Without this check, the receiver would reject a corrupt file and request it
+/// again forever. The buffer is allocated on the loop thread.
 struct FileServer::Job {
     io::ConnId conn{};
     std::string dir;
     proto::FileRequest request{};
     Slice buffer;
-    std::unique_ptr<snapshot::ChunkVerifier> checker;  // none: it is the manifest
-    // Out:
+    std::unique_ptr<snapshot::ChunkVerifier> checker;  // null for the manifest
+    // Results:
     proto::FileChunk chunk{};
     uint32_t bytes = 0;
-    std::string corrupt_file;  // name of the file that is
+    std::string corrupt_file;  // the file's name if it is corrupt
 
     void run(io::Files& files) noexcept { chunk.code = static_cast<uint32_t>(read(files)); }
 
@@ -79,7 +79,7 @@ struct FileServer::Job {
         if (result.error != 0 || result.bytes != footer_bytes) return proto::FileCode::failed;
         chunk.tag = checksum({footer, footer_bytes}, size.bytes);
         if (request.tag != 0 && request.tag != chunk.tag) return proto::FileCode::changed;
-        if (request.offset >= size.bytes) return proto::FileCode::ok;  // nothing is left
+        if (request.offset >= size.bytes) return proto::FileCode::ok;  // end of file
         const uint64_t length = std::min<uint64_t>(buffer.size(), size.bytes - request.offset);
         result = files.read(file, request.offset, {buffer.data(), length});
         if (result.error != 0 || result.bytes != length) return proto::FileCode::failed;
@@ -103,7 +103,7 @@ void FileServer::on_frame(io::ConnId conn, const io::Frame& frame) {
     read_next(conn, transfer);
 }
 
-/// One at a time, and none while the previous one still waits for the network.
+/// Starts the next queued read, unless a read is in flight or the connection's send buffer is full.
 void FileServer::read_next(io::ConnId conn, Transfer& transfer) {
     while (!transfer.reading && !transfer.requests.empty()) {
         if (context_.world.network.queued_bytes(conn) > io::Network::kHighWaterBytes) return;
@@ -115,7 +115,8 @@ void FileServer::read_next(io::ConnId conn, Transfer& transfer) {
     }
 }
 
-/// What is known to be damaged needn't be read again to say so; of a state only its last part shows it.
+/// Refuses the request and returns true if the file is known to be corrupt. Corruption in a state file would
+/// otherwise be detected only at its last chunk.
 bool FileServer::refuse_if_corrupt(io::ConnId conn, const proto::FileRequest& request) {
     if (!repair_.is_repairing(std::string(requested_name(request)))) return false;
     proto::FileChunk chunk{};
@@ -138,11 +139,11 @@ void FileServer::read_file(io::ConnId conn, const proto::FileRequest& request, T
                                  [this](std::unique_ptr<Job> done) { on_file_read(*done); });
 }
 
-/// The check of the previous part, if that was of the same file.
+/// Returns a verifier for the file `name`, reusing the previous chunk's verifier if the file is the same.
 std::unique_ptr<snapshot::ChunkVerifier> FileServer::checker_for(io::ConnId conn, const std::string& name,
                                                                  Transfer& transfer) {
-    // The next snapshot would remove the state. Where these come faster than a state travels, no member would
-    // ever get one whole.
+    // Pin the state file, because the next snapshot would delete it. If snapshots are taken faster than the
+    // file can be transferred, no transfer would ever finish.
     std::optional<snapshot::StateFileInfo> state = compaction_.pin_state(conn, name);
     if (transfer.checker && transfer.checker->is_for_file(name, state)) return std::move(transfer.checker);
     using Depth = snapshot::ChunkVerifier::Depth;
@@ -154,7 +155,7 @@ std::unique_ptr<snapshot::ChunkVerifier> FileServer::checker_for(io::ConnId conn
 void FileServer::record_served(const Job& job) {
     const bool is_last = job.bytes != 0 && job.request.offset + job.bytes == job.chunk.file_bytes;
     if (!is_last || !snapshot::is_archive_name(requested_name(job.request))) return;
-    if (served_.size() >= kServedMax) served_.clear();  // then the next try finds it, or the one after it
+    if (served_.size() >= kServedMax) served_.clear();  // only delays the full check by an attempt or two
     served_.emplace(peers_.bulk_peer(job.conn).value_or(NodeId{}), requested_name(job.request));
 }
 
@@ -165,7 +166,7 @@ void FileServer::on_file_read(Job& job) {
     if (gone && repairable && compaction_.is_live_file(name)) job.corrupt_file = name;
     if (!job.corrupt_file.empty()) reader_.corrupt_files().insert(job.corrupt_file);
     auto found = transfers_.find(job.conn);
-    if (found == transfers_.end()) return;  // hung up meanwhile
+    if (found == transfers_.end()) return;  // the connection was closed
     found->second.reading = false;
     if (job.checker) found->second.checker = std::move(job.checker);
     job.chunk.request_id = job.request.request_id;
@@ -185,7 +186,7 @@ void FileServer::send_chunk(io::ConnId conn, const proto::FileChunk& chunk, cons
     context_.world.network.send(conn, {slices, bytes.empty() ? 1u : 2u});
 }
 
-/// False: it asks for something else.
+/// Starts reading log entries and returns true if the request names an entry range. Returns false otherwise.
 bool FileServer::read_entries(io::ConnId conn, const proto::FileRequest& file_request) {
     const std::optional<RequestedRange> range = parse_range_name(requested_name(file_request));
     if (!range) return false;
@@ -200,7 +201,7 @@ bool FileServer::read_entries(io::ConnId conn, const proto::FileRequest& file_re
 
 void FileServer::on_entries_read(io::ConnId conn, uint64_t request_id, const wal::ReadResult& result) {
     auto found = transfers_.find(conn);
-    if (found == transfers_.end()) return;  // hung up meanwhile
+    if (found == transfers_.end()) return;  // the connection was closed
     found->second.reading = false;
     proto::FileChunk chunk{};
     chunk.request_id = request_id;

@@ -1,8 +1,7 @@
-// Gives files of the newest snapshot to members that fetch it, a part at a time, on connections of their own
-// (daemon/peers/peers.h), and checks each part before it goes. A name `entries-FIRST-LAST` asks for a range
-// of the log, for a member whose own bytes of it are damaged. No answer depends on earlier requests: a member
-// that was cut off continues where it was, here or at another member. Loop thread only; files are read on
-// Lane::transfer. Read next: daemon/storage/snapshot_installer.h.
+// The sending side of file transfers, which use separate bulk connections (daemon/peers/peers.h). Each chunk
+// is verified before it is sent. The name `entries-FIRST-LAST` requests a range of log entries for a repair.
+// Requests are self-contained, so an interrupted transfer can resume on this or another member. Loop thread
+// only; files are read on WorkQueue::transfer. See also daemon/storage/snapshot_installer.h.
 #pragma once
 
 #include <deque>
@@ -21,10 +20,11 @@
 
 namespace raftd::daemon {
 
+/// Serves snapshot files and ranges of log entries to other members.
 class FileServer {
 public:
     static constexpr uint32_t kChunkBytesMax = 1u << 20;
-    static constexpr size_t kQueuedRequestsMax = 16;  // of one connection; beyond, it is closed
+    static constexpr size_t kQueuedRequestsMax = 16;  // per connection; exceeding this closes it
 
     FileServer(Context& context, const Replica& replica, Peers& peers, TransferPin& pin, LogReader& reader,
                Compaction& compaction, const Repair& repair)
@@ -36,11 +36,14 @@ public:
           compaction_(compaction),
           repair_(repair) {}
 
-    /// A frame of a connection that another member asks for files on.
+    /// Queues a file request from the bulk connection `conn`. Closes the connection if the frame is invalid
+    /// or too many requests are queued.
     void on_frame(io::ConnId conn, const io::Frame& frame);
+    /// Discards the requests of a closed connection and unpins its state file.
     void on_closed(io::ConnId conn) {
         if (transfers_.erase(conn) != 0) compaction_.unpin(conn);
     }
+    /// Resumes the transfer on `conn` after its send buffer has drained.
     void on_writable(io::ConnId conn);
 
 private:
@@ -48,7 +51,7 @@ private:
     struct Transfer {
         std::deque<proto::FileRequest> requests;
         bool reading = false;
-        std::unique_ptr<snapshot::ChunkVerifier> checker;  // of the file that was asked for last
+        std::unique_ptr<snapshot::ChunkVerifier> checker;  // for the most recently requested file
     };
     void read_next(io::ConnId conn, Transfer& transfer);
     bool refuse_if_corrupt(io::ConnId conn, const proto::FileRequest& request);
@@ -70,8 +73,9 @@ private:
     Compaction& compaction_;
     const Repair& repair_;
     std::map<io::ConnId, Transfer> transfers_;
-    /// Archives that a member was given whole. If it asks for one from its start again, it has found that the
-    /// content isn't what the name says. The checksums of frames don't show that, so all of it is checked.
+    /// The archives that each member has received completely. A repeated request means that the member found
+    /// a content hash mismatch. Frame checksums cannot detect that, so the full content is verified the
+    /// second time.
     std::set<std::pair<NodeId, std::string>> served_;
 };
 

@@ -1,7 +1,7 @@
-// Which member to ask for the entries of a hole, and from where on (H3). No member may have all of them: one
-// is damaged a bit further on, another one has only the rest. So the others continue what one member gave. It
-// is given up when none of them can: it may come from a log that parts from this one inside the hole, and
-// only the chain at the hole's end tells. No I/O. Read next: daemon/storage/repair.h.
+// A backtracking search for the entries of a hole (H3). Possibly no single member has all the entries, so one
+// member's partial result is continued from the others. If no member can continue a partial result, it is
+// abandoned: it may come from a log that diverges inside the hole, which only the chain at the end of the
+// hole reveals. Performs no I/O. See also daemon/storage/repair.h.
 #pragma once
 
 #include <set>
@@ -12,17 +12,20 @@
 
 namespace raftd::daemon {
 
+/// Chooses which member to request a hole's entries from, and from which position.
 class RangeSearch {
 public:
     explicit RangeSearch(const EntryRange& empty) : furthest_(empty.at) { attempts_.push_back({empty, {}}); }
 
-    /// Which of these members to ask next for what follows range(); nothing: all were asked, and none has it.
+    /// Returns the next of `candidates` to ask for the entries after range(), backtracking to a shorter range
+    /// if necessary. Returns std::nullopt when all possibilities are exhausted.
     std::optional<NodeId> next_source(const std::vector<NodeId>& candidates);
-    /// What is to be continued.
+    /// Returns the partial range that the next request should continue.
     const EntryRange& range() const { return attempts_.back().range; }
-    /// This member gave this much, which isn't all.
+    /// Records the incomplete range that `from` supplied. The search continues from its end, unless it adds
+    /// no entries or ends at a known dead end.
     void record_partial(NodeId from, EntryRange received);
-    /// How far any member had the entries, without a gap.
+    /// Returns the furthest log point that any attempt has reached without a gap.
     const LogPoint& furthest() const { return furthest_; }
 
 private:
@@ -34,8 +37,8 @@ private:
         return {range.at.index, range.at.chain};
     }
 
-    std::vector<Attempt> attempts_;                   // each goes on from the one before it
-    std::set<std::pair<Index, uint64_t>> dead_ends_;  // no member could continue from there
+    std::vector<Attempt> attempts_;                   // a stack; each attempt extends the previous one
+    std::set<std::pair<Index, uint64_t>> dead_ends_;  // positions that no member could continue
     LogPoint furthest_;
 };
 

@@ -3,14 +3,15 @@
 #include <algorithm>
 
 #include "base/check.h"
+#include "base/format.h"
 #include "wal/format.h"
 
 namespace raftd::daemon {
 namespace {
 
 constexpr Duration kRepairRetryDelay = milliseconds(200);
-constexpr uint32_t kRepairRetryDoublings = 5;  // 0.2 s to 6.4 s between rounds of asking all members
-constexpr uint32_t kFailedRoundsMax = 6;       // in which all others said no, until it is believed
+constexpr uint32_t kRepairRetryDoublings = 5;  // 0.2 s to 6.4 s between rounds over all members
+constexpr uint32_t kFailedRoundsMax = 6;       // rounds refused by all members before giving up
 constexpr Duration kScanInterval = seconds(1);
 constexpr uint64_t kRepairReadBytes = 1u << 20;
 
@@ -42,7 +43,7 @@ void Repair::begin_turn() {
     scan_corruption();
     if (fetcher_.deadline() <= context_.now) fetcher_.tick(context_.now);
     if (auto done = wal_.take_repair_result()) on_repair_done(*done);
-    if (hole_ && stage_ != Stage::repairing && !is_hole_unchanged()) {  // cut off, or below a snapshot now
+    if (hole_ && stage_ != Stage::repairing && !is_hole_unchanged()) {  // truncated or compacted
         fetcher_.disconnect();
         (void)fetcher_.take_outcome();
         hole_.reset();
@@ -58,14 +59,15 @@ void Repair::begin_turn() {
     back_off();
 }
 
-/// The first hole in a segment that there is room to repair: what couldn't be written isn't fetched.
+/// Returns the first hole whose segment can be repaired with the available disk space, or nullptr.
 const wal::Hole* Repair::next_hole() {
     const std::vector<wal::Hole>& holes = wal_.holes();
     auto next = std::find_if(holes.begin(), holes.end(),
                              [this](const wal::Hole& hole) { return wal_.has_space_to_repair(hole); });
     const bool has_space = next != holes.end();
     if (!has_space && !out_of_space_)
-        context_.log(LogLevel::warn, "repair_waits")("file", file_of(holes.front()))("why", "no room");
+        context_.log(LogLevel::warn, "repair_waits")("file", file_of(holes.front()))("why",
+                                                                                     "not enough disk space");
     out_of_space_ = !has_space;
     return has_space ? &*next : nullptr;
 }
@@ -74,7 +76,8 @@ void Repair::back_off() {
     retry_at_ = context_.now + kRepairRetryDelay * (1 << std::min(failures_++, kRepairRetryDoublings));
 }
 
-/// Scans damage that a reader met from end to end, but only once in a while: it may be read again and again.
+/// Starts a scan for the extent of corruption that a reader found. Scans are rate-limited, because readers
+/// may hit the same corruption repeatedly.
 void Repair::scan_corruption() {
     std::set<Index>& corrupt = reader_.corrupt_entries();
     if (context_.now < scan_at_) return;
@@ -101,7 +104,7 @@ Instant Repair::deadline() const {
     Instant at = std::min(fetcher_.deadline(), file_repair_.deadline());
     if (!reader_.corrupt_entries().empty())
         at = std::min(at, std::max(scan_at_, context_.now + milliseconds(20)));
-    if (stage_ == Stage::repairing && !wal_.is_repairing()) return context_.now;  // it ended at once
+    if (stage_ == Stage::repairing && !wal_.is_repairing()) return context_.now;  // finished synchronously
     if (stage_ == Stage::idle && !wal_.holes().empty())
         at = std::min(at, std::max(retry_at_, context_.now + milliseconds(20)));
     return at;
@@ -121,7 +124,7 @@ void Repair::begin(const wal::Hole& hole) {
     try_memory();
 }
 
-/// What is at hand: the log buffer, then this member's own archives (and what can be read of the segment).
+/// Tries the local sources: first the log buffer, then the archives and the readable part of the segment.
 void Repair::try_memory() {
     std::vector<Slice> slices;
     const Index first = range_->at.index + 1;
@@ -151,10 +154,11 @@ void Repair::on_read_done(const wal::ReadResult& result) {
     try_local_files();
 }
 
-/// The members that can be asked, also those that no configuration known here names.
+/// Returns the reachable members, including those that are not in any configuration known to this member.
 std::vector<NodeId> Repair::sources() const { return peers_.reachable_peers(); }
 
-/// Asks one member after the other: in each round, each one once from every place that any of them got to.
+/// Requests entries from the next source, or ends the round. In each round, every member is tried once from
+/// every position that has been reached.
 void Repair::fetch_next() {
     if (!search_) {
         search_.emplace(EntryRange(hole_->from, hole_->to));
@@ -176,8 +180,8 @@ void Repair::fetch_next() {
     end_round();
 }
 
-/// A configuration inside a hole may name members that are unknown here. But one of them was heard from,
-/// since members link before they count, and it will link again.
+/// Returns true if another member is known to exist. A configuration inside a hole may name unknown members.
+/// However, members connect before they can vote, so at least one of them has been seen and will reconnect.
 bool Repair::has_known_peers() const {
     return context_.members.size() > 1 || !sources().empty() || !context_.dir.boots.peers.empty();
 }
@@ -191,24 +195,24 @@ void Repair::end_round() {
 
 void Repair::exit_with_data_loss() {
     std::string details;
-    for (const auto& [id, reason] : refusals_) details += "; " + name_of(id) + ": " + reason;
+    for (const auto& [id, reason] : refusals_) details += fmt::format("; {}: {}", name_of(id), reason);
     if (furthest_.index > hole_->from.index)
-        details += "; up to " + std::to_string(raw(furthest_.index)) + " they have them";
-    const std::string hint = refusals_.empty() && has_known_peers()
-                                 ? "start the other members, which repair this one; when they are gone, "
-                                 : "raftctl member replace " + context_.dir.identity.name +
-                                       " --local gives this member a new data "
-                                       "directory; when no member has them, ";
-    const std::string records = furthest_.lsn_next == hole_->to.lsn_next
-                                    ? "no records"
-                                    : "records " + std::to_string(raw(furthest_.lsn_next)) + " to " +
-                                          std::to_string(raw(hole_->to.lsn_next) - 1);
-    fatal(
-        ExitCode::damaged,
-        "entries " + std::to_string(raw(furthest_.index) + 1) + " to " +
-            std::to_string(raw(hole_->to.index)) + " (" + records + ") are lost here and " +
-            "no other member has them: " + hole_->message + details,
-        hint + "raftctl recover --force-new-cluster makes a new cluster of a member whose own log is whole");
+        details += fmt::format("; the entries up to {} are available", furthest_.index);
+    const std::string hint =
+        refusals_.empty() && has_known_peers()
+            ? "start the other members so that they can repair this member; if they are lost"
+            : fmt::format(
+                  "run raftctl member replace {} --local to give this member a new data directory; if no "
+                  "member has the entries",
+                  context_.dir.identity.name);
+    const std::string records =
+        furthest_.lsn_next == hole_->to.lsn_next
+            ? "no records"
+            : fmt::format("records {} to {}", furthest_.lsn_next, raw(hole_->to.lsn_next) - 1);
+    fatal(ExitCode::damaged,
+          fmt::format("entries {} to {} ({}) are lost on this member and no other member has them: {}{}",
+                      raw(furthest_.index) + 1, hole_->to.index, records, hole_->message, details),
+          hint + ", run raftctl recover --force-new-cluster on a member whose log is intact");
 }
 
 void Repair::on_fetch_done(EntryFetcher::Outcome&& outcome) {
@@ -244,7 +248,7 @@ void Repair::on_repair_done(const wal::RepairResult& done) {
         for (const ClusterConfig& config : range_->configs)
             configs.push_back({config.index, config.membership});
         const Index first = hole_->from.index + 1, last = hole_->to.index;
-        // It may have been cut off meanwhile, and other entries stand there.
+        // The range may have been truncated and overwritten during the repair.
         if (last > replica_.core().status().base.index && replica_.core().term_at(last) == hole_->to.term) {
             replica_.step(context_.now, raft::ev::Repaired{first, last, range_->runs, configs});
             for (ClusterConfig& config : range_->configs) replica_.config_history().insert(std::move(config));

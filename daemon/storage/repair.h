@@ -1,9 +1,10 @@
-// Repairs damage of this member's own disk while it runs (P5, H3): a hole of its log gets its entries back
-// from memory, from its own archives or from any other member, no leader needed; a damaged archive or state
-// file is fetched again (daemon/storage/file_repair.h). What comes is trusted only for its chain or its hash.
-// While there is a hole the core knows of it: this member doesn't lead, and vouches for nothing from there
-// on. When every other member has said that it can't help, the process ends with 21 and names what is lost.
-// Loop thread only.
+// Online repair of local disk corruption (P5, H3). A hole in the log is refilled from memory, from local
+// archives or from any other member; no leader is required. Corrupt snapshot files are handled by
+// daemon/storage/file_repair.h. Fetched data is trusted only if it matches the chain or the content hash.
+//
+// While the log has a hole, this member does not become leader and does not acknowledge entries from the hole
+// onward. If every other member reports that it cannot supply the entries, the process names the lost entries
+// and exits with exit code 21. Loop thread only.
 #pragma once
 
 #include <map>
@@ -17,9 +18,11 @@
 
 namespace raftd::daemon {
 
-/// What holes forbid the core.
+/// Sets the fields of `health` that restrict the Raft core while the log has `holes`: the first missing
+/// entry, and the index from which terms are known. Clears both fields if there are no holes.
 void set_hole_limits(raft::Health& health, const std::vector<wal::Hole>& holes);
 
+/// Repairs holes in the log and corrupt snapshot files while the member is running.
 class Repair final : public Component {
 public:
     Repair(Context& context, Replica& replica, wal::Wal& wal, LogReader& reader, Peers& peers,
@@ -27,18 +30,22 @@ public:
 
     void begin_turn() override;
     void on_bulk_event(const Peers::BulkEvent& change) {
-        fetcher_.on_bulk_event(change), file_repair_.on_bulk_event(change);
+        fetcher_.on_bulk_event(change);
+        file_repair_.on_bulk_event(change);
     }
     void on_frame(io::ConnId conn, const io::Frame& frame) {
-        fetcher_.on_frame(conn, frame), file_repair_.on_frame(conn, frame);
+        fetcher_.on_frame(conn, frame);
+        file_repair_.on_frame(conn, frame);
     }
-    /// A file of the snapshot folder is damaged.
+    /// Schedules the repair of the file `name` in the snapshot directory.
     void report_corrupt_file(const std::string& name) { file_repair_.report_corrupt(name); }
+    /// Returns true if the snapshot file `name` is known to be corrupt and has not been repaired yet.
     bool is_repairing(const std::string& name) const { return file_repair_.corrupt_files().contains(name); }
     Instant deadline() const override;
     void add_alarms(std::vector<std::string>& alarms) const override;
 
-    /// A file of the data directory that is intact again, by its path in it.
+    /// Removes and returns the path, relative to the data directory, of a file that was repaired or became
+    /// obsolete. Returns std::nullopt if there is none.
     std::optional<std::string> take_repaired_file();
 
 private:
@@ -54,13 +61,13 @@ private:
     void exit_with_data_loss();
     const wal::Hole* next_hole();
     void back_off();
-    void write_entries(EntryRange range);  // a copy: it may be range_ itself that is given
+    void write_entries(EntryRange range);  // by value, because the argument may be range_
     void on_repair_done(const wal::RepairResult& done);
     bool is_hole_unchanged() const;
     std::vector<NodeId> sources() const;
     bool has_known_peers() const;
     std::string name_of(NodeId id) const;
-    std::string file_of(const wal::Hole& hole) const;  // in the data directory
+    std::string file_of(const wal::Hole& hole) const;  // relative to the data directory
 
     Context& context_;
     Replica& replica_;
@@ -72,18 +79,18 @@ private:
     FileRepair file_repair_;
 
     Stage stage_ = Stage::idle;
-    std::optional<wal::Hole> hole_;           // being repaired
-    std::optional<EntryRange> range_;         // what is there of it
-    std::optional<RangeSearch> search_;       // in this round of asking all members
-    bool round_conclusive_ = true;            // no member failed in it that may still have them
-    LogPoint furthest_{};                     // as far as any member had them
-    std::map<NodeId, std::string> refusals_;  // by their last answer: why
+    std::optional<wal::Hole> hole_;           // the hole being repaired
+    std::optional<EntryRange> range_;         // its entries recovered so far
+    std::optional<RangeSearch> search_;       // the current round over all members
+    bool round_conclusive_ = true;            // every source in this round has definitively refused
+    LogPoint furthest_{};                     // the furthest point that any source reached
+    std::map<NodeId, std::string> refusals_;  // each member's last reason for refusing
     uint32_t rounds_ = 0, failed_rounds_ = 0;
     Instant retry_at_{}, scan_at_{}, started_at_{};
     std::vector<std::string> repaired_files_;
-    uint32_t failures_ = 0;  // in a row: repairs that failed, or weren't begun for want of room
+    uint32_t failures_ = 0;  // consecutive repairs that failed or lacked disk space
     bool out_of_space_ = false;
-    NodeId source_{};  // 0: this member itself
+    NodeId source_{};  // 0 for a local source
 };
 
 }  // namespace raftd::daemon

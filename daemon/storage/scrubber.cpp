@@ -11,23 +11,23 @@ namespace raftd::daemon {
 namespace {
 
 constexpr uint64_t kVerifyStepBytes = 2u << 20;
-constexpr int64_t kScrubSlowdownMax = 8;  // beside a log that syncs all the time
+constexpr int64_t kScrubSlowdownMax = 8;  // reached when the log syncs continuously
 constexpr uint32_t kStateTriesMax = 3;
 constexpr Duration kScrubInterval = seconds(3600), kSimulatedScrubInterval = seconds(5);
 constexpr Duration kReportLifetime = seconds(60);
 
 }  // namespace
 
-/// Some frames of one archive; comes back for more of them.
+/// Verifies the next few frames of an archive. The job is resubmitted until the archive is complete.
 struct Scrubber::ArchiveJob {
     std::string dir;
     snapshot::ArchiveInfo archive;
     snapshot::Sha256Hasher hasher;
-    size_t frame = 0;  // the next one
-    // Out:
+    size_t frame = 0;  // the next frame to read
+    // Results:
     bool complete = false, missing = false;
-    uint64_t bytes = 0, entries = 0;  // of this piece
-    LogPoint at;                      // before what couldn't be read, or after the last that was
+    uint64_t bytes = 0, entries = 0;  // read in this step
+    LogPoint at;                      // the end of the verified entries
     std::optional<Error> error;
 
     void run(io::Files& files) noexcept {
@@ -41,7 +41,8 @@ struct Scrubber::ArchiveJob {
         const std::string path = dir + "/" + archive.name();
         TRY(reader, snapshot::ArchiveReader::open(files, path));
         if (reader.info() != archive)
-            return raftd::error(Errc::damaged, path + " at byte 0: not the archive that the snapshot names");
+            return raftd::error(Errc::damaged,
+                                path + " at byte 0: the archive does not match the snapshot manifest");
         for (; frame < reader.frames().size() && bytes < kVerifyStepBytes; ++frame) {
             at = reader.frames()[frame].before;
             TRY(content, reader.read_frame(frame));
@@ -57,7 +58,7 @@ struct Scrubber::ArchiveJob {
                        [](std::byte a, uint8_t b) { return static_cast<uint8_t>(a) == b; }))
             return {};
         at = archive.before;
-        return raftd::error(Errc::damaged, path + " at byte 0: its content doesn't have its hash");
+        return raftd::error(Errc::damaged, path + " at byte 0: content hash mismatch");
     }
 };
 
@@ -65,7 +66,7 @@ struct Scrubber::StateJob {
     std::string dir;
     snapshot::StateFileInfo info;
     StateLimits limits;
-    // Out:
+    // Results:
     Index at{};
     uint64_t digest = 0;
     std::optional<Error> error;
@@ -108,7 +109,7 @@ uint64_t Scrubber::rate() const {
     return background_ && configured != 0 ? std::min(configured, kBytesPerSecond) : kBytesPerSecond;
 }
 
-/// Again and again, with a pause between.
+/// Starts a background scrub when one is due, and cancels it if scrubbing has been disabled.
 void Scrubber::schedule_scrub() {
     const bool disabled = context_.options.settings.log.scrub_rate == 0;
     if (disabled && is_background_run()) {
@@ -117,7 +118,7 @@ void Scrubber::schedule_scrub() {
     }
     if (disabled || is_running() || in_flight_) return;
     if (next_scrub_at_ == Instant{})
-        next_scrub_at_ = context_.now + scrub_interval() / 60;  // soon after a start
+        next_scrub_at_ = context_.now + scrub_interval() / 60;  // the first scrub runs soon after startup
     if (context_.now < next_scrub_at_) return;
     background_ = true;
     report_ = {};
@@ -162,7 +163,7 @@ void Scrubber::end_turn() {
     }
 }
 
-/// Whether the result is of this run, and not of one that made way.
+/// Marks the read as finished. Returns true if its result belongs to a canceled run.
 bool Scrubber::discard_if_stale() {
     in_flight_ = false;
     return std::exchange(discard_, false);
@@ -188,7 +189,7 @@ void Scrubber::on_archive_read(ArchiveJob& job) {
     report_.entries += job.entries;
     throttle(job.bytes);
     if (job.error &&
-        (!job.missing || compaction_.is_live_file(job.archive.name())))  // else it was trimmed meanwhile
+        (!job.missing || compaction_.is_live_file(job.archive.name())))  // a trimmed archive may be missing
         report_corruption(
             {"snapshot/" + job.archive.name(), job.error->message, job.at.index + 1, {}, job.at.lsn_next});
     if (!job.complete && !job.error) return;
@@ -199,7 +200,7 @@ void Scrubber::on_archive_read(ArchiveJob& job) {
 
 void Scrubber::begin_segments() {
     stage_ = Stage::segments;
-    next_ = {};  // not known yet: read_segments() asks for the record
+    next_ = {};  // unknown, so read_segments() looks up from_ by LSN
     before_next_.reset();
     skip_entries_ = 0;
     (void)wal_.truncated_since(truncations_seen_);
@@ -221,9 +222,9 @@ void Scrubber::read_segments() {
                             [this](const wal::ReadResult& result) { on_read_done(result); });
 }
 
-/// A new leader replaced the end of the log since the last read was looked at. What was found there isn't
-/// there any more, and what took its place is read in its turn. How far the log is committed is no help:
-/// after a start a member doesn't know it.
+/// Returns true if the log was truncated since the last call. If so, forgets corruption in the truncated
+/// range and rewinds to read the replacement entries. Reading only committed entries would not avoid this
+/// case, because a member does not know the commit index after a restart.
 bool Scrubber::handle_truncation() {
     const std::optional<Index> truncated_at = wal_.truncated_since(truncations_seen_);
     if (!truncated_at) return false;
@@ -233,7 +234,7 @@ bool Scrubber::handle_truncation() {
         return corruption.first >= *truncated_at && !corruption.file.starts_with("snapshot/");
     });
     if (stage_ != Stage::segments || next_ < *truncated_at) return true;
-    if (corruptions.size() != before) skip_entries_ = 0;  // what was being passed over
+    if (corruptions.size() != before) skip_entries_ = 0;  // the range being skipped no longer exists
     next_ = *truncated_at;
     before_next_.reset();
     return true;
@@ -246,7 +247,7 @@ void Scrubber::on_read_done(const wal::ReadResult& result) {
         if (skip_entries_ != 0) end_corruption_at(result.first - 1);
         if (before_next_ && skip_entries_ == 0 && result.before != *before_next_)
             report_corruption({relative_path(wal_.path_of_entry(result.first)),
-                               "doesn't go on where the entry before ends", result.first, result.first,
+                               "the entry does not continue the previous entry", result.first, result.first,
                                before_next_->lsn_next});
         skip_entries_ = 0;
         EntryCursor cursor(result.entries.view());
@@ -256,8 +257,8 @@ void Scrubber::on_read_done(const wal::ReadResult& result) {
         return throttle(result.file_bytes);
     }
     throttle(kVerifyStepBytes);
-    if (result.code == wal::ReadCode::discarded) {  // segments were let go meanwhile
-        if (next_ > wal_.base().index) {            // or what a new leader replaced
+    if (result.code == wal::ReadCode::discarded) {  // segments were dropped concurrently
+        if (next_ > wal_.base().index) {            // or a new leader truncated the log
             stage_ = Stage::state;
             return;
         }
@@ -269,7 +270,7 @@ void Scrubber::on_read_done(const wal::ReadResult& result) {
         stage_ = Stage::state;
         return;
     }
-    if (next_ == Index{}) {  // the record wasn't found: reads by index meet the damage again, and can name it
+    if (next_ == Index{}) {  // the LSN lookup failed; read by index to locate the corruption
         next_ = std::max(result.first, wal_.base().index + 1);
         return;
     }
@@ -279,7 +280,8 @@ void Scrubber::on_read_done(const wal::ReadResult& result) {
     skip_corruption(next_);
 }
 
-/// Entries after damage can be read again from the next mark of the segment on, or in the next segment.
+/// Skips ahead exponentially, but not beyond the start of the next segment. After corruption, entries are
+/// readable again from the segment's next mark or in the next segment.
 void Scrubber::skip_corruption(Index corrupt) {
     skip_entries_ = skip_entries_ == 0 ? 1 : skip_entries_ * 2;
     const std::string segment = wal_.path_of_entry(corrupt);
@@ -312,11 +314,13 @@ void Scrubber::read_state() {
 }
 
 void Scrubber::on_state_read(StateJob& job) {
-    if (job.error && !compaction_.is_live_file(job.info.name)) return;  // a newer one takes its place
-    if (job.error)
+    if (job.error && !compaction_.is_live_file(job.info.name)) return;  // superseded; retry with the new file
+    if (job.error) {
         report_corruption({"snapshot/" + job.info.name, job.error->message, {}, {}, {}});
-    else
-        report_.state_index = job.at, report_.state_digest = job.digest;
+    } else {
+        report_.state_index = job.at;
+        report_.state_digest = job.digest;
+    }
     finish();
 }
 
@@ -335,10 +339,10 @@ void Scrubber::begin_turn() {
         if (is_running()) repaired_files_.push_back(*file);
     }
     if (alarms_.empty()) return;
-    const std::string first = wal_.path_of_entry(wal_.base().index + 1);  // none while the log has no entries
+    const std::string first = wal_.path_of_entry(wal_.base().index + 1);  // empty if the log is empty
     const std::string oldest = relative_path(first);
     std::erase_if(alarms_,
-                  [&](const std::string& file) {  // of a segment that is no part of the log any more
+                  [&](const std::string& file) {  // clear the alarms of dropped segments
                       return file.starts_with("wal/") && (first.empty() || file < oldest);
                   });
 }
@@ -349,7 +353,7 @@ void Scrubber::throttle(uint64_t bytes) {
     if (background_ && report_.entries_total != 0)
         context_.counters.scrub_percent =
             std::min<uint64_t>(report_.entries * 100 / report_.entries_total, 100);
-    // An append that meets a read on the disk waits for it, so a scrub slows down while the log is busy.
+    // Disk reads delay appends, so a background scrub slows down while the log is busy.
     const Duration elapsed = context_.now - std::exchange(throttled_at_, context_.now);
     const Duration sync_time = context_.sync_time - std::exchange(sync_time_, context_.sync_time);
     const int64_t slowdown =
@@ -369,7 +373,7 @@ void Scrubber::finish() {
     std::sort(alarms_.begin(), alarms_.end());
     alarms_.erase(std::unique(alarms_.begin(), alarms_.end()), alarms_.end());
     if (background_) ++context_.counters.scrub_passes;
-    // What was asked for is left to be fetched before the next scrub.
+    // Give the client time to fetch a requested run's report before the next scrub overwrites it.
     next_scrub_at_ = background_ ? context_.now + scrub_interval()
                                  : std::max(next_scrub_at_, context_.now + kReportLifetime);
     context_.log(LogLevel::info, background_ ? "scrub_done" : "verify_done")("entries", report_.entries)(

@@ -1,9 +1,10 @@
-// Reads back what this member has on disk (each archive of the snapshot in force, each segment's entries, the
-// state's file), so that damage is found before the data is needed (P5). It does so when asked to, and by
-// itself again and again in the background, at up to `[log] scrub_rate`. It reads a piece at a time, at most
-// kBytesPerSecond, in jobs on Lane::read: everything else goes on beside it. Damage is named by file and
-// entry, becomes an event, and is an alarm until a later run finds nothing. Loop thread only. Read next:
-// daemon/clients/verify_requests.h.
+// Detects disk corruption before the data is needed (P5), by reading back the current snapshot's archives,
+// the log segments and the state file. A run is either requested by a client or a periodic background scrub,
+// which is limited by `[log] scrub_rate`. Reads run in steps on WorkQueue::read and never exceed
+// kBytesPerSecond.
+//
+// Corruption is reported by file and entry. It is logged as an event and raises an alarm until the file is
+// repaired or a later run finds it intact. Loop thread only. See also daemon/clients/verify_requests.h.
 #pragma once
 
 #include <memory>
@@ -16,40 +17,45 @@ namespace raftd::daemon {
 
 class Repair;
 
+/// Verifies this member's files, on request and periodically, and reports corrupt snapshot files to Repair.
 class Scrubber final : public Component {
 public:
     static constexpr uint64_t kBytesPerSecond = 64u << 20;
-    static constexpr size_t kCorruptionsMax = 64;  // named; a disk that has more needs no longer list
+    static constexpr size_t kCorruptionsMax = 64;  // limits the length of a report
 
     Scrubber(Context& context, wal::Wal& wal, LogReader& reader, const Compaction& compaction,
              Repair& repair);
     ~Scrubber() override;
 
+    /// A corrupt range of a file.
     struct Corruption {
-        std::string file;  // in the data directory
+        std::string file;  // relative to the data directory
         std::string message;
-        Index first{}, last{};  // entries that can't be read; `last` 0: not known how far
-        Lsn lsn{};              // of the first record that may be among them
+        Index first{}, last{};  // the unreadable entries; `last` is 0 if unknown
+        Lsn lsn{};              // the first record that may be affected
     };
+    /// The progress and findings of a verification run.
     struct Report {
-        uint64_t run = 0;  // its number, chosen by who asked; 0: there was none yet
+        uint64_t run = 0;  // chosen by the client; 0 if the run was not requested
         bool done = false;
-        uint64_t entries = 0, entries_total = 0;  // one that is in an archive and a segment counts twice
+        uint64_t entries = 0, entries_total = 0;  // entries in both an archive and a segment count twice
         uint64_t bytes = 0, archives = 0;
         Index upto{};
         std::vector<Corruption> corruptions;
-        Index state_index{};  // of the state in the snapshot; 0: none was read
+        Index state_index{};  // index of the snapshot's state; 0 if it was not read
         uint64_t state_digest = 0;
     };
-    /// Begins to read what holds records from `from` on, entries up to `upto`, which are durable here. A
-    /// scrub makes way. Requires: not running(), or is_background_run().
+    /// Starts verification run number `run`, which covers the records from `from` on and the entries up to
+    /// `upto`. Those entries must be durable. Cancels a background scrub. Requires !is_running() or
+    /// is_background_run().
     void begin_verify(uint64_t run, Lsn from, Index upto);
     bool is_running() const { return stage_ != Stage::idle; }
-    /// The present run is a scrub: begun by itself, in the background.
+    /// Returns true if a periodic background scrub is running.
     bool is_background_run() const { return is_running() && background_; }
+    /// Returns the report of the current or most recent run.
     const Report& report() const { return report_; }
 
-    /// Tells the repair what was found damaged, and hears what is intact again.
+    /// Passes corrupt files to Repair, and clears the alarms of files that were repaired or dropped.
     void begin_turn() override;
     void end_turn() override;
     Instant deadline() const override;
@@ -78,7 +84,7 @@ private:
     void report_corruption(Corruption corruption);
     void throttle(uint64_t bytes);
     void finish();
-    /// A path without the data directory.
+    /// Returns `path` relative to the data directory.
     std::string relative_path(const std::string& path) const;
 
     Context& context_;
@@ -89,23 +95,23 @@ private:
     Stage stage_ = Stage::idle;
     Report report_;
     bool in_flight_ = false;
-    bool background_ = false;  // the present run, or the last one
-    bool discard_ = false;     // what is under way belongs to a run that made way
+    bool background_ = false;  // the current or last run is a background scrub
+    bool discard_ = false;     // the read in flight belongs to a canceled run
     Instant next_read_at_{}, next_scrub_at_{}, throttled_at_{};
-    Duration sync_time_{};  // what the context said at throttled_at_
+    Duration sync_time_{};  // Context::sync_time at throttled_at_
     Lsn from_{};
-    // archives: still to be read, the next one last; what is read of it
+    // The archives that remain to be read (next one last), and the job for the current archive.
     std::vector<snapshot::ArchiveInfo> archives_;
     std::unique_ptr<ArchiveJob> archive_job_;
-    // segments
+    // The position in the segments.
     Index next_{};
-    std::optional<LogPoint> before_next_;  // after the last entry read, when that is the one before next_
-    uint64_t skip_entries_ = 0;            // after damage: entries passed over at once; doubles each time
-    uint64_t truncations_seen_ = 0;        // of the log
+    std::optional<LogPoint> before_next_;  // the log point before next_, if known
+    uint64_t skip_entries_ = 0;            // current stride for skipping corrupt entries
+    uint64_t truncations_seen_ = 0;        // see Wal::truncated_since()
     uint32_t state_tries_ = 0;
     std::vector<std::string> alarms_;  // the corrupt files that the last complete run found
     std::vector<std::string> corrupt_files_;
-    std::vector<std::string> repaired_files_;  // since this one began
+    std::vector<std::string> repaired_files_;  // during the current run
 };
 
 }  // namespace raftd::daemon

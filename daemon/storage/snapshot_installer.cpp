@@ -5,6 +5,7 @@
 #include <cstring>
 
 #include "base/check.h"
+#include "base/format.h"
 #include "snapshot/archive_reader.h"
 #include "snapshot/fetched_file.h"
 #include "snapshot/incoming.h"
@@ -13,11 +14,11 @@ namespace raftd::daemon {
 namespace {
 
 constexpr Duration kInstallRetryDelay = milliseconds(200);
-constexpr uint32_t kInstallRetryDoublings = 5;  // 0.2 s to 6.4 s between tries
+constexpr uint32_t kInstallRetryDoublings = 5;  // 0.2 s to 6.4 s between attempts
 constexpr uint32_t kTooSlowFailures = 2;        // failed attempts
-constexpr size_t kUncheckedMax = 5;             // files that are here; beyond, none is fetched
+constexpr size_t kUncheckedMax = 5;             // fetching pauses at this many unverified files
 
-/// The newest configuration that a snapshot knows: the one in force where it ends.
+/// Returns the configuration that is active at the end of the snapshot.
 ClusterConfig configuration_of(const snapshot::SnapshotManifest& manifest) {
     const snapshot::SnapshotConfig& newest = manifest.configs.back();
     ClusterConfig config{newest.index, newest.membership, {}};
@@ -29,25 +30,25 @@ NodeId highest_id(const std::set<NodeId>& ids) { return ids.empty() ? NodeId{} :
 
 }  // namespace
 
-/// One piece of work on the snapshot folder, for Lane::transfer.
+/// One step of the installation that runs on a worker thread.
 struct SnapshotInstaller::Job {
     enum class Kind : uint8_t { parse, list, check, commit, clean_up } kind = Kind::parse;
     std::string dir;
-    snapshot::SnapshotManifest manifest;  // of all but check and forget
-    // read: the manifest
+    snapshot::SnapshotManifest manifest;  // unused by check and clean_up
+    // parse: the encoded manifest.
     std::string text;
-    // list: what isn't there of it, the state last
+    // list: the files to fetch, with the state file last, and the sizes of partial files.
     std::vector<size_t> missing;
     std::map<std::string, uint64_t> partials;
-    // check: this file, which was fetched whole, gets its name, unless it is the state
+    // check: the fetched file to verify. An archive is then renamed from `path` to `name`.
     std::string path, name;
     bool is_state = false;
     std::optional<snapshot::FetchedFile> fetched;
-    bool finished = true;  // else it is to be run again
+    bool finished = true;  // if false, the job must be resubmitted
     io::WorkQueue lane() const { return fetched ? fetched->queue() : io::WorkQueue::transfer; }
-    // list, forget: files that may be of no more use
+    // list and clean_up: files that may be obsolete.
     std::vector<std::string> leftovers;
-    // commit; `path` and `name`: the fetched state, unless it was there already
+    // commit: also uses `path` and `name` if the state file was fetched.
     StateLimits limits;
     std::optional<State> state;
 
@@ -68,7 +69,7 @@ struct SnapshotInstaller::Job {
     Result<void> parse() {
         auto parsed = snapshot::parse_snapshot_manifest(text);
         if (!parsed && parsed.error().code == Errc::too_new) return parsed.error();
-        if (!parsed) return raftd::error(Errc::damaged, "the source has none yet");
+        if (!parsed) return raftd::error(Errc::damaged, "the source has no snapshot yet");
         manifest = std::move(*parsed);
         return {};
     }
@@ -88,44 +89,48 @@ struct SnapshotInstaller::Job {
             partials[filename] = files.size(file).bytes;
             files.close(file);
         }
-        // Archives that an earlier try has named may have been damaged since; nothing else checks them.
+        // Archives from an earlier attempt may have become corrupt, and no other component checks them.
         for (size_t file = manifest.archives.size(); file-- > 0;) {
             const std::string archive = manifest.archives[file].name();
             if (!present.contains(archive) || !snapshot::ArchiveReader::open(files, dir + "/" + archive))
                 missing.push_back(file);
         }
-        // The state is fetched first: its file is the one that the source replaces with its next snapshot.
-        // One of the same name that is damaged stays until then: this member's own snapshot may need it.
+        // Fetch the state file first, because the source's next snapshot replaces it. A corrupt file of the
+        // same name is left in place for now, because this member's own snapshot may refer to it.
         if (!present.contains(manifest.state.name) || !snapshot::StateFile::open(files, dir, manifest.state))
             missing.push_back(kStateFile);
         return {};
     }
 
-    /// A file that isn't as the manifest says is removed, and fetched again. The state waits for the commit:
-    /// until compaction is held there may be another file of its name, which this member's own snapshot
-    /// needs. An archive's name is that of its content.
+    /// Verifies a fetched file. A file that does not match the manifest is deleted and fetched again.
+    /// Archives are named by their content and can be renamed immediately. The state file is renamed in
+    /// commit(): until compaction is paused, this member's own snapshot may need another file of the same
+    /// name.
     Result<void> check(io::Files& files) {
         TRY(complete, fetched->verify_step(files));
         finished = complete;
         return !complete || is_state ? Result<void>() : rename_into_place(files);
     }
-    /// Durable with the manifest: the directory is synced before CURRENT names that.
+    /// Gives the fetched file its final name. The directory is synced later, before CURRENT refers to the
+    /// manifest.
     Result<void> rename_into_place(io::Files& files) {
         const int err = files.rename(path, dir + "/" + name).error;
         if (err != 0) return raftd::os_error(Errc::io, path, err);
         return {};
     }
 
-    /// The state is loaded first: what can't be read must never be in force.
+    /// Publishes the manifest. Loads the state first, so that an unreadable snapshot never becomes current.
     Result<void> commit(io::Files& files) {
         if (!path.empty()) TRY_VOID(rename_into_place(files));
         TRY(file, snapshot::StateFile::open(files, dir, manifest.state));
         TRY(loaded, State::load(limits, file));
         if (loaded.point() != manifest.at)
-            return raftd::error(Errc::damaged, dir + "/" + manifest.state.name + ": is of another entry");
+            return raftd::error(Errc::damaged,
+                                fmt::format("{}/{}: the state does not match the snapshot's last entry", dir,
+                                            manifest.state.name));
         for (snapshot::ArchiveInfo& archive : manifest.archives) {
             TRY(reader, snapshot::ArchiveReader::open(files, dir + "/" + archive.name()));
-            archive.file_bytes = reader.info().file_bytes;  // as it is here
+            archive.file_bytes = reader.info().file_bytes;  // the local size may differ
         }
         TRY_VOID(snapshot::publish(files, dir, manifest));
         state.emplace(std::move(loaded));
@@ -166,15 +171,17 @@ void SnapshotInstaller::begin_turn() {
         replica_.step(context_.now,
                       raft::ev::SnapshotProgress{fetcher_.source(), std::max(*term, replica_.core().term())});
     while (auto outcome = fetcher_.take_outcome()) on_fetch_done(std::move(*outcome));
-    if (replica_.core().leader() == NodeId{}) offered_at_ = context_.now;  // what is here may still be wanted
-    // The leader no longer offers one: its log reaches this member after all.
+    if (replica_.core().leader() == NodeId{})
+        offered_at_ = context_.now;  // an offer cannot expire without a leader
+    // If the leader stops offering a snapshot, it can replicate from its log after all.
     const bool offer_expired = context_.now >= offer_expires_at();
     switch (stage_) {
         case Stage::idle:
-            if (context_.dir.was_installing && offer_expired) cancel("it is no longer wanted");
+            if (context_.dir.was_installing && offer_expired)
+                cancel("the leader no longer offers a snapshot");
             return;
         case Stage::waiting:
-            if (offer_expired) return cancel("it is no longer wanted");
+            if (offer_expired) return cancel("the leader no longer offers a snapshot");
             if (context_.now < retry_at_ || unchecked_ != 0 || fetcher_.is_writing()) return;
             if (peers_.is_connected(offer_.from)) dial();
             return;
@@ -210,7 +217,7 @@ void SnapshotInstaller::dial() {
 
 void SnapshotInstaller::on_fetch_done(FileFetcher::Outcome&& outcome) {
     using Kind = FileFetcher::Outcome::Kind;
-    // When nothing is being asked for, a lost connection doesn't matter: fetch_next_file() looks.
+    // In the other stages a lost connection is harmless, because fetch_next_file() checks for it.
     if (stage_ != Stage::fetching_manifest && stage_ != Stage::fetching) return;
     switch (outcome.kind) {
         case Kind::manifest: return on_manifest_fetched(std::move(outcome.text));
@@ -218,15 +225,15 @@ void SnapshotInstaller::on_fetch_done(FileFetcher::Outcome&& outcome) {
         case Kind::gone:
             return retry_later(
                 failures_ < kTooSlowFailures
-                    ? "the source has a newer one"
+                    ? "the source has a newer snapshot"
                     : "the source keeps trimming files before they are fetched; the transfer must "
                       "be faster than the appends ([snapshot] transfer_rate)");
-        case Kind::disconnected: return retry_later("the connection ended");
+        case Kind::disconnected: return retry_later("the connection was closed");
         case Kind::failed: return retry_later(outcome.text);
     }
 }
 
-/// To read a long one takes longer than this thread has.
+/// Parses the manifest in a job, because a large manifest would block the loop thread.
 void SnapshotInstaller::on_manifest_fetched(std::string text) {
     auto job = std::make_unique<Job>();
     job->kind = Job::Kind::parse;
@@ -238,10 +245,10 @@ void SnapshotInstaller::on_manifest_parsed(Job& job) {
     manifest_ = std::move(job.manifest);
     if (manifest_.cluster_id != context_.dir.identity.cluster_id ||
         manifest_.genesis_hash != context_.genesis)
-        return retry_later("the source's snapshot is of another cluster");
-    if (is_obsolete()) return cancel("the log is further already");
+        return retry_later("the source's snapshot belongs to another cluster");
+    if (is_obsolete()) return cancel("the log has already caught up");
     if (!divergence_.check_snapshot(fetcher_.source(), manifest_))
-        return retry_later("the source's archives differ from those here");
+        return retry_later("the source's archives differ from the local archives");
     compaction_.note_trim(manifest_.log_start().index + 1);
     manifest_.genesis_name = context_.dir.current.genesis_name;
     auto list = std::make_unique<Job>();
@@ -274,25 +281,24 @@ void SnapshotInstaller::on_list_done(Job& job) {
 }
 
 void SnapshotInstaller::fetch_next_file() {
-    if (is_obsolete()) return cancel("the log is further already");
+    if (is_obsolete()) return cancel("the log has already caught up");
     if (missing_.empty() && unchecked_ != 0) return;
     if (missing_.empty()) {
         stage_ = Stage::pausing_compaction;
         compaction_.set_paused(true);
         return;
     }
-    if (!fetcher_.is_connected()) return retry_later("the connection ended");
+    if (!fetcher_.is_connected()) return retry_later("the connection was closed");
     const uint64_t needed = bytes_to_fetch(missing_.back()) + context_.options.settings.log.disk_free_reserve;
     if (const uint64_t free = context_.world.disk.free_bytes(); free < needed && !can_finish_within(free))
-        return retry_later("not enough disk space: " + std::to_string(free) +
-                           " bytes are free, but the next file and "
-                           "[log] disk_free_reserve need " +
-                           std::to_string(needed));
+        return retry_later(fmt::format(
+            "not enough disk space: {} bytes are free, but the next file and [log] disk_free_reserve need {}",
+            free, needed));
     stage_ = Stage::fetching;
     fetcher_.fetch(name_of(missing_.back()), partials_);
 }
 
-/// It is checked while the next one comes.
+/// Starts verifying the fetched file while the next file is downloaded.
 void SnapshotInstaller::on_file_fetched(std::string path) {
     auto job = std::make_unique<Job>();
     job->kind = Job::Kind::check;
@@ -303,7 +309,7 @@ void SnapshotInstaller::on_file_fetched(std::string path) {
     job->is_state = file == kStateFile;
     bytes_done_ += bytes_of(file);
     snapshot::FetchedFile::Expected expected{.name = job->name};
-    // Two at once: the hash of one takes a thread longer than it takes to fetch the next.
+    // Alternate between two queues, because hashing a file takes longer than fetching the next.
     if (missing_.size() % 2 != 0) expected.queue = io::WorkQueue::verify;
     expected.is_resumed = partials_.contains(job->path.substr(dir().size() + 1));
     if (job->is_state)
@@ -317,14 +323,14 @@ void SnapshotInstaller::on_file_fetched(std::string path) {
 
 void SnapshotInstaller::on_check_done(const Job& job) {
     --unchecked_;
-    if (stage_ != Stage::fetching && stage_ != Stage::checking) return;  // this try has ended
+    if (stage_ != Stage::fetching && stage_ != Stage::checking) return;  // the attempt has ended
     if (job.error) return retry_later(job.error->message);
     if (job.is_state) state_path_ = job.path;
     if (stage_ == Stage::checking) fetch_next_file();
 }
 
 void SnapshotInstaller::commit() {
-    if (is_obsolete()) return cancel("the log is further already");
+    if (is_obsolete()) return cancel("the log has already caught up");
     auto job = std::make_unique<Job>();
     job->kind = Job::Kind::commit;
     job->manifest = manifest_;
@@ -349,7 +355,7 @@ void SnapshotInstaller::on_job_done(std::unique_ptr<Job> done) {
     job.kind == Job::Kind::list ? on_list_done(job) : on_commit_done(job);
 }
 
-/// CURRENT is renamed: everything here follows it, in this turn.
+/// Switches compaction, the log and the state to the new snapshot within one turn, after CURRENT was renamed.
 void SnapshotInstaller::on_commit_done(Job& job) {
     manifest_ = std::move(job.manifest);
     compaction_.on_snapshot_installed(manifest_);
@@ -369,7 +375,7 @@ std::string SnapshotInstaller::name_of(size_t file) const {
     return file == kStateFile ? manifest_.state.name : manifest_.archives[file].name();
 }
 
-/// As large as the source's.
+/// Returns the size of the file on the source.
 uint64_t SnapshotInstaller::bytes_of(size_t file) const {
     return file == kStateFile ? manifest_.state.bytes : manifest_.archives[file].file_bytes;
 }
@@ -404,7 +410,7 @@ void SnapshotInstaller::retry_later(std::string_view reason) {
     retry_at_ = context_.now + kInstallRetryDelay * (1 << std::min(failures_, kInstallRetryDoublings));
     ++failures_;
     context_.log(LogLevel::warn, "snapshot_fetch_failed")("why", reason)("failures", failures_)(
-        "hint", "what was fetched stays, and is gone on with");
+        "hint", "the transfer will resume where it stopped");
 }
 
 void SnapshotInstaller::cancel(std::string_view reason) {

@@ -1,12 +1,13 @@
-// Brings a member up to date with a snapshot, when the leader's log begins after what it needs: asks the
-// leader for the newest manifest, fetches the state and only the archives that are missing here, checks each,
-// and makes the whole count by renaming snapshot/CURRENT (H11). After any interruption (a lost connection, a
-// kill of either side, another leader) it continues with what was fetched. Order:
-//   manifest -> list what is here -> each file: fetch, check, sync, name (while the next ones are fetched)
-//   -> state loaded -> CURRENT renamed -> the core and the log follow (daemon/pump.cpp) -> the state's store
-//   is rebuilt -> the leader is answered
-// Loop thread only; files are touched on Lane::transfer, Lane::download and Lane::verify. Read next:
-// daemon/storage/file_fetcher.h.
+// Snapshot installation (H11). The steps are:
+//
+// 1. Fetch the leader's latest manifest and determine which files are missing locally.
+// 2. Fetch, verify, sync and rename each missing file. Verification overlaps with the next download.
+// 3. Load the state and commit the snapshot by renaming snapshot/CURRENT.
+// 4. Reset the core and the log (daemon/pump.cpp), rebuild the state store and respond to the leader.
+//
+// After a lost connection, a crash of either side or a change of leader, the installation resumes with the
+// data already fetched. Loop thread only; file I/O runs on the transfer, download and verify work queues. See
+// also daemon/storage/file_fetcher.h.
 #pragma once
 
 #include <memory>
@@ -18,48 +19,49 @@
 
 namespace raftd::daemon {
 
+/// Fetches and installs the leader's snapshot when this member needs entries that the leader has compacted.
 class SnapshotInstaller final : public Component {
 public:
     SnapshotInstaller(Context& context, Replica& replica, const wal::Wal& wal, Peers& peers, Applier& applier,
                       Compaction& compaction, DivergenceDetector& divergence);
     ~SnapshotInstaller() override;
 
-    /// The leader offers a snapshot, again and again until its log reaches this one.
+    /// Records the leader's InstallSnapshot offer and starts an installation if none is in progress. The
+    /// leader repeats the offer until it can replicate from its log.
     void on_snapshot_offered(const raft::Output::InstallRequest& install);
     void on_bulk_event(const Peers::BulkEvent& change) { fetcher_.on_bulk_event(change); }
     void on_frame(io::ConnId conn, const io::Frame& frame) { fetcher_.on_frame(conn, frame); }
     Instant deadline() const override;
-    void begin_turn() override;  // goes on with what has become possible
+    /// Processes finished downloads and advances the installation.
+    void begin_turn() override;
     void end_turn() override;
 
-    /// The snapshot being installed, for status; nothing when there is none.
+    /// The progress of a snapshot installation, for status output.
     struct Progress {
         Index at{};
         NodeId from{};
         uint64_t files_left = 0;
-        uint64_t bytes = 0, bytes_total = 0;  // of the files that were missing; 0: not known yet
-        std::string last_error;               // the last try ended; empty: none did
+        uint64_t bytes = 0, bytes_total = 0;  // fetched and total size of the missing files; 0 if unknown
+        std::string last_error;               // why the last attempt failed, or empty
     };
+    /// Returns the progress of the current installation, or std::nullopt if none is in progress.
     std::optional<Progress> progress() const;
 
 private:
-    /// A file of `manifest_` is the number of its archive, or this: there may be tens of thousands, and none
-    /// is looked for among the others.
+    /// Files are identified by their position in manifest_.archives, or by this value for the state file.
+    /// Positions avoid lookups by name among tens of thousands of archives.
     static constexpr size_t kStateFile = SIZE_MAX;
-    // waiting: for a link to the source, for the time of the next try, or for what the last one left to be
-    // checked. manifest: it is being fetched; reading: and parsed. checking: nothing is fetched until a file
-    // that is here was checked. resetting: the snapshot is installed, but the log has not been synced since.
     enum class Stage : uint8_t {
         idle,
-        waiting,
+        waiting,  // for a link to the source, the retry delay, or the previous attempt's jobs
         fetching_manifest,
         parsing,
         listing,
         fetching,
-        checking,
+        checking,  // downloads wait until a fetched file is verified
         pausing_compaction,
         committing,
-        resetting
+        resetting  // the snapshot is installed, but the log has not been synced since
     };
     struct Job;
 
@@ -101,15 +103,15 @@ private:
     raft::Output::InstallRequest offer_{};
     Instant offered_at_{}, retry_at_{};
     uint32_t failures_ = 0;
-    snapshot::SnapshotManifest manifest_;  // being brought here
-    std::vector<size_t> missing_;          // files still to be fetched, the next one last
-    size_t unchecked_ = 0;                 // files that are here, with a job each
+    snapshot::SnapshotManifest manifest_;  // the snapshot being installed
+    std::vector<size_t> missing_;          // files to fetch, next one last
+    size_t unchecked_ = 0;                 // fetched files that are being verified
     std::map<std::string, uint64_t> partials_;
-    std::string state_path_;  // of the fetched state; empty: it was there under its name
+    std::string state_path_;  // the fetched state file; empty if it already existed
     Instant started_at_{};
     Instant reset_at_ = kNever;                  // the log's writes up to this time complete the installation
-    uint64_t bytes_total_ = 0, bytes_done_ = 0;  // of the missing files, and of those that are here now
-    std::string last_error_;                     // of the last try
+    uint64_t bytes_total_ = 0, bytes_done_ = 0;  // size of the missing files, and of those fetched
+    std::string last_error_;                     // from the last attempt
 };
 
 }  // namespace raftd::daemon

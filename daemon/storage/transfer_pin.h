@@ -1,20 +1,22 @@
-// While another member fetches a snapshot here, more of the log is kept than otherwise: once it has the
-// snapshot, the log after it must still be there, or it would need the next one, and so on forever. Bounded
-// in bytes by `[snapshot] transfer_keep_bytes` and in time by its requests, so that a member that went away
-// fills no disk. Loop thread only.
+// A member that installs a snapshot needs the log entries that follow it. If those were dropped during the
+// transfer, the member would need another snapshot, possibly forever. The extra log is limited by `[snapshot]
+// transfer_keep_bytes` and by a timeout, so that a vanished member cannot fill the disk. Loop thread only.
 #pragma once
 
 #include "base/instant.h"
 
 namespace raftd::daemon {
 
+/// A lease that makes compaction keep additional log segments while another member fetches a snapshot.
 class TransferPin {
 public:
-    /// Reconnecting, or checking a file, takes less.
+    /// How long the pin lasts after a request. Longer than a reconnect or the verification of a file.
     static constexpr Duration kHoldTime = seconds(30);
 
+    /// Holds the pin until kHoldTime after `now`.
     void extend(Instant now) { until_ = now + kHoldTime; }
     bool is_held(Instant now) const { return now < until_; }
+    /// Returns the time at which the pin expires.
     Instant until() const { return until_; }
 
 private:
