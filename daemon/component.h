@@ -1,6 +1,6 @@
-// The parts of a member, besides its log and its core. A part joins the context when it is made, so a new one
-// needs only its file and a line in daemon/node_impl.h. They are called in the order in which they were
-// made. Loop thread only.
+// Base classes for the components of a member. A component registers with the Context when it is constructed,
+// so adding one takes only a new file and a line in daemon/node_impl.h. Components are called in construction
+// order. Loop thread only.
 #pragma once
 
 #include <string>
@@ -16,40 +16,45 @@ struct ClientConn;
 struct Context;
 struct ApplyResult;
 
+/// A part of the daemon that is called once per turn (one iteration of the event loop).
 class Component {
 public:
     explicit Component(Context& context);
     virtual ~Component() = default;
     Component(const Component&) = delete;
 
-    /// Once a turn, before the core is asked for its output: for what steps the core, or is to go out with
-    /// the rest.
+    /// Runs once per turn, before the Raft core's output is collected. Override this to step the core or to
+    /// add work to the current turn's output.
     virtual void begin_turn() {}
-    /// Once a turn, after that output was carried out: what is committed and applied is known by then.
+    /// Runs once per turn, after the Raft core's output has been processed. The commit index and the applied
+    /// state are up to date at that point.
     virtual void end_turn() {}
-    /// The latest time for the next turn.
+    /// Returns the time by which this component needs another turn, or kNever if no timer is pending.
     virtual Instant deadline() const { return kNever; }
     /// Appends the result of format_alarm() for each alarm that is currently raised.
     virtual void add_alarms(std::vector<std::string>&) const {}
 
-    /// A client's connection has ended, or is about to.
+    /// Notifies the component that a client connection has closed or is about to close.
     virtual void on_client_closed(const ClientConn&) {}
 };
 
-/// Learns what becomes of entries and reads that this member began.
+/// Receives the outcome of log entries and linearizable reads. Registers with the Context on construction.
 class LogListener {
 public:
     explicit LogListener(Context& context);
     virtual ~LogListener() = default;
     LogListener(const LogListener&) = delete;
 
-    /// An entry was applied, after its commit. Not called for entries that were applied before this start.
+    /// Called after a committed entry has been applied to the replicated state. Not called for entries that
+    /// the state already contained at startup.
     virtual void on_applied(const EntryHeader&, const ApplyResult&) {}
-    /// Another member may lead: what this one proposed after `index` has an unknown outcome.
+    /// Called when this member steps down. Entries that it proposed after `index` have an unknown outcome.
     virtual void on_leadership_lost(Index /*index*/) {}
-    /// A linearizable read may see the log up to `index`. The part that asked knows the id; the others ignore
-    /// it.
+    /// Called when a linearizable read is confirmed and may see the log up to `index`. Every listener is
+    /// called and must ignore read IDs that it did not issue.
     virtual void on_read_confirmed(ReadId, Index /*index*/) {}
+    /// Called when a linearizable read cannot be confirmed. Listeners must ignore read IDs of other
+    /// listeners.
     virtual void on_read_failed(ReadId) {}
 };
 

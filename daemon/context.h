@@ -1,4 +1,4 @@
-// What the parts of a node share. Loop thread only.
+// State shared by all components of a node. Loop thread only.
 #pragma once
 
 #include <map>
@@ -14,7 +14,7 @@
 
 namespace raftd::daemon {
 
-/// Counts since the start; `raftctl debug dump` and status show them.
+/// Cumulative statistics since process start, reported by `raftctl debug dump` and in the status.
 struct Counters {
     uint64_t turns = 0, events = 0, rounds = 0;
     uint64_t appends = 0, append_bytes = 0, appends_refused = 0, appends_unknown = 0;
@@ -27,56 +27,63 @@ struct Counters {
     uint64_t log_reads = 0, late_sends = 0, chain_mismatches = 0, elections = 0;
 };
 
+/// The I/O interfaces, options and cluster information that all components of a node share.
 struct Context {
     io::World& world;
     const NodeOptions& options;
     snapshot::DataDir& dir;
     EventLog& events;
-    MemberInfos members;  // of the configuration in force, at the addresses by which they are reached
-    snapshot::AddressHints address_hints;  // by which they are reached instead
-    MemberInfo self_info{};  // this member's own, since its start: it listens there until the next one
+    MemberInfos members;                   // the active configuration, with address hints applied
+    snapshot::AddressHints address_hints;  // override the addresses in the configuration
+    MemberInfo self_info{};  // this member as of startup; its addresses are fixed until a restart
     Index config_index{};
-    uint64_t genesis = 0;  // hash of what the cluster began with, the same on all its members
+    uint64_t genesis = 0;  // hash of the cluster's initial state; identical on all members
     LogClock log_clock;
-    NodeId leader{};     // the newest known leader
-    Term leader_term{};  // and its term
+    NodeId leader{};     // the most recent known leader
+    Term leader_term{};  // the term of `leader`
     Instant now{};
     Instant started_at{};
     bool stopping = false;
     Counters counters{};
     uint64_t read_count = 0;
-    LogPoint committed{};          // the newest committed point that is known here: what readers may see
-    uint64_t admitted_bytes = 0;   // of appends under way, of all clients
-    Duration sync_time{};          // how long the log's writes and syncs have taken, since the start
-    std::set<NodeId> divergent{};  // members whose log or state was found to differ from this one's
+    LogPoint committed{};          // the highest known commit point; readers may see up to here
+    uint64_t admitted_bytes = 0;   // total size of all clients' in-flight appends
+    Duration sync_time{};          // total time spent writing and syncing the log since startup
+    std::set<NodeId> divergent{};  // members whose log or state differs from this member's
     std::vector<Component*> components{};
     std::vector<LogListener*> listeners{};
 
-    /// Time for the next entry after one stamped `newest_ms`.
+    /// Returns the timestamp for the next entry and advances the log clock. `newest_ms` is the timestamp of
+    /// the last entry in the log.
     LogTime next_timestamp(uint64_t newest_ms) {
         return log_clock.next_timestamp(now, world.clock.wall_ms(), newest_ms);
     }
-    /// The same when no entry takes it yet.
+    /// Returns the timestamp that next_timestamp() would return, without advancing the log clock.
     LogTime log_time(uint64_t newest_ms) const {
         return log_clock.peek(now, world.clock.wall_ms(), newest_ms);
     }
-    /// An id for a linearizable read that isn't a tail's. Unique across restarts, as the core requires.
+    /// Returns a new ID for a linearizable read. IDs are unique across restarts, as the Raft core requires,
+    /// and do not collide with the IDs that tails use.
     ReadId next_read_id() { return ReadId{dir.boots.own.number << 40 | uint64_t{1} << 39 | ++read_count}; }
 
+    /// Starts a structured log line for `event`. Add fields by calling the result with a key and a value.
     LogLine log(LogLevel level, std::string_view event) { return LogLine(events, level, event); }
 
+    /// Returns the formatted text of every alarm that is currently raised by any component.
     std::vector<std::string> alarms() const {
         std::vector<std::string> all;
         for (const Component* component : components) component->add_alarms(all);
         return all;
     }
-    /// The name of a member that differs; empty when none does, or it was removed since. While one differs
-    /// nothing is trimmed: an operator may need those records to find out why.
+    /// Returns the name of a current member whose log or state has diverged, or an empty string if there is
+    /// none. Trimming is suspended during a divergence, because an operator may need the records to find the
+    /// cause.
     std::string divergent_member() const {
         for (NodeId id : divergent)
             if (members.contains(id)) return name_of(id);
         return {};
     }
+    /// Returns the name of member `id`, or the ID in decimal if it is not in the active configuration.
     std::string name_of(NodeId id) const {
         auto found = members.find(id);
         return found != members.end() ? found->second.name : std::to_string(raw(id));

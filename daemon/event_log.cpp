@@ -47,7 +47,7 @@ constexpr std::string_view kEventKinds[] = {
 };
 static_assert(std::is_sorted(std::begin(kEventKinds), std::end(kEventKinds)));
 
-/// Peers and clients choose a part of some lines, so its length can't be trusted.
+/// Truncates `line` at a UTF-8 character boundary. Lines can contain untrusted text from peers and clients.
 std::string truncate_line(std::string_view line) {
     constexpr std::string_view kEllipsis = "...";
     if (line.size() <= EventLog::kLineBytesMax) return std::string(line);

@@ -1,6 +1,6 @@
-// What happened to this member lately, for anyone who asks: leadership, membership, links, alarms. An event
-// is a log line of one of these kinds, so nothing is logged twice. The newest ones are kept in memory. Loop
-// thread only.
+// An in-memory history of this member's recent events, such as changes of leadership, membership, peer links
+// and alarms. Events are selected from the ordinary log lines by name, so code does not report them
+// separately. Loop thread only.
 #pragma once
 
 #include <cstdint>
@@ -13,15 +13,17 @@
 
 namespace raftd::daemon {
 
+/// A log line that was recorded as an event.
 struct MemberEvent {
-    uint64_t number;  // 1, 2, 3 ... since the start of the process
+    uint64_t number;  // counts from 1 at process start
     int64_t wall_ms;
     std::string line;  // `kind key=value ...`, as in the log
 };
 
+/// A LogSink that forwards lines to another sink and keeps the last 1,000 lines that are events.
 class EventLog : public LogSink {
 public:
-    /// Passes every line on to `log`.
+    /// Creates an event log that forwards lines to `log` and timestamps events with `clock`.
     EventLog(LogSink& log, io::Clock& clock) : log_(log), clock_(clock) {}
 
     bool is_enabled(LogLevel level) const override {
@@ -29,13 +31,13 @@ public:
     }
     void write(LogLevel level, std::string_view line) override;
 
-    /// Events after `number`, at most `count_max`. Those no longer kept are left out.
+    /// Returns up to `count_max` retained events whose number is greater than `number`, oldest first.
     std::deque<MemberEvent> since(uint64_t number, size_t count_max) const;
     uint64_t last_number() const { return last_number_; }
 
-    /// A longer line is cut, with `...` at its end.
+    /// The maximum length of a stored event. A longer line is truncated and ends with `...`.
     static constexpr size_t kLineBytesMax = 1024;
-    /// Whether lines of this kind are events.
+    /// Returns true if log lines whose first word is `kind` are recorded as events.
     static bool is_event(std::string_view kind);
 
 private:

@@ -2,17 +2,19 @@
 
 #include <algorithm>
 
+#include "base/format.h"
 #include "daemon/storage/repair.h"
 
 namespace raftd::daemon {
 namespace {
 
-/// In whole days, hours or tens of minutes: an alarm that changed each second would fill the log.
+/// Formats `time` rounded up to days, hours or tens of minutes. An alarm whose text changed every second
+/// would flood the log.
 std::string format_rounded_up(Duration time) {
     const int64_t minutes = time.ns / seconds(60).ns + 1;
-    if (minutes > 48 * 60) return std::to_string((minutes + 1439) / 1440) + "d";
-    if (minutes > 120) return std::to_string((minutes + 59) / 60) + "h";
-    return std::to_string((minutes + 9) / 10 * 10) + "m";
+    if (minutes > 48 * 60) return fmt::format("{}d", (minutes + 1439) / 1440);
+    if (minutes > 120) return fmt::format("{}h", (minutes + 59) / 60);
+    return fmt::format("{}m", (minutes + 9) / 10 * 10);
 }
 
 }  // namespace
@@ -22,7 +24,7 @@ void HealthMonitor::begin_turn() {
     check_clock_skew();
 }
 
-/// Whether a voter could take over: by its last answer it has the log, free space and a disk that works.
+/// Returns true if a connected voter is caught up and last reported that it is able to lead.
 bool HealthMonitor::has_successor() const {
     for (const auto& follower : replica_.core().status().followers) {
         const auto member = context_.members.find(follower.id);
@@ -37,17 +39,18 @@ bool HealthMonitor::has_successor() const {
 void HealthMonitor::update() {
     disk_.check_stall();
     const Duration stall_max = context_.options.settings.raft.election_timeout;
-    // A leader with a full disk takes no appends, so it steps down for a member that can (H19). If there is
-    // none it stays, and a full member may become leader: reads, and requests that free space, need a leader,
-    // and a member with free space may lack entries that only full ones have. A leader that stops hands over
-    // by itself (daemon/shutdown.h); no other member becomes leader while it is stopping.
+    // A leader with a full disk cannot accept appends, so it steps down if another member can (H19). Without
+    // a successor the leader stays, and a member with a full disk may be elected. Reads and requests that
+    // free space need a leader, and a member with free space may lack entries that only the full members
+    // have. A leader that is shutting down runs its own leadership transfer (daemon/shutdown.h). Any other
+    // member that is shutting down must not become leader.
     bool is_leaving = context_.stopping && replica_.core().role() != raft::Role::leader;
-    // Nor does a member lead whose state is stuck: it can't read the entries that it needs from its disk, and
-    // a leader takes no producer's batch before it knows all producers.
+    // A member that cannot read the entries to apply must not lead either, because a leader accepts no
+    // producer batches until its producer table is complete.
     bool is_stuck = applier_.stuck_for() > stall_max;
     bool may_lead = !disk_.is_stalled() && !is_stuck && !is_leaving && !(disk_.is_full() && has_successor());
-    // Without room for the next segment neither a vote nor entries can become durable. Better to say so than
-    // not to answer.
+    // Without space for the next segment, neither votes nor entries can become durable. An explicit rejection
+    // is more useful to the sender than a missing response.
     const bool may_ack = wal_.can_accept_entries() && !compaction_.needs_remaining_space();
     raft::Health health{.can_vote = !wal_.is_disk_full(), .can_lead = may_lead, .can_ack = may_ack};
     health.can_accept_appends = !disk_.is_full() && !disk_.is_removed();
@@ -57,7 +60,7 @@ void HealthMonitor::update() {
     replica_.step(context_.now, health);
 }
 
-/// Only the leader raises an alarm about clocks: it alone hears the others' clocks.
+/// Updates the clock skew alarm. Only the leader raises it, because only the leader sees all clocks.
 void HealthMonitor::check_clock_skew() {
     LogClock& clock = context_.log_clock;
     std::optional<ClockSkew> before = clock.alarm();
@@ -92,7 +95,9 @@ proto::Trailer HealthMonitor::trailer() const {
     return trailer;
 }
 
-/// The leader's clock was far ahead once: until it is as late again, all entries get one and the same time.
+/// Returns how far the last entry's timestamp is ahead of this leader's clock, or zero if it is within
+/// clock_skew_max. This happens if a leader's clock was once far ahead. All new entries get the same
+/// timestamp until the clock catches up.
 Duration HealthMonitor::log_time_ahead() const {
     if (replica_.core().role() != raft::Role::leader || !context_.log_clock.clocks_agree()) return {};
     const auto newest_ms = static_cast<int64_t>(replica_.buffer().end().timestamp_ms);

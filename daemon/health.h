@@ -1,5 +1,4 @@
-// What this member may do now: whether its disk, its log and its clock let it vote, lead and acknowledge.
-// Tells the core, and the other members with each message. Loop thread only.
+// Health checks that restrict this member's part in Raft. Loop thread only.
 #pragma once
 
 #include "daemon/log/applier.h"
@@ -10,6 +9,8 @@
 
 namespace raftd::daemon {
 
+/// Decides from the state of the disk and the log whether this member may vote, lead and acknowledge entries,
+/// and reports changes to the Raft core. Also raises the clock and reload alarms.
 class HealthMonitor final : public Component {
 public:
     HealthMonitor(Context& context, Replica& replica, const wal::Wal& wal, DiskMonitor& disk,
@@ -28,7 +29,8 @@ public:
     void begin_turn() override;
     void add_alarms(std::vector<std::string>& alarms) const override;
     DiskMonitor& disk() { return disk_; }
-    /// What answers to other members say about this one.
+    /// Returns the trailer to attach to Raft responses. The trailer reports this member's clock, free space,
+    /// health flags and the checksums used to detect divergence.
     proto::Trailer trailer() const;
 
 private:
@@ -45,7 +47,7 @@ private:
     const Peers& peers_;
     const DivergenceDetector& divergence_;
     const Compaction& compaction_;
-    raft::Health reported_;  // as the core knows it
+    raft::Health reported_;  // the health last reported to the core
 };
 
 }  // namespace raftd::daemon

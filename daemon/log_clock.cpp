@@ -3,12 +3,14 @@
 #include <algorithm>
 #include <cstdlib>
 
+#include "base/format.h"
+
 namespace raftd::daemon {
 namespace {
 
 int64_t to_milliseconds(Duration duration) { return duration.ns / 1'000'000; }
 
-/// Clocks of other machines are input: a difference of absurd ones must not overflow.
+/// Clamps an untrusted clock reading so that differences between readings cannot overflow.
 int64_t clamp_wall_ms(uint64_t wall_ms) {
     constexpr uint64_t kWallMsMax = uint64_t{1} << 52;
     return static_cast<int64_t>(std::min(wall_ms, kWallMsMax));
@@ -35,9 +37,9 @@ void LogClock::record_reading(NodeId from, uint64_t wall_ms, Instant now) {
     readings_.push_back(reading);
 }
 
-/// The voter's clock minus mine, by its last answer. The monotonic clock carries that answer on, so that a
-/// jump of my own clock shows before the next one. How long the answer travelled isn't known: it makes a
-/// clock look a little behind, and counts as part of the difference.
+/// Returns the voter's clock minus the local clock, or std::nullopt without a recent reading. The reading is
+/// extrapolated with the monotonic clock, so a jump of the local clock is detected before the next response
+/// arrives. The network delay is unknown and makes the voter's clock appear slightly behind.
 std::optional<int64_t> LogClock::offset_of(NodeId voter, Instant now, int64_t wall_ms) const {
     if (voter == self_) return 0;
     for (const Reading& reading : readings_)
@@ -59,7 +61,7 @@ bool LogClock::has_recent_majority(const std::vector<Member>& voter_set, Instant
 void LogClock::evaluate(Instant now, int64_t wall_ms) {
     if (evaluated_at_ == std::pair{now, wall_ms}) return;
     evaluated_at_ = {now, wall_ms};
-    offsets_.assign(1, {self_, 0});  // even if it no longer votes: its clock is the one to stamp
+    offsets_.assign(1, {self_, 0});  // included even as a non-voter, since it supplies the timestamps
     for (const auto* voter_set : {&members_.current, &members_.incoming})
         for (const Member& member : *voter_set) {
             if (member.learner || member.id == self_) continue;
@@ -82,7 +84,7 @@ void LogClock::evaluate(Instant now, int64_t wall_ms) {
 LogTime LogClock::next_timestamp(Instant now, int64_t wall_ms, uint64_t newest_ms) {
     wall_ms = clamp_wall_ms(static_cast<uint64_t>(std::max<int64_t>(wall_ms, 0)));
     evaluate(now, wall_ms);
-    if (newest_ms != newest_ms_) {  // another leader's entry, or entries of mine were cut
+    if (newest_ms != newest_ms_) {  // another leader appended, or the log was truncated
         anchor_ms_ = newest_ms;
         anchor_at_ = now;
     }
@@ -109,8 +111,8 @@ void LogClock::clear_alarm() {
     alarm_.reset();
 }
 
-/// The clock farthest from the median of the others; if their number is even, from the range between the
-/// middle two. Of two clocks, the other one.
+/// Returns the clock that is farthest from the median of the other clocks. For an even count, the median is
+/// the range between the middle two. Ties are resolved against the remote clock.
 ClockSkew LogClock::outlier() const {
     ClockSkew worst;
     std::vector<int64_t> others;
@@ -130,7 +132,7 @@ ClockSkew LogClock::outlier() const {
 std::string text_of(const ClockSkew& skew, const std::string& name) {
     std::string sign = skew.difference_ms < 0 ? "-" : "+";
     int64_t seconds = (std::abs(skew.difference_ms) + 500) / 1000;
-    return "member=" + name + " difference=" + sign + std::to_string(seconds) + "s";
+    return fmt::format("member={} difference={}{}s", name, sign, seconds);
 }
 
 }  // namespace raftd::daemon

@@ -1,9 +1,12 @@
-// The log's time (H9). Producers expire and records age by the stamps of entries, so one wrong clock must not
-// move them. A leader stamps its own clock while it has heard from a majority of the voters recently (itself
-// included; of both halves while joint) and all clocks that it heard agree within `clock_skew_max`. Otherwise
-// it stamps the newest stamp plus the time that its monotonic clock has counted since. Stamps never go back,
-// whatever the clocks do. A median would be no help: two of three clocks can be wrong together. Pure: time
-// comes in as values. Loop thread only. Read next: daemon/log/replica.h, which takes only these stamps.
+// Generates the timestamps of log entries (H9). Producer expiry and retention depend on these timestamps, so
+// a single wrong clock must not affect them.
+//
+// A leader uses its wall clock if it has recent readings from a majority of the voters (including itself, and
+// in both halves of a joint configuration) and all readings agree within `clock_skew_max`. Otherwise the
+// leader advances the last timestamp by the elapsed monotonic time. Timestamps never decrease. A median would
+// not be safe, because two of three clocks can be wrong together.
+//
+// Performs no I/O: the caller passes in the time. Loop thread only. See also daemon/log/replica.h.
 #pragma once
 
 #include <optional>
@@ -16,55 +19,58 @@
 
 namespace raftd::daemon {
 
-/// A stamp that LogClock has made, in milliseconds since 1970: nothing else may become an entry's time.
+/// An entry timestamp in milliseconds since the Unix epoch. A distinct type ensures that entries get their
+/// timestamps only from LogClock.
 enum class LogTime : uint64_t {};
 constexpr uint64_t raw(LogTime time) { return static_cast<uint64_t>(time); }
 
-/// The clock that differs from the others.
+/// Identifies the member whose clock deviates most from the other clocks, and by how much.
 struct ClockSkew {
     NodeId member{};
-    int64_t difference_ms = 0;  // to the middle of the other clocks; positive: it is ahead
+    int64_t difference_ms = 0;  // relative to the median of the others; positive if ahead
     bool operator==(const ClockSkew&) const = default;
 };
 
+/// Generates nondecreasing entry timestamps, and detects clock skew between the voters.
 class LogClock {
 public:
-    /// `heard_within`: how old a voter's answer may be to count as heard; also how long a disagreement must
-    /// last to become an alarm, since a late answer looks like a clock that is behind.
+    /// Creates a clock that tolerates differences of up to `skew_max`. Readings older than `reading_age_max`
+    /// are ignored. Skew must also last that long to raise an alarm, because a delayed response looks like a
+    /// slow clock.
     LogClock(NodeId self, Duration skew_max, Duration reading_age_max);
 
-    /// The configuration in force: learners' clocks don't count.
+    /// Sets the active configuration. Only the clocks of voters are considered.
     void set_members(const Configuration& members);
-    /// An answer of `from` came at `now`, with the time on its clock. Counts in any role, so that a new
-    /// leader knows its voters' clocks from their votes.
+    /// Records the wall clock reading in a response received from `from` at `now`. Call this in every role,
+    /// so that a new leader already has readings from the vote responses.
     void record_reading(NodeId from, uint64_t wall_ms, Instant now);
 
-    /// Time for the next entry of this leader. `now` never goes back; `wall_ms`: its own clock at `now`;
-    /// `newest_ms`: the stamp of the log's last entry. Ensures: at least `newest_ms`.
+    /// Returns the timestamp for the leader's next entry, which is at least `newest_ms`, the timestamp of the
+    /// last entry in the log. `now` is the monotonic time, and `wall_ms` is the local wall clock at `now`.
     LogTime next_timestamp(Instant now, int64_t wall_ms, uint64_t newest_ms);
 
-    /// What stamp() would return, when no entry takes it. Changes nothing.
+    /// Returns what next_timestamp() would return, without changing any state.
     LogTime peek(Instant now, int64_t wall_ms, uint64_t newest_ms) const {
         LogClock copy = *this;
         return copy.next_timestamp(now, wall_ms, newest_ms);
     }
 
-    /// Looks at the clocks again: call once a turn while leading, so that an alarm begins and ends without
-    /// appends.
+    /// Compares the clocks and raises or clears the skew alarm. Call this once per turn on the leader, so
+    /// that the alarm stays current without appends.
     void update_alarm(Instant now, int64_t wall_ms);
-    /// Ends an alarm: this member no longer leads, so it no longer judges clocks.
+    /// Clears the skew alarm. Call this when the member is not the leader.
     void clear_alarm();
-    /// The disagreement that has lasted for `heard_within` or more.
+    /// Returns the deviating clock if skew has lasted for at least `reading_age_max`, otherwise std::nullopt.
     const std::optional<ClockSkew>& alarm() const { return alarm_; }
-    /// Whether stamps follow the clocks, by the last stamp() or watch(). While false, nothing may be dropped
-    /// for its age.
+    /// Returns true if the voters' clocks agreed at the last next_timestamp() or update_alarm(). Nothing may
+    /// be expired by age while this is false.
     bool clocks_agree() const { return agreement_ == Agreement::agreed; }
 
 private:
     enum class Agreement : uint8_t {
         agreed,
-        no_quorum,  // no majority was heard recently
-        skewed,     // two clocks that were heard differ by more than the bound
+        no_quorum,  // no recent readings from a majority
+        skewed,     // two readings differ by more than skew_max_
     };
     struct Reading {
         NodeId from;
@@ -73,7 +79,7 @@ private:
     };
     struct ClockOffset {
         NodeId member;
-        int64_t ms;  // its clock minus this leader's
+        int64_t ms;  // the member's clock minus the local clock
     };
 
     void evaluate(Instant now, int64_t wall_ms);
@@ -84,20 +90,20 @@ private:
     NodeId self_;
     Duration skew_max_, reading_age_max_;
     Configuration members_;
-    std::vector<Reading> readings_;     // newest of each voter
-    std::vector<ClockOffset> offsets_;  // scratch of judge()
+    std::vector<Reading> readings_;     // the latest reading from each member
+    std::vector<ClockOffset> offsets_;  // computed by evaluate()
     Agreement agreement_ = Agreement::no_quorum;
-    // What agreement_ was judged from: the entries of one turn are judged together.
+    // The arguments of the last evaluate(), so that all entries of a turn share one evaluation.
     std::optional<std::pair<Instant, int64_t>> evaluated_at_;
     std::optional<Instant> skewed_since_;
     std::optional<ClockSkew> alarm_;
-    // The log's time when it last followed the clocks, or when another leader's entry came. Time is counted
-    // from there, so that stamps don't each lose a part of a millisecond.
+    // The anchor is the log time when the clocks last agreed or another leader's entry arrived. Measuring
+    // elapsed time from the anchor avoids accumulating a rounding error with each timestamp.
     uint64_t anchor_ms_ = 0, newest_ms_ = 0;
     Instant anchor_at_{};
 };
 
-/// `member=n2 difference=+31536000s`, for the log and for status.
+/// Formats `skew` for logs and status output, for example `member=n2 difference=+31536000s`.
 std::string text_of(const ClockSkew& skew, const std::string& name);
 
 }  // namespace raftd::daemon

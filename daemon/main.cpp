@@ -1,6 +1,6 @@
-// raftd: one member in the foreground. Builds the real world and a Node, and runs turns until the node has
-// stopped. Never makes a data directory: `raftctl init` and its kin do. Exit codes: lib/base/check.h,
-// `raftctl help exit-codes`.
+// The raftd executable, which runs one member in the foreground. Sets up the Asio event loop and a Node, and
+// runs turns until the node stops. raftd never creates a data directory; raftctl commands such as `init` do.
+// The exit codes are listed in lib/base/check.h and `raftctl help exit-codes`.
 #include <fcntl.h>
 #include <unistd.h>
 
@@ -11,6 +11,7 @@
 #include <optional>
 
 #include "base/check.h"
+#include "base/format.h"
 #include "base/printable.h"
 #include "conf/argument_parser.h"
 #include "conf/load.h"
@@ -29,18 +30,18 @@
 namespace raftd {
 namespace {
 
-/// Connections above the limit that still reach the node, so that it can tell them why it refuses them.
+/// Extra connections accepted above the limit, so that the node can reject them with an error message.
 constexpr uint32_t kOverflowConnections = 64;
 
 struct Arguments {
     std::string config, log_file, log_format, peer, client;
 };
 
-/// What the hooks need while the process dies; they get no argument of their own.
+/// Global state for the check and fatal hooks, which take no context argument.
 struct CrashContext {
     io::asio::LogFile* log = nullptr;
     daemon::Node* node = nullptr;
-    std::string member_dir, name;  // of the member
+    std::string member_dir, name;
 } crash_context;
 
 int print_error(const std::string& message, const std::string& hint, ExitCode code) {
@@ -71,12 +72,14 @@ Result<bool> parse_arguments(int argc, char** argv, Arguments& arguments) {
     if (arguments.config.empty())
         return error(Errc::bad_input, "--config FILE is missing", "raftd --config NODE/raftd.toml");
     if (!arguments.log_format.empty() && arguments.log_format != "text" && arguments.log_format != "json")
-        return error(Errc::bad_input, "--log-format is text or json, not " + arguments.log_format);
+        return error(Errc::bad_input,
+                     fmt::format("invalid --log-format {}: expected text or json", arguments.log_format));
     for (const std::string* address : {&arguments.peer, &arguments.client})
         if (!address->empty() && !conf::parse_host_port(*address))
-            return error(Errc::bad_input, *address + " is not HOST:PORT", "raftd --help");
+            return error(Errc::bad_input, fmt::format("invalid address {}: expected HOST:PORT", *address),
+                         "raftd --help");
     if (arguments.peer.empty() != arguments.client.empty())
-        return error(Errc::bad_input, "--peer and --client go together", "raftd --help");
+        return error(Errc::bad_input, "--peer and --client must be used together", "raftd --help");
     return true;
 }
 
@@ -92,19 +95,21 @@ ExitCode exit_code_of(Errc code) {
     }
 }
 
-/// For an end that names no way of its own, and that another start wouldn't get past.
+/// Returns the hint for a failure that has no hint of its own and that a restart would not fix.
 std::string default_hint(ExitCode code) {
     if (code == ExitCode::damaged)
-        return "raftctl member replace NAME --local; if there are no other members: raftctl snapshot restore "
-               "FILE DIR makes a new cluster from a backup";
+        return "raftctl member replace NAME --local; if there are no other members, create a new cluster "
+               "from a backup: raftctl snapshot restore FILE DIR";
     if (code == ExitCode::sync_failed)
-        return "raftctl doctor looks at its disk; if that has lost data: raftctl member replace NAME --local";
+        return "check the disk with raftctl doctor; if the disk has lost data, run: raftctl member replace "
+               "NAME --local";
     if (code == ExitCode::too_new)
-        return "install the version that the other members run, then start this one again";
+        return "install the version that the other members run, then restart this member";
     return {};
 }
 
-/// One line: what another member said may be in it, and each further line would be an order to the manager.
+/// Sends `status` to the service manager. Newlines are removed because the text may come from another member,
+/// and the service manager would interpret each additional line as a command.
 void notify_status(std::string_view status) {
     std::string line = "STATUS=" + std::string(status);
     std::ranges::replace(line, '\n', ' ');
@@ -120,23 +125,23 @@ int report_failure(LogSink& log, std::string_view event, const Error& err) {
     return static_cast<int>(code);
 }
 
-/// A failed check: the events that led here go beside the log; `raftsim --replay` runs them again.
+/// Handles a failed check by writing the black box to the member's directory for `raftsim --replay`.
 void write_black_box(std::string_view message) {
     if (crash_context.log != nullptr)
         LogLine(*crash_context.log, LogLevel::error, "check_failed")("what", message);
-    // What is said there next would wait for a reader that stands still.
+    // Redirect standard error if its reader has stalled, because the next write would block.
     if (!io::asio::is_writable(STDERR_FILENO))
         if (const int null_fd = ::open("/dev/null", O_WRONLY | O_CLOEXEC); null_fd >= 0)
             ::dup2(null_fd, STDERR_FILENO);
     if (crash_context.node == nullptr) return;
     std::vector<std::byte> recording = crash_context.node->black_box();
-    std::string path = crash_context.member_dir + "/blackbox-" + std::to_string(::time(nullptr)) + ".bin";
+    std::string path = fmt::format("{}/blackbox-{}.bin", crash_context.member_dir, ::time(nullptr));
     io::asio::write_file_best_effort(path, as_text(recording));
     if (crash_context.log != nullptr)
         LogLine(*crash_context.log, LogLevel::error, "black_box_written")("path", path);
 }
 
-/// May run on the disk thread: says why, and ends the process without running destructors.
+/// Logs the reason and exits without running destructors. May be called on the disk thread.
 [[noreturn]] void exit_on_fatal(ExitCode code, std::string_view reason, std::string_view given_hint) {
     const std::string hint = given_hint.empty()
                                  ? substitute_member_name(default_hint(code), crash_context.name)
@@ -154,7 +159,7 @@ io::asio::LogFileOptions log_options(const Arguments& arguments, const conf::Log
                                      const std::string& dir) {
     io::asio::LogFileOptions options;
     std::string default_path = dir + "/raftd.log";
-    // Started by raftctl: standard error is the member's log already, and only its size matters.
+    // When raftctl starts the member, standard error is already the log file and only needs rotation.
     options.redirect_stderr = arguments.log_file.empty() && io::asio::is_stderr_file(default_path);
     options.path = options.redirect_stderr ? default_path : arguments.log_file;
     options.json = (arguments.log_format.empty() ? settings.format : arguments.log_format) == "json";
@@ -163,7 +168,7 @@ io::asio::LogFileOptions log_options(const Arguments& arguments, const conf::Log
     return options;
 }
 
-/// Settings that will fail in an emergency only.
+/// Warns about settings that are valid but would cause problems during a failure.
 void log_setting_warnings(const conf::NodeSettings& settings, LogSink& log) {
     for (const std::string& warning : conf::find_warnings(settings))
         LogLine(log, LogLevel::warn, "settings_doubtful")("why", warning);
@@ -175,8 +180,8 @@ std::string join_or_none(const std::vector<std::string>& words) {
     return text.empty() ? "none" : text;
 }
 
-/// Nothing when the settings name no folder. Dates are checked only in a running member: a wrong clock after
-/// a power cut must not keep a member from starting.
+/// Loads this member's TLS keys, or returns nullptr if TLS is not configured. Validity dates are checked only
+/// on reload, because a wrong clock after a power loss must not prevent startup.
 Result<std::shared_ptr<const io::asio::TlsKeys>> load_tls(const conf::NodeSettings& settings,
                                                           bool check_dates) {
     if (settings.tls.folder.empty()) return std::shared_ptr<const io::asio::TlsKeys>();
@@ -185,21 +190,22 @@ Result<std::shared_ptr<const io::asio::TlsKeys>> load_tls(const conf::NodeSettin
     return keys;
 }
 
-/// The first end among the certificates of the member and of the gate beside it, if that has one: nobody else
-/// here would raise an alarm.
+/// Returns the earliest expiry of the member's certificates and, if present, the local gateway's. The gateway
+/// has no alarms of its own.
 int64_t earliest_expiry_s(const io::asio::TlsKeys& keys, const conf::NodeSettings& settings) {
     const auto gateway = io::asio::TlsKeys::load(io::asio::gateway_tls_files(settings.tls.folder));
     return gateway ? std::min(keys.expiry_s(), (*gateway)->expiry_s()) : keys.expiry_s();
 }
 
-/// Of its certificate: the gate finds it by itself, and has no alarms either. Empty: there is none.
+/// Returns the error from loading the gateway's certificate, or an empty Error if the certificate is valid or
+/// absent. The gateway reloads its own certificate but cannot raise an alarm.
 Error check_gateway_certificate(const conf::NodeSettings& settings) {
     if (settings.tls.folder.empty()) return {};
     const auto gateway = io::asio::TlsKeys::load(io::asio::gateway_tls_files(settings.tls.folder));
     return gateway || gateway.error().code == Errc::not_found ? Error() : gateway.error();
 }
 
-/// As the files are now: whether a reload took others.
+/// Returns the concatenated certificate files, which are compared to detect a change on reload.
 std::string read_certificates(const conf::NodeSettings& settings) {
     const io::asio::TlsFiles files = io::asio::member_tls_files(settings.tls.folder);
     std::string all;
@@ -208,7 +214,7 @@ std::string read_certificates(const conf::NodeSettings& settings) {
     return all;
 }
 
-/// The node, and what the process itself does on events.
+/// Forwards events to the node, and handles reloads and service manager notifications.
 class Process final : public io::Handler {
 public:
     Process(const Arguments& arguments, io::asio::Loop& loop, daemon::Node& node, io::asio::LogFile& log)
@@ -226,8 +232,7 @@ public:
     }
 
 private:
-    /// Settings with an error change nothing, and neither does a certificate that is refused. Neither of the
-    /// two holds up the other.
+    /// Reloads the settings and the certificates independently. Whichever is invalid keeps its old value.
     void reload() {
         log_.reopen();
         const auto new_settings = conf::load_node_settings(arguments_.config);
@@ -251,8 +256,8 @@ private:
         log_setting_warnings(node_.settings(), log_);
     }
 
-    /// The folder stays the one that this process began with. A certificate that the others would refuse
-    /// isn't taken: the one in use still works. True: one of the files was another one.
+    /// Reloads the certificates from the directory configured at startup. Returns true if a file has changed.
+    /// Fails and keeps the current certificate if the other members would reject the new certificate.
     Result<bool> reload_certificates() {
         TRY(tls, load_tls(node_.settings(), true));
         if (tls == nullptr) return false;
@@ -270,15 +275,14 @@ private:
     Instant log_check_at_{};
 };
 
-/// What `systemctl status` shows.
+/// Returns the status text for `systemctl status`.
 std::string status_line(const daemon::Node& node) {
     const raft::Core& core = node.core();
-    const std::string term = "term " + std::to_string(raw(core.term()));
-    if (core.role() == raft::Role::leader) return "leads " + term;
+    if (core.role() == raft::Role::leader) return fmt::format("leader (term {})", core.term());
     const auto& members = node.config_history().active().infos;
     const auto leader = members.find(core.leader());
-    return leader == members.end() ? "knows no leader in " + term
-                                   : "follows " + leader->second.name + " in " + term;
+    return leader == members.end() ? fmt::format("no known leader (term {})", core.term())
+                                   : fmt::format("following {} (term {})", leader->second.name, core.term());
 }
 
 int run_until_stopped(const Arguments& arguments, io::asio::Loop& loop, daemon::Node& node,
@@ -300,8 +304,8 @@ int run_until_stopped(const Arguments& arguments, io::asio::Loop& loop, daemon::
         process.end_turn(loop.world().clock.now());
         loop.turn(process, Instant{});  // sends the queued messages before the first wait
     }
-    // The watchdog hears from the one thread that does all of a member's work, between its turns. A disk that
-    // hangs isn't its business: a new process would wait for it, too, and the others go on without this one.
+    // The loop thread notifies the watchdog between turns. A hung disk deliberately does not trigger the
+    // watchdog: a restarted process would hang too, and the other members continue without this member.
     Instant report_at = supervised ? Instant{} : kNever;
     while (!node.is_stopped()) {
         loop.turn(process, report_at);
@@ -318,8 +322,8 @@ int run_until_stopped(const Arguments& arguments, io::asio::Loop& loop, daemon::
     return 0;
 }
 
-/// If there is a cluster.toml beside the settings, the data directory must belong to that cluster. The folder
-/// that this was started in doesn't matter; links are followed as the system does.
+/// Loads the cluster.toml that the settings refer to, if it exists. The data directory must then belong to
+/// that cluster. The path is relative to the settings file, and the OS resolves any symbolic links.
 Result<void> read_cluster_file(const Arguments& arguments, daemon::NodeOptions& options) {
     std::error_code ignored;
     const std::string file =
@@ -342,9 +346,9 @@ int run(const Arguments& arguments) {
 
     io::asio::LogFile log(log_options(arguments, settings->logging, crash_context.member_dir));
     if (int err = log.open_or_use_stderr(); err != 0)
-        return print_error(
-            "can't open the log file " + arguments.log_file + ": " + std::generic_category().message(err), {},
-            ExitCode::usage);
+        return print_error(fmt::format("cannot open the log file {}: {}", arguments.log_file,
+                                       std::generic_category().message(err)),
+                           {}, ExitCode::usage);
     crash_context.log = &log;
     set_check_hook(write_black_box);
     set_fatal_hook(exit_on_fatal);
@@ -366,7 +370,7 @@ int run(const Arguments& arguments) {
     if (!tls) return report_failure(log, "start_failed", tls.error());
     options.tls = std::move(*tls);
     options.tls_mismatch_frame = daemon::encode_tls_mismatch(options.tls != nullptr);
-    snapshot::LevelDbFactory store(settings->data_dir + "/state");  // jobs of the loop's threads use it
+    snapshot::LevelDbFactory store(settings->data_dir + "/state");  // must outlive the loop's workers
     io::asio::Loop loop(options, log);
 
     daemon::NodeOptions node_options;

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "base/format.h"
 #include "base/uuid.h"
 #include "conf/units.h"
 #include "daemon/node_impl.h"
@@ -72,11 +73,12 @@ Result<std::vector<std::string>> Node::listen_addresses() const {
     const bool exposed = encrypted || settings.listen_exposure == "unencrypted" || impl_->options.simulated;
     for (const std::string& address : addresses)
         if (!exposed && !conf::is_loopback(address))
-            return error(
-                Errc::bad_input,
-                address + " isn't loopback: anyone who reaches it could read and append, unencrypted",
-                "raftctl tls init makes certificates; or, where the network is trusted, set exposure = "
-                "\"unencrypted\" in [listen] of raftd.toml");
+            return error(Errc::bad_input,
+                         fmt::format("{} is not a loopback address: without TLS, anyone who can reach it "
+                                     "could read and append",
+                                     address),
+                         "create certificates with raftctl tls init; or, on a trusted network, set exposure "
+                         "= \"unencrypted\" in the [listen] section of raftd.toml");
     return addresses;
 }
 
@@ -88,8 +90,8 @@ Result<void> Node::start() {
     auto listen = [&](io::ConnClass kind, const std::string& address) -> Result<void> {
         int err = context.world.network.listen(kind, address);
         if (err == 0) return {};
-        return os_error(Errc::bad_input, "can't listen on " + address, err,
-                        "stop what uses the address, or set [listen] in raftd.toml");
+        return os_error(Errc::bad_input, "cannot listen on " + address, err,
+                        "stop the process that uses the address, or change [listen] in raftd.toml");
     };
     TRY_VOID(listen(io::ConnClass::peer_control, addresses[0]));
     TRY_VOID(listen(io::ConnClass::client, addresses[1]));

@@ -1,5 +1,5 @@
-// One member: owns everything, and everything enters by handle(). The same object code runs over lib/io/asio
-// and in the simulator. Loop thread only. Read next: daemon/pump.h, docs/tour.md.
+// The top-level object of a cluster member. The same code runs on lib/io/asio and in the simulator. Loop
+// thread only. See also daemon/pump.h and docs/tour.md.
 #pragma once
 
 #include <memory>
@@ -19,78 +19,93 @@ namespace raftd::daemon {
 
 class FaultInjector;
 
+/// The settings and process-level inputs of a Node.
 struct NodeOptions {
     conf::NodeSettings settings;  // data_dir is the member's data directory
-    std::optional<conf::ClusterSpec>
-        cluster_spec;          // cluster.toml, if there is one: the directory must belong to it
-    std::string peer, client;  // this member's addresses until a configuration names it
-    std::string version;       // of the program, for status
+    /// The contents of cluster.toml, if present. The data directory must belong to this cluster.
+    std::optional<conf::ClusterSpec> cluster_spec;
+    std::string peer, client;  // addresses to use until a configuration includes this member
+    std::string version;       // the program version reported in the status
     uint64_t pid = 0;
-    std::optional<Principal> principal{};      // whom this member's certificate names; nothing: no TLS
-    int64_t certificates_expiry_s = 0;         // since 1970: when the first of them expires
-    std::vector<std::string> reload_errors{};  // why, by Node::set_reload_errors()
-    bool simulated = false;                    // small segments, no unix socket
+    std::optional<Principal> principal{};      // the identity in this member's certificate; unset without TLS
+    int64_t certificates_expiry_s = 0;         // the earliest certificate expiry, in Unix time
+    std::vector<std::string> reload_errors{};  // see Node::set_reload_errors()
+    bool simulated = false;                    // enables extra checks and disables the admin socket
     uint64_t first_segment_bytes = 4u << 20;
-    snapshot::StoreFactory* store_factory = nullptr;  // of the replicated state; nothing: kept in memory only
-    StateLimits state_limits{};                       // equal on all members
-    bool prefer_archives = false;              // simulated: reads archives where segments would do as well
-    uint32_t transfer_chunk_bytes = 1u << 20;  // of a snapshot's files, asked for at once
-    bool black_box = true;  // keep the last events of the core; a seed repeats a simulation anyway
+    snapshot::StoreFactory* store_factory = nullptr;  // if null, the state is kept only in memory
+    StateLimits state_limits{};                       // must be identical on all members
+    bool prefer_archives = false;                     // simulator only: read archives even if segments exist
+    uint32_t transfer_chunk_bytes = 1u << 20;         // bytes per request when fetching snapshot files
+    bool black_box = true;  // record the core's recent events; simulations can replay from a seed instead
 };
 
 class ConfigHistory;
 
+/// One cluster member. Owns all of the member's components and receives every I/O event through handle().
 class Node : public io::Handler {
 public:
-    /// Reads the data directory and recovers the log (blocking). Errors: damaged, conflict, not_found,
-    /// too_new, io; the text says what, where and what to do. A directory that is refused stays as it was.
+    /// Opens the data directory and recovers the log and the state. Blocks on I/O. Fails with Errc::damaged,
+    /// conflict, not_found, too_new, bad_input or io. A data directory that is rejected is left unmodified.
     static Result<std::unique_ptr<Node>> open(io::World& world, const NodeOptions& options);
     ~Node() override;
 
     /// Returns the peer address and the client address that start() listens on. Fails with Errc::conflict if
     /// this node is no longer a member, or with Errc::bad_input if an address would be exposed without TLS.
     Result<std::vector<std::string>> listen_addresses() const;
-    /// Listens, writes the boot number and dials. Errors: conflict (not a member any more), bad_input
-    /// (address in use), io.
+    /// Starts listening, records this boot in the data directory, and connects to the peers. Fails with
+    /// Errc::conflict if this node is no longer a member, Errc::bad_input if an address cannot be used, or
+    /// Errc::io.
     Result<void> start();
-    /// Applies those changed settings that a running member can take; returns what it did.
+    /// Applies the changed settings that can be reloaded at run time. Returns which settings were applied and
+    /// which require a restart.
     conf::ReloadResult reload(const conf::NodeSettings& new_settings);
-    /// Certificates were read again; see NodeOptions. Errors: bad_input (another member's).
+    /// Records the identity and expiry (Unix time) of a reloaded certificate. Fails with Errc::bad_input if
+    /// the certificate belongs to another member.
     Result<void> set_certificate(const Principal& principal, int64_t expiry_s);
-    /// Why changed files couldn't be taken, each an alarm until this is called again; none: all were.
+    /// Sets the errors of the last reload. Each error is reported as an alarm until the next call.
     void set_reload_errors(std::vector<std::string> errors);
     const conf::NodeSettings& settings() const;
     void handle(io::Event& event) override;
     void end_turn(Instant now) override;
-    /// A graceful stop (io::Stop) has finished: everything answered, closing marker written.
+    /// Returns true once the shutdown requested by io::Stop has finished and the process may exit.
     bool is_stopped() const;
 
-    /// Memory that grows with load, in bytes; settings bound each.
+    /// Memory usage that grows with load, in bytes. Each value is bounded by a setting.
     struct MemoryUsage {
-        uint64_t admitted;     // of clients' appends, not yet answered
-        uint64_t buffer;       // of recent entries; those not on disk yet are kept whatever their bound
-        uint64_t not_durable;  // of those
-        uint64_t run_max;      // what the buffer frees at once, at most
-        uint64_t in_flight;    // sent to the follower that has most and not answered
+        uint64_t admitted;     // client appends that are awaiting a response
+        uint64_t buffer;       // the log buffer; entries that are not yet durable may exceed the limit
+        uint64_t not_durable;  // the part of `buffer` that is not yet durable
+        uint64_t run_max;      // the chunk size, which is the unit in which the buffer frees memory
+        uint64_t in_flight;    // the largest amount of unacknowledged data sent to any follower
     };
     MemoryUsage memory_usage() const;
 
-    /// For checkers and the black box.
+    // Inspection, mainly for tests and the simulator's checkers.
     const raft::Core& core() const;
-    LogPoint log_end() const;                            // after the last entry of the core's log
-    std::optional<LogPoint> log_at(Index index) const;   // after that entry, while it is in memory
-    const State& state() const;                          // the replicated state, as far as it is applied
-    const ConfigHistory& config_history() const;         // the configurations of the log
-    const snapshot::SnapshotManifest* snapshot() const;  // in force; nothing: the genesis
-    bool has_divergent_member() const;                   // and so lets nothing be trimmed
-    bool has_holes() const;                              // a range of its log is damaged
+    /// Returns the log point after the last entry, whether or not that entry is committed.
+    LogPoint log_end() const;
+    /// Returns the log point after entry `index`, or std::nullopt if that point is not in memory.
+    std::optional<LogPoint> log_at(Index index) const;
+    /// Returns the replicated state as of the last applied entry.
+    const State& state() const;
+    const ConfigHistory& config_history() const;
+    /// Returns the manifest of the current snapshot, or nullptr if there is no snapshot yet.
+    const snapshot::SnapshotManifest* snapshot() const;
+    /// Returns true if another member's log or state has diverged, which suspends trimming.
+    bool has_divergent_member() const;
+    /// Returns true if the log has corrupt ranges that have not been repaired.
+    bool has_holes() const;
+    /// The number of log holes and snapshot files that were repaired since startup.
     struct RepairCounts {
-        uint64_t holes = 0, files = 0;  // of its log; of its snapshot
+        uint64_t holes = 0, files = 0;
     };
-    RepairCounts repair_counts() const;  // since the start
-    std::string dump() const;            // `raftctl debug dump`
+    RepairCounts repair_counts() const;
+    /// Returns the text that `raftctl debug dump` prints.
+    std::string dump() const;
+    /// Returns the recording of the Raft core's recent events, or an empty vector if recording is disabled.
     std::vector<std::byte> black_box() const;
-    FaultInjector& faults();  // of its links, whatever the settings allow; for simulations
+    /// Returns the fault injector for peer links, even if the settings forbid faults. For the simulator.
+    FaultInjector& faults();
 
 private:
     struct Impl;

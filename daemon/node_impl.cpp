@@ -14,7 +14,7 @@ void Node::Impl::handle(io::Event& event) {
 
 void Node::Impl::on(io::Frame& frame) {
     if (clients.owns(frame.conn)) return dispatcher.on_frame(frame);
-    if (!peers.owns(frame.conn)) return;  // closed in this very turn
+    if (!peers.owns(frame.conn)) return;  // closed earlier in this turn
     if (auto peer = peers.bulk_peer(frame.conn)) return on_bulk_frame(*peer, frame);
     std::optional<Peers::Incoming> incoming = peers.on_frame(frame);
     drain_link_changes();
@@ -25,7 +25,8 @@ void Node::Impl::on_bulk_frame(NodeId peer, const io::Frame& frame) {
     if (peers.faults().is_active() && peers.faults().is_partitioned(peer, context.now)) return;
     if (static_cast<proto::FrameType>(frame.type) == proto::FrameType::file_request)
         return file_server.on_frame(frame.conn, frame);
-    installer.on_frame(frame.conn, frame), repair.on_frame(frame.conn, frame);
+    installer.on_frame(frame.conn, frame);
+    repair.on_frame(frame.conn, frame);
 }
 
 void Node::Impl::deliver(Peers::Incoming& incoming) {
@@ -41,7 +42,7 @@ void Node::Impl::deliver(Peers::Incoming& incoming) {
         replica.step(context.now, raft::ev::Message{incoming.from, incoming.message.message, {}});
 }
 
-/// False: its log differs from this one's.
+/// Processes the clock, health and checksums in a response. Returns false if the sender's log has diverged.
 bool Node::Impl::process_trailer(NodeId from, const PeerMessage& message) {
     const proto::Trailer& trailer = *message.trailer;
     context.log_clock.record_reading(from, trailer.wall_ms, context.now);
@@ -68,8 +69,8 @@ void Node::Impl::drain_log() {
     reader.deliver_results();
 }
 
-/// With TLS the network passes on no connection without a certificate, except from a unix socket. This checks
-/// it again: if TLS were off by mistake, the log would be open to everyone.
+/// Closes a TCP connection that has no certificate although TLS is configured, and returns true if it did.
+/// The network layer already enforces this. The second check keeps a mistake there from exposing the log.
 bool Node::Impl::reject_unauthenticated(const io::Opened& opened) {
     if (opened.principal || options.settings.tls.folder.empty() || opened.peer.starts_with("unix:"))
         return false;
@@ -97,19 +98,22 @@ void Node::Impl::drain_link_changes() {
         replica.step(context.now, raft::ev::LinkChanged{change->peer, change->up});
 }
 
-/// Connections for files of snapshots, and what they bring.
+/// Dispatches events of the bulk connections, and starts any snapshot installation that the core requested.
 void Node::Impl::drain_transfer_events() {
     while (auto change = peers.take_bulk_event()) {
-        if (!change->accepted) installer.on_bulk_event(*change), repair.on_bulk_event(*change);
-        if (!change->up) file_server.on_closed(change->conn);  // a member that was dialed may have asked too
+        if (!change->accepted) {
+            installer.on_bulk_event(*change);
+            repair.on_bulk_event(*change);
+        }
+        if (!change->up) file_server.on_closed(change->conn);  // outgoing connections can serve files too
     }
     if (auto install = pump.take_install_request()) installer.on_snapshot_offered(*install);
 }
 
-/// The configuration in force is the newest in the log, committed or not (thesis 4.1).
+/// Activates the latest configuration in the log, whether or not it is committed (thesis 4.1).
 void Node::Impl::update_membership() {
     ConfigHistory& members = replica.config_history();
-    members.set_proposed({});  // what wasn't appended in this turn is dropped
+    members.set_proposed({});  // discard a proposal that was not appended in this turn
     bool was_member = members.committed().infos.contains(dir.identity.id);
     members.commit_to(context.committed.index);
     if (was_member && !members.committed().infos.contains(dir.identity.id))
@@ -134,7 +138,7 @@ void Node::Impl::activate_config() {
         "joint", config.membership.is_joint())("members", config.infos.size());
 }
 
-/// Clients hear of a new leader at once, so none that waits for a silent one has to time out.
+/// Announces a new leader to clients immediately, so that they need not time out on the old leader.
 void Node::Impl::update_leader() {
     NodeId leader = replica.core().leader();
     Term term = replica.core().term();
@@ -170,7 +174,7 @@ Instant Node::Impl::deadline() {
     if (pump.has_more_work()) return context.now;
     Instant at = std::min({wal->deadline(), replica.core().deadline(), shutdown.deadline()});
     for (const Component* component : context.components) at = std::min(at, component->deadline());
-    // A write that hangs changes what this member may do, and nothing else would wake us.
+    // Schedule a turn to detect a stalled write, because no other event may arrive.
     if (auto oldest = wal->oldest_unsynced()) {
         Instant stall_at = *oldest + options.settings.raft.election_timeout + milliseconds(1);
         if (stall_at > context.now) at = std::min(at, stall_at);

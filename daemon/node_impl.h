@@ -1,4 +1,4 @@
-// The parts of a member, in order: each sees only those above it, as references. A new part is a line here.
+// The components of a member and their wiring. Add a new component as a field of Node::Impl.
 #pragma once
 
 #include "daemon/clients/client_dispatcher.h"
@@ -15,6 +15,8 @@
 
 namespace raftd::daemon {
 
+/// Owns a member's components and routes events to them. The fields are in dependency order: each component
+/// holds references only to components declared before it.
 struct Node::Impl {
     NodeOptions options;
     snapshot::DataDir dir;
@@ -65,7 +67,7 @@ struct Node::Impl {
     std::map<NodeId, bool> peer_may_lead;
     std::vector<std::string> alarms;
     Instant alarm_check_at{};
-    uint64_t config_version = 1;  // of replica.members(), as the peers know them
+    uint64_t config_version = 1;  // the version of replica.config_history() that was last activated
     Index committed_config_index{UINT64_MAX};
 
     Impl(io::World& world, const NodeOptions& node_options, snapshot::DataDir data_dir,
@@ -92,6 +94,7 @@ struct Node::Impl {
         context.log_clock.set_members(replica.core().status().membership.members);
     }
 
+    /// Completes the initialization of `context` and returns it, for use in the member initializer list.
     static Context& init_context(Context& context) {
         context.now = context.started_at = context.world.clock.now();
         apply_address_hints(context.members, context.address_hints);
@@ -106,7 +109,10 @@ struct Node::Impl {
     void on(io::Opened& opened);
     bool reject_unauthenticated(const io::Opened& opened);
     void on(io::Closed& closed);
-    void on(io::Writable& ready) { tails.on_writable(ready.conn), file_server.on_writable(ready.conn); }
+    void on(io::Writable& ready) {
+        tails.on_writable(ready.conn);
+        file_server.on_writable(ready.conn);
+    }
     void on(io::Wakeup&) {}
     void on(io::Stop&);
     void on(io::Reload&) {}  // daemon/main.cpp reads the file and calls reload()

@@ -1,22 +1,23 @@
-// The safe order of one turn (thesis 10.2; hard cases H4, H5, H10):
-//   1. everything ready has been stepped (daemon/node.cpp); collect says what is owed
-//   2. the log follows a snapshot that replaced it; the write goes to the log: the slowest part starts first
-//   3. what needs no sync leaves now: a leader's entries, pre-votes
-//   4. what carries my term or my vote waits until its write is synced
-//   5. entries that a follower needs and memory lacks are asked for
-//   6. an entry the core wants (the no-op of a new leader) is placed, and the round begins again
-//   7. stepped down: my uncommitted entries have an unknown outcome; only then is the new leader's
-//      commit looked at
-//   8. commit: appenders are answered, readers get what is committed; reads end
-//   9. once a turn: what is committed and durable here is applied to the state (daemon/log/applier.h)
-// When a sync completes, the core is stepped first. Only then are the answers sent that waited for it, except
-// those of a past term.
+// The order of operations within a turn, on which safety depends (thesis 10.2; hazards H4, H5, H10):
+//   1. All ready events have been passed to the core (daemon/node.cpp). Collect the core's output.
+//   2. Reset the log if a snapshot replaced it, then submit the log write. The slowest step starts first.
+//   3. Send the messages that do not depend on a sync: the leader's entries and pre-votes.
+//   4. Defer the messages that depend on this member's term, vote or entries until that write is synced.
+//   5. Start reading the entries that a follower needs and that are no longer in memory.
+//   6. Propose any entry that the core requests, such as a new leader's no-op. This causes another round.
+//   7. After stepping down, report this member's uncommitted entries as having an unknown outcome. This
+//      must precede processing the new leader's commit index.
+//   8. Advance the commit index: acknowledge appends, expose the entries to readers, and complete reads.
+//   9. Once per turn, apply the entries that are committed and locally durable (daemon/log/applier.h).
+// When a sync completes, the core is notified first. The deferred messages are sent afterward, except for
+// those from an earlier term.
 #include "daemon/pump.h"
 
 #include <algorithm>
 #include <bit>
 
 #include "base/check.h"
+#include "base/format.h"
 #include "proto/frame.h"
 
 namespace raftd::daemon {
@@ -71,13 +72,14 @@ void Pump::turn() {
     replica_.release(output_.durable, context_.options.settings.log.buffer_bytes);
 }
 
-/// Steps 2 to 8 for one output; true when the core was stepped again and owes more.
+/// Performs steps 2 to 8 for output_. Returns true if the core received new input and needs another round.
 bool Pump::process_output() {
     if (output_.diverged)
-        fatal(ExitCode::diverged,
-              "the cluster contradicts entry " + std::to_string(raw(*output_.diverged)) +
-                  " of this member's log: nothing was changed",
-              "compare the members with raftctl verify before going on");
+        fatal(
+            ExitCode::diverged,
+            fmt::format("entry {} of this member's log conflicts with the cluster's log; nothing was changed",
+                        *output_.diverged),
+            "compare the members with raftctl verify before you continue");
     bool stepped = false;
     if (output_.reset) reset_log(*output_.reset);
     if (output_.write) write(*output_.write);
@@ -88,7 +90,7 @@ bool Pump::process_output() {
     if (output_.role) on_role_change(*output_.role);
     if (output_.transfer) transfer_result_ = output_.transfer;
     if (output_.proposal) stepped |= propose_for_core(*output_.proposal);
-    // Before the commit: a new leader's message may replace entries of mine and commit its own there.
+    // This must precede the commit: a new leader may have replaced our entries and committed its own.
     if (output_.in_doubt_after)
         for (LogListener* listener : context_.listeners)
             listener->on_leadership_lost(*output_.in_doubt_after);
@@ -137,7 +139,7 @@ void Pump::on_durable(WriteId id) {
         DeferredMessage deferred = std::move(deferred_.front());
         deferred_.pop_front();
         if (deferred.term != term) continue;
-        // One answer per follower and sync: a later one of the same kind says all that this one says.
+        // Coalesce acknowledgments: send only one per peer and sync, with the highest match and round.
         bool superseded = false;
         if (std::holds_alternative<msg::AppendAck>(deferred.message)) {
             for (DeferredMessage& other : deferred_) {
@@ -178,7 +180,7 @@ void Pump::send_append(NodeId to, const msg::AppendEntries& append) {
     } else if (fetched != fetched_.end() && fetched->last == append.last) {
         slices_.push_back(fetched->entries);
     } else {
-        // The core counted on entries that have left memory since: the same message goes a little later.
+        // The entries have been evicted from memory, so read them from disk and send the message later.
         // Only one such read runs per follower. Otherwise the core's retransmissions could queue reads faster
         // than a slow disk completes them. The core repeats the messages that are dropped here.
         if (!awaiting_disk_read_.insert(to).second) return;
@@ -233,7 +235,7 @@ void Pump::send_from_disk(NodeId to, msg::AppendEntries append, const wal::ReadR
     peers_.send(to, encode_peer_message(append, count, result.entries.size(), {}), {&result.entries, 1});
 }
 
-/// The point that an append waits for.
+/// Resumes the AppendEntries message that was waiting for a log point to be read from disk.
 void Pump::on_point_read(const wal::ReadResult& result) {
     if (!waiting_append_) return;
     WaitingAppend waiting = std::move(*waiting_append_);
@@ -256,7 +258,7 @@ void Pump::on_append_entries(NodeId from, PeerMessage message) {
     }
     if (outcome == AcceptResult::needs_point) {
         Index index = replica_.needed_point();
-        // One at a time; the leader sends again what is dropped here.
+        // Only one message can wait. The leader retransmits the messages that are dropped here.
         if (waiting_append_) return;
         waiting_append_ = {from, std::move(message)};
         reader_.read_from_files({wal::ReadRequest::By::index, raw(index), 1, index}, ReadFrom::segments,
@@ -280,7 +282,7 @@ bool Pump::propose_for_core(const raft::Output::ProposalRequest& request) {
     return true;
 }
 
-/// Before the write that follows: it vouches for the new beginning.
+/// Resets the log to an installed snapshot. Must precede the turn's write, which confirms the new base.
 void Pump::reset_log(const EntryId& at) {
     const std::optional<LogPoint> installed = replica_.take_installed();
     CHECK(installed && installed->id() == at);
@@ -297,12 +299,12 @@ void Pump::advance_commit(Index commit) {
         context_.committed = *point;
         return;
     }
-    // After a restart the committed end can lie in files only.
+    // After a restart, the entry at the commit index may be only on disk.
     if (context_.now < committed_read_at_) return;
     committed_read_at_ = kNever;
     auto done = [this](const wal::ReadResult& result) {
         const bool ok = result.code == wal::ReadCode::ok;
-        // A disk that refuses isn't asked again at once. Heartbeats bring the turn for the next try.
+        // Back off after a failed read. Heartbeats ensure that there is a turn for the retry.
         committed_read_at_ = context_.now + (ok ? Duration{} : kCommitReadRetryDelay);
         if (ok && result.first > context_.committed.index) context_.committed = point_of(result);
     };

@@ -1,5 +1,4 @@
-// The heart: carries out what the core asks for, once a turn, in the one safe order (numbered in pump.cpp).
-// Loop thread only.
+// Connects the Raft core to the disk, the network and the state machine. Loop thread only.
 #pragma once
 
 #include <deque>
@@ -17,28 +16,32 @@
 
 namespace raftd::daemon {
 
+/// Executes the Raft core's output once per turn: writes the log, sends messages, advances the commit index
+/// and applies entries. The required order is documented in pump.cpp.
 class Pump {
 public:
     Pump(Context& context, Replica& replica, wal::Wal& wal, LogReader& reader, Applier& applier, Peers& peers,
          DivergenceDetector& divergence, AppendService& appends, TailService& tails, HealthMonitor& health,
          FollowerLatencies& latencies);
 
-    /// Carries out all that the core asks for. Call once a turn, after every ready event has been stepped.
+    /// Collects and executes the core's output. Call this once per turn, after all ready events were handled.
     void turn();
-    /// The log has synced everything up to `id`: tells the core, then sends the answers that waited for it.
+    /// Notifies the core that all writes up to `id` are synced, then sends the messages that waited for them.
     void on_durable(WriteId id);
-    /// A peer's append; parked while a point of the log is read for it.
+    /// Handles an AppendEntries message from a peer. The message is deferred if the entry that precedes the
+    /// new entries must first be read from disk.
     void on_append_entries(NodeId from, PeerMessage message);
 
-    /// How the last requested transfer ended; returned once.
+    /// Returns and clears the result of the last leadership transfer, or std::nullopt if none has finished.
     std::optional<raft::Output::TransferResult> take_transfer_result() {
         return std::exchange(transfer_result_, std::nullopt);
     }
-    /// The leader's log begins after the entries needed here: a snapshot must be fetched from it.
+    /// Returns and clears the pending request to fetch a snapshot (InstallSnapshot), if any. The core makes
+    /// this request when the leader's log no longer has the entries that this member needs.
     std::optional<raft::Output::InstallRequest> take_install_request() {
         return std::exchange(install_request_, std::nullopt);
     }
-    /// There is more to do: run another turn at once.
+    /// Returns true if the last turn() left work unfinished, so that another turn should run immediately.
     bool has_more_work() const { return has_more_work_; }
 
 private:
@@ -51,7 +54,7 @@ private:
     };
     struct FetchedRun {
         NodeId to;
-        Term term;  // of the leadership that asked for it: a later one may have other entries there
+        Term term;  // the term of the fetch; a later term may have different entries at these indexes
         Index first, last;
         Slice entries;
     };
@@ -88,11 +91,11 @@ private:
     std::optional<raft::Output::TransferResult> transfer_result_;
     std::optional<raft::Output::InstallRequest> install_request_;
     WriteId durable_{};
-    std::deque<DeferredMessage> deferred_;  // by write id
+    std::deque<DeferredMessage> deferred_;  // sorted by write ID
     std::vector<FetchedRun> fetched_;
     std::set<NodeId> awaiting_disk_read_;       // followers whose next message waits for a read from files
     std::vector<Slice> slices_;                 // scratch
-    Instant committed_read_at_ = kDistantPast;  // not before; kNever: that read is under way
+    Instant committed_read_at_ = kDistantPast;  // earliest next read; kNever while a read is in flight
     struct WaitingAppend {
         NodeId from;
         PeerMessage message;

@@ -5,7 +5,7 @@
 namespace raftd::daemon {
 namespace {
 
-// How long to wait, after the hand-over, for the outcome of appends under way and for the closing marker.
+// The time allowed, after the leadership transfer, for in-flight appends and the log's closing marker.
 constexpr Duration kDrainTimeout = seconds(5);
 
 }  // namespace
@@ -31,23 +31,23 @@ bool Shutdown::advance() {
 }
 
 void Shutdown::transfer_leadership() {
-    // Until a member is asked, this is the end of some transfer before the stop.
+    // Ignore the result of a transfer that was started before the shutdown.
     const bool transfer_ended = pump_.take_transfer_result() && transfer_target_ != NodeId{};
     if (!is_leader()) {
         transferred_ = transfer_target_ != NodeId{};
         if (transferred_) context_.log(LogLevel::info, "handed_over")("to", raw(transfer_target_));
         return begin_drain();
     }
-    // One that is under way already, for another reason, will do.
+    // Adopt a transfer that is already in progress for another reason.
     const NodeId active_target = replica_.core().status().transfer_to;
     if (transfer_target_ == NodeId{}) transfer_target_ = active_target;
     if (transfer_target_ != NodeId{} &&
         (transfer_ended || active_target != transfer_target_ || !peers_.is_connected(transfer_target_))) {
         context_.log(LogLevel::warn, "hand_over_failed")("to", raw(transfer_target_));
         failed_targets_.push_back(transfer_target_);
-        // A transfer to a member that has gone ends by itself; until then the core takes no other one.
+        // The core cannot start another transfer until the transfer to the disconnected member times out.
         if (active_target == transfer_target_) return begin_drain();
-        transfer_target_ = active_target;  // a core that must leave turns to another member by itself
+        transfer_target_ = active_target;  // a core that must step down picks the next target itself
     }
     if (transfer_target_ != NodeId{} && context_.now < transfer_deadline_) return;
     transfer_target_ = context_.now < transfer_deadline_ ? next_successor() : NodeId{};
@@ -55,7 +55,7 @@ void Shutdown::transfer_leadership() {
     replica_.step(context_.now, raft::ev::TransferLeadership{transfer_target_});
 }
 
-/// The voter with most of the log, among those that could lead by their last answer.
+/// Returns the most up-to-date connected voter that is able to lead, or NodeId{} if there is none.
 NodeId Shutdown::next_successor() const {
     NodeId best{};
     Index best_match{};
@@ -68,7 +68,10 @@ NodeId Shutdown::next_successor() const {
             trailer && (trailer->flags & proto::kTrailerCannotLead) == 0 && !follower.regressed;
         if (!is_eligible || std::count(failed_targets_.begin(), failed_targets_.end(), follower.id) != 0)
             continue;
-        if (best == NodeId{} || follower.match > best_match) best = follower.id, best_match = follower.match;
+        if (best == NodeId{} || follower.match > best_match) {
+            best = follower.id;
+            best_match = follower.match;
+        }
     }
     return best;
 }
@@ -80,10 +83,10 @@ void Shutdown::begin_drain() {
     last_append_at_ = context_.now;
 }
 
-/// A client hears of the new leader with its next answer, and then sends nothing more here. What it sent
-/// before must be answered, or it couldn't know the outcome.
+/// Returns true when connections can be closed. A client learns of the new leader from its next response and
+/// then stops sending here. Its earlier requests need responses, or their outcome would be unknown.
 bool Shutdown::is_drained() {
-    wake_at_ = stop_deadline_;  // a time that has passed would give turn after turn until the stop
+    wake_at_ = stop_deadline_;  // a deadline in the past would make the loop spin
     if (context_.now >= stop_deadline_) return true;
     uint64_t frames = context_.counters.appends + context_.counters.appends_refused;
     if (std::exchange(frames_seen_, frames) != frames) last_append_at_ = context_.now;

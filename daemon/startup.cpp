@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "base/format.h"
 #include "base/uuid.h"
 #include "conf/load.h"
 
@@ -18,7 +19,7 @@ raft::Options core_options(const conf::NodeSettings& settings, const snapshot::G
     options.disk_stall_max = settings.raft.election_timeout;
     options.batch_bytes_max = settings.raft.batch_bytes_max;
     options.in_flight_bytes_max = settings.raft.in_flight_bytes_max;
-    options.min_members = manifest.min_members;  // max_members counts names: MemberRequests
+    options.min_members = manifest.min_members;  // MemberRequests enforces max_members, which counts names
     return options;
 }
 
@@ -28,8 +29,8 @@ Result<std::vector<ClusterConfig>> recover_configs(const snapshot::CurrentManife
     for (const auto& config : recovered.configs) {
         auto decoded = decode_cluster_config(config.index, config.body);
         if (!decoded)
-            return error(Errc::damaged, "the membership entry " + std::to_string(raw(config.index)) +
-                                            " of the log can't be read");
+            return error(Errc::damaged,
+                         fmt::format("cannot decode membership entry {} in the log", config.index));
         configs.push_back(std::move(*decoded));
     }
     if (!current.snapshot) return configs;
@@ -87,22 +88,26 @@ Result<MemberInfo> resolve_self(const Context& context) {
     if (auto it = context.members.find(self.id); it != context.members.end()) return it->second;
     MemberInfo info{
         .id = self.id, .name = self.name, .peer = {}, .client = {}, .incarnation = self.incarnation};
-    // With addresses of its own it is to replace the one that the file has.
+    // A member started with explicit addresses is replacing the member of that name in cluster.toml.
     const conf::MemberSpec* listed = options.cluster_spec && options.peer.empty()
                                          ? conf::find_member(*options.cluster_spec, self.name)
                                          : nullptr;
     const bool id_differs = listed != nullptr && listed->id != NodeId{} && listed->id != self.id;
-    info.peer = options.peer, info.client = options.client;
-    if (listed != nullptr && !id_differs) info.peer = listed->peer, info.client = listed->client;
+    info.peer = options.peer;
+    info.client = options.client;
+    if (listed != nullptr && !id_differs) {
+        info.peer = listed->peer;
+        info.client = listed->client;
+    }
     if (!info.peer.empty() || !options.settings.listen_peer.empty()) return info;
-    std::string description = self.name + " (id " + std::to_string(raw(self.id)) + ")";
+    const std::string listing = id_differs
+                                    ? fmt::format("cluster.toml lists {} with id {}", self.name, listed->id)
+                                    : "cluster.toml does not list it";
     return error(Errc::conflict,
-                 description + " is in no configuration of its log, and " +
-                     (id_differs ? "the " + self.name + " of cluster.toml is another (id " +
-                                       std::to_string(raw(listed->id)) + ")"
-                                 : "cluster.toml doesn't have it either") +
-                     ": it was removed or replaced, or never added",
-                 "raftctl member list shows the members; raftctl member add makes a new one, under a new id");
+                 fmt::format("{} (id {}) is not in the configuration in its log, and {}: the member was "
+                             "removed, replaced or never added",
+                             self.name, self.id, listing),
+                 "list the members with raftctl member list, or add a new member with raftctl member add");
 }
 
 }  // namespace raftd::daemon

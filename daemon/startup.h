@@ -1,4 +1,4 @@
-// What a start makes of the settings, the data directory and the log it finds, before there is a node.
+// Helpers that derive a node's initial state from its settings, data directory and recovered log.
 #pragma once
 
 #include <vector>
@@ -11,31 +11,38 @@
 
 namespace raftd::daemon {
 
-/// The chunk size of the log buffer.
+/// Returns the log buffer's chunk size: an eighth of log.buffer_bytes, clamped to [4 KiB, kChunkBytes].
 uint32_t chunk_bytes_for(const conf::NodeSettings& settings);
+/// Returns the Raft core's options for the given settings and genesis.
 raft::Options core_options(const conf::NodeSettings& settings, const snapshot::Genesis& manifest);
-/// The configuration where the log begins, then each one in the log. If the log begins below the snapshot,
-/// the first is one of the snapshot's older configurations: the oldest it has, if none is old enough.
-/// Decisions rest only on the later ones: up to the snapshot's end (committed_in) all is committed. They are
-/// in the log, but may stand in damaged entries: then the snapshot says what they were.
+/// Returns the configuration at the base of the log, followed by each configuration in the log. Returns
+/// Errc::damaged if a membership entry cannot be decoded.
+///
+/// If the log starts before the snapshot, the first element is one of the snapshot's older configurations, or
+/// its oldest if none is old enough. This is safe because all entries up to snapshot_commit_index() are
+/// committed, so decisions depend only on later configurations. Configurations whose log entries are corrupt
+/// are taken from the snapshot.
 Result<std::vector<ClusterConfig>> recover_configs(const snapshot::CurrentManifest& current,
                                                    const wal::RecoveryResult& recovered);
+/// Converts `configs` to the Raft core's representation, which omits names and addresses.
 std::vector<ConfigEntry> to_core_configs(const std::vector<ClusterConfig>& configs);
-/// How far the log is known to be committed before any leader has said so: to the end of the newest snapshot.
+/// Returns the index that the latest snapshot proves to be committed, capped at `last`, the end of the log.
+/// Returns 0 if there is no snapshot.
 Index snapshot_commit_index(const snapshot::CurrentManifest& current, Index last);
 /// Returns the highest index that the data directory proves to be committed: by its snapshot, by its recorded
 /// durable end, or by `applied`, the index that the state store has reached.
 Index recover_commit_index(const snapshot::DataDir& dir, const wal::RecoveryResult& recovered, Index applied);
-/// The settings name a member of a cluster: the directory and the certificate must be that member's. Errors:
-/// conflict, bad_input.
+/// Checks that the data directory and the certificate belong to the member and cluster named in `options`.
+/// Fails with Errc::conflict or Errc::bad_input otherwise.
 Result<void> check_owner(const snapshot::DataDir& dir, const NodeOptions& options);
-/// The certificate must name this member, or the others would refuse it. Errors: bad_input.
+/// Fails with Errc::bad_input unless the certificate identifies this member.
 using snapshot::check_certificate;
-/// Addresses that an operator gave members in cluster.toml. None if the file is older than the configuration.
+/// Returns the member addresses in cluster.toml as overrides for the addresses in `config`. Returns no hints
+/// if the file is absent or older than `config`.
 snapshot::AddressHints address_hints_of(const std::optional<conf::ClusterSpec>& spec,
                                         const ClusterConfig& config);
-/// This member's address: from the configuration in force, or from cluster.toml when no configuration names
-/// it yet. Errors: conflict (neither knows it).
+/// Returns this member's name and addresses from the active configuration, or else from the command line or
+/// cluster.toml. Fails with Errc::conflict if no peer address is known.
 Result<MemberInfo> resolve_self(const Context& context);
 
 }  // namespace raftd::daemon

@@ -4,13 +4,14 @@
 
 #include "base/check.h"
 #include "base/features.h"
+#include "base/format.h"
 #include "daemon/state/command.h"
 #include "proto/control.pb.h"
 
 namespace raftd::daemon {
 namespace {
 
-// A turn stays short; what is left comes in the next one.
+// Limits the duration of a turn. The remaining entries are applied in later turns.
 constexpr uint32_t kEntriesPerTurn = 8192;
 constexpr uint64_t kReadBytes = 4u << 20;
 constexpr Duration kReadRetryDelay = seconds(1);
@@ -18,28 +19,26 @@ constexpr Duration kReadRetryDelay = seconds(1);
 constexpr Duration kSaveStagger = milliseconds(20);  // a save takes a few syncs
 
 constexpr Duration kWriteRetryDelay = seconds(1);
-constexpr uint32_t kWriteRetryDoublings = 5;  // 1 s to 32 s between tries to write the store again
+constexpr uint32_t kWriteRetryDoublings = 5;  // the retry delay grows from 1 s to 32 s
 
-/// Stops at a kind, a command or a level that this program doesn't know: going on would make its state differ
-/// from the others'.
+/// Exits if the entry has a kind, command or feature level that this version does not support. Continuing
+/// would make this member's state diverge.
 void check_supported(const EntryHeader& header, ByteView body) {
     std::string problem;
     if (header.kind > EntryKind::command) {
-        problem =
-            "has kind " + std::to_string(static_cast<int>(header.kind)) + ", which this version doesn't know";
+        problem = fmt::format("this version does not support entry kind {}", static_cast<int>(header.kind));
     } else if (header.kind == EntryKind::command) {
         const pb::Command command = decode_command(body);
         const uint32_t level = command.request().raise_feature().to();
         if (!is_supported(command))
-            problem = "is a command that this version doesn't know";
+            problem = "this version does not support the command";
         else if (level > feature_level_max())
-            problem = "raises the feature level to " + std::to_string(level) + ", this version knows " +
-                      std::to_string(feature_level_max());
+            problem = fmt::format("it raises the feature level to {}, but this version supports up to {}",
+                                  level, feature_level_max());
     }
     if (problem.empty()) return;
-    fatal(ExitCode::too_new,
-          "entry " + std::to_string(header.index) + " " + problem + ": nothing of it was applied",
-          "install the version that the other members run, then start this one again");
+    fatal(ExitCode::too_new, fmt::format("cannot apply entry {}: {}", header.index, problem),
+          "install the version that the other members run, then restart this member");
 }
 
 /// Exits if the entry does not continue the history that the state has applied.
@@ -47,8 +46,8 @@ void check_continues(const LogPoint& applied, const EntryHeader& header) {
     const EntryError fault = check_continuity(applied, header);
     if (fault == EntryError::none) return;
     fatal(ExitCode::diverged,
-          "entry " + std::to_string(header.index) +
-              " does not follow the entries that this member has applied (" + text_of(fault) + ")",
+          fmt::format("entry {} does not follow the entries that this member has applied ({})", header.index,
+                      text_of(fault)),
           "compare the members with raftctl verify before you continue");
 }
 
@@ -72,16 +71,16 @@ private:
 
 }  // namespace
 
-/// One piece of work for Lane::state; owns the store meanwhile.
+/// A background job for io::WorkQueue::state that writes the state. The job owns the store while it runs.
 struct Applier::StoreJob {
     snapshot::StoreFactory* factory;
-    std::unique_ptr<snapshot::Store> store;  // nothing: it failed, and is made again from nothing
+    std::unique_ptr<snapshot::Store> store;  // null if the store must be recreated
     snapshot::StoreBatch content;
-    bool flush = false;                           // then make it durable
-    std::optional<SnapshotPoint> snapshot_point;  // then save it as a file
-    std::string dir;                              // of that file
+    bool flush = false;                           // sync the store after writing
+    std::optional<SnapshotPoint> snapshot_point;  // if set, also write a state file
+    std::string dir;                              // directory for the state file
     std::optional<SavedState> saved;
-    std::optional<Error> error;  // of the store
+    std::optional<Error> error;  // set if writing the store failed
 
     void run(io::Files& files) noexcept {
         if (auto result = write(); !result) {
@@ -115,7 +114,8 @@ Applier::Applier(Context& context, LogReader& reader, snapshot::StoreFactory* fa
       store_(std::move(loaded.store)),
       stored_index_(loaded.stored_index) {
     if (store_factory_ != nullptr && !store_) write_retry_at_ = context_.now;
-    // The process ended before the snapshot here was in force, and the start has removed its files.
+    // The state is at an archive boundary, but the process exited before the snapshot was published, and
+    // startup removed the snapshot's files. Save the state again.
     if (state_.applied() > context_.dir.base.index && state_.archives().open().entries == 0)
         pending_save_ = capture_state();
 }
@@ -160,7 +160,7 @@ void Applier::apply(ByteView entries, Index upto) {
             check_evictions(*header, cursor.body());
         ApplyResult effects = state_.apply(*header, cursor.body());
         if (effects.producer == ApplyResult::ProducerChange::unknown && header->kind == EntryKind::batch) {
-            // A leader appends only what follows; a record that came twice would be our own mistake.
+            // A leader appends only batches that are in sequence, so this indicates a bug in raftd.
             CHECK(!context_.options.simulated);
             context_.log(LogLevel::error, "producer_order")("index", header->index)(
                 "producer", header->producer)("epoch", header->producer_epoch)("sequence", header->sequence);
@@ -170,8 +170,8 @@ void Applier::apply(ByteView entries, Index upto) {
     }
 }
 
-/// When another archive ends before this one is written, the older end is skipped: the newer snapshot has all
-/// that it would have had.
+/// Schedules a save of the current state. An earlier save that has not started is replaced, because the newer
+/// snapshot covers everything that the older snapshot would have.
 void Applier::on_archive_end(const EntryHeader& header, ByteView body) {
     const bool after_snapshot = state_.applied() > context_.dir.base.index;
     if (state_.applied() == skipped_save_ || store_factory_ == nullptr || !after_snapshot) return;
@@ -184,7 +184,7 @@ void Applier::on_archive_end(const EntryHeader& header, ByteView body) {
     pending_save_ = capture_state();
 }
 
-/// Requires: an archive has ended with the last entry applied.
+/// Captures the state for a snapshot. Requires that the last applied entry ended an archive.
 Applier::PendingSave Applier::capture_state() const {
     const auto& marks = state_.archives().marks();
     CHECK_GE(marks.size(), 2u);
@@ -193,8 +193,8 @@ Applier::PendingSave Applier::capture_state() const {
             encode_state()};
 }
 
-/// An archive ends at the same entry everywhere. If all members saved their states then, a majority of the
-/// disks would be busy at once, and every append would wait.
+/// Returns this member's delay before a save. Archives end at the same entry on all members. If all members
+/// saved at once, a majority of the disks would be busy and every append would be delayed.
 Duration Applier::stagger_delay() const {
     const MemberInfos& members = context_.members;
     return kSaveStagger * std::distance(members.begin(), members.lower_bound(context_.dir.identity.id));
@@ -207,8 +207,8 @@ snapshot::StoreBatch Applier::encode_state() const {
     return content;
 }
 
-/// In the simulator: checks that no producer is forgotten before the log's time allows it, except those above
-/// a client's share.
+/// Simulator only: checks that no producer is evicted before its idle timeout. The check is skipped if the
+/// limits also allow evicting producers that exceed a client's quota.
 void Applier::check_evictions(const EntryHeader& header, ByteView body) const {
     if (state_.limits().producers_max > kProducerQuotaMin) return;
     const pb::Command command = decode_command(body);
@@ -232,7 +232,7 @@ void Applier::on_read_done(const wal::ReadResult& result) {
         read_retry_at_ = context_.now + kReadRetryDelay;
         return;
     }
-    // The next range is read while this one is applied.
+    // Read ahead while this range is applied.
     if (result.last < target_ && !reader_.is_in_memory(result.last + 1)) read(result.last + 1, target_);
     apply(result.entries.view(), target_);
 }
@@ -248,7 +248,8 @@ bool Applier::is_flushed() const {
     return !job_in_flight_ && flushed_index_ == state_.applied();
 }
 
-/// An archive's end, and at a stop all that was applied since; after a failure whatever there is.
+/// Returns when the store is next due to be written: at an archive boundary, during shutdown, or to retry
+/// after a failure.
 Instant Applier::next_write_at() const {
     // A snapshot does not wait for the next attempt to reopen the store.
     if (write_retry_at_ != kNever)
@@ -293,7 +294,7 @@ void Applier::replace(State state) {
 void Applier::on_write_done(StoreJob& job) {
     job_in_flight_ = false;
     store_ = std::move(job.store);
-    // Compaction hears of it, too, and raises the alarm.
+    // Compaction receives the failure through take_saved_state() and raises the alarm.
     const bool save_failed = job.saved && !job.saved->file && !stopping_;
     if (save_failed && !pending_save_ && job.saved->point.at.index != skipped_save_)
         pending_save_ = PendingSave{job.saved->point, job.content};
@@ -302,9 +303,10 @@ void Applier::on_write_done(StoreJob& job) {
         write_retry_at_ =
             context_.now + kWriteRetryDelay * (1 << std::min(store_failures_, kWriteRetryDoublings));
         ++store_failures_;
-        context_.log(LogLevel::warn, "state_store_failed")("why", job.error->message)(
-            "failures", store_failures_)("hint",
-                                         "the state stands in memory and the log; the store is tried again");
+        context_.log(LogLevel::warn, "state_store_failed")("why", job.error->message)("failures",
+                                                                                      store_failures_)(
+            "hint",
+            "no data was lost, because the state can be rebuilt from the log; the write will be retried");
     } else {
         stored_index_ = job.content.marker.applied.index;
         if (job.flush) flushed_index_ = stored_index_;

@@ -1,8 +1,8 @@
-// Applies the committed log to the replicated state, and writes that state to its store when an archive ends
-// and at a stop. Only what is committed *and durable here* is applied (H5): from the log buffer if it holds
-// the entries, else from files. A state that was lost is rebuilt the same way. The store is a cache: its
-// errors are an alarm and never fatal. Loop thread only. Read next: daemon/state/state.h,
-// snapshot/state/store.h.
+// Applies committed entries to the replicated state, and writes the state to its store at archive boundaries
+// and at shutdown. An entry is applied only when it is both committed and durable on this member (H5).
+// Entries come from the log buffer if possible and otherwise from files, which is also how a lost state is
+// rebuilt. The store is only a cache, so store errors raise an alarm and are never fatal. Loop thread only.
+// See also daemon/state/state.h and snapshot/state/store.h.
 #pragma once
 
 #include <memory>
@@ -15,14 +15,14 @@
 
 namespace raftd::daemon {
 
-/// The state and its store, as a start finds or makes them.
+/// The replicated state and its store, as loaded or rebuilt at startup.
 struct LoadedState {
     State state;
-    std::unique_ptr<snapshot::Store> store;  // nothing: it is to be made again
-    Index stored_index{};                    // up to where it holds `state`
-    Index committed{};  // the store had applied the log up to here, even if it is not used
+    std::unique_ptr<snapshot::Store> store;  // null if the store must be recreated
+    Index stored_index{};                    // the index up to which `store` contains `state`
+    Index committed{};  // proven committed by the old store, even if that store was discarded
 };
-/// What a start has at hand before there is a node.
+/// The subset of Context that is available during startup, before the Node exists.
 struct StartupContext {
     LogSink& sink;
     io::Files& files;
@@ -30,73 +30,84 @@ struct StartupContext {
     const snapshot::DataDir& dir;
     LogLine log(LogLevel level, std::string_view event) const { return LogLine(sink, level, event); }
 };
-/// Opens the store and takes its state, if it is this directory's and fits the log. Else begins with the
-/// newest snapshot's state, or that of the genesis. Logs which. Blocking. Called at a start, before there is
-/// a core: member ids are never reused, and only the state knows those whose configurations have left the
-/// log. Returns Errc::damaged if the store has applied an entry that the log no longer contains.
+/// Loads the replicated state from the store if the store belongs to this data directory and matches the log.
+/// Otherwise starts from the latest snapshot or from the genesis. Blocks on I/O. Returns Errc::damaged if the
+/// store has applied an entry that the log no longer contains.
+///
+/// Must run before the Raft core is created: member IDs are never reused, and only the state remembers the
+/// IDs from configurations that are no longer in the log.
 Result<LoadedState> load_state(const StartupContext& startup, wal::Wal& wal, const LogPoint& log_end);
 
-/// The end of an archive, and what a snapshot that ends there says of the state.
+/// An archive boundary, with the parts of the state that the manifest of a snapshot at that point records.
 struct SnapshotPoint {
     LogPoint at;
     uint32_t feature_level = 1;
-    std::map<Index, std::string> configs;  // bodies of membership entries; the newest ones
+    std::map<Index, std::string> configs;  // bodies of the most recent membership entries
     std::set<NodeId> used_ids;
-    Index first_index{};    // what lies before it was trimmed
-    Index archive_first{};  // where the archive that ends here begins, or an earlier one
+    Index first_index{};    // entries before this index were trimmed
+    Index archive_first{};  // first index of the archive that ends here, or of an earlier archive
 };
-/// The state there as a file, or why there is none.
+/// The result of writing the state file for a snapshot. `file` holds the error if the write failed.
 struct SavedState {
     SnapshotPoint point;
     Result<snapshot::StateFileInfo> file;
 };
 
+/// Owns the replicated state, applies committed entries to it, and saves it in the background.
 class Applier final : public Component {
 public:
     Applier(Context& context, LogReader& reader, snapshot::StoreFactory* factory, LoadedState loaded);
     ~Applier() override;
 
     const State& state() const { return state_; }
-    /// For how long it, or a follower, has needed entries that couldn't be read from this disk.
+    /// Returns how long disk reads of entries needed by the applier or a follower have made no progress, or
+    /// zero if no such read is outstanding.
     Duration stuck_for() const {
         return std::max(reader_.stalled_for(),
                         state_.applied() < target_ ? context_.now - last_progress_at_ : Duration{});
     }
     /// Returns true while committed entries wait to be applied, or a state is being saved.
     bool is_busy() const { return state_.applied() < target_ || pending_save_ || job_in_flight_; }
-    /// Applies up to `upto` = min(committed, durable here), as far as a turn goes, and writes to the store
-    /// what is due. True when there is more to do: run another turn at once.
+    /// Applies a bounded number of entries up to `upto` and starts any store write that is due. `upto` must
+    /// be committed and durable on this member. Returns true if more entries are ready, in which case the
+    /// caller should run another turn immediately.
     bool turn(Index upto);
     Instant deadline() const override;
     void add_alarms(std::vector<std::string>& alarms) const override {
         if (store_failures_ != 0) alarms.push_back(format_alarm(AlarmKind::state_store));
     }
 
-    /// Takes an installed snapshot's state, which is ahead of this one.
+    /// Replaces the state with that of an installed snapshot, which must not be behind the current state.
     void replace(State state);
 
-    /// For a stop: makes what is applied durable in the store, and from now on also what follows.
-    /// is_flushed() says when it is.
+    /// Starts making the applied state durable for shutdown, including any entries that are applied later.
+    /// Poll is_flushed() for completion.
     void request_flush() {
         stopping_ = true;
-        if (std::exchange(save_failures_, 0) != 0)
-            pending_save_.reset(), write_retry_at_ = kNever;  // nobody waits for it
+        if (std::exchange(save_failures_, 0) != 0) {
+            // Shutdown does not wait for a failed state file to be retried.
+            pending_save_.reset();
+            write_retry_at_ = kNever;
+        }
         write_if_due();
     }
-    /// All that request_flush() asked for is durable, or the store has failed.
+    /// Returns true if shutdown need not wait for the store: the flush has finished, the store has failed, or
+    /// no flush was requested.
     bool is_flushed() const;
-    /// The file of the state at an archive's end, or why there is none. Returned once; when several came at
-    /// once, only the newest.
+    /// Returns and clears the result of the most recent state file write. Returns std::nullopt if no write
+    /// has finished since the last call.
     std::optional<SavedState> take_saved_state() { return std::exchange(saved_, std::nullopt); }
-    /// While another member's state is named: one of the same entry would be written in its place.
+    /// Suppresses the state file for index `at`. Call this while installing another member's snapshot at that
+    /// index, because a local save would overwrite the fetched file.
     void skip_save_at(Index at) { skipped_save_ = at; }
+    /// Returns the index of the last entry that is reflected in the store.
     Index stored_index() const { return stored_index_; }
-    /// Where an archive last ended early: for a client, which may wait for that snapshot, or for retention.
+    /// Returns the index of the last archive boundary that a client or the retention age limit requested.
     Index awaited_boundary() const { return awaited_boundary_; }
 
 private:
     struct StoreJob;
-    /// An archive has ended: the state there goes to the store, then to a file.
+    /// The state captured at an archive boundary, waiting to be written to the store and to a state file.
     struct PendingSave {
         SnapshotPoint point;
         snapshot::StoreBatch content;
@@ -122,24 +133,24 @@ private:
     std::vector<Slice> slices_;  // scratch
 
     Index target_{};
-    Instant last_progress_at_{};  // when it last applied something, or had nothing to apply
+    Instant last_progress_at_{};  // when an entry was last applied, or none was waiting
     bool reading_ = false;
     Instant read_retry_at_{};
-    bool caught_up_ = false;  // has caught up once since the start
+    bool caught_up_ = false;  // has caught up at least once since startup
 
-    std::unique_ptr<snapshot::Store> store_;   // nothing: with the job, or failed
-    Index stored_index_;                       // what the store has
-    std::optional<Index> flushed_index_;       // the same, durable; for a stop
-    std::optional<PendingSave> pending_save_;  // the newest that isn't written
+    std::unique_ptr<snapshot::Store> store_;   // null while a job owns it, or after a failure
+    Index stored_index_;                       // the last index written to the store
+    std::optional<Index> flushed_index_;       // the last index synced during shutdown
+    std::optional<PendingSave> pending_save_;  // the latest state not yet written
     Instant save_due_at_{};
     Index awaited_boundary_{};
     std::optional<SavedState> saved_;
     bool job_in_flight_ = false;
     bool stopping_ = false;
-    uint32_t store_failures_ = 0;      // one after another
-    uint32_t save_failures_ = 0;       // the same of state files
-    Instant write_retry_at_ = kNever;  // after a failure, or when there was no store
-    Index skipped_save_{};             // an installed snapshot is put in force there
+    uint32_t store_failures_ = 0;      // consecutive failed writes of the store
+    uint32_t save_failures_ = 0;       // consecutive failed writes of a state file
+    Instant write_retry_at_ = kNever;  // set after a failure, or if there was no store at startup
+    Index skipped_save_{};             // see skip_save_at()
 };
 
 }  // namespace raftd::daemon

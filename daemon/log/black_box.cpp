@@ -13,7 +13,7 @@ constexpr uint64_t kRecorderBytesMax = 8u << 20;
 }  // namespace
 
 BlackBox::BlackBox(bool enabled) : enabled_(enabled) {
-    // A half that grew would be copied while appends wait. The event that fills it may reach beyond its end.
+    // Reserve up front so that no reallocation delays appends. The last event may exceed the size limit.
     if (!enabled) return;
     for (Buffer* buffer : {&older_, &newer_})
         buffer->items.reserve(kRecorderBytesMax + kRecorderBytesMax / 8);
@@ -63,11 +63,11 @@ std::vector<std::byte> BlackBox::bytes() const {
 
 Result<uint64_t> replay(ByteView recording, const std::function<void(const std::string& line)>& report) {
     const auto run = raft::Recording::parse(recording);
-    if (!run) return error(Errc::bad_input, "this is no black box of raftd, or only a part of one");
+    if (!run) return error(Errc::bad_input, "the file is not a raftd black box, or it is truncated");
     auto core = raft::load_core(run->core);
     if (!core)
-        return error(Errc::bad_input, "the black box is damaged, or of another build of raftd",
-                     "replay it with the raftsim that was built with the raftd that wrote it");
+        return error(Errc::bad_input, "the black box is corrupt or was written by a different build of raftd",
+                     "use the raftsim from the same build as the raftd that wrote the file");
     core->set_invariant_checks(true);
     raft::Output output;
     for (const ByteView step : run->steps) {
@@ -76,7 +76,7 @@ Result<uint64_t> replay(ByteView recording, const std::function<void(const std::
             continue;
         }
         auto event = raft::RecordedEvent::decode(step);
-        if (!event) return error(Errc::bad_input, "the black box holds an event that can't be read");
+        if (!event) return error(Errc::bad_input, "cannot decode an event in the black box");
         report(raft::to_text(event->event()));
         core->step(event->event());
     }

@@ -1,6 +1,5 @@
-// The last thousands of events of a core, with its state before them: after a failed check they are written
-// to a file, and `raftsim --replay FILE` runs them again, to the same failure. Two halves take turns: a half
-// begins with the whole state of the core, so that the older one can be thrown away. Loop thread only.
+// A flight recorder for the Raft core. When a check fails, the recording is written to a file, and `raftsim
+// --replay FILE` reproduces the failure. Loop thread only.
 #pragma once
 
 #include <functional>
@@ -12,15 +11,17 @@
 
 namespace raftd::daemon {
 
+/// Records the last several thousand inputs of the Raft core. Two buffers alternate. Each begins with the
+/// complete state of the core, so the older buffer can be discarded.
 class BlackBox {
 public:
     explicit BlackBox(bool enabled);
 
-    /// Before the core takes the event. `core`: as it is before.
+    /// Records `event`. Call this before passing the event to `core`.
     void record_step(const raft::Core& core, const raft::Event& event);
-    /// Before collect.
+    /// Records a call of Core::collect_output(). Call this before collecting the output.
     void record_collect(const raft::Core& core);
-    /// The file's bytes; empty when the box is off.
+    /// Returns the recording in its file format, or an empty vector if the recorder is disabled or empty.
     std::vector<std::byte> bytes() const;
 
 private:
@@ -36,8 +37,9 @@ private:
     Buffer older_, newer_;
 };
 
-/// Runs a black box again; `say` gets a line for each event. A check that failed then fails again (and
-/// aborts). The number of events when none did. Errors: bad_input (no black box, or of another build).
+/// Replays a black box recording and calls `report` with a line of text for each event. A check that failed
+/// in the recorded run fails again and aborts the process. Otherwise returns the number of steps replayed.
+/// Returns Errc::bad_input if the recording is malformed or comes from a different build.
 Result<uint64_t> replay(ByteView recording, const std::function<void(const std::string& line)>& report);
 
 }  // namespace raftd::daemon

@@ -7,14 +7,14 @@
 namespace raftd::daemon {
 namespace {
 
-/// At most one line about slow syncs in this time; it says how many more there were.
+/// Slow syncs are logged at most once per interval, with a count of the suppressed messages.
 constexpr Duration kSlowLogInterval = seconds(10);
 
 int64_t ms_of(Duration time) { return time.ns / 1'000'000; }
 
 }  // namespace
 
-/// The log writes one group at a time, and takes into it what waits by then.
+/// Records the start time of the queued writes that the log has included in its current group commit.
 void DiskMonitor::mark_started() {
     for (const WriteId started = wal_.last_submitted();
          started_count_ < writes_.size() && writes_[started_count_].id <= started; ++started_count_)
@@ -42,7 +42,7 @@ void DiskMonitor::on_durable(WriteId upto) {
         --started_count_;
     }
     context_.sync_time = context_.sync_time + group_time;
-    // A quarter of the election timeout: that isn't a stall yet, but elections already suffer.
+    // Warn above a quarter of the election timeout, which is not yet a stall but already slows elections.
     const Duration timeout = context_.options.settings.raft.election_timeout;
     if (stalled_ || slowest * 4 <= timeout || slowest > timeout) return;
     if (slow_logged_at_ != Instant{} && context_.now - slow_logged_at_ < kSlowLogInterval) {

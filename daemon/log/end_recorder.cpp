@@ -51,7 +51,7 @@ bool EndRecorder::flush() {
     return false;
 }
 
-/// Peers writes the same file on the same lane, so a newer content is never overwritten by an older one.
+/// Peers writes the same file on the same work queue, so older content never overwrites newer content.
 void EndRecorder::write() {
     context_.dir.boots.durable_end = current();
     is_writing_ = true;

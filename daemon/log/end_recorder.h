@@ -8,6 +8,7 @@
 
 namespace raftd::daemon {
 
+/// Keeps the durable end of the log up to date in the `boots` file, so that recovery can detect lost entries.
 class EndRecorder final : public Component {
 public:
     /// The delay between a change of the log and its record, and between attempts after a failure.
@@ -39,7 +40,7 @@ private:
     DurableEnd recorded_;
     Instant due_at_ = kNever;
     bool is_writing_ = false;
-    bool has_failed_ = false;  // the last attempt
+    bool has_failed_ = false;  // true if the last attempt failed
     bool is_flushing_ = false;
 };
 

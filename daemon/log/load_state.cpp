@@ -1,8 +1,9 @@
-// A start with the store it finds: whose it is, whether it fits the log, and what happens if not (H5).
+// Validates the state store at startup, and falls back to the snapshot if the store cannot be used (H5).
 #include <optional>
 
 #include "base/check.h"
 #include "base/features.h"
+#include "base/format.h"
 #include "base/uuid.h"
 #include "daemon/log/applier.h"
 
@@ -10,14 +11,14 @@ namespace raftd::daemon {
 namespace {
 
 constexpr auto kReplayArchivesMax = 2;
-constexpr uint64_t kQuietEntries = 100;  // that elections leave behind
+constexpr uint64_t kQuietEntries = 100;  // allows for the no-op entries of elections in an idle log
 
-/// The log's point after `index`, read from files if need be.
+/// Returns the log point after entry `index`, reading the entry from disk if necessary.
 Result<LogPoint> log_at(wal::Wal& wal, const LogPoint& log_end, Index index) {
     if (index == log_end.index) return log_end;
     if (index == wal.base().index) return wal.base();
     wal::ReadResult read = wal.read_blocking({wal::ReadRequest::By::index, raw(index), 1, index});
-    if (read.code != wal::ReadCode::ok) return error(Errc::damaged, "the log can't be read: " + read.message);
+    if (read.code != wal::ReadCode::ok) return error(Errc::damaged, "cannot read the log: " + read.message);
     EntryCursor cursor(read.entries.view());
     return point_after(*cursor.next());
 }
@@ -26,15 +27,15 @@ Result<LogPoint> log_at(wal::Wal& wal, const LogPoint& log_end, Index index) {
 /// store is empty, and Errc::conflict if it belongs to another data directory or is older than the snapshot.
 Result<LogPoint> store_applied_point(const StartupContext& startup, const snapshot::Store& store) {
     TRY(mark, store.marker());
-    if (!mark) return error(Errc::not_found, "there was none");
+    if (!mark) return error(Errc::not_found, "the store is empty");
     const auto& identity = startup.dir.identity;
     if (mark->cluster_id != identity.cluster_id)
-        return error(Errc::conflict, "it is of cluster " + to_hex(mark->cluster_id));
+        return error(Errc::conflict, "the store belongs to cluster " + to_hex(mark->cluster_id));
     if (mark->incarnation != identity.incarnation)
-        return error(Errc::conflict, "it is of another member, or of a lost disk");
+        return error(Errc::conflict, "the store belongs to another member or an earlier incarnation");
     if (mark->applied.index < startup.dir.base.index)
-        return error(Errc::conflict, "it stands at entry " + std::to_string(raw(mark->applied.index)) +
-                                         ", before the newest snapshot");
+        return error(Errc::conflict, fmt::format("the store is at entry {}, before the latest snapshot",
+                                                 mark->applied.index));
     return mark->applied;
 }
 
@@ -42,13 +43,13 @@ Result<LogPoint> store_applied_point(const StartupContext& startup, const snapsh
 Error lost_entries_error(const StartupContext& startup, const LogPoint& applied,
                          const std::string& contradiction) {
     return error(Errc::damaged,
-                 startup.dir.path + "/wal: state/ has applied entry " + std::to_string(raw(applied.index)) +
-                     " (LSN " + std::to_string(raw(applied.lsn_next) - 1) + "), but " + contradiction +
-                     "; the log is corrupt, or an older copy was put back",
+                 fmt::format("{}/wal: state/ has applied entry {} (LSN {}), but {}; the log is corrupt or "
+                             "was replaced with an older copy",
+                             startup.dir.path, applied.index, raw(applied.lsn_next) - 1, contradiction),
                  wal::kLostEndHint);
 }
 
-/// The state of the newest snapshot, or of the genesis.
+/// Returns the state of the latest snapshot, or the genesis state if there is no snapshot.
 Result<State> load_snapshot_state(const StartupContext& startup) {
     const snapshot::CurrentManifest& current = startup.dir.current;
     if (!current.snapshot)
@@ -57,7 +58,8 @@ Result<State> load_snapshot_state(const StartupContext& startup) {
     TRY(file,
         snapshot::StateFile::open(startup.files, startup.dir.path + "/snapshot", current.snapshot->state));
     TRY(state, State::load(startup.options.state_limits, file));
-    if (state.point() != startup.dir.base) return error(Errc::damaged, "it stands at another entry");
+    if (state.point() != startup.dir.base)
+        return error(Errc::damaged, "the state file is for a different entry");
     return state;
 }
 
@@ -65,15 +67,15 @@ State load_base_state(const StartupContext& startup) {
     Result<State> state = load_snapshot_state(startup);
     if (state) return std::move(*state);
     fatal(ExitCode::damaged,
-          "the state of the snapshot at entry " + std::to_string(raw(startup.dir.base.index)) +
-              " can't be read: " + state.error().message,
-          "raftctl member replace " + startup.dir.identity.name +
-              " --local gives this member a new data directory");
+          fmt::format("cannot read the state of the snapshot at entry {}: {}", startup.dir.base.index,
+                      state.error().message),
+          fmt::format("to give this member a new data directory, run: raftctl member replace {} --local",
+                      startup.dir.identity.name));
 }
 
-/// An archive has ended that no snapshot has. It is made when the state stands at that entry, and this one
-/// has passed it. To apply many archives again takes long, and the next one that ends does as well, unless
-/// nobody writes any more.
+/// Returns true if the state should be rebuilt because it has passed an archive boundary that has no
+/// snapshot. A snapshot can be taken only while the state is exactly at the boundary. If many archives would
+/// have to be replayed, it is cheaper to wait for the next boundary, unless the log is idle.
 bool has_missed_snapshot(const StartupContext& startup, const State& state, const LogPoint& log_end) {
     const OpenArchive& open = state.archives().open();
     if (open.entries == 0) return false;
@@ -92,21 +94,22 @@ Result<LoadedState> load_state(const StartupContext& startup, wal::Wal& wal, con
     auto store = factory->open();
     const Result<LogPoint> applied = store ? store_applied_point(startup, **store) : store.error();
     if (applied && applied->index > log_end.index)
-        return lost_entries_error(startup, *applied,
-                                  "the log ends at entry " + std::to_string(raw(log_end.index)));
+        return lost_entries_error(startup, *applied, fmt::format("the log ends at entry {}", log_end.index));
     const Result<LogPoint> logged = applied ? log_at(wal, log_end, applied->index) : applied;
     if (logged && *logged != *applied)
-        return lost_entries_error(startup, *applied, "the log has another entry there");
+        return lost_entries_error(startup, *applied, "the log has a different entry at that index");
     const Index committed = logged ? logged->index : Index{};
     Result<State> loaded = logged ? State::load(startup.options.state_limits, **store) : logged.error();
     if (loaded && loaded->feature_level() > feature_level_max())
-        fatal(ExitCode::too_new,
-              "the cluster's feature level is " + std::to_string(loaded->feature_level()) +
-                  ", this version knows " + std::to_string(feature_level_max()) + ": nothing was changed",
-              "install the version that the other members run, then start this one again");
+        fatal(
+            ExitCode::too_new,
+            fmt::format(
+                "the cluster's feature level is {}, but this version supports up to {}; nothing was changed",
+                loaded->feature_level(), feature_level_max()),
+            "install the version that the other members run, then restart this member");
     if (loaded && has_missed_snapshot(startup, *loaded, log_end))
         if (Result<State> snapshot_state = load_snapshot_state(startup)) {
-            startup.log(LogLevel::info, "state_rebuilt")("why", "an archive has ended that no snapshot has")(
+            startup.log(LogLevel::info, "state_rebuilt")("why", "a completed archive has no snapshot")(
                 "from", raw(startup.dir.base.index))("log_end", raw(log_end.index));
             return LoadedState{std::move(*snapshot_state), nullptr, Index{}, committed};
         }

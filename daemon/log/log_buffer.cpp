@@ -7,7 +7,8 @@
 namespace raftd::daemon {
 namespace {
 
-// Below this a run of received entries is copied: 16 KiB cost about 2 us, a pinned chunk costs a MiB.
+// Smaller runs of received entries are copied. Copying 16 KiB takes about 2 us, but a pinned chunk uses 1
+// MiB.
 constexpr uint32_t kAdoptBytesMin = 16u << 10;
 
 }  // namespace
@@ -35,7 +36,7 @@ void LogBuffer::add_run(const Slice& bytes) {
 }
 
 void LogBuffer::add_location(uint32_t bytes) {
-    // Entries are added in order, so the new one follows the last of the same run, or begins it.
+    // Entries are added in order, so the new entry either follows the previous entry or starts a new run.
     uint64_t number = run_first_ + runs_.size() - 1;
     uint32_t offset = 0;
     if (!entries_.empty() && entries_.back().run == number)
@@ -91,7 +92,7 @@ void LogBuffer::truncate_after(Index index) {
         bytes_ -= entries_.back().bytes;
         entries_.pop_back();
     }
-    // The last run keeps only its whole entries; the bytes after them are abandoned, never written again.
+    // Shrink the last run to the remaining entries. The bytes after them are never reused.
     while (!runs_.empty() && runs_.back().first > index) runs_.pop_back();
     if (!runs_.empty()) {
         const EntryLocation& last_entry = entries_.back();
@@ -187,7 +188,7 @@ uint64_t LogBuffer::bytes_of(Index first, Index last) const {
     return total;
 }
 
-/// The first entry in memory after which `reached(point)` holds; it must go from false to true once.
+/// Returns the first buffered index whose log point satisfies `reached`, which must be monotonic.
 template <class Reached>
 Index LogBuffer::first_where(Reached reached) const {
     Index low = first_, high = last() + 1;

@@ -1,8 +1,9 @@
-// The recent entries in memory, kept once, in their final encoding: the group to be written, the send queue
-// of every follower, the cache and the source of live tails are all slices of it. Entries lie in runs inside
-// 1 MiB chunks, in log order, exactly the bytes of disk and wire. A cut abandons bytes and never rewinds in a
-// chunk, so a slice that a write or a send still holds never changes. An entry never straddles chunks. Loop
-// thread only. Readers below first() read files (daemon/log/log_reader.h).
+// The in-memory tail of the log. Each entry is stored once, in the encoding used on disk and on the wire. Log
+// writes, messages to followers and live tails all use slices of this buffer.
+//
+// Entries are stored in log order, in contiguous runs within chunks of up to 1 MiB, and never span chunks.
+// Truncation abandons bytes instead of reusing them, so a slice held by an in-flight write or send never
+// changes. Entries before first() must be read from files (daemon/log/log_reader.h). Loop thread only.
 #pragma once
 
 #include <deque>
@@ -13,25 +14,28 @@
 
 namespace raftd::daemon {
 
+/// Holds the most recent log entries in memory, in their final encoding.
 class LogBuffer {
 public:
-    /// Empty; the log on disk ends at `end`.
+    /// Creates an empty buffer that continues a log ending at `end`.
     explicit LogBuffer(const LogPoint& end, uint32_t chunk_bytes = kChunkBytes);
 
-    /// Adds an entry after the last one: completes `draft` (place, time, chain) and copies the body. Returns
-    /// the header as it now stands in the log.
+    /// Appends an entry and copies its body. Fills in the term, index, LSN, timestamp and chain checksum of
+    /// `draft`, and returns the completed header.
     EntryHeader append(EntryHeader draft, ByteView body, Term term, uint64_t now_ms);
-    /// The same without a copy: `header_and_body` is 96 bytes for the header, then the body.
+    /// Appends an entry without copying its body, and returns the completed header. `header_and_body` must
+    /// consist of kEntryHeaderBytes of space for the header, followed by the body.
     EntryHeader append_in_place(const Slice& header_and_body, EntryHeader draft, Term term, uint64_t now_ms);
-    /// Adds whole, finished entries that follow the last one. Small runs are copied (a receive chunk would be
-    /// pinned for a few bytes), large ones kept where they are.
+    /// Appends complete, encoded entries that continue the log. A large slice is shared. A small slice is
+    /// copied, to avoid pinning a whole receive chunk for a few bytes.
     void adopt(const Slice& entries);
 
-    /// Forgets the entries after `index`. Requires: first() - 1 <= index.
+    /// Discards the entries after `index`. Requires first() - 1 <= index.
     void truncate_after(Index index);
-    /// Forgets everything; the log now ends at `end`, which is on disk.
+    /// Discards all entries and continues from `end`, which must be on disk.
     void reset(const LogPoint& end);
-    /// Forgets whole runs from the front while more than `bytes_max` are held, none above `upto`.
+    /// Frees the oldest runs of entries until at most `bytes_max` bytes remain. Never frees entries after
+    /// `upto`.
     void release(Index upto, uint64_t bytes_max);
 
     Index first() const { return first_; }  // last() + 1 when empty
@@ -39,23 +43,29 @@ public:
     const LogPoint& end() const { return end_; }
     uint64_t bytes() const { return bytes_; }
     bool contains(Index index) const { return index >= first_ && raw(index) < raw(first_) + entries_.size(); }
-    /// The log's point after `index`; nothing when `index` is below first() - 1 or past the end.
+    /// Returns the log point after entry `index`, or std::nullopt if `index` is outside [first() - 1,
+    /// last()].
     std::optional<LogPoint> point_at(Index index) const;
+    /// Returns the header of entry `index`, which must be in the buffer.
     EntryHeader header(Index index) const;
-    /// The first entry of [first, last] whose bytes have changed since it was added, by its chain and the
-    /// checksum of its body. Requires: both are held. Time grows with the bytes.
+    /// Verifies the chain and body checksums of the entries in [first, last] to detect memory corruption.
+    /// Returns the index and error of the first corrupt entry, or std::nullopt if all are intact. The range
+    /// must be in the buffer. Takes time proportional to its size in bytes.
     std::optional<std::pair<Index, EntryError>> find_corrupt(Index first, Index last) const;
 
-    /// The encoded bytes of [first, last] as few contiguous slices. Requires: both are held.
+    /// Appends the encoded entries in [first, last] to `out` as contiguous slices. The range must be in the
+    /// buffer.
     void slices(Index first, Index last, std::vector<Slice>& out) const;
-    /// The last entry such that [first, it] takes at most `bytes_max` (at least `first` itself).
+    /// Returns the highest index up to `upto` such that the entries from `first` to that index fit in
+    /// `bytes_max` bytes. Returns `first` if that entry alone exceeds the limit.
     Index last_within(Index first, Index upto, uint64_t bytes_max) const;
+    /// Returns the encoded size of the entries in [first, last], which must be in the buffer.
     uint64_t bytes_of(Index first, Index last) const;
-    /// The first entry held whose records end after `lsn`; nothing when the buffer begins later or ends
-    /// before.
+    /// Returns the index of the entry that contains record `lsn`, or std::nullopt if the record is not
+    /// buffered.
     std::optional<Index> index_of(Lsn lsn) const;
-    /// The first entry held that is stamped `time_ms` or later; last() + 1 when none is. Nothing when an
-    /// earlier one, no longer held, may be.
+    /// Returns the index of the first entry with a timestamp of at least `time_ms`, or last() + 1 if there is
+    /// none. Returns std::nullopt if that entry may precede the buffer.
     std::optional<Index> index_at(uint64_t time_ms) const;
 
 private:
@@ -71,7 +81,7 @@ private:
     Index first_where(Reached reached) const;
     const EntryLocation& location(Index index) const { return entries_[index - first_]; }
     const Run& run(uint64_t number) const { return runs_[number - run_first_]; }
-    std::byte* reserve(uint32_t bytes);  // room at the open chunk's end, in the last run
+    std::byte* reserve(uint32_t bytes);  // allocates from open_chunk_, as part of the last run
     void add_location(uint32_t bytes);
     void add_run(const Slice& bytes);
 
@@ -80,10 +90,10 @@ private:
     uint64_t run_first_ = 0;  // number of runs_.front()
     std::deque<EntryLocation> entries_;
     Index first_;
-    LogPoint base_;  // the log's point after first_ - 1
+    LogPoint base_;  // the log point after entry first_ - 1
     LogPoint end_;
     Slice open_chunk_;         // the chunk that small entries go into
-    uint32_t chunk_used_ = 0;  // of open_; never falls
+    uint32_t chunk_used_ = 0;  // bytes allocated from open_chunk_; truncation does not lower it
     bool open_is_last_run_ = false;
     uint64_t bytes_ = 0;
 };

@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "base/check.h"
+#include "base/format.h"
 #include "snapshot/archive_reader.h"
 
 namespace raftd::daemon {
@@ -11,10 +12,10 @@ namespace {
 using By = wal::ReadRequest::By;
 
 constexpr size_t kCorruptEntriesMax = 64;
-/// Memory for one read of an archive, whatever is asked for; a single entry may be larger.
+/// Bounds on the buffer size for one archive read. A single large entry may exceed the maximum.
 constexpr uint64_t kArchiveBufferMin = 64u << 10, kArchiveBufferMax = 16u << 20;
 
-/// What is sought lies at or before `point`.
+/// Returns true if the entry that `request` seeks is at or before `point`.
 bool is_below(const wal::ReadRequest& request, const LogPoint& point) {
     switch (request.by) {
         case By::index: return request.value <= raw(point.index);
@@ -26,7 +27,7 @@ bool is_below(const wal::ReadRequest& request, const LogPoint& point) {
 
 wal::ReadCode read_code_of(const Error& err) {
     switch (err.code) {
-        case Errc::not_found: return wal::ReadCode::discarded;  // removed since it was chosen
+        case Errc::not_found: return wal::ReadCode::discarded;  // deleted after the read was issued
         case Errc::damaged: return wal::ReadCode::corrupt;
         default: return wal::ReadCode::failed;
     }
@@ -34,7 +35,7 @@ wal::ReadCode read_code_of(const Error& err) {
 
 }  // namespace
 
-/// One read of one archive, for Lane::read.
+/// A background job for io::WorkQueue::read that performs one read from an archive.
 struct LogReader::ArchiveJob {
     std::string dir;
     snapshot::ArchiveInfo archive;
@@ -47,7 +48,8 @@ struct LogReader::ArchiveJob {
         TRY(reader, snapshot::ArchiveReader::open(files, dir + "/" + archive.name()));
         if (reader.info() != archive)
             return error(Errc::damaged,
-                         dir + "/" + archive.name() + " at byte 0: not the archive that the snapshot names");
+                         fmt::format("{}/{} at byte 0: the archive does not match the snapshot manifest", dir,
+                                     archive.name()));
         return reader.read(seek, buffer.writable());
     }
 };
@@ -73,7 +75,7 @@ void LogReader::set_archives(std::vector<snapshot::ArchiveInfo> archives) {
     for (const auto& archive : archives_) archive_bytes_ += archive.file_bytes;
 }
 
-/// The archive that holds what is sought; nothing when segments hold it, or it is gone.
+/// Returns the archive to read from, or nullptr if the segments have the entry or no archive has it.
 const snapshot::ArchiveInfo* LogReader::choose_archive(const wal::ReadRequest& request) const {
     if (!context_.options.prefer_archives && !is_below(request, wal_.base())) return nullptr;
     return archive_containing(request);
@@ -125,7 +127,7 @@ void LogReader::on_archive_read(const ArchiveJob& job, PendingRead pending) {
         if (result.code == wal::ReadCode::corrupt) corrupt_files_.insert(job.archive.name());
         result.message = job.result.error().message;
     } else if (job.result->bytes_needed != 0) {
-        // One entry is larger than what was asked for: read again, with memory for it.
+        // A single entry is larger than the buffer. Retry with a buffer that fits.
         return read_archive(job.archive, std::move(pending), job.result->bytes_needed);
     } else if (job.result->bytes == 0) {
         result.code = wal::ReadCode::past_end;
@@ -150,7 +152,7 @@ void LogReader::collect_segment_reads() {
         if (result->code == wal::ReadCode::corrupt && corrupt_entries_.size() < kCorruptEntriesMax &&
             corrupt_entries_.insert(result->first).second)
             context_.log(LogLevel::error, "log_damaged")("why", result->message);
-        // Segments may have been removed since it began, or can't be read; archives hold the same entries.
+        // If the segment was deleted or is unreadable, fall back to an archive with the same entries.
         const bool try_archive = result->code != wal::ReadCode::ok &&
                                  result->code != wal::ReadCode::past_end &&
                                  pending.from == ReadFrom::segments_or_archives;

@@ -1,7 +1,5 @@
-// The one reader of the logical log: from the buffer at once, from files a little later. Tails, slow
-// followers, compaction and the pump itself read through it, so only one place knows where a truncation cut
-// (H28). What segments no longer hold comes from archives, in the same shape; followers get entries from
-// segments only.
+// Read access to the complete log. Tails, slow followers, compaction and the pump all read through LogReader,
+// so only one place has to account for truncation (H28). Loop thread only.
 #pragma once
 
 #include <deque>
@@ -18,39 +16,46 @@
 
 namespace raftd::daemon {
 
-/// A slow follower is served from segments alone: what they lack it gets as a snapshot.
+/// The files that a read may use. Replication uses only segments: a follower that needs older entries
+/// receives a snapshot instead.
 enum class ReadFrom : uint8_t { segments, segments_or_archives };
 
+/// Reads log entries synchronously from the in-memory buffer, or asynchronously from segments and archives.
 class LogReader {
 public:
     LogReader(Context& context, Replica& replica, wal::Wal& wal);
     ~LogReader();
 
-    /// [first, last] of at most bytes_max (at least one entry) from memory; nothing when `first` isn't there.
+    /// Appends buffered entries from `first` up to at most `upto` to `out`, limited to `bytes_max` bytes but
+    /// at least one entry. Returns the index of the last entry read, or std::nullopt if `first` is not in
+    /// memory.
     std::optional<Index> read_from_memory(Index first, Index upto, uint64_t bytes_max,
                                           std::vector<Slice>& out) const;
-    /// The point before the first entry there is, in segments or archives; its lsn_next is the first LSN.
+    /// Returns the log point before the oldest entry in any segment or archive.
     LogPoint base() const;
-    Index durable() const { return replica_.core().status().durable; }                  // of the log
-    bool is_in_memory(Index index) const { return replica_.buffer().contains(index); }  // in memory
-    /// Begins a read from files; `done` gets the result in a later call of tell().
+    /// Returns the index of the last entry that is durable on this member.
+    Index durable() const { return replica_.core().status().durable; }
+    bool is_in_memory(Index index) const { return replica_.buffer().contains(index); }
     using Callback = std::function<void(wal::ReadResult& result)>;
+    /// Starts an asynchronous read. A later call of deliver_results() passes the result to `callback`.
     void read_from_files(const wal::ReadRequest& request, ReadFrom from, Callback callback);
-    /// Delivers the results that have come, in order.
+    /// Runs the callbacks of all finished reads, in order of completion.
     void deliver_results();
-    /// For how long reads of segments have waited while none came back: a disk that hangs, not one that is
-    /// busy.
+    /// Returns how long segment reads have been outstanding without any read completing, or zero if none is
+    /// outstanding. This distinguishes a hung disk from a busy disk.
     Duration stalled_for() const;
-    /// Entries of segments that couldn't be read, since they are damaged. The repair takes them off.
+    /// Returns the indexes at which segment reads found corruption. Repair removes the indexes that it
+    /// handles.
     std::set<Index>& corrupt_entries() { return corrupt_entries_; }
-    /// The same of archives and other files of the snapshot, by name.
+    /// Returns the names of the archives and other snapshot files that were found corrupt and await repair.
     std::set<std::string>& corrupt_files() { return corrupt_files_; }
 
-    /// The archives of the snapshot in force, in order, each continuing where the one before ends.
+    /// Sets the archives of the current snapshot, which must be contiguous and in log order.
     void set_archives(std::vector<snapshot::ArchiveInfo> archives);
     const std::vector<snapshot::ArchiveInfo>& archives() const { return archives_; }
-    uint64_t archive_bytes() const { return archive_bytes_; }  // of their files
-    /// Tells an archive that is lost from one that was trimmed. Compaction sets it.
+    uint64_t archive_bytes() const { return archive_bytes_; }  // total file size
+    /// Returns true if the named file is still part of the snapshot, which distinguishes a lost archive from
+    /// a trimmed archive. Set by Compaction.
     std::function<bool(const std::string& name)> is_live_file;
 
 private:
@@ -76,8 +81,8 @@ private:
     std::vector<snapshot::ArchiveInfo> archives_;
     uint64_t archive_bytes_ = 0;
     uint64_t last_cookie_ = 0;
-    std::unordered_map<uint64_t, PendingRead> in_flight_;  // of segments
-    Instant last_progress_at_{};  // when one of them came back, or the first was begun
+    std::unordered_map<uint64_t, PendingRead> in_flight_;  // segment reads, by cookie
+    Instant last_progress_at_{};  // when a segment read last completed, or in_flight_ became nonempty
     std::deque<CompletedRead> results_;
     std::set<Index> corrupt_entries_;
     std::set<std::string> corrupt_files_;

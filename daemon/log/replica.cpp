@@ -51,7 +51,7 @@ EntryHeader Replica::propose_in_place(Instant now, const Slice& header_and_body,
 }
 
 EntryHeader Replica::propose_membership(Instant now, const Configuration& membership, LogTime time) {
-    flush_proposals();  // the meta points to `membership`, so it can't wait
+    flush_proposals();  // the proposal will point to `membership`, so it cannot be batched
     MemberInfos infos = config_history_.infos_for(membership);
     std::vector<std::byte> body = encode_cluster_config(membership, infos);
     EntryHeader draft = make_batch_header(0, body);
@@ -65,8 +65,7 @@ EntryHeader Replica::propose_membership(Instant now, const Configuration& member
 
 void Replica::flush_proposals() {
     if (proposals_.empty()) return;
-    // Nothing can have changed the core's mind since the entries were placed: every other step comes after
-    // this.
+    // The core cannot reject these proposals, because every other event flushes them first.
     Index last = proposals_.back().id.index;
     auto result = step_core({proposed_at_, raft::ev::Propose{proposals_}});
     CHECK_EQ(result.last, last);
@@ -116,7 +115,7 @@ Replica::AcceptResult Replica::validate_new_entries(Index keep, const PeerMessag
 void Replica::store_entries(const raft::Core::AppendResult& result, const PeerMessage& message,
                             uint64_t offset) {
     if (result.keep_upto + 1 < buffer_.first())
-        buffer_.reset(*provided_point_);  // the cut lies below what is in memory
+        buffer_.reset(*provided_point_);  // the truncation point precedes the buffer
     else
         buffer_.truncate_after(result.keep_upto);
     provided_point_.reset();
@@ -129,11 +128,11 @@ void Replica::store_entries(const raft::Core::AppendResult& result, const PeerMe
 
 bool Replica::install(Instant now, const LogPoint& at, ClusterConfig config, NodeId ids_used_upto) {
     flush_proposals();
-    const bool is_obsolete = at.index <= core_.commit();  // as the core judges it: CURRENT is in force
+    const bool is_obsolete = at.index <= core_.commit();  // the core's criterion; CURRENT is already renamed
     const Index last = core_.last();
     const bool in_log = at.index <= last && core_.term_at(at.index) == at.term;
     step_core({now, raft::ev::SnapshotInstalled{at.id(), config.membership, ids_used_upto}});
-    // Its entry may be damaged here, and won't be repaired any more.
+    // The local membership entry may be corrupt, and it will no longer be repaired.
     if (in_log) config_history_.insert(config);
     if (is_obsolete || in_log || core_.role() == raft::Role::leader) return false;  // a leader keeps its log
     buffer_.reset(at);

@@ -1,6 +1,4 @@
-// The core and the log buffer, always in step: what the core takes into its log lies in the buffer at the
-// same moment. Every event of the core goes through step(), which also keeps the ring of the black box. Loop
-// thread only. Read next: daemon/pump.h.
+// This member's copy of the Raft log. Loop thread only. See also daemon/pump.h.
 #pragma once
 
 #include <optional>
@@ -21,6 +19,9 @@ namespace raftd::daemon {
 
 struct Context;
 
+/// Keeps the Raft core, the log buffer and the configuration history consistent: an entry that the core
+/// accepts enters the buffer in the same call. All input to the core passes through this class and is
+/// recorded in the black box.
 class Replica {
 public:
     Replica(raft::Core core, const LogPoint& log_end, ConfigHistory members, uint32_t chunk_bytes,
@@ -30,40 +31,52 @@ public:
     const LogBuffer& buffer() const { return buffer_; }
     ConfigHistory& config_history() { return config_history_; }
 
-    /// Proposals placed so far go to the core first, then `what`.
+    /// Flushes pending proposals, then passes `event` to the Raft core and returns the core's result.
     raft::Core::AppendResult step(Instant now, decltype(raft::Event::payload) event);
 
-    /// Places an entry after the log's end, to be proposed with others at once. Requires:
-    /// core().accepts_proposals() (for a client's batch), or an entry the core itself wants.
+    /// Appends an entry to the log buffer and returns its completed header. The next flush_proposals() passes
+    /// the entry to the core. Requires core().accepts_proposals(), unless the core requested the entry.
     EntryHeader propose(Instant now, const EntryHeader& draft, ByteView body, LogTime time);
+    /// Proposes `command` as an entry with the next log timestamp, and returns the entry's header.
     EntryHeader propose(Context& context, const pb::Command& command);
+    /// Proposes an entry without copying its body, and returns its completed header. `header_and_body` must
+    /// start with kEntryHeaderBytes of space for the header.
     EntryHeader propose_in_place(Instant now, const Slice& header_and_body, const EntryHeader& draft,
                                  LogTime time);
+    /// Proposes a configuration entry, passes it to the core immediately, and returns its header.
     EntryHeader propose_membership(Instant now, const Configuration& membership, LogTime time);
+    /// Passes all entries proposed since the last flush to the Raft core as a single event.
     void flush_proposals();
 
+    /// The outcome of accept_append().
     enum class AcceptResult : uint8_t {
-        accepted,     // the core has it
-        needs_point,  // the log at needed_point() isn't in memory: read it, provide_point(), try again
-        bad_chain,    // doesn't continue our log: dropped
-        bad_body,     // an entry's bytes are not what its header says: dropped
+        accepted,     // passed to the core, which may still reject the message
+        needs_point,  // read the entry at needed_point(), call provide_point(), and retry
+        bad_chain,    // dropped: the entries do not continue this log's checksum chain
+        bad_body,     // dropped: an entry's body does not match its header
     };
-    /// An append of a peer: checks the chain and the bodies of what is new (H15, H16), steps, fills the
-    /// buffer.
+    /// Handles an AppendEntries message. Verifies the chain and body checksums of the new entries (H15, H16),
+    /// passes the message to the core, and stores the entries that the core accepts.
     AcceptResult accept_append(Instant now, NodeId from, const PeerMessage& message);
+    /// Returns the index whose log point is needed after accept_append() has returned needs_point.
     Index needed_point() const { return needed_point_; }
+    /// Supplies the log point at needed_point() so that accept_append() can be retried.
     void provide_point(const LogPoint& point) { provided_point_ = point; }
 
-    /// A snapshot of everything up to `at` is durable here (CURRENT is renamed). True: it replaces the log,
-    /// which now begins after it. Else the log stays: it holds `at`, or is further already.
+    /// Reports that a snapshot up to `at` has been durably installed. Returns true if the snapshot replaces
+    /// the log, which then starts after `at`. Returns false if the log is kept, because it contains `at`, is
+    /// committed beyond `at`, or belongs to a leader.
     bool install(Instant now, const LogPoint& at, ClusterConfig config, NodeId ids_used_upto);
-    /// The log's new beginning after it was replaced, returned once: the log's files don't follow it yet.
+    /// Returns and clears the new base of the log after install() has replaced the log, or std::nullopt if
+    /// there is none. The caller must reset the write-ahead log to that point.
     std::optional<LogPoint> take_installed() { return std::exchange(installed_, std::nullopt); }
 
-    /// The log's point after `index`, when it is in memory.
+    /// Returns the log point after entry `index`, or std::nullopt if that point is not in memory.
     std::optional<LogPoint> point_at(Index index) const;
+    /// Collects the Raft core's pending output into `output`.
     void collect(raft::Output& output);
     const BlackBox& black_box() const { return black_box_; }
+    /// Frees the oldest buffered entries, up to index `upto`, while the buffer exceeds `bytes_max` bytes.
     void release(Index upto, uint64_t bytes_max) { buffer_.release(upto, bytes_max); }
 
 private:
@@ -76,11 +89,11 @@ private:
     BlackBox black_box_;
     LogBuffer buffer_;
     ConfigHistory config_history_;
-    std::vector<raft::EntryMeta> proposals_;  // placed in the buffer, not yet given to the core
+    std::vector<raft::EntryMeta> proposals_;  // in the buffer but not yet passed to the core
     Instant proposed_at_{};
     std::optional<LogPoint> installed_;
     Index needed_point_{};
-    std::optional<LogPoint> provided_point_;  // read from files for a cut below the buffer
+    std::optional<LogPoint> provided_point_;  // read from disk for a truncation before the buffer
 };
 
 }  // namespace raftd::daemon

@@ -1,13 +1,14 @@
-// An alarm while a certificate of this member is about to expire: after that no other member would talk to
-// it. Loop thread.
+// Monitors certificate expiry. Other members reject a member with an expired certificate. Loop thread only.
 #pragma once
 
 #include "daemon/context.h"
 
 namespace raftd::daemon {
 
-inline constexpr int64_t kExpiryWarningSeconds = 30 * 86'400;  // seconds; as raftctl's tls show and doctor
+/// How long before expiry the alarm is raised. `raftctl tls show` and `raftctl doctor` use the same period.
+inline constexpr int64_t kExpiryWarningSeconds = 30 * 86'400;
 
+/// Raises an alarm if one of this member's certificates has expired or expires within 30 days.
 class CertificateMonitor final : public Component {
 public:
     explicit CertificateMonitor(Context& context) : Component(context), context_(context) {}

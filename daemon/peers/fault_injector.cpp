@@ -25,7 +25,7 @@ const FaultInjector::Channel& FaultInjector::channel(NodeId peer, Direction dire
     return found != channels_.end() ? found->second : defaults_[static_cast<size_t>(direction)];
 }
 
-/// A peer's own way begins as a copy of that of all others. There are at most as many as there are peers.
+/// Returns the channel for `peer`, creating it as a copy of the defaults. Peer 0 selects the defaults.
 FaultInjector::Channel& FaultInjector::channel(NodeId peer, Direction direction) {
     Channel& defaults = defaults_[static_cast<size_t>(direction)];
     return peer == NodeId{} ? defaults : channels_.try_emplace({peer, direction}, defaults).first->second;
@@ -59,7 +59,7 @@ void FaultInjector::clear_all(Instant now) {
     refresh(now);
 }
 
-/// What was held for a delay that is over goes on at once, before anything newer.
+/// Makes all held messages due immediately. They are still delivered before any newer message.
 void FaultInjector::release(Channel& channel, Instant now) {
     for (HeldMessage& held : channel.held) held.due = std::min(held.due, now);
 }
@@ -88,7 +88,7 @@ bool FaultInjector::filter(Message message, Instant now) {
     if (passes && !duplicated) return true;
     Instant due = delayed ? now + delay.delay : now;
     if (!channel.held.empty())
-        due = std::max(due, channel.held.back().due);  // nothing overtakes on a connection
+        due = std::max(due, channel.held.back().due);  // preserve the order within a connection
     if (duplicated && !passes) hold(channel, message, due);
     hold(channel, std::move(message), due);
     return passes;
@@ -163,7 +163,7 @@ bool FaultInjector::tick(Instant now) {
     return any_expired;
 }
 
-/// Drops ways that are like all others and hold nothing.
+/// Recomputes active_, and discards the per-peer channels if no faults or held messages remain.
 void FaultInjector::refresh(Instant now) {
     auto is_idle = [now](const Channel& channel) {
         return channel.held.empty() && std::all_of(channel.faults.begin(), channel.faults.end(),

@@ -1,7 +1,6 @@
-// Faults of a member's links, on purpose: messages to and from its peers are lost, late or doubled, as on a
-// bad network. For test clusters only; a member whose settings don't allow it never has any. Each ends by
-// itself. Sits between Peers and the connections, so it does the same over a real network and in the
-// simulator. Loop thread only.
+// Network fault injection for test clusters. Faults can be set only if the member's settings allow it, and
+// every fault expires automatically. The injector sits between Peers and the connections, so it behaves
+// identically on a real network and in the simulator. Loop thread only.
 #pragma once
 
 #include <array>
@@ -18,28 +17,33 @@
 
 namespace raftd::daemon {
 
+/// The effect of an injected fault on the messages of a peer link.
 enum class FaultKind : uint8_t { disconnect, drop, delay, duplicate };
 inline constexpr size_t kFaultKinds = 4;
+/// Returns the name of `kind`, such as "disconnect".
 const char* text_of(FaultKind kind);
 
-/// Of the member that has the fault: what it sends, or what comes to it.
+/// The direction of a message, as seen from the member that injects the fault.
 enum class Direction : uint8_t { outbound, inbound };
 
+/// The parameters of an injected fault.
 struct Fault {
-    Instant until{};           // in force before then
-    uint32_t per_million = 0;  // of drop and duplicate: how many messages it meets
-    Duration delay{};          // of delay: each message is so late, in order
+    Instant until{};           // when the fault expires
+    uint32_t per_million = 0;  // drop and duplicate: the probability per message, in millionths
+    Duration delay{};          // delay: the latency added to each message; order is preserved
 };
 
+/// Drops, delays or duplicates the messages between this member and its peers.
 class FaultInjector {
 public:
-    /// What all held messages together may take; past it a message is lost instead of late.
+    /// Limits on all held messages together. A message that would exceed a limit is dropped instead of
+    /// delayed.
     static constexpr size_t kHeldMessagesMax = 4096;
     static constexpr uint64_t kHeldBytesMax = 32u << 20;
 
     explicit FaultInjector(uint64_t seed) : random_(seed) {}
 
-    /// A message on its way: to a peer the slices of its frames, or a frame that came from one.
+    /// A message in transit. An outbound message uses `slices`, and an inbound message uses `frame`.
     struct Message {
         NodeId peer;
         Direction direction;
@@ -48,38 +52,48 @@ public:
         uint64_t bytes() const;
     };
 
-    /// `peer` 0: all peers, known or not. Replaces what was in force of that kind there.
+    /// Sets a fault, replacing any fault of the same kind for that peer and direction. Peer 0 means all
+    /// current and future peers.
     void set(FaultKind kind, NodeId peer, Direction direction, const Fault& fault, Instant now);
+    /// Removes the fault of `kind` for that peer and direction. Peer 0 means all peers.
     void clear(FaultKind kind, NodeId peer, Direction direction, Instant now);
+    /// Removes all faults and makes the held messages due immediately.
     void clear_all(Instant now);
 
-    /// Whether anything is in force or held: else messages needn't be shown to meet().
+    /// Returns true if any fault is active or any message is held. Otherwise callers can skip filter().
     bool is_active() const { return active_; }
-    /// Neither end can greet the other: some way between them is cut.
+    /// Returns true if a disconnect fault blocks either direction to `peer`, so that no handshake can
+    /// succeed.
     bool is_partitioned(NodeId peer, Instant now) const;
-    /// Whether the message is to be passed on now. When it is late, or comes twice, take() gives the rest.
+    /// Applies the active faults to `message`. Returns true if the caller should deliver the message now, and
+    /// false if it was dropped or delayed. take_due() returns delayed messages and duplicates later.
     bool filter(Message message, Instant now);
-    /// The next held message whose time has come, in order on each way.
+    /// Removes and returns the next held message that is due, or std::nullopt if there is none. Messages keep
+    /// their order for each peer and direction.
     std::optional<Message> take_due(Instant now);
-    /// The connection to a peer ended: what was on its way is lost.
+    /// Discards the messages held for `peer`. Call this when the connection to the peer closes.
     void on_link_down(NodeId peer);
 
+    /// Returns when the next fault expires or the next held message is due, or kNever.
     Instant deadline() const;
-    /// Ends what is over; true when something was.
+    /// Removes the expired faults. Returns true if there were any.
     bool tick(Instant now);
 
+    /// A fault that is in effect, with the links that it applies to.
     struct ActiveFault {
         FaultKind kind;
         Direction direction;
-        NodeId peer;  // 0: all
+        NodeId peer;  // 0 means all peers
         Fault fault;
-        std::vector<NodeId> except{};  // of all: those that it doesn't meet
+        std::vector<NodeId> except{};  // if `peer` is 0, the peers that are exempt
     };
+    /// Returns the faults in effect at `now`, grouped by kind and direction.
     std::vector<ActiveFault> active_faults(Instant now) const;
 
+    /// The number of messages that were dropped (`lost`), delayed (`late`) and duplicated (`doubled`).
     struct Counts {
         uint64_t lost = 0, late = 0, doubled = 0;
-        uint64_t overflowed = 0;  // of the lost: those that should have been late
+        uint64_t overflowed = 0;  // the part of `lost` that exceeded the limits on held messages
     };
     const Counts& counts() const { return counts_; }
 
@@ -88,7 +102,7 @@ private:
         Instant due;
         Message message;
     };
-    /// One way between this member and a peer.
+    /// The faults and held messages for one peer and direction.
     struct Channel {
         std::array<Fault, kFaultKinds> faults{};
         std::deque<HeldMessage> held;
@@ -106,7 +120,7 @@ private:
     void refresh(Instant now);
 
     Random random_;
-    std::array<Channel, 2> defaults_;  // by direction: of peers without a way of their own; holds nothing
+    std::array<Channel, 2> defaults_;  // by direction, for peers without a channel; never holds messages
     std::map<Key, Channel> channels_;
     size_t held_messages_ = 0;
     uint64_t held_bytes_ = 0;
@@ -114,7 +128,8 @@ private:
     Counts counts_;
 };
 
-/// One line per kind and direction, for alarms: `fault disconnect to n2, n3`. `name_of` a peer; 0 is "all".
+/// Formats `faults` as alarms, one per kind and direction, such as `fault disconnect to n2, n3`. `name_of`
+/// maps a NodeId to the peer's name.
 template <class NameOf>
 std::vector<std::string> format_faults(const std::vector<FaultInjector::ActiveFault>& faults,
                                        NameOf&& name_of) {

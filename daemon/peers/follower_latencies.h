@@ -1,6 +1,5 @@
-// How long each follower takes to acknowledge entries, as the leader sees it, and how much of that went by
-// between the two. `raftctl bench append` shows it, to tell a slow network from a slow disk. Loop thread
-// only.
+// Replication latency statistics. `raftctl bench append` reports them to distinguish a slow network from a
+// slow disk. Loop thread only.
 #pragma once
 
 #include <deque>
@@ -11,22 +10,26 @@
 
 namespace raftd::daemon {
 
+/// Measures on the leader how long each follower takes to acknowledge entries, and the network's share.
 class FollowerLatencies {
 public:
+    /// The measurements for one follower.
     struct Latencies {
-        Histogram<3> acks;  // of each message with entries: from sending it until they were acknowledged
-        Histogram<3> round_trips;  // of each acknowledgement: that time without what the follower kept it for
-        /// The last entry of each message that isn't acknowledged. The core's window bounds them.
+        Histogram<3> acks;         // from sending entries until their acknowledgment, per message
+        Histogram<3> round_trips;  // that time minus the follower's wait for its sync
+        /// The last index and send time of each unacknowledged message. Bounded by the core's send window.
         std::deque<std::pair<Index, Instant>> in_flight;
     };
 
+    /// Records that entries up to `last` were sent to follower `to`.
     void on_sent(NodeId to, Index last, Instant now) {
         auto& in_flight = followers_[to].in_flight;
         while (!in_flight.empty() && in_flight.back().first >= last)
-            in_flight.pop_back();  // they are sent again
+            in_flight.pop_back();  // superseded by this retransmission
         in_flight.emplace_back(last, now);
     }
-    /// `held`: how long the follower says that it had entry `match` before it could answer.
+    /// Records that follower `from` acknowledged entries up to `match`. `held` is how long the follower
+    /// reports having delayed the acknowledgment for its sync.
     void on_acknowledged(NodeId from, Index match, Duration held, Instant now) {
         const auto found = followers_.find(from);
         if (found == followers_.end()) return;
@@ -38,11 +41,11 @@ public:
             if (last == match) latencies.round_trips.add(now - at - held);
         }
     }
-    /// This member's role has changed: what is unanswered stays so.
+    /// Discards the send times of unacknowledged messages. Call this when this member's role changes.
     void clear_in_flight() {
         for (auto& [id, latencies] : followers_) latencies.in_flight.clear();
     }
-    /// Forgets all followers but those of `members`, a map by id.
+    /// Discards the statistics of followers that are not in `members`, a map keyed by NodeId.
     void retain_only(const auto& members) {
         std::erase_if(followers_, [&](const auto& follower) { return !members.contains(follower.first); });
     }

@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "base/features.h"
+#include "base/format.h"
 #include "base/uuid.h"
 #include "proto/control.pb.h"
 #include "proto/frame.h"
@@ -27,14 +28,14 @@ Slice frame_of(proto::FrameType type, const google::protobuf::MessageLite& messa
     return proto::make_message_frame(type, 0, as_bytes(bytes));
 }
 
-/// A program from before feature levels says nothing: it has the first.
+/// Versions that predate feature levels advertise 0, which means level 1.
 uint32_t feature_level_of(uint64_t advertised) {
     return static_cast<uint32_t>(std::clamp<uint64_t>(advertised, 1, UINT32_MAX));
 }
 
 std::string name_of(const Context& context, NodeId id) {
     auto found = context.members.find(id);
-    return found != context.members.end() ? found->second.name : "member " + std::to_string(raw(id));
+    return found != context.members.end() ? found->second.name : fmt::format("member {}", id);
 }
 
 }  // namespace
@@ -98,7 +99,7 @@ Slice encode_hello(const Context& context, NodeId expected, DialPurpose purpose)
     hello.set_expect_node_id(raw(expected));
     hello.set_probe(purpose == DialPurpose::probe);
     hello.set_bulk(purpose == DialPurpose::bulk);
-    // A member that was added after the other's configuration was made has no known address there.
+    // Advertise this member's address, because the peer's configuration may be too old to include it.
     auto self = context.members.find(context.dir.identity.id);
     hello.set_peer(self != context.members.end() ? self->second.peer : context.self_info.peer);
     return frame_of(proto::FrameType::hello, hello);
@@ -113,7 +114,7 @@ Slice encode_hello_accept(const Context& context, NodeId leader, bool to_member)
     set_id(hello.mutable_incarnation(), context.dir.identity.incarnation);
     hello.set_boot(context.dir.boots.own.number);
     hello.set_features(feature_level_max());
-    if (to_member) {  // without TLS, anyone who knows the nonces can speak for this member
+    if (to_member) {  // without TLS, anyone who knows the nonces can impersonate this member
         hello.set_boot_nonce(context.dir.boots.own.nonce);
         for (uint64_t nonce : context.dir.boots.previous_nonces) hello.add_boots_before(nonce);
     }
@@ -152,19 +153,21 @@ Slice encode_hello_reject(const Context& context, const HandshakeError& refusal)
 Slice encode_tls_mismatch(bool has_certificate) {
     pb::HelloReject reject;
     if (!has_certificate) {
-        reject.set_message("has no certificate, and doesn't speak TLS");
+        reject.set_message("has no certificate and does not accept TLS connections");
         return frame_of(proto::FrameType::hello_reject, reject);
     }
     reject.set_code(pb::HelloReject::TLS_REQUIRED);
-    reject.set_message("lets in only who shows a certificate, over TLS");
-    reject.set_hint("raftctl tls client NAME --rights append+read makes one; pass it with --credentials DIR");
+    reject.set_message("requires TLS with a client certificate");
+    reject.set_hint(
+        "create a certificate with raftctl tls client NAME --rights append+read, and pass it with "
+        "--credentials DIR");
     return frame_of(proto::FrameType::hello_reject, reject);
 }
 
 namespace {
 
-/// The nonce that the greeter's start `number` had, as its directory remembers it; nothing when it doesn't
-/// reach back so far.
+/// Returns the nonce that the remote member reports for its boot `number`, or std::nullopt if its boot
+/// history does not reach back that far.
 std::optional<uint64_t> nonce_of(const HelloInfo& remote, uint64_t number) {
     const uint64_t back = remote.boot.number - number;
     if (back == 0) return remote.boot.nonce;
@@ -177,34 +180,33 @@ std::optional<HandshakeError> validate_boot(const Context& context, const HelloI
     auto found = context.dir.boots.peers.find(remote.id);
     if (found == context.dir.boots.peers.end()) return std::nullopt;
     const snapshot::BootId& seen = found->second;
+    const std::string name = name_of(context, remote.id);
     if (!seen.is_same_directory(remote.boot.nonce))
         return HandshakeError{
             Code::other_incarnation,
-            name_of(context, remote.id) +
-                " comes with a data directory that was made again, and its former one was seen",
-            "give the member its own data directory back, or put a new one in its place: raftctl "
-            "member replace " +
-                name_of(context, remote.id) +
-                " --local; if the whole cluster was made again, make it again on all machines"};
+            fmt::format("{} has a recreated data directory, but previously connected with a different one",
+                        name),
+            fmt::format("restore the member's original data directory, or run: raftctl member replace {} "
+                        "--local; if you recreated the whole cluster, recreate it on every machine",
+                        name)};
     if (remote.boot.number < seen.number)
         return HandshakeError{
             Code::stale_boot,
-            name_of(context, remote.id) + " comes with start number " + std::to_string(remote.boot.number) +
-                ", but its start " + std::to_string(seen.number) +
-                " was seen: its data directory was rolled back, or is an old copy",
-            "bring back the newest data directory of this member; an older one may have lost what "
-            "it promised. If that one is lost: raftctl member replace " +
-                name_of(context, remote.id) + " --local"};
+            fmt::format("{} reports boot number {}, but boot {} was already seen: its data directory was "
+                        "rolled back or is an old copy",
+                        name, remote.boot.number, seen.number),
+            fmt::format("restore the member's latest data directory, because an older copy may lack "
+                        "acknowledged writes; if it is lost, run: raftctl member replace {} --local",
+                        name)};
     if (nonce_of(remote, seen.number).value_or(seen.nonce) != seen.nonce)
         return HandshakeError{
             Code::copied_boot,
-            name_of(context, remote.id) + " comes with start number " + std::to_string(remote.boot.number) +
-                ", but its start " + std::to_string(seen.number) +
-                " was made by another process than its data directory remembers: the directory "
-                "was copied or rolled back",
-            "keep only the directory that ran last, and remove the other; if that one is lost: "
-            "raftctl member replace " +
-                name_of(context, remote.id) + " --local"};
+            fmt::format("{} reports boot number {}, but its history does not match the previously seen boot "
+                        "{}: its data directory was copied or rolled back",
+                        name, remote.boot.number, seen.number),
+            fmt::format("keep the data directory that was used last and remove the other copy; if it is "
+                        "lost, run: raftctl member replace {} --local",
+                        name)};
     return std::nullopt;
 }
 
@@ -218,29 +220,30 @@ std::optional<HandshakeError> authenticate(const Context& context, NodeId claime
         return std::nullopt;
     if (principal->cluster != own_cluster)
         return HandshakeError{Code::other_cluster,
-                              "shows a certificate of cluster " + to_hex(principal->cluster) + ", this is " +
-                                  to_hex(own_cluster),
-                              "give it one that this cluster's authorities have signed"};
+                              fmt::format("presented a certificate for cluster {}, but this is cluster {}",
+                                          to_hex(principal->cluster), to_hex(own_cluster)),
+                              "use a certificate signed by this cluster's certificate authority"};
     const std::string owner =
         principal->member == NodeId{} ? "client " + principal->name : name_of(context, principal->member);
-    return HandshakeError{Code::other,
-                          "isn't " + (claimed_id == NodeId{} ? "a client" : name_of(context, claimed_id)) +
-                              ": it shows the certificate of " + owner,
-                          "give each member and each client the certificate that was made for it"};
+    return HandshakeError{
+        Code::other,
+        fmt::format("is not {}: it presented the certificate of {}",
+                    claimed_id == NodeId{} ? "a client" : name_of(context, claimed_id), owner),
+        "give each member and client the certificate that was issued for it"};
 }
 
 namespace {
 
-/// The same words whichever of the two finds it.
+/// Orders the two members by ID, so that both sides of the connection report the same message.
 HandshakeError genesis_mismatch(const Context& context, const HelloInfo& remote) {
-    std::string first = name_of(context, remote.id) + " (genesis " + to_hex(remote.genesis) + ")";
-    std::string second = context.dir.identity.name + " (genesis " + to_hex(context.genesis) + ")";
+    std::string first = fmt::format("{} (genesis {})", name_of(context, remote.id), to_hex(remote.genesis));
+    std::string second = fmt::format("{} (genesis {})", context.dir.identity.name, to_hex(context.genesis));
     if (context.dir.identity.id < remote.id) std::swap(first, second);
-    return {
-        HandshakeError::Code::other_incarnation,
-        first + " and " + second + " began with different data or settings under one cluster id",
-        "make the data directory of the one that differs again, from the same backup, --to and cluster.toml "
-        "as the others'"};
+    return {HandshakeError::Code::other_incarnation,
+            fmt::format("{} and {} have the same cluster id but were created with different data or settings",
+                        first, second),
+            "recreate the mismatched data directory with the same backup, --to and cluster.toml as the other "
+            "members"};
 }
 
 }  // namespace
@@ -250,41 +253,45 @@ std::optional<HandshakeError> validate_hello(const Context& context, const Hello
     using Code = HandshakeError::Code;
     const auto& self = context.dir.identity;
     if (remote.version_min > kProtocolVersion || remote.version_max < kProtocolVersion)
-        return HandshakeError{Code::version,
-                              "speaks protocol versions " + std::to_string(remote.version_min) + " to " +
-                                  std::to_string(remote.version_max) + ", this member only " +
-                                  std::to_string(kProtocolVersion),
-                              "upgrade the older one"};
+        return HandshakeError{
+            Code::version,
+            fmt::format("supports protocol versions {} to {}, but this member supports only version {}",
+                        remote.version_min, remote.version_max, kProtocolVersion),
+            "upgrade the side that runs the older version"};
     if (remote.cluster_id && *remote.cluster_id != self.cluster_id)
         return HandshakeError{Code::other_cluster,
-                              (remote.id == NodeId{} ? "was asked for" : "belongs to") +
-                                  (" cluster " + to_hex(*remote.cluster_id)) + ", this is " +
-                                  to_hex(self.cluster_id),
+                              fmt::format("{} cluster {}, but this is cluster {}",
+                                          remote.id == NodeId{} ? "received a request for" : "belongs to",
+                                          to_hex(*remote.cluster_id), to_hex(self.cluster_id)),
                               "compare the addresses in cluster.toml with those of the other cluster"};
     if (auto refusal = authenticate(context, remote.id, principal)) return refusal;
     if (remote.id != NodeId{} && remote.genesis != context.genesis) return genesis_mismatch(context, remote);
     if (remote.expected_id != NodeId{} && remote.expected_id != self.id) {
         const std::string expected_name = name_of(context, remote.expected_id);
-        if (expected_name == self.name)  // the news reaches the other end soon
+        if (expected_name == self.name)  // the peer will soon learn of the replacement
             return HandshakeError{Code::other_node,
-                                  "looked for the former " + expected_name + ", which was replaced", ""};
-        return HandshakeError{Code::other_node, "looked for " + expected_name + " and reached " + self.name,
+                                  fmt::format("expected the former {}, which was replaced", expected_name),
+                                  ""};
+        return HandshakeError{Code::other_node,
+                              fmt::format("expected {} but reached {}", expected_name, self.name),
                               "check the addresses in cluster.toml"};
     }
     if (remote.id == NodeId{}) return std::nullopt;  // a client
-    if (!remote.cluster_id) return HandshakeError{Code::other, "a member must name its cluster", ""};
+    if (!remote.cluster_id)
+        return HandshakeError{Code::other, "the handshake of a member must include a cluster id", ""};
     if (remote.id == self.id)
         return HandshakeError{
             Code::copied_boot,
-            "claims to be " + self.name + ", which is running here: its data directory is a copy",
-            "stop one of the two, and remove the copy"};
+            fmt::format("claims to be {}, which is running here: its data directory is a copy", self.name),
+            "stop one of the two processes and remove the copy"};
     auto it = context.members.find(remote.id);
     if (it != context.members.end() && it->second.incarnation != remote.incarnation)
-        return HandshakeError{Code::other_incarnation,
-                              it->second.name + " comes with incarnation " + to_hex(remote.incarnation) +
-                                  ", the cluster knows " + to_hex(it->second.incarnation) +
-                                  ": its data directory isn't the one that was made for it",
-                              "give the member its own data directory back"};
+        return HandshakeError{
+            Code::other_incarnation,
+            fmt::format(
+                "{} has incarnation {}, but the cluster expects {}: it is using the wrong data directory",
+                it->second.name, to_hex(remote.incarnation), to_hex(it->second.incarnation)),
+            "restore the member's original data directory"};
     return validate_boot(context, remote);
 }
 

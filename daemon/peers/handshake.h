@@ -1,5 +1,5 @@
-// Who is at the other end. The only place that builds and reads the handshake's protobuf messages; the rules
-// of identity (H6, H7) are here as pure functions, so that they can be tested without a network.
+// The connection handshake: encodes and decodes its protobuf messages, and authenticates the remote side. The
+// identity rules (H6, H7) are pure functions so that they can be tested without a network.
 #pragma once
 
 #include <optional>
@@ -13,68 +13,80 @@ namespace raftd::daemon {
 inline constexpr uint32_t kHelloMagic = 0x52414654;
 inline constexpr uint32_t kProtocolVersion = 1;
 
-/// A refusal, as in HelloNo.
+/// The reason for rejecting a handshake, as sent in a HelloReject message.
 struct HandshakeError {
+    /// The kind of rejection. The values match pb::HelloReject::Code.
     enum class Code : uint8_t {
         other,
-        version,
-        other_cluster,
-        other_node,
-        other_incarnation,
-        stale_boot,
-        copied_boot,
-        busy,
+        version,            // no common protocol version
+        other_cluster,      // the cluster IDs differ
+        other_node,         // the connection reached a different member than intended
+        other_incarnation,  // the data directory was recreated or has a different genesis
+        stale_boot,         // the data directory was rolled back
+        copied_boot,        // the data directory is a copy
+        busy,               // a temporary condition; retry later
         tls_required,
     };
     Code code = Code::other;
     std::string message, hint;
-    uint64_t nonce = 0;  // of a member that refuses this directory: of its present start
-    /// It says that the directory must not run: another start of it was seen, or it isn't the member's.
+    uint64_t nonce = 0;  // if rejects_directory(), the boot nonce of the rejecting member
+    /// Returns true if the rejection means that the data directory must not be used, because it is stale, a
+    /// copy, or not the member's own.
     bool rejects_directory() const {
         return code == Code::other_incarnation || code == Code::stale_boot || code == Code::copied_boot;
     }
 };
 
-/// What both HelloOk and a member's Hello say of the sender.
+/// The identity of the remote side, decoded from a Hello or HelloAccept message.
 struct HelloInfo {
     uint32_t version_min = 0, version_max = 0;
     std::optional<ClusterId> cluster_id;
-    uint64_t genesis = 0;  // of a member: hash of what its cluster began with
-    NodeId id{};           // 0: a client
+    uint64_t genesis = 0;  // members only: hash of the cluster's initial state
+    NodeId id{};           // 0 for a client
     Incarnation incarnation;
-    uint32_t feature_level = 1;  // newest feature level that it supports
+    uint32_t feature_level = 1;  // the highest feature level that the sender supports
     snapshot::BootId boot;
-    std::vector<uint64_t> previous_boots;  // nonces of the starts before, newest first
-    NodeId expected_id{};                  // whom the dialer means to reach; 0: any
-    bool probe = false;                    // only asks who answers
-    bool bulk = false;                     // will ask for files
-    std::string address;                   // where a member that dialed is reached; empty: not told
+    std::vector<uint64_t> previous_boots;  // nonces of earlier boots, newest first
+    NodeId expected_id{};                  // the member that the sender wants to reach; 0 for any
+    bool probe = false;                    // the sender only wants to identify this member
+    bool bulk = false;                     // the connection is for file transfers
+    std::string address;                   // the sender's advertised peer address; may be empty
 };
-/// What a member's connection is for.
+/// The purpose of an outgoing peer connection: Raft messages, an identity probe, or file transfers.
 enum class DialPurpose : uint8_t { messages, probe, bulk };
 
+/// Decodes the payload of a Hello frame. Returns std::nullopt if the payload is malformed.
 std::optional<HelloInfo> decode_hello(ByteView payload);
+/// Decodes the payload of a HelloAccept frame. Returns std::nullopt if the payload is malformed.
 std::optional<HelloInfo> decode_hello_accept(ByteView payload);
+/// Decodes the payload of a HelloReject frame. Returns std::nullopt if the payload is malformed.
 std::optional<HandshakeError> decode_hello_reject(ByteView payload);
+/// Returns the Hello frame that opens a connection to member `expected`.
 Slice encode_hello(const Context& context, NodeId expected, DialPurpose purpose);
-/// `leader`: believed to lead, 0 when not known. Members are told of earlier starts besides.
+/// Returns the HelloAccept frame that completes a handshake. `leader` is the known leader, or 0. The boot
+/// nonces are included only if `to_member` is true.
 Slice encode_hello_accept(const Context& context, NodeId leader, bool to_member);
+/// Returns the HelloReject frame that reports `refusal` to the remote side.
 Slice encode_hello_reject(const Context& context, const HandshakeError& refusal);
-/// What a member sends unencrypted before it hangs up: with certificates to a peer without TLS, and the other
-/// way round.
+/// Returns the plaintext HelloReject frame that is sent before closing a connection on which only one side
+/// uses TLS. `has_certificate` is true if this member is the side that uses TLS.
 Slice encode_tls_mismatch(bool has_certificate);
 
-/// Whether a greeting is accepted. It needs the right protocol version and cluster, and must be meant for me.
-/// For a member, its cluster began with the same data, its identity is the known one and its start follows on
-/// the newest one seen: of the same directory, not older than that, and its directory remembers that very
-/// start. A directory that was rolled back and then started often enough has a higher number again, but not
-/// that nonce in its place. `shown`: the certificate of the greeter, which must be the greeter's own.
+/// Validates a handshake. Returns the reason for rejecting it, or std::nullopt if it is acceptable. The
+/// protocol version, cluster and intended recipient must match, and the certificate (`principal`) must belong
+/// to the sender.
+///
+/// A member must also have the same genesis and the expected incarnation, and its boot history must include
+/// the latest boot seen from it. Comparing nonces detects a rolled-back data directory even after enough
+/// restarts to raise its boot number again.
 std::optional<HandshakeError> validate_hello(const Context& context, const HelloInfo& remote,
                                              const std::optional<Principal>& principal);
-/// Whether the certificate is this member's, in this cluster; 0: a client's. Without one there is no refusal.
+/// Checks that the certificate (`principal`) belongs to this cluster and to member `claimed_id`, or to a
+/// client if `claimed_id` is 0. Returns the error, or std::nullopt on success or if there is no certificate.
 std::optional<HandshakeError> authenticate(const Context& context, NodeId claimed_id,
                                            const std::optional<Principal>& principal);
-/// True when this start of the peer is newer than all seen: it must be on disk before the answer.
+/// Returns true if `remote` is a member whose boot is newer than any recorded for it. Such a boot must be
+/// made durable before the handshake completes.
 bool is_new_boot(const Context& context, const HelloInfo& remote);
 
 }  // namespace raftd::daemon

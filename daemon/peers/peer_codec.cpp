@@ -24,7 +24,7 @@ bool decode_append(const io::Frame& frame, PeerMessage& result) {
                                         Index{fixed.commit},
                                         fixed.round};
     result.entry_bytes = frame.bytes.suffix(proto::fixed_size(frame.bytes.view()));
-    // Every entry is at least a header long: a count that lies can't make us reserve more than we were sent.
+    // Each entry has a header, so this check keeps a forged count from causing a huge allocation.
     if (fixed.entry_count > result.entry_bytes.size() / kEntryHeaderBytes) return false;
     result.entries.reserve(fixed.entry_count);
     EntryCursor cursor(result.entry_bytes.view());

@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "base/check.h"
+#include "base/format.h"
 #include "proto/frame.h"
 
 namespace raftd::daemon {
@@ -10,15 +11,16 @@ namespace {
 
 constexpr Duration kProbeTimeout = seconds(2);
 constexpr Duration kBackoffMin = milliseconds(50);
-// The member with the lower id dials after this long without a link.
+// The member with the lower ID also dials if there is no link after this delay.
 constexpr Duration kFallbackDialDelay = seconds(1);
 
 Peers::Failure failure_of(const io::Closed& closed) {
     const bool untrusted = closed.close_reason == io::CloseReason::peer_untrusted;
-    return {closed.text(), untrusted ? "compare the clocks; raftctl tls renew makes new certificates" : ""};
+    return {closed.text(),
+            untrusted ? "check the clocks, or renew the certificates with raftctl tls renew" : ""};
 }
 
-constexpr Duration kDialGracePeriod = milliseconds(500);  // a dial that isn't answered by then gives way
+constexpr Duration kDialGracePeriod = milliseconds(500);  // then an incoming connection takes priority
 constexpr size_t kUnknownPeersMax = 16;
 constexpr size_t kBulkAcceptedMax = 16;
 
@@ -48,8 +50,8 @@ void Peers::update_members() {
         if (id == context_.dir.identity.id) continue;
         bool was_known = find(id) != nullptr;
         Peer& peer = find_or_add(id);
-        // A peer that was let in as a stranger shakes hands again, now that its identity is known.
-        // So does one whose id another member has now.
+        // Repeat the handshake if the peer was accepted before its identity was known, or if its ID now
+        // belongs to a different incarnation.
         const bool was_replaced = peer.connected && peer.incarnation != member.incarnation;
         if (was_known && (peer.name.empty() || was_replaced) && peer.conn != io::kNoConn)
             outdated.push_back(peer.conn);
@@ -63,7 +65,7 @@ void Peers::update_members() {
     }
     for (io::ConnId conn : outdated) drop(conn);
     for (Peer& peer : peers_)
-        if (!peer.is_member) peer.name.clear();  // a stranger from here on
+        if (!peer.is_member) peer.name.clear();  // treated as an unknown peer from now on
     std::erase_if(peers_, [](const Peer& peer) { return !peer.is_member && peer.conn == io::kNoConn; });
 }
 
@@ -114,8 +116,8 @@ void Peers::on_opened(const io::Opened& opened) {
     Conn& conn = conns_.at(opened.conn);
     conn.principal = opened.principal;
     if (faults_.is_active() && faults_.is_partitioned(conn.peer, context_.now))
-        return;  // nothing comes through
-    // If another one answers there, this member tells it nothing.
+        return;  // the injected partition blocks the handshake
+    // Authenticate the remote side before sending the Hello, which contains the boot nonces.
     if (auto refusal = authenticate(context_, conn.peer, conn.principal))
         return conn.probe != 0 ? finish_probe(conn, std::nullopt, {refusal->message, refusal->hint})
                                : refuse(conn, *refusal);
@@ -150,7 +152,7 @@ void Peers::remove_conn(io::ConnId id) {
         source != nullptr && removed.bulk && !removed.accepted && !removed.ready)
         source->advertised_failed = removed.used_advertised;
     if (removed.bulk) return bulk_events_.push_back({id, removed.peer, removed.accepted, false});
-    // A change of members waits for each probe's outcome, also if it is dropped for what it was sent.
+    // A membership change waits for every probe, so report a result even after a protocol error.
     if (removed.probe != 0 && std::ranges::count(probe_results_, removed.probe, &ProbeResult::number) == 0)
         probe_results_.push_back({removed.probe, removed.peer, std::nullopt, {kInvalidHello, {}}});
     NodeId peer_id = removed.probe != 0 ? NodeId{} : removed.peer;
@@ -196,7 +198,7 @@ std::optional<Peers::Incoming> Peers::decode_incoming(const io::Frame& frame, No
     ++context_.counters.peer_messages_in;
     Peer& peer = *find(from);
     if (message->trailer) peer.trailer = message->trailer;
-    peer.rejects_us = false;  // a peer that refuses a greeting says nothing else
+    peer.rejects_us = false;  // a peer that sends Raft messages has accepted the handshake
     peer.last_refusal.clear();
     return Incoming{from, std::move(*message)};
 }
@@ -233,7 +235,7 @@ std::optional<Peers::Incoming> Peers::take_delayed() {
 void Peers::tick_faults(Instant now) {
     if (!faults_.is_active()) return;
     if (faults_.tick(now)) {
-        context_.log(LogLevel::info, "fault_over")("why", "its time is over");
+        context_.log(LogLevel::info, "fault_over")("why", "expired");
         on_faults_changed();
     }
     while (auto message = faults_.take_due(now)) {
@@ -259,7 +261,7 @@ std::vector<std::string> Peers::fault_lines() const {
     if (!faults_.is_active()) return {};
     return format_faults(faults_.active_faults(context_.now), [this](NodeId id) {
         const Peer* peer = find(id);
-        return peer != nullptr && !peer->name.empty() ? peer->name : "member " + std::to_string(raw(id));
+        return peer != nullptr && !peer->name.empty() ? peer->name : fmt::format("member {}", id);
     });
 }
 
@@ -336,7 +338,7 @@ void Peers::tick(Instant now) {
     for (io::ConnId id : expired) {
         Conn& conn = conns_.at(id);
         if (conn.probe != 0)
-            finish_probe(conn, std::nullopt, {"no answer", {}});
+            finish_probe(conn, std::nullopt, {"no response", {}});
         else
             drop(id);
     }
@@ -349,41 +351,41 @@ void Peers::close_all() {
     while (!conns_.empty()) drop(conns_.begin()->first);
 }
 
-// How a link begins: greetings, who is let in, and the starts of other members that are kept on disk (H6).
+// The handshake, and the durable record of other members' boots (H6).
 
 void Peers::on_hello(Conn& conn, const io::Frame& frame) {
     std::optional<HelloInfo> remote = decode_hello(frame.bytes.view());
     if (!conn.accepted || conn.peer != NodeId{} || !remote || remote->id == NodeId{}) return drop(conn.id);
     if (faults_.is_active() && faults_.is_partitioned(remote->id, context_.now))
-        return;  // as if it hadn't come
+        return;  // the injected partition drops the Hello
     if (auto refusal = validate_hello(context_, *remote, conn.principal))
         return refuse(conn, *refusal, remote->id);
     if (remote->probe) {
         Slice response = encode_hello_accept(context_, NodeId{}, true);
         context_.world.network.send(conn.id, {&response, 1});
-        return;  // hangs up by itself, or in time
+        return;  // the prober closes the connection, or the handshake times out
     }
     if (remote->bulk) return on_bulk_validated(conn, *remote);
     auto is_unknown = [](const Peer& peer) { return !peer.is_member; };
-    // Those that have left don't count. tick() forgets them too, but it doesn't run while all links are up.
+    // Do not count disconnected peers. tick() also removes them, but it does not run while all links are up.
     std::erase_if(peers_, [&](const Peer& peer) { return is_unknown(peer) && peer.conn == io::kNoConn; });
     auto unknown_count = static_cast<size_t>(std::count_if(peers_.begin(), peers_.end(), is_unknown));
     if (find(remote->id) == nullptr && unknown_count >= kUnknownPeersMax)
-        return refuse(conn,
-                      {HandshakeError::Code::busy, "too many members that this one doesn't know of", ""});
-    // A member that runs isn't started again: this is a copy of its directory, which would take its place.
-    // Where its machine has lost power, that link ends within seconds.
+        return refuse(conn, {HandshakeError::Code::busy, "too many connections from unknown members", ""});
+    // A new boot of a member that is still connected indicates a copy of its data directory, which must not
+    // displace the original. If the member's machine lost power instead, the old link fails within seconds.
     if (const Peer* existing = find(remote->id);
         existing != nullptr && existing->connected && is_new_boot(context_, *remote))
-        return refuse(
-            conn,
-            {HandshakeError::Code::busy,
-             existing->name + " runs and is linked: this is another process, started from "
-                              "a copy of its data directory",
-             "stop one of them; a copy for tests needs a cluster of its own: raftctl snapshot restore"},
-            remote->id);
+        return refuse(conn,
+                      {HandshakeError::Code::busy,
+                       fmt::format("{} is already running and connected: this process was started from a "
+                                   "copy of its data directory",
+                                   existing->name),
+                       "stop one of the two processes; to test with a copy, create a separate cluster with "
+                       "raftctl snapshot restore"},
+                      remote->id);
     Peer& peer = find_or_add(remote->id);
-    // Both dial at the same time: the one meant to dial goes on. Else the newer connection is the living one.
+    // If both sides dial at once, the member with the higher ID wins. Otherwise the newer connection wins.
     if (peer.conn != io::kNoConn && !peer.connected && dials_first(peer.id) && is_dial_promising(peer.conn))
         return drop(conn.id);
     if (peer.conn != io::kNoConn) {
@@ -404,36 +406,40 @@ void Peers::on_hello_accept(Conn& conn, const io::Frame& frame) {
     if (conn.accepted || conn.ready || !remote) return drop(conn.id);
     auto refusal = validate_hello(context_, *remote, conn.principal);
     if (!refusal && remote->id != conn.peer)
-        refusal = HandshakeError{HandshakeError::Code::other_node,
-                                 "answers at the address of member " + std::to_string(raw(conn.peer)) +
-                                     " as member " + std::to_string(raw(remote->id)),
-                                 "check the addresses in cluster.toml"};
+        refusal = HandshakeError{
+            HandshakeError::Code::other_node,
+            fmt::format("expected member {} at this address but reached member {}", conn.peer, remote->id),
+            "check the addresses in cluster.toml"};
     if (conn.probe != 0 && refusal)
         return finish_probe(conn, std::nullopt, {refusal->message, refusal->hint});
     if (conn.probe != 0) return finish_probe(conn, remote->incarnation, {});
     if (refusal) return refuse(conn, *refusal);
     if (conn.bulk) return on_bulk_validated(conn, *remote);
-    find(conn.peer)
-        ->advertised.clear();  // it answers at the address that is known here: what it said before is old
+    // The configured address works, so any address that the peer advertised earlier is obsolete.
+    find(conn.peer)->advertised.clear();
     on_validated(conn, *remote);
 }
 
-/// An address may now belong to a process that accepts connections and says nothing, or to none: what was
-/// dialed there doesn't block anything for long.
+/// Returns true if an outgoing connection is recent or is only waiting for the `boots` file. The address may
+/// now be unused or belong to an unresponsive process, so an old attempt must not block an incoming
+/// connection.
 bool Peers::is_dial_promising(io::ConnId dialed) const {
     const Conn& conn = conns_.at(dialed);
     return conn.boots_needed != 0 ||
            context_.now + kHandshakeTimeout < conn.handshake_deadline + kDialGracePeriod;
 }
 
-/// A member's start is noted when its link for messages comes up; before that there is no reason to ask for
-/// files.
+/// Completes the handshake of a bulk connection. The peer must already have a Raft link, whose handshake
+/// recorded its boot.
 void Peers::on_bulk_validated(Conn& conn, const HelloInfo& remote) {
     if (conn.accepted) {
         auto count = std::count_if(conns_.begin(), conns_.end(),
                                    [](const auto& item) { return item.second.bulk && item.second.accepted; });
         if (!is_connected(remote.id) || static_cast<size_t>(count) >= kBulkAcceptedMax)
-            return refuse(conn, {HandshakeError::Code::busy, "files only for a member that is linked", ""});
+            return refuse(conn, {HandshakeError::Code::busy,
+                                 "cannot accept a file transfer: the member is not connected, or too many "
+                                 "transfers are active",
+                                 ""});
         conn.peer = remote.id;
         conn.bulk = true;
         Slice response = encode_hello_accept(context_, NodeId{}, true);
@@ -446,8 +452,8 @@ void Peers::on_bulk_validated(Conn& conn, const HelloInfo& remote) {
 io::ConnId Peers::dial_bulk(NodeId id) {
     const Peer* peer = find(id);
     CHECK(peer != nullptr);
-    // My configuration may be too old to know where it is, so what it said itself counts more. Its own may be
-    // older still: it has moved, and not heard of that when it greeted. So they are tried in turn.
+    // Prefer the advertised address, because the local configuration may be outdated. The advertised address
+    // can also be outdated if the peer had not yet learned of its own move, so alternate after a failure.
     const bool use_advertised =
         peer->address.empty() || (!peer->advertised.empty() && !peer->advertised_failed);
     const std::string& address = use_advertised ? peer->advertised : peer->address;
@@ -474,18 +480,18 @@ void Peers::on_validated(Conn& conn, const HelloInfo& remote) {
     Peer& peer = *find(remote.id);
     peer.feature_level = remote.feature_level;
     peer.incarnation = remote.incarnation;
-    if (!peer.is_member) return finish_handshake(conn);  // its starts are noted once it belongs
-    // An addition may be rolled back, and its id be given to another one.
+    if (!peer.is_member) return finish_handshake(conn);  // boots are recorded only for members
+    // Defer recording the boot: an uncommitted addition may be rolled back and its ID reassigned.
     if (!committed_members_.contains(remote.id) && !context_.dir.boots.peers.contains(remote.id)) {
         peer.boot = remote.boot;
         return finish_handshake(conn);
     }
     if (!is_new_boot(context_, remote)) {
-        conn.boots_needed = boots_version_;  // the same start may still be on its way to disk
+        conn.boots_needed = boots_version_;  // the write that records this boot may still be in flight
         if (boots_on_disk_ >= conn.boots_needed)
             finish_handshake(conn);
         else if (!boots_in_flight_)
-            write_boots();  // the last try failed
+            write_boots();  // the previous write failed
         return;
     }
     context_.dir.boots.peers[remote.id] = remote.boot;
@@ -519,7 +525,7 @@ void Peers::on_boots_written(uint64_t version, int error) {
     boots_in_flight_ = false;
     if (error == 0) boots_on_disk_ = std::max(boots_on_disk_, version);
     if (boots_on_disk_ < boots_version_) {
-        if (error == 0) write_boots();  // else: the next greeting tries again; no peer is answered before
+        if (error == 0) write_boots();  // after an error, the next handshake retries the write
     }
     for (Peer& peer : peers_) {
         auto found = conns_.find(peer.conn);
@@ -545,7 +551,7 @@ void Peers::finish_handshake(Conn& conn) {
     context_.log(LogLevel::info, "peer_linked")("peer", peer.name)("id", raw(peer.id));
 }
 
-/// `greeter`: who it says it is, when it dialed.
+/// Rejects the handshake and closes the connection. `claimed_id` is the ID in the Hello, if the peer dialed.
 void Peers::refuse(Conn& conn, const HandshakeError& refusal, NodeId claimed_id) {
     Peer* peer = find(claimed_id != NodeId{} ? claimed_id : conn.peer);
     if (peer == nullptr || peer->last_refusal != refusal.message)
@@ -562,10 +568,11 @@ void Peers::refuse(Conn& conn, const HandshakeError& refusal, NodeId claimed_id)
     drop(conn.id);
 }
 
-/// An old copy of a directory could still win over members that haven't seen the newer start, so it ends at
-/// the first refusal by a member that it has met. A stranger that has a former address of a member can't show
-/// that. A directory that was made again, or from other data, ends when most members say so: a single one
-/// left over from before must not end a whole cluster that was restored once more.
+/// Returns true if this member must exit because its data directory was rejected. A stale copy could still
+/// form a majority with members that have not seen the newer boot, so one rejection by a known member is
+/// enough. The nonce proves that the rejection is not from another process at that member's old address. A
+/// recreated directory or a different genesis requires rejections from a majority, so that one leftover
+/// member cannot stop a cluster that was restored again.
 bool Peers::must_exit(const Peer& peer, const HandshakeError& refusal) const {
     const auto& seen_boots = context_.dir.boots.peers;
     auto it = seen_boots.find(peer.id);
@@ -578,7 +585,7 @@ bool Peers::must_exit(const Peer& peer, const HandshakeError& refusal) const {
 }
 
 void Peers::on_hello_reject(Conn& conn, const io::Frame& frame) {
-    // A refusal answers a greeting. Before there was one, it is a stranger's way to end this member.
+    // Ignore a rejection that precedes any Hello. Otherwise anyone could use it to stop this member.
     if (conn.accepted && conn.peer == NodeId{}) return drop(conn.id);
     std::optional<HandshakeError> refusal = decode_hello_reject(frame.bytes.view());
     if (conn.probe != 0)
@@ -588,7 +595,7 @@ void Peers::on_hello_reject(Conn& conn, const io::Frame& frame) {
     if (Peer* peer = find(conn.peer)) {
         peer->rejects_us = refusal->rejects_directory();
         if (peer->rejects_us && must_exit(*peer, *refusal))
-            fatal(ExitCode::directory_in_use, "the cluster refuses this member: " + refusal->message,
+            fatal(ExitCode::directory_in_use, "the cluster rejected this member: " + refusal->message,
                   refusal->hint);
         peer->backoff = kBackoffMax;
         if (peer->last_refusal != refusal->message)

@@ -1,7 +1,7 @@
-// Connections between members: one per pair, dialed by the member with the higher id, and by the other one
-// too when that doesn't come about (its configuration may be too old to know where I am). A member I don't
-// know of is let in: it may be my configuration that is old (H7). Knows the handshake, the newest start seen
-// of each peer (on disk before it is answered: H6), redialing, and the answers' trailers. Loop thread only.
+// Connections between members. Each pair of members shares one link, which the member with the higher ID
+// dials. The other member dials as a fallback, because the first member's configuration may be too old to
+// have its address. Unknown members are accepted, because the local configuration may be the outdated one
+// (H7). A peer's latest boot is made durable before its handshake completes (H6). Loop thread only.
 #pragma once
 
 #include <map>
@@ -16,118 +16,141 @@
 
 namespace raftd::daemon {
 
-/// A change of the link to a peer that the core must hear of.
+/// Reports that the link to a peer came up or went down. Must be passed to the Raft core.
 struct LinkChange {
     NodeId peer;
     bool up;
 };
 
+/// Manages the connections to other members: dialing, handshakes, reconnection and message transport.
 class Peers final : public Component {
 public:
     explicit Peers(Context& context);
 
-    void start();  // dials whom it must
+    /// Dials the peers that have a lower ID, and schedules fallback dials for the others.
+    void start();
+    /// Returns true if `conn` is a peer connection managed by this object.
     bool owns(io::ConnId conn) const { return conns_.contains(conn); }
-    /// Takes over a connection that was accepted on the peer listener, or that this class dialed.
+    /// Starts the handshake on a connection that the peer listener accepted or that this object dialed.
     void on_opened(const io::Opened& opened);
+    /// Removes a closed connection, and schedules a reconnect if it was the link to a member.
     void on_closed(const io::Closed& closed);
-    /// A frame of one of its connections; a message for the core comes out once the handshake is done.
+    /// A Raft message and the peer that sent it.
     struct Incoming {
         NodeId from;
         PeerMessage message;
     };
+    /// Handles a frame from a peer connection. Returns the decoded Raft message, or std::nullopt if the frame
+    /// was part of the handshake, was malformed, or was intercepted by an injected fault.
     std::optional<Incoming> on_frame(const io::Frame& frame);
-    /// A message that a fault has held back and whose time has come.
+    /// Returns the next incoming message whose injected delay has elapsed, or std::nullopt if there is none.
     std::optional<Incoming> take_delayed();
+    /// Finishes the handshakes that were waiting for `version` of the `boots` file to be written. Closes
+    /// their connections instead if `error` is nonzero.
     void on_boots_written(uint64_t version, int error);
 
-    /// Another configuration is in force: dials new members, and drops removed ones once they leave.
+    /// Adopts the active configuration from the Context. Dials new members, and forgets removed members once
+    /// they disconnect.
     void update_members();
-    /// Those of the newest configuration that is committed.
+    /// Sets the members of the latest committed configuration, and records any boots that awaited the commit.
     void set_committed_members(const MemberInfos& members);
-    /// Shakes hands with the process that answers at `address`, to learn whether it is member `id`, and hangs
-    /// up. Returns the probe's number, never reused: an id may be probed at two addresses at a time.
+    /// Starts a handshake with `address` to check that member `id` is running there, and disconnects
+    /// afterward. Returns a unique probe number that identifies the result in take_probe_result(). The same
+    /// ID may be probed at several addresses concurrently.
     uint64_t probe(NodeId id, const std::string& address);
+    /// The reason why a connection attempt failed, and an optional hint for the operator.
     struct Failure {
         std::string message, hint;
     };
+    /// The outcome of probe().
     struct ProbeResult {
         uint64_t number;
         NodeId id;
-        std::optional<Incarnation> incarnation;  // nothing: `failure` says why
+        std::optional<Incarnation> incarnation;  // unset if the probe failed; see `failure`
         Failure failure;
     };
+    /// Removes and returns the result of the next finished probe, or std::nullopt if there is none.
     std::optional<ProbeResult> take_probe_result();
 
-    /// A connection for files of snapshots, beside the one for messages, so that neither waits for the other.
+    /// Reports that a bulk connection opened or closed. Bulk connections carry file transfers, so that large
+    /// files do not delay Raft messages.
     struct BulkEvent {
         io::ConnId conn;
         NodeId peer;
-        bool accepted;
-        bool up;  // false: it ended, or never came up
+        bool accepted;  // true if the peer dialed
+        bool up;        // false if the connection closed or could not be established
     };
-    /// Dials one; its Bulk follows. Requires: the peer's address is known.
+    /// Starts opening a bulk connection to `peer` and returns its ID. take_bulk_event() reports the outcome.
+    /// The peer's address must be known.
     io::ConnId dial_bulk(NodeId peer);
+    /// Removes and returns the next event of a bulk connection, or std::nullopt if there is none.
     std::optional<BulkEvent> take_bulk_event();
-    /// Whose files travel on this connection; nothing when it is none of these, or isn't up.
+    /// Returns the peer at the other end of `conn`, or std::nullopt if `conn` is not an established bulk
+    /// connection.
     std::optional<NodeId> bulk_peer(io::ConnId conn) const;
     void close_bulk(io::ConnId conn) { drop(conn); }
 
-    /// Sends to a peer; dropped when there is no link (Raft sends again).
+    /// Sends the frame that consists of `head` and `entries` to a peer. Drops the frame if the peer is not
+    /// connected, because Raft retransmits.
     void send(NodeId to, const Slice& head, std::span<const Slice> entries = {});
     bool is_connected(NodeId peer) const;
-    /// All that are linked, members or let in, and whose address is known.
+    /// Returns the connected peers whose address is known, including peers outside the active configuration.
     std::vector<NodeId> reachable_peers() const;
+    /// Returns the last trailer (health and clock report) received from `peer`, or std::nullopt if there is
+    /// none.
     const std::optional<proto::Trailer>& trailer(NodeId peer) const;
-    /// The newest feature level that the peer supports; nothing while it isn't linked.
+    /// Returns the highest feature level that `peer` supports, or std::nullopt if the peer is not connected.
     std::optional<uint32_t> feature_level(NodeId peer) const;
+    /// Removes and returns the oldest unreported link change, or std::nullopt if there is none.
     std::optional<LinkChange> take_link_change();
 
     Instant deadline() const override;
+    /// Runs the timers that are due: fault expiry, handshake timeouts and reconnects.
     void tick(Instant now);
     void close_all();
 
-    /// Of the links, on purpose; only `raftctl fault` sets any.
+    /// Returns the fault injector for the peer links, which `raftctl fault` controls.
     FaultInjector& faults() { return faults_; }
-    /// After a change of faults: peers that couldn't be greeted are dialed again.
+    /// Restarts pending handshakes and resets the reconnect backoff. Call this after changing the faults.
     void on_faults_changed();
-    /// `fault disconnect to n2`, one per kind and direction.
+    /// Returns one line per active fault kind and direction, such as `fault disconnect to n2`.
     std::vector<std::string> fault_lines() const;
     void add_alarms(std::vector<std::string>& alarms) const override;
-    /// Why there is no link to a peer, when the last attempt said so, and what helps, when it was refused.
+    /// Returns why the last connection to `peer` failed. The result is empty if the peer is connected or the
+    /// reason is unknown.
     Failure link_failure(NodeId peer) const;
 
 private:
     static constexpr Duration kHandshakeTimeout = seconds(5), kBackoffMax = seconds(1);
-    static constexpr const char* kInvalidHello = "answers with something that isn't a greeting";
+    static constexpr const char* kInvalidHello = "sent an invalid handshake response";
     struct Conn {
         io::ConnId id;
-        NodeId peer{};  // 0: not known yet
+        NodeId peer{};  // 0 until the peer is identified
         bool accepted, ready = false;
         Instant handshake_deadline;
-        uint64_t boots_needed = 0;  // version of the boots file that must be on disk first
-        uint64_t probe = 0;         // its number; 0: none
+        uint64_t boots_needed = 0;  // the version of the `boots` file that must be durable first
+        uint64_t probe = 0;         // the probe number, or 0 if this is not a probe
         bool bulk = false;
-        bool used_advertised = false;          // dialed where the peer said that it is
-        std::optional<Principal> principal{};  // whose certificate the other end showed
+        bool used_advertised = false;          // dialed at the peer's advertised address
+        std::optional<Principal> principal{};  // the identity in the remote certificate
     };
     struct Peer {
         NodeId id;
         std::string name, address;
-        std::string advertised{};                // where it said that it is reached, when it dialed
-        bool advertised_failed = false;          // nobody answered there the last time
-        bool is_member = true;                   // of the configuration in force; else only let in
-        io::ConnId conn = io::kNoConn;           // being dialed, shaking hands, or linked
-        uint32_t feature_level = 1;              // as it greeted
-        Incarnation incarnation{};               // as well
-        std::optional<snapshot::BootId> boot{};  // as well; to be noted once its addition is committed
+        std::string advertised{};                // the address in the peer's Hello
+        bool advertised_failed = false;          // the last bulk dial to that address failed
+        bool is_member = true;                   // is in the active configuration
+        io::ConnId conn = io::kNoConn;           // connecting, in the handshake, or established
+        uint32_t feature_level = 1;              // from the handshake
+        Incarnation incarnation{};               // from the handshake
+        std::optional<snapshot::BootId> boot{};  // to be recorded once the peer's addition commits
         bool connected = false;
         Instant dial_at = kNever;
         Duration backoff{};
         std::optional<proto::Trailer> trailer{};
-        bool rejects_us = false;     // refused this member's directory, and has said nothing else since
-        std::string last_refusal{};  // by either of the two, as long; logged once
-        Failure last_failure{};      // of an attempt to link
+        bool rejects_us = false;     // rejected our data directory and has sent no message since
+        std::string last_refusal{};  // the last rejection by either side, to avoid repeated logging
+        Failure last_failure{};      // why the last connection attempt failed
     };
 
     Peer* find(NodeId id);
@@ -156,8 +179,8 @@ private:
 
     Context& context_;
     Random random_;
-    std::vector<Peer> peers_;           // by id
-    std::map<io::ConnId, Conn> conns_;  // ordered: it is walked
+    std::vector<Peer> peers_;           // sorted by ID
+    std::map<io::ConnId, Conn> conns_;  // ordered for deterministic iteration
     std::vector<LinkChange> link_changes_;
     std::vector<BulkEvent> bulk_events_;
     std::vector<ProbeResult> probe_results_;

@@ -8,7 +8,7 @@
 namespace raftd::daemon {
 namespace {
 
-/// This many archives may end early without a wait; each further one makes the next wait this much longer.
+/// The number of early boundaries allowed without a delay, and the delay added by each further boundary.
 constexpr uint64_t kEarlyArchivesFree = 32, kEarlyArchiveDelayMs = 100;
 
 }  // namespace
@@ -23,8 +23,8 @@ bool ArchiveBounds::add(const EntryHeader& header, ByteView body, const LogPoint
     if (header.kind == EntryKind::batch) open_.record_bytes += encoded_bytes(header);
     const bool requested = is_boundary_request(header, body);
     if (!requested && header.kind != EntryKind::noop) ++open_.changes;
-    // A cut after no changes would make an archive that says nothing new. A cursor or a checkpoint is a
-    // change: a saved snapshot should have all that was committed.
+    // Ignore a boundary request if nothing has changed. Cursors and checkpoints count as changes, because a
+    // backup should include everything that was committed.
     const bool ends_early = requested && open_.changes != 0;
     if (open_.bytes < limits_.bytes && open_.entries < limits_.entries && !ends_early) return false;
     marks_.push_back(
@@ -35,8 +35,8 @@ bool ArchiveBounds::add(const EntryHeader& header, ByteView body, const LogPoint
     return true;
 }
 
-/// From the marks alone, so that it survives every change of leader. Where they were thinned out, two small
-/// archives count as one.
+/// Recomputes the rate limit from the marks alone, so that it survives leader changes. Small archives whose
+/// marks were merged by downsample() count as one.
 void ArchiveBounds::update_next_boundary() {
     uint64_t early = 0, last_ms = 0;
     for (size_t i = 1; i < marks_.size(); ++i) {
@@ -51,7 +51,7 @@ void ArchiveBounds::update_next_boundary() {
         early < kEarlyArchivesFree ? 0 : last_ms + (early - kEarlyArchivesFree + 1) * kEarlyArchiveDelayMs;
 }
 
-/// Every second mark goes, never the first nor the open one: what a trim frees is then known less exactly.
+/// Drops every other mark except the first and the last. This makes trimming less precise.
 void ArchiveBounds::downsample() {
     std::deque<ArchiveMark> kept;
     for (size_t i = 0; i < marks_.size(); ++i)

@@ -1,5 +1,5 @@
-// Where archives end (H13). The replicated state works it out from the log alone, so every member makes the
-// same archives, whatever it installed, restarted or has as settings. Pure. Loop thread only.
+// Archive boundaries (H13). They are derived from the log alone, so all members create identical archives
+// regardless of their settings, restarts and installed snapshots. Performs no I/O. Loop thread only.
 #pragma once
 
 #include <deque>
@@ -12,32 +12,34 @@
 
 namespace raftd::daemon {
 
-/// Where an archive begins; the last one is open.
+/// The position in the log at which an archive starts.
 struct ArchiveMark {
     Index first{};
-    Lsn lsn_first{};                   // of its first record, or the next one to be given
-    uint64_t timestamp_ms = 0;         // of the entry before it
-    uint64_t bytes_before = 0;         // encoded bytes of all entries before it, from the genesis on
-    uint64_t record_bytes_before = 0;  // the same of batches alone
+    Lsn lsn_first{};                   // the LSN of the first record at or after `first`
+    uint64_t timestamp_ms = 0;         // the timestamp of the entry before `first`
+    uint64_t bytes_before = 0;         // the encoded size of all earlier entries since the genesis
+    uint64_t record_bytes_before = 0;  // the part of bytes_before that belongs to record batches
     bool operator==(const ArchiveMark&) const = default;
 };
 
-/// What is in the open archive so far.
+/// Totals for the open archive, which consists of the entries after the last archive boundary.
 struct OpenArchive {
-    uint64_t bytes = 0;  // encoded
+    uint64_t bytes = 0;  // the encoded size of all entries
     uint64_t entries = 0;
-    uint64_t changes = 0;       // entries that say something: all but no-ops and cuts
-    uint64_t record_bytes = 0;  // encoded, of batches
+    uint64_t changes = 0;       // entries other than no-ops and boundary requests
+    uint64_t record_bytes = 0;  // the encoded size of the record batches
     bool operator==(const OpenArchive&) const = default;
 };
 
+/// The thresholds at which an archive ends.
 struct ArchiveLimits {
-    uint64_t bytes = 64u << 20;  // encoded; an archive ends with the entry that reaches it
-    // Or that is this many: without a saved state, a start applies them all again. Records of 256 bytes reach
-    // the other limit first, so that archives and saves are rare while many are written.
+    /// An archive ends with the entry that brings its encoded size to this limit.
+    uint64_t bytes = 64u << 20;
+    /// An archive also ends after this many entries, which bounds the replay at startup. Records of 256 bytes
+    /// reach the size limit first, so this limit does not cause extra snapshots under heavy load.
     uint64_t entries = 262'144;
-    uint64_t marks_max =
-        16'384;  // kept in memory; of more, every second one of all but the open is forgotten
+    /// The maximum number of marks in memory. Above this limit, every other mark is dropped.
+    uint64_t marks_max = 16'384;
     /// The leader ends an archive early when its entries use this many bytes of any member's log files. Block
     /// usage differs between members, so this limit is not part of the replicated state.
     uint64_t log_bytes = 96u << 20;
@@ -50,38 +52,45 @@ struct ArchiveLimits {
     bool operator==(const ArchiveLimits&) const = default;
 };
 
+/// Decides deterministically where archives end, and remembers the boundaries. Part of the replicated state.
 class ArchiveBounds {
 public:
     ArchiveBounds(const ArchiveLimits& limits, const LogPoint& base);
 
-    /// Counts the next entry; `after`: the log's point after it. True when it ends the open archive.
+    /// Adds the next entry to the open archive. `after` is the log point after the entry. Returns true if the
+    /// entry ends the archive.
     bool add(const EntryHeader& header, ByteView body, const LogPoint& after);
 
-    /// Marks of archives that end below are forgotten. Requires: nothing asks for less later on.
+    /// Discards the marks of archives that end before index `first`. Later calls must not need those marks.
     void drop_below(Index first);
 
-    /// Oldest first, never empty. After marks_max of them a mark may stand for several archives.
+    /// Returns the start of each archive, oldest first. The last mark belongs to the open archive, so the
+    /// result is never empty. Once marks_max has been exceeded, a mark may cover several archives.
     const std::deque<ArchiveMark>& marks() const { return marks_; }
     const OpenArchive& open() const { return open_; }
+    /// Returns the index of the first entry of the open archive.
     Index open_first() const { return marks_.back().first; }
-    /// The log time from which a `cut` may be proposed; the leader keeps to it. Archives that ended early
-    /// stay as long as their records, so the more there are, the longer the next one has to wait: a client
-    /// that asks all day gets 1,300 of them, one that asks all year 30,000. Once an hour is never too often.
-    /// Archives that can fill the log (ArchiveLimits::can_fill_log) do not count as early.
+    /// Returns the earliest log time at which the leader may propose another early archive boundary. Small
+    /// archives remain until their records are trimmed, so the delay grows with their number. Continuous
+    /// requests create about 1,300 archives in a day and 30,000 in a year, and one request per hour is always
+    /// allowed. Archives that can fill the log (ArchiveLimits::can_fill_log) do not count as early.
     uint64_t next_boundary_ms() const { return next_boundary_ms_; }
-    /// Records in the open archive; `applied`: as add() was given last.
+    /// Returns the number of records in the open archive. `applied` is the point last passed to add().
     uint64_t open_records(const LogPoint& applied) const {
         return applied.lsn_next - marks_.back().lsn_first;
     }
-    /// Encoded bytes from the genesis up to the last entry counted.
+    /// Returns the encoded size of all entries since the genesis.
     uint64_t bytes_total() const { return marks_.back().bytes_before + open_.bytes; }
-    /// The same of batches alone: what bounds in bytes count, so that a checkpoint pushes no record out.
+    /// Returns the encoded size of all record batches since the genesis. Retention limits use this size, so
+    /// that uploading a checkpoint does not cause records to be trimmed.
     uint64_t record_bytes_total() const { return marks_.back().record_bytes_before + open_.record_bytes; }
-    uint64_t memory_bytes() const;  // of memory, estimated
+    uint64_t memory_bytes() const;  // estimated
+    /// Returns an upper bound on memory_bytes() under `limits`.
     static uint64_t memory_bytes_max(const ArchiveLimits& limits);
 
+    /// Adds the marks to `content` as keys and values for the state store.
     void encode_into(snapshot::StoreBatch& content) const;
-    /// From a store's content; nothing when that can't be right.
+    /// Restores the boundaries from values in the state store. Returns std::nullopt if they are inconsistent.
     static std::optional<ArchiveBounds> load(const ArchiveLimits& limits,
                                              const std::map<Index, snapshot::ArchiveMarkRecord>& marks,
                                              const OpenArchive& open, const LogPoint& applied);

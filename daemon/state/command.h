@@ -1,5 +1,5 @@
-// Entries of kind `command`: a control request as it was asked, with what the leader decided about it
-// (pb::Command in lib/proto/control.proto). Every member applies them, so each must read them alike. Pure.
+// Helpers for log entries of kind `command`, which hold a control request and the leader's decisions about it
+// (pb::Command in lib/proto/control.proto). All members must interpret a command identically.
 #pragma once
 
 #include "base/entry.h"
@@ -12,20 +12,22 @@ class Request;
 namespace raftd::daemon {
 
 inline constexpr size_t kProducerNameBytesMax = 128;
-inline constexpr size_t kEvictionsPerCommandMax = 64;  // producers, for one that is opened
+inline constexpr size_t kEvictionsPerCommandMax = 64;  // per command that opens a producer
 
 /// Returns the command for `request`, without the fields that only the leader evaluates.
 pb::Command command_of(const pb::Request& request);
-/// A body that can't be read gives an empty command, which isn't known.
+/// Decodes the body of a command entry. Returns an empty, unsupported command if the body is malformed.
 pb::Command decode_command(ByteView body);
-/// Whether this version applies it. One that doesn't must stop: its state would differ from the others'.
+/// Returns true if this version can apply `command`. A member must stop at an unsupported command, because
+/// its state would otherwise diverge.
 bool is_supported(const pb::Command& command);
-/// Whether a command that opens or closes a producer keeps the leader's bounds. Else it changes nothing.
+/// Returns true if the producer name and the eviction list in `command` are within their size limits. A
+/// command that exceeds the limits does not open or close a producer.
 bool is_within_bounds(const pb::Command& command);
-/// Whether the entry asks for the archive to end with it.
+/// Returns true if the entry is a take_snapshot command, which requests that the open archive end with it.
 bool is_boundary_request(const EntryHeader& header, ByteView body);
-/// Returns true if the entry is a cut that a client or the age limit requested. A cut that only limits the
-/// size of the write-ahead log is treated like the regular end of an archive.
+/// Returns true if the entry is an archive boundary that a client or the retention age limit requested.
+/// Returns false for a boundary that only limits the size of the write-ahead log.
 bool is_awaited_boundary(const EntryHeader& header, ByteView body);
 
 }  // namespace raftd::daemon

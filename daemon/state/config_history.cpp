@@ -5,7 +5,7 @@
 namespace raftd::daemon {
 namespace {
 
-constexpr size_t kOlderConfigsMax = 64;  // some KiB each
+constexpr size_t kOlderConfigsMax = 64;  // a few KiB each
 
 }  // namespace
 

@@ -1,6 +1,6 @@
-// Who belongs to the cluster, with names, addresses and incarnations: what a membership entry carries beside
-// the core's part. Follows the log as the core does: a configuration is in force as soon as it is appended,
-// and goes with a truncation (thesis 4.1). Pure. Loop thread only.
+// Cluster configurations, including the names, addresses and incarnations that the Raft core does not track.
+// As in the core, a configuration takes effect when it is appended and is undone if its entry is truncated
+// (thesis 4.1). Performs no I/O. Loop thread only.
 #pragma once
 
 #include <deque>
@@ -18,36 +18,41 @@ using snapshot::decode_cluster_config;
 using snapshot::encode_cluster_config;
 using snapshot::genesis_config;
 
-/// The configurations of the log: the newest is in force.
+/// The sequence of cluster configurations in the log. The latest configuration is the active one.
 class ConfigHistory {
 public:
-    /// `configs`: the base's first, then each of the log, in order.
+    /// Creates a history from the configuration at the log's base followed by those in the log, in order.
     explicit ConfigHistory(std::vector<ClusterConfig> configs);
 
+    /// Appends `config` and makes it active. Its index must exceed that of the active configuration.
     void push(ClusterConfig config);
-    /// Adds one that had been damaged in the log. Does nothing when it is here, or no longer matters.
+    /// Inserts a configuration whose log entry was corrupt. Does nothing if the configuration is already
+    /// present or is older than committed().
     void insert(ClusterConfig config);
+    /// Removes the uncommitted configurations after `index`, following a truncation of the log.
     void truncate_after(Index index);
-    /// The log was replaced by a snapshot, which has this one.
+    /// Replaces the whole history with the configuration of an installed snapshot.
     void reset(ClusterConfig config);
-    /// What lies below the newest configuration at or below `upto` can't come back.
+    /// Marks the configurations up to index `upto` as committed, so that truncation cannot remove them.
     void commit_to(Index upto);
+    /// Returns the latest configuration, whether or not it is committed.
     const ClusterConfig& active() const { return configs_.back(); }
-    /// The one that was in force at `index`, if it is remembered: the newest ones are. Nothing else.
+    /// Returns the configuration that was active at `index`, or nullptr if it is too old to be retained.
     const ClusterConfig* at(Index index) const;
-    /// The newest configuration that is committed.
+    /// Returns the latest committed configuration.
     const ClusterConfig& committed() const { return configs_.front(); }
-    /// Rises whenever another one comes into force.
+    /// Returns a counter that increases whenever a configuration is added or undone.
     uint64_t version() const { return version_; }
 
-    /// Infos of members that a proposed change would bring in.
+    /// Sets the names and addresses of the members in a proposed change, for use by infos_for().
     void set_proposed(MemberInfos infos) { proposed_ = std::move(infos); }
-    /// Infos for the members of a configuration to be appended: as proposed, else as in force.
+    /// Returns the name and addresses of each member of `membership`, taken from set_proposed() or else from
+    /// the active configuration.
     MemberInfos infos_for(const Configuration& membership) const;
 
 private:
     std::deque<ClusterConfig> configs_;
-    std::deque<ClusterConfig> older_;  // committed ones before those
+    std::deque<ClusterConfig> older_;  // superseded configurations, kept for at()
     MemberInfos proposed_;
     uint64_t version_ = 1;
 };

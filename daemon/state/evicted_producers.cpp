@@ -7,7 +7,7 @@ namespace {
 
 using namespace snapshot;
 
-// Estimated: the nodes of both maps.
+// Estimated size of the nodes in both maps.
 constexpr uint64_t kEvictedProducerBytes = 128 + 32;
 
 uint64_t hash_name(std::string_view name) { return checksum(as_bytes(name)); }
@@ -73,7 +73,7 @@ bool EvictedProducers::load(const StateHeader& header, const std::map<uint64_t, 
     for (const auto& [number, name] : names_)
         if (number == 0 || number > last_number_ || !by_hash_.emplace(name.name_hash, number).second)
             return false;
-    constexpr uint64_t kNumberMax = uint64_t{1} << 62;  // no log is as long: the next numbers must be free
+    constexpr uint64_t kNumberMax = uint64_t{1} << 62;  // unreachable in practice; rules out overflow
     return names_.size() <= names_max_ && last_number_ < kNumberMax;
 }
 

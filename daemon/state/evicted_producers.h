@@ -1,8 +1,5 @@
-// Names of producers that were forgotten to make room for others, so that a producer which comes back under
-// its name goes on where it was. Of each it keeps a hash, its last number with what became of that, and how
-// many records it has appended; of the newest names_max of them. Once one is dropped, a name that isn't here
-// may not be new: is_incomplete(). A part of the replicated state. Loop thread only. Read next:
-// daemon/state/state.h.
+// The history of evicted producers, which is part of the replicated state (daemon/state/state.h). Loop thread
+// only.
 #pragma once
 
 #include <map>
@@ -16,38 +13,46 @@ namespace raftd::daemon {
 
 using EvictedProducer = snapshot::EvictedProducerRecord;
 
+/// Remembers named producers that were evicted or closed, so that a producer can resume when its name is
+/// opened again. Keeps the name's hash, the last sequence number and its result, and the record count, for
+/// the `names_max` most recently removed producers.
 class EvictedProducers {
 public:
     explicit EvictedProducers(uint64_t names_max) : names_max_(names_max) {}
 
-    /// One that appended nothing leaves no trace: it may as well be new.
+    /// Remembers a removed producer. `newest` is the result of its last batch and may be null. Does nothing
+    /// if `records` is 0, because such a producer is equivalent to a new producer.
     void add(std::string_view name, uint64_t last_sequence, uint64_t records,
              const snapshot::BatchResultRecord* newest);
     void remove(std::string_view name);
-    /// Drops the oldest names above the bound. Call after each entry that adds some: it may also bring one
-    /// back.
+    /// Drops the oldest names that exceed the limit. Call this only after an entry is completely applied,
+    /// because the entry may also reopen one of the names.
     void enforce_limit();
-    /// Nothing: it never appended anything, unless is_incomplete().
+    /// Returns the history of producer `name`, or nullptr if there is none. Unless is_incomplete() is true,
+    /// nullptr means that no removed producer with this name appended any records.
     const EvictedProducer* find(std::string_view name) const;
+    /// Returns true if any name was ever dropped, so that an unknown name is not necessarily new.
     bool is_incomplete() const { return incomplete_; }
     size_t size() const { return names_.size(); }
-    uint64_t memory_bytes() const;  // of memory, estimated
+    uint64_t memory_bytes() const;  // estimated
+    /// Returns an upper bound on memory_bytes() for `names_max` names.
     static uint64_t memory_bytes_max(uint64_t names_max);
 
-    // Its part of the store.
+    /// Writes the limit and the counters to the state store's header.
     void encode_into(snapshot::StateHeader& header) const;
+    /// Adds one key and value per remembered producer to `content`.
     void encode_into(snapshot::StoreBatch& content) const;
-    /// Loads what a store has; false: that can't be right.
+    /// Restores the contents from the state store. Returns false if the values are inconsistent.
     bool load(const snapshot::StateHeader& header, const std::map<uint64_t, EvictedProducer>& names);
 
 private:
     void drop(uint64_t number);
 
     uint64_t names_max_;
-    uint64_t last_number_ = 0;  // numbers, ever: they say which name is the oldest
+    uint64_t last_number_ = 0;  // the last number assigned; numbers order the names by age
     bool incomplete_ = false;
     std::map<uint64_t, EvictedProducer> names_;       // by number
-    std::unordered_map<uint64_t, uint64_t> by_hash_;  // number
+    std::unordered_map<uint64_t, uint64_t> by_hash_;  // maps a name's hash to its number
 };
 
 }  // namespace raftd::daemon

@@ -39,7 +39,7 @@ ProducerTable::ProducerView* ProducerTable::find(uint64_t id) {
     return found->second.exists ? &found->second : nullptr;
 }
 
-/// As apply() does: a batch that makes no sense changes nothing.
+/// Mirrors State::apply(): a batch with an invalid producer, epoch or sequence number has no effect.
 void ProducerTable::project(Index index, TailEntry& entry) {
     ProducerView* view = find(entry.producer);
     if (view == nullptr || view->epoch != entry.epoch || view->last_sequence + 1 != entry.sequence) {
@@ -86,7 +86,7 @@ void ProducerTable::remove(uint64_t id, Index removed_at) {
     --count_;
 }
 
-/// Which producer has this name at the log's end.
+/// Sets `id` to the producer that has `name` at the end of the log. Returns false if there is none.
 bool ProducerTable::resolve_name(const std::string& name, uint64_t& id) const {
     auto changed = names_.find(name);
     if (changed != names_.end()) {
@@ -105,7 +105,7 @@ void ProducerTable::on_applied(Index upto_index) {
         tail_.pop_front();
         ++applied_;
     }
-    // The state knows by itself that they are gone.
+    // Drop the views of producers whose removal has been applied to the state.
     while (!removed_.empty()) {
         auto view = views_.find(removed_.front());
         if (view != views_.end() && view->second.touched_index > applied_) break;

@@ -1,7 +1,6 @@
-// Deduplication of appends: the last batches of each producer, committed or not. That is the applied state,
-// and on top of it every later entry of this leader's log (H8). Only a leader keeps it; it admits nothing
-// before the table is complete. Pure. No allocation for a batch of a producer seen before in this term. Loop
-// thread only. Read next: daemon/clients/append_service.cpp.
+// Deduplication for idempotent producers (H8). Only the leader maintains the table, and it admits no producer
+// batches until the table is complete. A batch from a producer already seen in this term needs no allocation.
+// Performs no I/O. Loop thread only. See also daemon/clients/append_service.cpp.
 #pragma once
 
 #include <map>
@@ -18,57 +17,61 @@ class OpenProducer;
 
 namespace raftd::daemon {
 
-/// What a leader is to do with a batch of a producer.
+/// The result of checking a producer's batch against its earlier batches.
 struct DedupResult {
     enum class Kind : uint8_t {
-        next,             // exactly last + 1: append it
-        duplicate,        // committed before: `answer`, or nothing when it is forgotten
-        pending,          // is at `index` of the log and not committed yet: wait for it
-        fenced,           // a newer epoch was opened; `value`: that epoch
-        expired,          // no producer has this id
-        out_of_order,     // `value`: the newest sequence
-        sequence_reused,  // the sequence stands for other bytes
+        next,             // has the next sequence number and should be appended
+        duplicate,        // already committed; `result` is null if it is no longer retained
+        pending,          // already in the log at `index`, but not yet applied
+        fenced,           // the epoch is not the current epoch, which is in `value`
+        expired,          // no producer has this ID
+        out_of_order,     // invalid sequence number; `value` is the last one accepted
+        sequence_reused,  // the sequence number was used for different contents
     };
     Kind kind;
-    Index index{};  // pending: where it stands; a refusal: the newest entry it rests on
+    Index index{};  // the pending entry, or the latest entry on which a rejection depends
     const BatchResult* result = nullptr;
     uint64_t value = 0;
 };
 
+/// The leader's view of all producers at the end of its log: the applied state, overlaid with the entries
+/// that are not yet applied (the tail). Detects retried batches.
 class ProducerTable {
 public:
     explicit ProducerTable(const State& state) : state_(state) { reset(); }
 
-    /// Begins again from the applied state: at the start of a term.
+    /// Discards the tail and restarts from the applied state. Call this at the start of a term.
     void reset();
-    /// The next entry of the log, in order from state.applied() + 1 on; `body` only of a command.
+    /// Adds the entry at last_index() + 1 to the tail. `body` is needed only for command entries.
     void push(const EntryHeader& header, ByteView body);
-    /// The state has applied up to `upto`: those entries are looked up in it from now on.
+    /// Drops the entries up to `upto` from the tail, after they have been applied to the state.
     void on_applied(Index upto);
-    /// The last entry it knows of. The table is complete when this is the log's last.
+    /// Returns the index of the last entry in the table. The table is complete when this is the end of the
+    /// log.
     Index last_index() const { return applied_ + tail_.size(); }
 
+    /// Classifies a producer's batch as new, a retry or invalid. Does not modify the table.
     DedupResult look_up(uint64_t producer, uint32_t epoch, uint64_t sequence, uint64_t body_checksum) const;
-    size_t producer_count() const { return count_; }  // registered, the tail included
-    /// This would register one more.
+    size_t producer_count() const { return count_; }  // including the effects of the tail
+    /// Returns true if `params` would register a new producer instead of reopening an existing producer.
     bool would_register(const pb::OpenProducer& params) const;
-    /// The last number of a forgotten producer with this name; 0: none is known.
+    /// Returns the last sequence number of the removed producer `name`, or 0 if it is unknown.
     uint64_t evicted_last_sequence(const std::string& name) const;
-    /// An entry that isn't applied yet concerns this producer: it must not be forgotten.
+    /// Returns true if an unapplied entry refers to `producer`. Such a producer must not be evicted.
     bool has_unapplied_entry(uint64_t producer) const;
 
 private:
-    /// A producer that some entry of this term's tail touched, as of the log's end.
+    /// The state, at the end of the log, of a producer that an entry in this term's tail referred to.
     struct ProducerView {
         uint64_t last_sequence = 0;
-        Index last_batch{};     // its newest batch in the tail; Invariant: at or below from_ when it has none
-        Index opened_index{};   // entry of its epoch
-        Index touched_index{};  // newest entry that concerns it; of one that is gone: the one that removed it
+        Index last_batch{};     // the latest batch; at most applied_ if the tail has none
+        Index opened_index{};   // the entry that started the current epoch
+        Index touched_index{};  // the latest entry that used or removed the producer
         uint32_t epoch = 0;
         bool exists = false;
         std::string name;
     };
-    /// One entry of the tail, as far as it concerns producers.
+    /// The producer fields of an entry in the tail.
     struct TailEntry {
         uint64_t producer = 0, sequence = 0, checksum = 0;
         Index previous{};  // the same producer's previous batch, in the tail
@@ -78,23 +81,23 @@ private:
     void project(Index index, TailEntry& entry);
     void project(Index index, const pb::Command& command);
     void remove(uint64_t id, Index removed_at);
-    ProducerView* find(uint64_t id);  // copies it from the state; nullptr: there is none
+    ProducerView* find(uint64_t id);  // creates the view on demand; nullptr if the producer is unknown
     bool resolve_name(const std::string& name, uint64_t& id) const;
     const TailEntry& entry_at(Index index) const { return tail_[index - applied_ - 1]; }
     DedupResult look_up_older(uint64_t producer, const ProducerView* view, uint64_t sequence,
                               uint64_t checksum) const;
 
     const State& state_;
-    Index applied_{};  // the state has applied up to here
+    Index applied_{};  // the last index applied to the state
     raft::Ring<TailEntry> tail_;
     std::unordered_map<uint64_t, ProducerView> views_;
     struct NameBinding {
-        uint64_t id;  // 0: gone
+        uint64_t id;  // 0 if the producer was removed
         Index touched_index;
-        uint64_t last_sequence = 0;  // gone: its last number
+        uint64_t last_sequence = 0;  // set if the producer was removed
     };
-    std::map<std::string, NameBinding, std::less<>> names_;  // those that an entry of the tail changed
-    raft::Ring<uint64_t> removed_;                           // lines of producers removed, in order
+    std::map<std::string, NameBinding, std::less<>> names_;  // names changed by entries in the tail
+    raft::Ring<uint64_t> removed_;                           // IDs of removed producers, in log order
     size_t count_ = 0;
 };
 

@@ -10,7 +10,7 @@ namespace {
 
 using Rejection = RetentionResult::Rejection;
 
-constexpr uint64_t kNodeBytes = 80;  // of a map or set, with a short string, estimated
+constexpr uint64_t kNodeBytes = 80;  // estimated size of a map node with a short string
 
 RetentionResult rejected(Rejection rejection) {
     RetentionResult effects;
@@ -18,7 +18,7 @@ RetentionResult rejected(Rejection rejection) {
     return effects;
 }
 
-/// The archive after the one that holds record `lsn`.
+/// Returns the mark of the archive after the archive that contains record `lsn`.
 auto archive_after(const std::deque<ArchiveMark>& marks, Lsn lsn) {
     return std::upper_bound(marks.begin(), marks.end(), lsn,
                             [](Lsn a, const ArchiveMark& b) { return a < b.lsn_first; });
@@ -79,8 +79,8 @@ RetentionResult RetentionState::apply(const EntryHeader& header, const pb::Comma
 
 bool RetentionState::is_hold_exceeded(const Cursor& cursor, const ArchiveBounds& archives) const {
     if (!cursor.hold || cursor.hold_bytes_max == 0) return false;
-    if (hold_expiry_is_final_ && cursor.lsn < first_lsn_) return true;  // a trim has passed it
-    // Counted from where the next archive begins: it keeps at least its limit.
+    if (hold_expiry_is_final_ && cursor.lsn < first_lsn_) return true;  // already trimmed past the cursor
+    // Count from the start of the next archive, so that the hold retains at least hold_bytes_max.
     auto after = archive_after(archives.marks(), std::max(cursor.lsn, first_lsn_));
     return after != archives.marks().end() &&
            archives.record_bytes_total() - after->record_bytes_before > cursor.hold_bytes_max;
@@ -98,7 +98,7 @@ TrimTarget RetentionState::policy_trim_target(const ArchiveBounds& archives, con
     for (const ArchiveMark& mark : archives.marks()) {
         if (policy_.bytes != 0 && archives.record_bytes_total() - mark.record_bytes_before >= policy_.bytes)
             consider(mark.lsn_first, TrimReason::bytes);
-        // A mark's time is that of the entry before it: all before the mark is as old, or older.
+        // A mark has the timestamp of the preceding entry, so all earlier entries are at least that old.
         if (policy_.age_ms != 0 && is_expired(mark.timestamp_ms)) consider(mark.lsn_first, TrimReason::age);
     }
     if (policy_.age_ms != 0 && is_expired(end.timestamp_ms)) consider(end.lsn_next, TrimReason::age);
@@ -137,7 +137,7 @@ Index RetentionState::first_index(const ArchiveBounds& archives) const {
     const auto& marks = archives.marks();
     auto after = archive_after(marks, first_lsn_);
     Index first = after == marks.begin() ? after->first : std::prev(after)->first;
-    // What is there follows a record that stays, but may share its archive with ones that go.
+    // A checkpoint's entries must be kept even if they share an archive with trimmed records.
     return checkpoints_.empty() ? first : std::min(first, Index{checkpoints_.begin()->first});
 }
 
@@ -160,7 +160,7 @@ Rejection RetentionState::apply_change(const EntryHeader& header, const pb::Curs
     }
     const bool is_set = change.op() == pb::CursorChange::SET;
     if (!is_set && change.op() != pb::CursorChange::ADVANCE) return Rejection::malformed;
-    // Another reader is further already, or a request that the same one sent before it was killed came late.
+    // Ignore an outdated advance, which comes from a slower consumer or is a delayed request.
     if (!is_set && it != cursors_.end() && lsn < first_lsn_ && lsn <= it->second.lsn) return Rejection::none;
     if (lsn < first_lsn_) return Rejection::trimmed;
     if (raw(lsn) > header.lsn_first) return Rejection::beyond_end;
@@ -227,7 +227,7 @@ RetentionResult RetentionState::put_chunk(const EntryHeader& header, const pb::C
         return rejected(Rejection::malformed);
     uint64_t id = checkpoint_id_of(chunk);
     const uint64_t received = id == 0 ? 0 : checkpoints_.at(id).received, end = chunk.offset() + bytes;
-    // Sent again, since its answer was lost: it is there already.
+    // A retry of a chunk that was already received succeeds without any effect.
     if (id != 0 && end <= received) return {};
     if (chunk.offset() > received) return rejected(id == 0 ? Rejection::not_found : Rejection::chunk_gap);
     const bool last = end == chunk.size();
@@ -280,8 +280,8 @@ uint64_t RetentionState::memory_bytes_max(const RetentionLimits& limits) {
            (limits.checkpoints_max + limits.uploads_max) * (sizeof(Checkpoint) + kNodeBytes) + (64u << 10);
 }
 
-// What stays of the log, as keys and values of the state's store. A store's content isn't trusted: what can't
-// be right is damage, and the state is then rebuilt.
+// Serialization. The store's contents are untrusted: invalid values are treated as corruption, and the state
+// is then rebuilt.
 
 void RetentionState::encode_into(StoreBatch& content) const {
     content.keys[std::string(kRetentionKey)] =

@@ -1,6 +1,5 @@
-// The part of the replicated state that says what of the log stays: the trim point, the standing policy, the
-// cursors with their holds, and the catalogue of checkpoints (H23, H25). Pure and total: an entry that makes
-// no sense changes nothing and says why. Loop thread only. Read next: daemon/storage/auto_trimmer.h.
+// The part of the replicated state that controls retention (H23, H25). Performs no I/O. Loop thread only. See
+// also daemon/storage/auto_trimmer.h.
 #pragma once
 
 #include <map>
@@ -22,128 +21,143 @@ namespace raftd::daemon {
 
 inline constexpr size_t kCursorNameBytesMax = 128;
 
-/// As pb::Command has them.
+/// The cause of a trim: an explicit request (`asked`) or a limit of the retention policy. The values match
+/// those in pb::Command.
 enum class TrimReason : uint32_t { asked, bytes, age, records };
-/// `asked`, `bytes`, ...; `?` for another.
+/// Returns the name of `reason`, such as "bytes", or "?" for an unknown value.
 const char* text_of(TrimReason reason);
 
-/// The standing policy: what is over any of its bounds may go. 0: no bound of that kind.
+/// The limits for automatic trimming. Records beyond any limit may be trimmed. A value of 0 disables a limit.
 struct RetentionPolicy {
-    uint64_t bytes = 0;    // of records, encoded
-    uint64_t age_ms = 0;   // by the log's time
-    uint64_t records = 0;  // that stay
+    uint64_t bytes = 0;    // the encoded size of the records to keep
+    uint64_t age_ms = 0;   // the maximum age, measured in log time
+    uint64_t records = 0;  // the number of records to keep
     bool is_bounded() const { return bytes != 0 || age_ms != 0 || records != 0; }
     bool operator==(const RetentionPolicy&) const = default;
 };
 
-/// Up to where records are to be trimmed, and by which bound.
+/// The LSN before which records should be trimmed, and the reason.
 struct TrimTarget {
     TrimReason reason = TrimReason::asked;
-    Lsn before{};  // 0: none are
+    Lsn before{};  // 0 if there is nothing to trim
 };
 
-/// Bounds that all members share, as StateLimits.
+/// Limits on cursors and checkpoints. They must be identical on all members.
 struct RetentionLimits {
     uint64_t cursors_max = 10'000;
-    uint64_t checkpoints_max = 16;  // complete ones; above this, the one for the fewest records goes
-    uint64_t uploads_max = 4;       // not complete yet; above this, the one idle for longest goes
-    uint64_t upload_idle_bytes_max = 1u
-                                     << 30;  // encoded bytes of log after its last chunk: then an upload goes
+    uint64_t checkpoints_max = 16;  // above this, the complete checkpoint with the lowest LSN is dropped
+    uint64_t uploads_max = 4;       // above this, the upload that has been idle longest is dropped
+    /// An incomplete upload is dropped when the log has grown by this many bytes since its last chunk.
+    uint64_t upload_idle_bytes_max = 1u << 30;
     bool operator==(const RetentionLimits&) const = default;
 };
 
+/// A consumer's stored position in the log.
 struct Cursor {
-    Lsn lsn{};  // next one to be read
-    bool hold = false;
-    uint64_t hold_bytes_max = 0;  // 0: no limit
-    uint64_t updated_ms = 0;      // log time of the entry that set it last
+    Lsn lsn{};                    // the next LSN to read
+    bool hold = false;            // if true, records from `lsn` on are protected from trimming
+    uint64_t hold_bytes_max = 0;  // the most that the hold may retain; 0 for no limit
+    uint64_t updated_ms = 0;      // the log time of the last update
     bool operator==(const Cursor&) const = default;
 };
 
-/// An upload until it is complete. Its number is the index of the entry that began it.
+/// The metadata of an application checkpoint, or of an upload in progress. Its ID is the index of the entry
+/// that started the upload.
 struct Checkpoint {
-    Lsn upto{};
+    Lsn upto{};                          // the last LSN that the checkpoint covers
     uint64_t size = 0, received = 0;     // bytes
-    std::array<std::byte, 32> sha256{};  // as the uploader says; checked by readers
-    Index committed{};                   // the entry that completed it; 0: not yet
-    uint64_t touched_bytes = 0;          // encoded bytes of the log before its newest entry
-    uint64_t touched_ms = 0;             // log time of that entry
+    std::array<std::byte, 32> sha256{};  // supplied by the uploader and verified by readers
+    Index committed{};                   // the entry that completed the upload; 0 if incomplete
+    uint64_t touched_bytes = 0;          // the encoded size of the log before the latest chunk
+    uint64_t touched_ms = 0;             // the log time of the latest chunk
     bool is_complete() const { return committed != Index{}; }
     bool operator==(const Checkpoint&) const = default;
 };
 
-/// Why nothing at or above `lsn` may go.
+/// The limit for trimming: records at or after `lsn` must be kept.
 struct TrimFloor {
     Lsn lsn{};
-    std::string cursor;  // whose hold it is; empty: the log ends there
+    std::string cursor;  // the cursor whose hold sets the limit; empty if `lsn` is the end of the log
 };
 
-/// What an entry of these kinds did.
+/// The effect of a log entry on the trim point, the cursors and the checkpoints.
 struct RetentionResult {
+    /// The reason why a command had no effect.
     enum class Rejection : uint8_t {
         none,
         malformed,
-        not_found,         // no such cursor, or no such upload (any more)
-        full,              // as many cursors as there may be
+        not_found,         // the cursor or upload does not exist
+        full,              // the limit on the number of cursors has been reached
         trimmed,           // below the first LSN
         beyond_end,        // past the end of the log
-        stale_checkpoint,  // there is already a checkpoint for as many records
-        chunk_gap,         // a part of a checkpoint that leaves a gap
+        stale_checkpoint,  // an existing checkpoint covers at least the same LSN
+        chunk_gap,         // the chunk starts beyond the bytes received so far
     };
     Rejection rejection = Rejection::none;
-    TrimReason reason = TrimReason::asked;  // of a trim
-    Lsn trimmed_to{};                       // the first LSN from now on, if it rose
-    TrimFloor floor{};                      // trim: what kept it from what was asked; lsn 0: nothing did
-    std::vector<uint64_t> dropped;          // checkpoints and uploads that went
-    std::vector<std::string>
-        exceeded_holds;  // trim: cursors whose hold keeps more than its limit: it counts no more
+    TrimReason reason = TrimReason::asked;    // set for a trim
+    Lsn trimmed_to{};                         // the new first LSN, or 0 if it did not change
+    TrimFloor floor{};                        // what limited the trim; `lsn` is 0 if nothing did
+    std::vector<uint64_t> dropped;            // IDs of the dropped checkpoints and uploads
+    std::vector<std::string> exceeded_holds;  // cursors whose hold was overridden for exceeding its limit
 };
 
+/// Holds the trim point, the retention policy, the cursors and the checkpoint catalog. Updates are
+/// deterministic, and an invalid command is rejected without changing the state.
 class RetentionState {
 public:
     RetentionState(const RetentionLimits& limits, Lsn first_lsn, uint32_t feature_level)
         : limits_(limits), first_lsn_(first_lsn) {
         set_feature_level(feature_level);
     }
-    /// From feature level 2 on, a hold that has ended doesn't come back (lib/base/features.h).
+    /// Sets the feature level. From level 2 on, an exceeded hold stays inactive once a trim has passed its
+    /// cursor (lib/base/features.h).
     void set_feature_level(uint32_t feature_level) { hold_expiry_is_final_ = feature_level >= 2; }
 
-    /// Any entry, in order, with what it asks for; `archives` and `end`: of the log before it.
+    /// Applies the next log entry and returns its effect. `command` is empty if the entry is not a command.
+    /// `archives` and `end` describe the log before the entry.
     RetentionResult apply(const EntryHeader& header, const pb::Command& command,
                           const ArchiveBounds& archives, const LogPoint& end);
 
-    /// Readers below get TRIMMED.
+    /// Returns the oldest readable LSN. Reads of lower LSNs fail with TRIMMED.
     Lsn first_lsn() const { return first_lsn_; }
-    /// Entries below aren't needed any more: where an archive begins, or a checkpoint.
+    /// Returns the index of the oldest entry that must be kept: the start of the archive that contains
+    /// first_lsn(), or the start of the oldest checkpoint if that is earlier.
     Index first_index(const ArchiveBounds& archives) const;
     const RetentionPolicy& policy() const { return policy_; }
     const std::map<std::string, Cursor, std::less<>>& cursors() const { return cursors_; }
-    /// By number, uploads too.
+    /// Returns all checkpoints, including incomplete uploads, keyed by ID.
     const std::map<uint64_t, Checkpoint>& checkpoints() const { return checkpoints_; }
-    /// Number of the checkpoint or upload that this is a part of; 0: there is none. Its size, LSN and hash
-    /// identify it.
+    /// Returns the ID of the checkpoint or upload whose size, LSN and hash match `chunk`, or 0 if there is
+    /// none.
     uint64_t checkpoint_id_of(const pb::CheckpointChunk& chunk) const;
-    /// The complete one for the most records; nullptr: none.
+    /// Returns the complete checkpoint with the highest LSN, or nullptr if there is none.
     const Checkpoint* latest_checkpoint() const;
-    /// How far the policy wants the log up to `end` trimmed at `now_ms`, whatever is held. Each bound keeps
-    /// at least what it names: by bytes and by age whole archives go. `before` 0: nothing is over a bound.
+    /// Returns how far the policy would trim a log ending at `end` at log time `now_ms`, ignoring holds. The
+    /// size and age limits trim only whole archives, so they keep at least the configured amount. There is
+    /// nothing to trim if `before` is at most first_lsn().
     TrimTarget policy_trim_target(const ArchiveBounds& archives, const LogPoint& end, uint64_t now_ms) const;
-    /// How far a trim may come now. `lsn_next`: the end of the log.
+    /// Returns the highest LSN to which the log can be trimmed: the lowest active hold, or else `lsn_next`,
+    /// the end of the log.
     TrimFloor trim_floor(const ArchiveBounds& archives, Lsn lsn_next) const;
-    /// Whether its hold keeps more than its own limit, and so no longer counts.
+    /// Returns true if the cursor's hold retains more than its hold_bytes_max and therefore no longer
+    /// prevents trimming.
     bool is_hold_exceeded(const Cursor& cursor, const ArchiveBounds& archives) const;
 
-    uint64_t memory_bytes() const;  // of memory, estimated
+    uint64_t memory_bytes() const;  // estimated
+    /// Returns an upper bound on memory_bytes() under `limits`.
     static uint64_t memory_bytes_max(const RetentionLimits& limits);
 
-    // Its part of the store.
+    /// Adds the retention state to `content` as keys and values for the state store.
     void encode_into(snapshot::StoreBatch& content) const;
+    /// Returns true if `key` is a state store key that decode_entry() handles.
     static bool owns_key(std::string_view key);
-    /// Loads one key of a store; false: it can't be right.
+    /// Loads one key and value from the state store. Returns false if either is invalid.
     bool decode_entry(std::string_view key, std::string_view value);
-    /// After all keys: whether the parts fit each other and the log at `applied`.
+    /// Returns true if the loaded values respect the limits and are consistent with a log that ends at
+    /// `applied` and has `bytes_total` encoded bytes. Call this after decoding all keys.
     bool is_consistent(const LogPoint& applied, uint64_t bytes_total) const;
-    /// Whether apply() could change something at an entry that asks for this.
+    /// Returns true if an entry containing `request` could change this state. Otherwise apply() can be
+    /// skipped.
     bool is_affected_by(const pb::Request& request) const;
 
 private:

@@ -3,25 +3,26 @@
 #include <algorithm>
 
 #include "base/check.h"
+#include "base/format.h"
 #include "proto/control.pb.h"
 
 namespace raftd::daemon {
 namespace {
 
-// Memory of a producer besides its own fields, estimated: nodes of the three maps and their share of buckets.
+// Estimated overhead per producer: the nodes of the three maps and a share of the hash buckets.
 constexpr uint64_t kProducerNodeBytes = 48 + 32 + 16 + 64;
-// A deque takes memory in blocks of ten answers, of which the first and the last may be nearly empty.
+// A deque allocates blocks of ten results, and its first and last blocks may be nearly empty.
 constexpr uint64_t kResultBytes = 55, kResultBlockBytes = 528, kEmptyResultsBytes = 80 + kResultBlockBytes;
-constexpr uint64_t kSetEntryBytes = 64;  // of an id or a key in a set
+constexpr uint64_t kSetEntryBytes = 64;  // estimated size of a node in a set or map
 
-/// In entries.
+/// Returns the number of entries between calls of prune_results().
 uint64_t prune_interval(const StateLimits& limits) {
     return std::max<uint64_t>(limits.results_total_max / 8, 1);
 }
 
 using namespace snapshot;
 
-/// In blocks: those that are full stay as they are until they are forgotten.
+/// Encodes the results in blocks aligned by sequence number, so that full blocks do not change between saves.
 void encode_results(const Producer& producer, StoreBatch& content) {
     const std::deque<BatchResult>& results = producer.results;
     for (size_t at = 0; at < results.size();) {
@@ -90,7 +91,8 @@ void State::add_result(Producer& producer, const BatchResult& result) {
     --result_count_;
 }
 
-/// Each answer is that of another entry, so a bound of their age also bounds their number.
+/// Drops old results. Each result belongs to a different entry, so limiting their age also limits their
+/// count.
 void State::prune_results() {
     const uint64_t age_max = limits_.results_total_max - prune_interval(limits_);
     for (auto& [id, producer] : producers_)
@@ -100,7 +102,7 @@ void State::prune_results() {
         }
 }
 
-/// An entry that asks for nothing may still end uploads that have been idle for long.
+/// Also called with an empty command for other entries, because any entry can expire an idle upload.
 void State::apply_command(const EntryHeader& header, const pb::Command& command, ApplyResult& effects) {
     const pb::Request& request = command.request();
     if ((request.has_open_producer() || request.has_close_producer()) && is_within_bounds(command)) {
@@ -143,7 +145,7 @@ void State::open_producer(const EntryHeader& header, const pb::Command& command,
         added.last_sequence = params.name().empty() ? 0 : command.last_sequence();
         if (const EvictedProducer* evicted = evicted_.find(params.name()); evicted != nullptr) {
             added.records = evicted->records;
-            // Its last batch is known again, too: by that it can tell whether an input is the same one.
+            // Restore the last result, which lets the client verify that it is resuming the same input.
             if (evicted->last_result.index != 0 && evicted->last_sequence == added.last_sequence)
                 add_result(added, evicted->last_result);
         } else {
@@ -153,8 +155,8 @@ void State::open_producer(const EntryHeader& header, const pb::Command& command,
         add_producer(std::move(added));
         producer = last_found_;
     } else if (producer->epoch == UINT32_MAX) {
-        effects.producer =
-            ApplyResult::ProducerChange::unknown;  // no epoch is left that would fence the one before
+        // There is no higher epoch with which to fence the current one.
+        effects.producer = ApplyResult::ProducerChange::unknown;
         return;
     } else {
         ++producer->epoch;
@@ -264,7 +266,7 @@ uint64_t State::memory_bytes() const {
 }
 
 uint64_t State::memory_bytes_max(const StateLimits& limits) {
-    // Buckets take up to twice what they hold; a configuration names two halves of 64 members.
+    // A hash table has up to two buckets per element. A joint configuration has up to 2 x 64 members.
     constexpr uint64_t kBuckets = 2 * sizeof(uint64_t), kConfigs = kConfigsKept << 17;
     return limits.results_total_max * kResultBytes +
            limits.producers_max * (sizeof(Producer) + kProducerNodeBytes + kEmptyResultsBytes +
@@ -274,8 +276,8 @@ uint64_t State::memory_bytes_max(const StateLimits& limits) {
            EvictedProducers::memory_bytes_max(limits.evicted_max);
 }
 
-// The replicated state as keys and values, and back from a store. A store's content isn't trusted: what can't
-// be right is damage, and the state is then rebuilt from the log.
+// Serialization. The store's contents are untrusted: invalid values are treated as corruption, and the state
+// is then rebuilt from the log.
 
 StateHeader State::header() const {
     StateHeader header{kStateFormat,
@@ -321,7 +323,7 @@ StoreBatch State::encode() const {
     return content;
 }
 
-/// Takes keys in order, then puts them together.
+/// Decodes the store's keys in order, then validates them and assembles a State.
 class State::Loader {
 public:
     bool decode_entry(std::string_view key, std::string_view value) {
@@ -350,11 +352,11 @@ public:
             auto name = decode_evicted_producer(value);
             return name && evicted_.emplace(*number, *name).second;
         }
-        // Judged together at the end: their bounds are in the header.
+        // Retention keys are decoded in finish(), because that requires the header.
         return RetentionState::owns_key(key) && retention_.emplace(key, value).second;
     }
 
-    /// Nothing when the parts contradict each other.
+    /// Returns the assembled state, or std::nullopt if the decoded values are inconsistent.
     std::optional<State> finish(const StateLimits& limits, const LogPoint& applied) {
         if (!header_ || !(limits_of(*header_, limits.archive.log_bytes) == limits) ||
             producers_.size() > limits.producers_max || configs_.size() > kConfigsKept ||
@@ -429,7 +431,7 @@ private:
         return true;
     }
 
-    /// They are those of the sequences up to `last`, in the log's order.
+    /// Returns true if `results` has consecutive sequence numbers that end at `last`, in log order.
     static bool are_consistent(const std::vector<BatchResult>& results, uint64_t last, const State& state) {
         uint64_t remaining = results.size(), previous_index = 0;
         for (const BatchResult& result : results) {
@@ -447,7 +449,7 @@ private:
     std::set<NodeId> used_ids_;
     std::map<Index, std::string> configs_;
     std::map<Index, ArchiveMarkRecord> marks_;
-    std::map<std::string, std::string> retention_;  // keys of what stays
+    std::map<std::string, std::string> retention_;  // undecoded retention keys
     std::map<uint64_t, EvictedProducer> evicted_;
 };
 
@@ -460,9 +462,12 @@ Result<State> State::load(const StateLimits& limits, const Store& store) {
         if (!bad_key && !loader.decode_entry(key, value)) bad_key = key;
     }));
     if (bad_key)
-        return error(Errc::damaged, "the value of a key can't be (kind '" + bad_key->substr(0, 1) + "')");
+        return error(Errc::damaged,
+                     fmt::format("invalid value for a key of kind '{}'", bad_key->substr(0, 1)));
     std::optional<State> state = loader.finish(limits, mark->applied);
-    if (!state) return error(Errc::damaged, "the keys don't fit each other, or the bounds of this version");
+    if (!state)
+        return error(Errc::damaged,
+                     "the stored values are inconsistent or do not match this version's limits");
     return std::move(*state);
 }
 

@@ -1,7 +1,8 @@
-// The replicated state: a pure function of the committed prefix, a bounded value in memory. `apply` is total:
-// nothing that a client sent may fail a CHECK, and an entry that makes no sense changes nothing. Equal on
-// every member at the same applied index, byte for byte (digest()). Its copy on disk is a cache:
-// snapshot/state/store.h. Loop thread only. Read next: daemon/log/applier.h, daemon/state/producer_table.h.
+// The replicated state machine. The state is a pure function of the committed log, has a bounded size, and is
+// byte-for-byte identical on all members at the same applied index (see digest()). No client input may fail a
+// CHECK in apply(): an invalid entry has no effect instead. The copy on disk is only a cache
+// (snapshot/state/store.h). Loop thread only. See also daemon/log/applier.h and
+// daemon/state/producer_table.h.
 #pragma once
 
 #include <deque>
@@ -29,109 +30,120 @@ class CloseProducer;
 
 namespace raftd::daemon {
 
-/// Bounds of the state. Equal on every member, so they are constants of a feature level, not settings; only
-/// tests and the simulator draw smaller ones, for a whole cluster at once.
+/// Limits on the replicated state. They must be identical on all members, so they are constants of a feature
+/// level and not settings. Only tests and the simulator use smaller values, for a whole cluster.
 struct StateLimits {
     uint64_t producers_max = 10'000;
-    uint64_t results_each_max = 1024;  // the last ones of each producer
-    /// Of all producers together; the newest one of each comes on top and is never forgotten.
+    uint64_t results_each_max = 1024;  // batch results retained per producer
+    /// The number of batch results retained in total, in addition to the latest result of each producer.
     uint64_t results_total_max = 512u << 10;
-    /// How long in log time until it may be forgotten for another: clients retry an append for as long.
+    /// How long a producer must be idle, in log time, before it may be evicted. Clients retry appends this
+    /// long.
     uint64_t producer_idle_ms = 10'000;
     ArchiveLimits archive{};
     RetentionLimits retention{};
-    uint64_t evicted_max = 50'000;  // of forgotten producers
+    uint64_t evicted_max = 50'000;  // the number of evicted producers to remember
     bool operator==(const StateLimits&) const = default;
 };
 
-/// A client may have this many producers, however few there may be in all, without giving one up for others.
+/// The minimum per-client quota of producers. A client within its quota need not give up producers to others.
 inline constexpr uint64_t kProducerQuotaMin = 16;
 
 using BatchResult = snapshot::BatchResultRecord;
 
+/// The replicated state of an idempotent producer, used to deduplicate its retried batches.
 struct Producer {
     uint64_t id = 0;             // index of the entry that registered it; never reused
-    uint32_t epoch = 1;          // raised each time it is opened again
-    uint64_t last_sequence = 0;  // newest sequence in the log; the next one is last + 1
-    uint64_t records = 0;        // appended by it in all: where a resumed input goes on
-    uint64_t opened_index = 0;   // entry that gave it its present epoch
-    uint64_t last_used_ms = 0;   // log time of its newest entry
+    uint32_t epoch = 1;          // incremented on each reopen, which fences the previous owner
+    uint64_t last_sequence = 0;  // the sequence number of the latest batch
+    uint64_t records = 0;        // the total number of records appended; used to resume an input
+    uint64_t opened_index = 0;   // the entry that started the current epoch
+    uint64_t last_used_ms = 0;   // the log time of the producer's latest entry
     std::string name;
-    bool history_unknown = false;     // some names are no longer remembered: this may be one of them
-    std::deque<BatchResult> results;  // oldest first; the last one is that of `last`
-    /// The answer of a sequence, or nothing when it is forgotten or not there yet. Good until the state
-    /// applies the next entry.
+    bool history_unknown = false;     // the name may have had a history that is no longer retained
+    std::deque<BatchResult> results;  // oldest first, ending with that of last_sequence
+    /// Returns the result of batch `sequence`, or nullptr if the batch has not been applied or its result is
+    /// no longer retained. The pointer is valid until the next entry is applied.
     const BatchResult* result_of(uint64_t sequence) const {
-        const uint64_t back = last_sequence - sequence;  // huge when it is above `last`
+        const uint64_t back = last_sequence - sequence;  // wraps around if sequence > last_sequence
         return sequence != 0 && back < results.size() ? &results[results.size() - 1 - back] : nullptr;
     }
 };
 
-/// What an entry did, for the request that waits for it and for events.
+/// The effects of applying an entry, used to respond to the waiting request and to log events.
 struct ApplyResult {
-    // unknown: no such producer, or not that epoch or sequence; the entry changed nothing of it. A leader
-    // never makes such a batch.
+    /// The entry's effect on a producer. `full` means that the producer limit was reached. `unknown` means
+    /// that the ID, epoch or sequence number was invalid and the producer is unchanged. A leader never
+    /// appends such a batch.
     enum class ProducerChange : uint8_t { none, opened, closed, full, unknown };
     ProducerChange producer = ProducerChange::none;
     uint64_t producer_id = 0;
     std::vector<uint64_t> evicted;
-    std::optional<uint32_t> feature_level;     // raised to
-    bool ends_archive = false;                 // it is the last entry of an archive
-    std::optional<RetentionResult> retention;  // on what stays of the log
+    std::optional<uint32_t> feature_level;     // the new level, if the entry raised it
+    bool ends_archive = false;                 // the entry is the last of an archive
+    std::optional<RetentionResult> retention;  // set if the entry could affect retention
 };
 
+/// The replicated state machine: producers, recent configurations, archive boundaries and retention.
 class State {
 public:
-    /// As of the genesis at `base`, which names these members.
+    /// Creates the initial state for a log that starts after `base`, with the members in `genesis`.
     State(const StateLimits& limits, const LogPoint& base, uint32_t feature_level,
           const ClusterConfig& genesis = {});
     State(State&&) = default;
     State& operator=(State&&) = default;
-    /// From a store's content. Errors: damaged (a value that can't be right, or of other limits; nothing of
-    /// it is kept), not_found (the store is empty), io.
+    /// Loads the state from `store`. Fails with Errc::not_found if the store is empty, Errc::damaged if it
+    /// has invalid values or was written with different limits, or Errc::io.
     static Result<State> load(const StateLimits& limits, const snapshot::Store& store);
 
-    /// Requires: header.index == applied + 1 and the header follows point(); the body was checked. The body
-    /// of a batch isn't looked at and may be empty.
+    /// Applies the next committed entry and returns its effects. The entry must directly follow point(), and
+    /// its body must have been verified. The body of a batch is ignored and may be empty.
     ApplyResult apply(const EntryHeader& header, ByteView body);
 
+    /// Returns the index of the last applied entry.
     Index applied() const { return point_.index; }
-    const LogPoint& point() const { return point_; }  // the log's point after the last applied entry
+    const LogPoint& point() const { return point_; }  // the log point after the last applied entry
     uint32_t feature_level() const { return feature_level_; }
     const StateLimits& limits() const { return limits_; }
 
+    /// Returns the producer with this ID, or nullptr if there is none.
     const Producer* find(uint64_t id) const;
+    /// Returns the producer with this name, or nullptr if there is none.
     const Producer* find(std::string_view name) const;
     size_t producer_count() const { return producers_.size(); }
     const EvictedProducers& evicted_producers() const { return evicted_; }
-    uint64_t result_count() const { return result_count_; }  // remembered by all together
-    /// All of them, in order of id.
+    uint64_t result_count() const { return result_count_; }  // batch results retained in total
+    /// Returns all registered producers, keyed by ID.
     const std::map<uint64_t, Producer>& all_producers() const { return producers_; }
-    /// Up to `count` producers that may be forgotten at log time `now_ms`, longest idle first, unnamed ones
-    /// before named ones.
+    /// Returns the IDs of up to `count` producers that may be evicted at log time `now_ms`. Unnamed producers
+    /// come first, and each group is ordered by longest idle time.
     std::vector<uint64_t> idle_producers(uint64_t now_ms, size_t count) const;
-    /// Before this log time idle() finds none.
+    /// Returns the earliest log time at which idle_producers() can return a producer.
     uint64_t earliest_idle_ms() const;
+    /// Returns every member ID that has appeared in a configuration. These IDs must not be reused.
     const std::set<NodeId>& used_ids() const { return used_ids_; }
-    /// The newest configurations, oldest first: body of the entry by its index. At most kConfigsKept.
+    /// Returns the bodies of the last kConfigsKept membership entries, keyed by index.
     const std::map<Index, std::string>& configs() const { return configs_; }
     static constexpr size_t kConfigsKept = 8;
-    /// Where archives end, and what stands in the open one.
+    /// Returns the archive boundaries and the totals of the open archive.
     const ArchiveBounds& archives() const { return archives_; }
-    /// What stays: trim point, policy, cursors, checkpoints.
+    /// Returns the trim point, retention policy, cursors and checkpoints.
     const RetentionState& retention() const { return retention_; }
-    /// Readers below get TRIMMED.
+    /// Returns the oldest readable LSN. Reads of lower LSNs fail with TRIMMED.
     Lsn first_lsn() const { return retention_.first_lsn(); }
-    /// Files with nothing but entries below may go.
+    /// Returns the index of the oldest entry to keep. Files that contain only older entries may be deleted.
     Index first_index() const { return retention_.first_index(archives_); }
-    /// How far a trim may come now, and what keeps it from more.
+    /// Returns the highest LSN to which the log can be trimmed, and the cursor that sets this limit, if any.
     TrimFloor trim_floor() const { return retention_.trim_floor(archives_, point_.lsn_next); }
-    /// Bytes of memory it takes, estimated; never above bytes_max, used ids not counted.
+    /// Returns the estimated memory usage in bytes. Apart from used_ids(), it never exceeds
+    /// memory_bytes_max().
     uint64_t memory_bytes() const;
     static uint64_t memory_bytes_max(const StateLimits& limits);
 
-    /// All of it as keys and values for the store. Whose state it is, the caller adds to the mark.
+    /// Encodes the complete state as keys and values for the store. The caller must fill in the cluster ID
+    /// and incarnation of the marker.
     snapshot::StoreBatch encode() const;
+    /// Returns a checksum of the encoded state, for comparing members at the same applied index.
     uint64_t digest() const { return encode().digest(); }
 
 private:
@@ -158,7 +170,7 @@ private:
     std::map<std::string_view, Producer*> by_name_;
     uint64_t result_count_ = 0;
     EvictedProducers evicted_;
-    Producer* last_found_ = nullptr;  // the last one looked up: the next entry is mostly of the same one
+    Producer* last_found_ = nullptr;  // lookup cache: consecutive entries often share a producer
     std::set<NodeId> used_ids_;
     std::map<Index, std::string> configs_;
 };
