@@ -1,5 +1,6 @@
-// Log lines of `event key=value ...`. Event names are stable API (docs/reference.md). The sink decides
-// where lines go and stamps the time; the builder costs nothing when the level is off.
+// Structured logging in the form `event key=value ...`. Event names are a stable interface
+// (docs/reference.md). A LogSink adds the timestamp and writes the line. LogLine skips all formatting if the
+// level is disabled.
 #pragma once
 
 #include <cstdint>
@@ -14,11 +15,12 @@ namespace raftd {
 
 enum class LogLevel : uint8_t { error, warn, info, debug };
 
+/// The destination of log lines.
 class LogSink {
 public:
     virtual ~LogSink() = default;
     virtual bool is_enabled(LogLevel level) const = 0;
-    /// One line without time or newline, e.g. `became_leader term=7`.
+    /// Writes one line, such as `became_leader term=7`. `line` has no timestamp and no trailing newline.
     virtual void write(LogLevel level, std::string_view line) = 0;
 };
 
@@ -43,7 +45,8 @@ struct LogRecord {
     std::string to_json() const;
 };
 
-/// Builds one line and hands it over when destroyed: `LogLine(sink, LogLevel::info, "started")("pid", 7);`
+/// Builds one log line and writes it to the sink on destruction. Example: `LogLine(sink, LogLevel::info,
+/// "started")("pid", 7);`
 class LogLine {
 public:
     LogLine(LogSink& sink, LogLevel level, std::string_view event)
@@ -56,6 +59,7 @@ public:
     LogLine(const LogLine&) = delete;
     LogLine& operator=(const LogLine&) = delete;
 
+    /// Appends the field `key=value`, quoting the value if necessary.
     template <class T>
     LogLine& operator()(std::string_view key, const T& value) {
         static_assert(std::is_arithmetic_v<T> || std::is_enum_v<T> ||

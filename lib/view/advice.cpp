@@ -2,6 +2,8 @@
 
 #include <utility>
 
+#include "base/format.h"
+
 namespace raftd::view {
 
 Finding with_restart_hint(Finding finding, std::vector<std::string> members) {
@@ -13,41 +15,45 @@ Finding with_restart_hint(Finding finding, std::vector<std::string> members) {
 
 std::string access_denied_hint(Reason reason) {
     if (reason == Reason::certificate_expired || reason == Reason::peer_certificate_expired)
-        return "raftctl tls renew makes new certificates, and says how members that run load them; one for a "
-               "user: raftctl tls client NAME --rights append+read, where the cluster's authority is";
+        return "run raftctl tls renew to issue new member certificates; for a client certificate, run "
+               "raftctl tls client NAME --rights append+read on the machine that has the cluster's CA";
     if (reason == Reason::tls_unsupported)
-        return "the members run without certificates: leave out --credentials; or, if they were given some "
-               "since they started: raftctl restart";
-    return "raftctl tls client NAME --rights append+read makes a certificate, where the cluster's authority "
-           "is; pass it with --credentials DIR";
+        return "the members are running without TLS, so omit --credentials; if they received certificates "
+               "after they started, run raftctl restart";
+    return "create a certificate with raftctl tls client NAME --rights append+read on the machine that has "
+           "the cluster's CA, then pass it with --credentials DIR";
 }
 
 Finding diagnose_running_member(const MemberView& member, const LocalProcessInfo& process) {
     const std::string &name = member.name, &failure = member.failure;
     if (!process.client_address.empty() && process.client_address != member.client)
         return {"other_address", name,
-                name + " runs at " + process.client_address + ", and not at " + member.client +
-                    " as cluster.toml has it",
-                "write client = \"" + process.client_address +
-                    "\" into cluster.toml; then raftctl member set " + name + " --client " + member.client +
-                    " moves it"};
-    // A refusal comes from the machine: the process hangs only if nothing comes.
+                fmt::format("{} is listening on {}, but cluster.toml has {}", name, process.client_address,
+                            member.client),
+                fmt::format("set client = \"{}\" in cluster.toml; then, to change the address, run raftctl "
+                            "member set {} --client {}",
+                            process.client_address, name, member.client)};
+    // A refused connection means that the port is closed. Only a timeout suggests that the
+    // process is hung.
     const bool refused = is_stopped(member);
     if (refused && process.client_address.empty())
         return {"member_silent", name,
-                name + " runs, and doesn't listen at " + member.client + " yet: it reads its log",
-                "raftctl logs " + name + " shows how far its start is"};
+                fmt::format("{} is running but not listening on {} yet: it is still reading its log", name,
+                            member.client),
+                fmt::format("raftctl logs {} shows the startup progress", name)};
     if (refused)
-        return with_restart_hint({"member_silent",
-                                  name,
-                                  name + " runs, and doesn't listen at " + member.client +
-                                      ": that address is new since it started",
-                                  {}},
-                                 {name});
+        return with_restart_hint(
+            {"member_silent",
+             name,
+             fmt::format("{} is running but not listening on {}: the address changed after it started", name,
+                         member.client),
+             {}},
+            {name});
     return with_restart_hint({"member_silent",
                               name,
-                              name + " runs, but doesn't answer: " + failure +
-                                  "; it is stopped by a signal, hangs, or its machine is overloaded",
+                              fmt::format("{} is running but not responding: {}; the process may be "
+                                          "suspended or hung, or its machine may be overloaded",
+                                          name, failure),
                               {}},
                              {name});
 }

@@ -10,7 +10,7 @@ namespace raftd::view {
 
 /// Returns `finding` with a hint to restart `members`.
 Finding with_restart_hint(Finding finding, std::vector<std::string> members);
-/// Returns the finding for a member whose process runs on this machine but does not respond.
+/// Returns the finding for a member whose process is running on this machine but does not respond.
 Finding diagnose_running_member(const MemberView& member, const LocalProcessInfo& process);
 
 }  // namespace raftd::view

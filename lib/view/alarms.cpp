@@ -11,69 +11,70 @@ namespace {
 
 // An entry with a `detail` precedes the general entry of its kind.
 constexpr AlarmInfo kAlarms[] = {
-    {AlarmKind::disk_full,
-     "can't make another file: its file system has no inodes left, whatever space it has",
-     "remove files that nobody needs from its disk; appends resume by themselves",
-     "no inodes are left on the disk of", false, nullptr, kNoInodes},
-    {AlarmKind::disk_full, "has too little disk space left",
-     "make room on its disk, or let old records go: raftctl trim --before LSN; appends resume by themselves",
-     "too little disk space on"},
-    {AlarmKind::disk_stalled, "has a disk that doesn't complete its writes",
-     "raftctl doctor on its machine measures the disk", "writes hang on the disk of"},
-    {AlarmKind::log_removed, "runs, but its data directory was removed: it can't write any more",
-     "raftctl member replace NAME --local rebuilds it from the others; if it was only moved, put it back. If "
-     "all are affected, copy the log first, from the running members: raftctl tail -n all --local",
-     "the data directory is gone on"},
-    {AlarmKind::damaged, "has a damaged file",
-     "the member repairs it from the others by itself; if the alarm stays, raftctl logs NAME says why",
+    {AlarmKind::disk_full, "cannot create files: its file system is out of inodes",
+     "delete unneeded files from that file system; appends resume automatically", "no free inodes on", false,
+     nullptr, kNoInodes},
+    {AlarmKind::disk_full, "is low on disk space",
+     "free up disk space, or remove old records with raftctl trim --before LSN; appends resume automatically",
+     "not enough disk space on"},
+    {AlarmKind::disk_stalled, "has a stalled disk", "run raftctl doctor on that machine to test the disk",
+     "disk writes are stalled on"},
+    {AlarmKind::log_removed, "is running but cannot write: its data directory was removed",
+     "if the directory was only moved, move it back; otherwise rebuild the member with raftctl member "
+     "replace NAME --local. If all members are affected, first copy the log while they are still running: "
+     "raftctl tail -n all --local",
+     "the data directory is missing on"},
+    {AlarmKind::damaged, "has a corrupt file",
+     "the member repairs the file automatically from the other members; if the alarm persists, see raftctl "
+     "logs NAME",
      nullptr, true,
-     "no other member has a copy; raftctl snapshot restore FILE DIR makes a new cluster from a backup"},
-    {AlarmKind::repair_waits, "has a damaged file, and no disk space to write it again",
-     "make room on its disk; the repair goes on by itself", nullptr, true},
-    {AlarmKind::snapshot, "can't write its snapshot, so its log keeps growing",
-     "raftctl snapshot list says why; make room on its disk, or correct the permissions of its data "
+     "no other member has a copy; create a new cluster from a backup with raftctl snapshot restore FILE DIR"},
+    {AlarmKind::repair_waits, "has a corrupt file and not enough disk space to repair it",
+     "free up disk space; the repair resumes automatically", nullptr, true},
+    {AlarmKind::snapshot, "cannot write its snapshot, so its log keeps growing",
+     "raftctl snapshot list shows the error; free up disk space, or fix the permissions of the data "
      "directory",
      nullptr, true},
     {AlarmKind::archiving_behind,
-     "archives more slowly than clients write: appends slow down if it leads or a majority needs it, and "
-     "otherwise its log keeps growing",
-     "lower [snapshot] compression in its settings, then: kill -HUP $(cat NAME/raftd.pid); else it needs a "
-     "faster disk or more processor time"},
-    {AlarmKind::state_store, "can't write its replicated state's store; nothing is lost, the log has it all",
-     "make room on its disk, and look at its permissions: raftctl doctor", nullptr, true},
+     "is archiving more slowly than clients are writing: appends are throttled if it is the leader or is "
+     "needed for a majority; otherwise its log keeps growing",
+     "lower [snapshot] compression in the member's settings and reload them with kill -HUP $(cat "
+     "NAME/raftd.pid), or give the member a faster disk or more CPU"},
+    {AlarmKind::state_store,
+     "cannot write to its state store; no data is lost, because the state can be rebuilt from the log",
+     "free up disk space, and check the file permissions with raftctl doctor", nullptr, true},
     {AlarmKind::durable_end,
      "cannot record how far its log is synced, so a restart might not detect lost entries",
      "raftctl logs NAME shows the error; check the file boots in its data directory", nullptr, true},
-    {AlarmKind::clock_skew, "has a clock that differs from the others' too much",
-     "set the clock on that machine: timedatectl set-ntp true"},
+    {AlarmKind::clock_skew, "has a clock that is out of sync with the other members",
+     "synchronize the clock on that machine: timedatectl set-ntp true"},
     {AlarmKind::log_time_ahead,
-     "has a log whose time is ahead of its clock: until the clock has caught up, all new records get the "
-     "same "
-     "timestamp",
-     "set the clock if it is wrong: timedatectl set-ntp true; else wait: no record is removed for its age "
-     "until "
-     "then"},
-    {AlarmKind::chain_mismatch, "was sent a log that contradicts its own",
-     "raftctl verify says which member differs, and from which entry on; don't remove data", nullptr, true},
+     "has log timestamps that are ahead of its clock: all new records get the same timestamp until the clock "
+     "catches up",
+     "if the clock is wrong, run timedatectl set-ntp true; otherwise wait (age-based retention is paused "
+     "until the clock catches up)"},
+    {AlarmKind::chain_mismatch, "received entries that conflict with its own log",
+     "raftctl verify shows which member diverged and at which entry; do not delete any data", nullptr, true},
     {AlarmKind::state_mismatch, "has a replicated state that differs from another member's",
-     "raftctl verify --deep says which members differ; nothing is trimmed meanwhile", nullptr, true},
-    {AlarmKind::retention_held,
-     "keeps records that the retention policy would drop, since a cursor holds them",
-     "raftctl cursor list shows how far it has read; raftctl cursor delete CURSOR lets them go"},
+     "raftctl verify --deep shows which members differ; trimming is paused until this is resolved", nullptr,
+     true},
+    {AlarmKind::retention_held, "is keeping records beyond the retention policy because a cursor holds them",
+     "raftctl cursor list shows the cursor's position; raftctl cursor delete CURSOR releases the records"},
     {AlarmKind::producers_full,
-     "refused new producers: the limit is reached, and all of them were used just now",
-     "raftctl append --no-producer needs none; look for a client that keeps registering new ones"},
+     "refused new producers: the limit is reached and all existing producers were recently active",
+     "look for a client that keeps registering new producers; raftctl append --no-producer works without "
+     "one"},
     {AlarmKind::certificate_ends_soon, "has a certificate that expires within 30 days",
-     "raftctl tls renew makes new ones, and says how members that run load them"},
-    {AlarmKind::certificate_ended, "has a certificate that has expired: nobody takes new connections from it",
-     "raftctl tls renew makes new ones, and says how members that run load them"},
+     "raftctl tls renew issues new certificates and explains how to reload them"},
+    {AlarmKind::certificate_ended, "has an expired certificate, so new connections fail",
+     "raftctl tls renew issues new certificates and explains how to reload them"},
     {AlarmKind::client_certificate_ends,
-     "lets in a client whose certificate ends within 30 days, or has ended",
-     "raftctl tls client makes a new one, where the cluster's authority is; that program needs it, and a "
-     "restart"},
-    {AlarmKind::reload_failed, "goes on with what it has read before: its changed files can't be used",
-     "correct them (raftctl tls renew makes new certificates), then: kill -HUP $(cat NAME/raftd.pid)"},
-    {AlarmKind::fault, "has network faults that were injected", "raftctl fault clear NAME"},
+     "has a client whose certificate has expired or expires within 30 days",
+     "issue a new certificate with raftctl tls client on the machine that has the cluster's CA, then restart "
+     "the client with it"},
+    {AlarmKind::reload_failed, "cannot reload its changed files and is still using the previous versions",
+     "fix the files (raftctl tls renew issues new certificates), then run kill -HUP $(cat NAME/raftd.pid)"},
+    {AlarmKind::fault, "has injected network faults", "raftctl fault clear NAME"},
 };
 
 }  // namespace

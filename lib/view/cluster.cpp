@@ -4,6 +4,7 @@
 #include <functional>
 #include <map>
 
+#include "base/format.h"
 #include "base/uuid.h"
 #include "view/text.h"
 
@@ -12,8 +13,8 @@ namespace {
 
 using MembersById = std::map<uint64_t, MemberView>;
 
-/// The members, by id. The newest configuration among the answers counts. The file may say something else,
-/// but that is only a wish: it counts only if no member answers.
+/// Returns the members of the newest configuration in `responses`. cluster.toml describes only the desired
+/// membership, so `spec` is used only if no member reports a configuration.
 MembersById configured_members(const std::vector<MemberResponse>& responses,
                                const std::optional<conf::ClusterSpec>& spec) {
     const pb::Status* newest = nullptr;
@@ -25,7 +26,10 @@ MembersById configured_members(const std::vector<MemberResponse>& responses,
     auto add = [&](uint64_t id, const std::string& name, const std::string& peer, const std::string& client,
                    bool voter) {
         MemberView& member = members[id];
-        member.id = id, member.name = name, member.peer = peer, member.client = client,
+        member.id = id;
+        member.name = name;
+        member.peer = peer;
+        member.client = client;
         member.is_voter = voter;
     };
     if (newest != nullptr) {
@@ -33,7 +37,7 @@ MembersById configured_members(const std::vector<MemberResponse>& responses,
             add(info.id(), info.name(), info.peer(), info.client(), info.voter());
     } else if (spec) {
         for (const conf::MemberSpec& entry : spec->members)
-            if (entry.id != NodeId{})  // else it is yet to be added
+            if (entry.id != NodeId{})  // a member without an ID has not been added yet
                 add(raw(entry.id), entry.name, entry.peer, entry.client, !entry.learner);
     }
     return members;
@@ -61,7 +65,7 @@ void apply_response(MembersById& members, const MemberResponse& response) {
         }
 }
 
-/// Endpoints may be of two clusters: the first that answers is meant, and the others aren't its members.
+/// Turns responses from other clusters into failures. The first response determines the expected cluster.
 std::vector<MemberResponse> mark_other_clusters(std::vector<MemberResponse> responses) {
     const pb::Status* first = nullptr;
     for (MemberResponse& response : responses) {
@@ -71,15 +75,15 @@ std::vector<MemberResponse> mark_other_clusters(std::vector<MemberResponse> resp
         if (status.cluster_id().high() == first->cluster_id().high() &&
             status.cluster_id().low() == first->cluster_id().low())
             continue;
-        response.failure = "belongs to another cluster, " + status.cluster_name();
+        response.failure = fmt::format("belongs to another cluster ({})", status.cluster_name());
         response.is_wrong_cluster = true;
         response.response.reset();
     }
     return responses;
 }
 
-/// The last record that a follower has. The leader can say it only while it has that entry in memory; else
-/// the member's own word has to do.
+/// Returns the LSN of a follower's last record. The leader knows this LSN only while the entry is in its
+/// memory; otherwise the follower's own status is used.
 uint64_t follower_last_lsn(const pb::FollowerStatus& follower, const MemberView& member) {
     return follower.match_lsn() != 0 || !member.status ? follower.match_lsn() : member.status->last_lsn();
 }
@@ -104,7 +108,7 @@ void apply_leader_status(ClusterView& view) {
                 status.election_timeout_ms() != 0 && follower.heard_ago_ms() > status.election_timeout_ms();
             member.is_connected = follower.connected() && !is_overdue;
             member.is_silent = follower.connected() && is_overdue;
-            if (member.is_silent) member.failure = "the leader hears nothing from it";
+            if (member.is_silent) member.failure = "not responding to the leader";
             // For one election timeout, the leader still counts its contact with a previous process.
             if (member.status && member.status->leader() == 0 &&
                 member.status->uptime_ms() < 2 * status.election_timeout_ms())
@@ -120,7 +124,7 @@ void apply_leader_status(ClusterView& view) {
     }
 }
 
-/// Whether the leader is connected to a majority of these voters.
+/// Returns true if the leader is connected to a majority of `voters`.
 template <class Ids>
 bool is_quorum_connected(const ClusterView& view, const Ids& voters) {
     const auto connected =
@@ -130,8 +134,8 @@ bool is_quorum_connected(const ClusterView& view, const Ids& voters) {
     return connected * 2 > voters.size();
 }
 
-/// A member that a majority follows and is connected with, though it doesn't answer here, as behind a
-/// firewall.
+/// Returns the name of a member that is unreachable from here (for example, behind a firewall) but that a
+/// majority follows and is connected to. Returns an empty string if there is no such member.
 std::string find_reported_leader(const ClusterView& view) {
     for (const MemberView& leader : view.members) {
         const VoterCount supporters = view.count_voters([&](const MemberView& member) {
@@ -147,7 +151,8 @@ std::string find_reported_leader(const ClusterView& view) {
     return {};
 }
 
-/// There may be a leader among the members that don't let us in: another one follows it, or they are enough.
+/// Returns true if there may be a leader that this client cannot query: the followers report such a leader,
+/// or the members that deny access form a majority.
 bool may_have_hidden_leader(const ClusterView& view) {
     const auto is_followed = [&](const MemberView& leader) {
         return leader.is_denied && std::ranges::any_of(view.members, [&](const MemberView& member) {
@@ -159,7 +164,7 @@ bool may_have_hidden_leader(const ClusterView& view) {
             view.count_voters([](const MemberView& member) { return member.is_denied; }).has_quorum());
 }
 
-/// The one place that says whether appends are taken.
+/// Returns the value of ClusterView::refusal_name. No other code decides whether a cluster accepts appends.
 std::string compute_refusal(const ClusterView& view) {
     if (may_have_hidden_leader(view)) return "unknown";
     if (view.leader == nullptr) return "no_leader";
@@ -171,7 +176,7 @@ std::string compute_refusal(const ClusterView& view) {
     return leader.has_committed_in_term() ? "" : "new_term";
 }
 
-/// The first alarm of such a kind; null: it has none.
+/// Returns the member's first alarm that satisfies `predicate`, or null if there is none.
 template <class Kind>
 const AlarmInfo* find_member_alarm(const MemberView& member, Kind predicate) {
     if (!member.status) return nullptr;
@@ -196,8 +201,10 @@ ClusterState compute_state(const ClusterView& view) {
     return all_healthy && view.refusal_name.empty() ? ClusterState::healthy : ClusterState::degraded;
 }
 
-std::string join_summary(const std::string& name, const std::string& state, const std::string& details) {
-    return name + " is " + state + ": " + details;
+std::string join_summary(const ClusterView& view, const std::string& name, const std::string& state,
+                         const std::string& details) {
+    return fmt::format("{}{} is {}: {}", view.state == ClusterState::unknown ? "the status of " : "", name,
+                       state, details);
 }
 
 }  // namespace
@@ -219,8 +226,11 @@ size_t ClusterView::count_up() const {
 
 VoterCount ClusterView::count_voters(const std::function<bool(const MemberView&)>& predicate) const {
     VoterCount result;
-    for (const MemberView& member : members)
-        if (member.is_voter) ++result.total, result.matching += predicate(member);
+    for (const MemberView& member : members) {
+        if (!member.is_voter) continue;
+        ++result.total;
+        result.matching += predicate(member);
+    }
     return result;
 }
 VoterCount ClusterView::count_voters_up() const {
@@ -261,7 +271,10 @@ bool has_known_commit(const pb::Status& status) {
 ClusterView build_cluster_view(const std::vector<MemberResponse>& all_responses,
                                const std::optional<conf::ClusterSpec>& spec) {
     ClusterView view;
-    if (spec) view.name = spec->name, view.id = spec->id;
+    if (spec) {
+        view.name = spec->name;
+        view.id = spec->id;
+    }
 
     const std::vector<MemberResponse> responses = mark_other_clusters(all_responses);
     const MembersById configured = configured_members(responses, spec);
@@ -280,8 +293,8 @@ ClusterView build_cluster_view(const std::vector<MemberResponse>& all_responses,
         const bool is_member = configured.empty() || configured.contains(id);
         (is_member ? view.members : view.non_members).push_back(std::move(member));
     }
-    // An old leader that doesn't know yet has the lower term. One that is being removed may lead for a
-    // moment.
+    // A deposed leader may still claim leadership, so the highest term wins. Non-members are included because
+    // a leader that is being removed keeps its role briefly.
     for (const auto* list : {&view.members, &view.non_members})
         for (const MemberView& member : *list)
             if (member.status && member.status->role() == "leader" &&
@@ -299,12 +312,12 @@ uint64_t install_percent(const pb::InstallStatus& install) {
 }
 
 std::string to_string(const pb::InstallStatus& install) {
-    if (install.bytes_total() == 0) return "of a size that isn't known yet";
-    return std::to_string(install_percent(install)) + " % of " + format_bytes(install.bytes_total());
+    if (install.bytes_total() == 0) return "size not known yet";
+    return fmt::format("{}% of {}", install_percent(install), format_bytes(install.bytes_total()));
 }
 
 std::string describe_write_failures(const ClusterView& view, std::string_view alarm_filter) {
-    std::map<std::string, std::string> names;  // by what is said of them
+    std::map<std::string, std::string> names;  // keyed by AlarmInfo::write_failure
     for (const MemberView& member : view.members)
         if (const AlarmInfo* alarm = find_write_alarm(member);
             alarm != nullptr && (alarm_filter.empty() || alarm_name(alarm->kind) == alarm_filter)) {
@@ -319,9 +332,11 @@ std::string describe_write_failures(const ClusterView& view, std::string_view al
 std::string describe_refusal(const ClusterView& view) {
     switch (view.refusal()) {
         case Reason::no_majority: return "too few voters are connected to " + view.leader->name;
-        case Reason::new_term: return "nothing is committed yet in the term of " + view.leader->name;
+        case Reason::new_term:
+            return fmt::format("leader {} has not committed an entry in its term yet", view.leader->name);
         case Reason::leader_stopping:
-        case Reason::leadership_transfer: return "another member takes over from " + view.leader->name;
+        case Reason::leadership_transfer:
+            return fmt::format("{} is transferring leadership", view.leader->name);
         default: break;
     }
     const std::string members = describe_write_failures(view, view.refusal_name);
@@ -333,8 +348,7 @@ std::string describe_refusal(const ClusterView& view) {
 }
 
 std::string format_summary_details(const ClusterView& view) {
-    std::string up =
-        std::to_string(view.count_up()) + " of " + std::to_string(view.members.size()) + " members up";
+    std::string up = fmt::format("{} of {} members up", view.count_up(), view.members.size());
     std::string problems = describe_write_failures(view);
     if (!problems.empty()) problems = "; " + problems;
     for (const MemberView& member : view.members)
@@ -342,28 +356,29 @@ std::string format_summary_details(const ClusterView& view) {
                 find_member_alarm(member, [](const AlarmInfo& entry) { return entry.degrades_cluster; }))
             problems += "; " + member.name + " " + alarm->description;
     for (const GatewayView* gateway : failed_gateways(view))
-        problems += "; the gateway of " + gateway->member + " is down";
+        problems += fmt::format("; the gateway of {} is down", gateway->member);
     if (view.leader == nullptr) {
-        // Before the very first election a rule of `init` may apply.
+        // The first election may require a minimum number of members, which is set by `raftctl init`.
         for (const MemberView& member : view.members)
             if (member.status && member.status->last_index() == 0 &&
                 member.status->min_members() > view.count_up())
-                return "waiting for members (" + std::to_string(view.count_up()) + " of the " +
-                       std::to_string(member.status->min_members()) + " that the first election needs)";
+                return fmt::format("waiting for members ({} of the {} required for the first election)",
+                                   view.count_up(), member.status->min_members());
         const auto any = [&](bool MemberView::*flag) { return std::ranges::any_of(view.members, flag); };
         if (view.count_up() == 0)
-            return (any(&MemberView::is_denied)          ? "its members don't let this client in"
-                    : any(&MemberView::is_wrong_cluster) ? "another cluster answers at its addresses"
-                                                         : "no member answers");
+            return (any(&MemberView::is_denied)          ? "access denied"
+                    : any(&MemberView::is_wrong_cluster) ? "its addresses belong to another cluster"
+                                                         : "no member is responding");
         std::string denied_names;
         for (const MemberView& member : view.members)
             if (member.is_denied) denied_names += (denied_names.empty() ? "" : ", ") + member.name;
-        if (!view.reported_leader.empty()) return view.reported_leader + " leads, and doesn't answer here";
-        if (view.state == ClusterState::unknown) return "this client isn't let in by " + denied_names;
+        if (!view.reported_leader.empty())
+            return fmt::format("leader {} is unreachable from this machine", view.reported_leader);
+        if (view.state == ClusterState::unknown) return "access denied by " + denied_names;
         return "no leader, " + up + problems;
     }
     const pb::Status& leader = *view.leader->status;
-    std::string text = view.leader->name + " leads term " + std::to_string(leader.term()) + ", " + up;
+    std::string text = fmt::format("leader {} (term {}), {}", view.leader->name, leader.term(), up);
     if (leader.has_committed_in_term()) {
         const uint64_t next = leader.commit_lsn() + 1, first = std::max<uint64_t>(leader.first_lsn(), 1);
         text += ", " + format_count(next - std::min(next, first), "record");
@@ -374,7 +389,7 @@ std::string format_summary_details(const ClusterView& view) {
 
 namespace {
 
-/// The member's scrub, which reads its files back: how far it is, and what it found since the start.
+/// Returns the progress of the member's scrub and the corruption found since the member started.
 Json scrub_json(const pb::Status& status) {
     Json json = Json::object();
     for (const auto& [key, counter] : {std::pair{"passes", "scrub_passes"},
@@ -399,7 +414,7 @@ Json to_json(const pb::InstallStatus& install) {
 
 Json to_json(const MemberView& member) {
     const pb::Status* status = member.status ? &*member.status : nullptr;
-    // Nothing if the member doesn't answer.
+    // Returns a field of the status, or std::nullopt if the member did not respond.
     auto get = [&](auto value) {
         return status == nullptr ? std::nullopt : std::optional(std::invoke(value, *status));
     };
@@ -437,7 +452,7 @@ Json to_json(const MemberView& member) {
         .add("error", null_if_empty(member.failure));
 }
 
-/// The members of these ids.
+/// Returns the names of the members in `ids` as a JSON array.
 template <class Ids>
 Json member_names_json(const ClusterView& view, const Ids& ids) {
     Json names = Json::array();
@@ -446,7 +461,7 @@ Json member_names_json(const ClusterView& view, const Ids& ids) {
     return names;
 }
 
-/// As the leader has it; without one, the newest that a member knows.
+/// Returns the leader's configuration or, if there is no leader, the newest configuration of any member.
 Json config_json(const ClusterView& view) {
     const pb::Status* source = view.leader == nullptr ? nullptr : &*view.leader->status;
     for (const MemberView& member : view.members)
@@ -498,7 +513,7 @@ Json to_json(const ClusterView& view) {
                     .add("commit_index", committed(&pb::Status::commit_index))
                     .add("config", config_json(view))
                     .add("members", members);
-    // There only when there is something to say.
+    // These fields are omitted when empty.
     if (!view.refusal_name.empty()) json.add("appends_refused", view.refusal_name);
     if (!view.non_members.empty()) json.add("others", others);
     if (!view.gateways.empty()) json.add("gateways", to_json(view.gateways));
@@ -519,16 +534,14 @@ MemberResponse to_member_response(const std::string& endpoint, proto::Reply repl
     return result;
 }
 
-// Formats the one-line summary of a cluster. The functions are declared in lib/view/cluster.h.
-
 std::string format_summary(const ClusterView& view) {
-    return join_summary(view.name, to_string(view.state), format_summary_details(view));
+    return join_summary(view, view.name, to_string(view.state), format_summary_details(view));
 }
 
 std::string format_colored_summary(const ClusterView& view, bool color) {
     if (!color || view.state == ClusterState::healthy) return escape_unprintable(format_summary(view));
     const Highlight highlight = view.state == ClusterState::degraded ? Highlight::warning : Highlight::error;
-    return join_summary(escape_unprintable(view.name), colorize(to_string(view.state), highlight),
+    return join_summary(view, escape_unprintable(view.name), colorize(to_string(view.state), highlight),
                         escape_unprintable(format_summary_details(view)));
 }
 

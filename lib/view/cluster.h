@@ -1,5 +1,5 @@
-// The cluster as its members describe it, put together from what each of them says: what programs show and
-// decide by.
+// Combines the status responses of the members into one view of the cluster, which raftctl and the gateway
+// use for display and for decisions.
 #pragma once
 
 #include <functional>
@@ -18,75 +18,80 @@
 
 namespace raftd::view {
 
-/// What one member said, or why it said nothing.
+/// One member's response to a request, or the reason why the request failed.
 struct MemberResponse {
     std::string endpoint;
     std::optional<pb::Response> response;
-    std::string failure;  // "connection refused", "no answer within 2 s", ...
+    std::string failure;  // error message, such as "connection refused"
     std::string cluster_name;
-    uint64_t node_id = 0;           // of the handshake
-    double rtt_ms = 0;              // of the request alone
-    bool is_wrong_cluster = false;  // it answers, and belongs to another one
-    bool is_denied = false;         // it answers, and one end doesn't take the other's certificate
-    Reason reason = Reason::none;   // of `failure`
+    uint64_t node_id = 0;           // as reported in the handshake
+    double rtt_ms = 0;              // round-trip time of the request, excluding connection setup
+    bool is_wrong_cluster = false;  // the endpoint belongs to a different cluster
+    bool is_denied = false;         // one side rejected the other's certificate
+    Reason reason = Reason::none;   // machine-readable form of `failure`
     bool has_status() const { return response && response->has_status(); }
 };
 /// Converts the reply of the member at `endpoint`. If the request timed out, the caller adds the timeout to
 /// `failure`.
 MemberResponse to_member_response(const std::string& endpoint, proto::Reply reply);
 
+/// The overall health of a cluster.
 enum class ClusterState : uint8_t {
-    healthy,      // appends are taken, and every member is connected to the leader, can write, and is whole
-    degraded,     // a leader, but a member or gateway is missing, or appends are refused
-    unavailable,  // members answer, but none leads a quorum
-    unknown,      // no member answers, or those that may lead don't let us in
+    healthy,      // appends are accepted; all members are connected, writable and intact
+    degraded,     // there is a leader, but a member or gateway is impaired or appends are refused
+    unavailable,  // some members respond, but there is no leader
+    unknown,      // no member responds, or the leader may be a member that this client cannot query
 };
 const char* to_string(ClusterState state);
 
+/// The state of one member, combined from its own status and the leader's.
 struct MemberView {
     uint64_t id = 0;
     std::string name, peer, client;
     bool is_voter = true;
-    std::optional<pb::Status> status;  // absent: it didn't answer
-    std::string failure;               // why it doesn't answer, or what keeps it from the leader
-    std::string hint;                  // what helps, when one of the two refused the other
-    bool is_connected = false;         // it leads, or the leader has a connection to it and hears it
-    bool is_silent = false;            // there is a connection, and the leader hears nothing on it
-    bool is_wrong_cluster = false;     // at its address a member of another cluster answers
-    bool is_denied = false;            // it answers, and one end doesn't take the other's certificate
-    Reason reason = Reason::none;      // why the member did not respond
+    std::optional<pb::Status> status;  // empty if the member did not respond
+    std::string failure;               // why the member did not respond or is not connected to the leader
+    std::string hint;                  // suggested fix if the leader or the member rejected the other
+    bool is_connected = false;         // the member is the leader, or the leader has heard from it recently
+    bool is_silent = false;         // connected, but the leader has not heard from it for an election timeout
+    bool is_wrong_cluster = false;  // the member's address is in use by a different cluster
+    bool is_denied = false;         // this client or the member rejected the other's certificate
+    Reason reason = Reason::none;   // why the member did not respond
     double rtt_ms = 0;
-    std::optional<uint64_t> lag_records;  // behind the leader's last record
-    std::optional<uint64_t> match_index;  // as the leader knows it
+    std::optional<uint64_t> lag_records;  // number of records by which the member trails the leader
+    std::optional<uint64_t> match_index;  // as reported by the leader
 };
 
-/// Voters, and those of them that a question is about: a majority of them decides.
+/// The total number of voters and the number that satisfy some condition.
 struct VoterCount {
     size_t total = 0, matching = 0;
     size_t quorum() const { return total / 2 + 1; }
     bool has_quorum() const { return matching >= quorum(); }
 };
 
+/// The state of a cluster at one point in time. Not copyable, because `leader` points into the member lists.
 struct ClusterView {
     ClusterState state = ClusterState::unknown;
     std::string name;
     std::optional<ClusterId> id;
-    std::vector<MemberView> members;      // of the configuration in force, by id
-    std::vector<MemberView> non_members;  // answer, and are no members: removed, or yet to join
-    const MemberView* leader = nullptr;   // into one of the two
-    std::string reported_leader;          // by what the others say, when the leader doesn't answer here
-    /// Why no appends are taken, in one word: the leader's own, or "no_majority", "new_term", "no_leader",
-    /// "unknown".
-    /// Empty: they are taken.
+    std::vector<MemberView> members;      // the current configuration, sorted by ID
+    std::vector<MemberView> non_members;  // nodes that responded but were removed or have not joined yet
+    const MemberView* leader = nullptr;   // points into `members` or `non_members`; null if none responded
+    std::string reported_leader;          // the leader according to its followers, if unreachable from here
+    /// The reason why appends are refused: either the reason that the leader reports, or "no_majority",
+    /// "new_term", "no_leader" or "unknown". Empty if appends are accepted.
     std::string refusal_name = "no_leader";
-    std::vector<EndpointAttempt> failed_endpoints;  // endpoints that didn't answer
+    std::vector<EndpointAttempt> failed_endpoints;  // endpoints that did not return a status
     std::vector<GatewayView> gateways;              // empty until add_gateways() is called
-    /// Returns `refused` as a Reason. Returns Reason::none if it is empty or unknown to this version.
+    /// Returns `refusal_name` as a Reason, or Reason::none if the name is empty or unknown to this version.
     Reason refusal() const { return parse_reason(refusal_name); }
+    /// Returns the number of members that responded, including learners.
     size_t count_up() const;
+    /// Counts all voters and the voters that satisfy `predicate`.
     VoterCount count_voters(const std::function<bool(const MemberView&)>& predicate) const;
+    /// Counts all voters and the voters that responded.
     VoterCount count_voters_up() const;
-    /// Among members and others; null: none is called so.
+    /// Returns the member or non-member called `member_name`, or null if there is none.
     const MemberView* find(std::string_view member_name) const;
     ClusterView() = default;
     ClusterView(const ClusterView&) = delete;
@@ -95,35 +100,39 @@ struct ClusterView {
     ClusterView& operator=(ClusterView&&) = default;
 };
 
-/// Puts answers together. `spec` names the members when none of them answers.
+/// Builds a view from the members' status responses. If no member responds, the member list comes from
+/// `spec`.
 ClusterView build_cluster_view(const std::vector<MemberResponse>& responses,
                                const std::optional<conf::ClusterSpec>& spec);
-/// "demo is healthy: n2 leads term 1, 3 of 3 members up, 0 records".
+/// Returns a one-line summary, such as "demo is healthy: leader n2 (term 1), 3 of 3 members up, 0 records".
 std::string format_summary(const ClusterView& view);
-/// Returns the part of join_summary() that follows the name and state of the cluster.
+/// Returns the part of format_summary() that follows the name and state of the cluster.
 std::string format_summary_details(const ClusterView& view);
-/// Returns join_summary() as it is shown, with the state in colour if that is wanted and it needs a look.
+/// Returns format_summary() escaped for a terminal. If `color` is true, highlights any state but healthy.
 std::string format_colored_summary(const ClusterView& view, bool color);
-/// Who can't write, and why: "writes hang on the disk of n1, n2"; of one kind of alarm, or of all.
+/// Describes which members cannot write and why, such as "disk writes are stalled on n1, n2". If
+/// `alarm_filter` is not empty, considers only alarms with that name. Returns "" if no member is affected.
 std::string describe_write_failures(const ClusterView& view, std::string_view alarm_filter = {});
-/// Why a cluster with a leader refuses appends: "too little disk space on n1, n2".
+/// Describes why appends are refused, such as "not enough disk space on n1, n2". `view` must have a leader.
 std::string describe_refusal(const ClusterView& view);
-/// "up", "denied" or "down".
+/// Returns "up", "denied" or "down".
 const char* member_state_name(const MemberView& member);
-/// Its machine answers, and no process listens there: that changes only if somebody starts it.
+/// Returns true if the connection to the member was refused, which means that its machine is reachable but no
+/// process is listening.
 bool is_stopped(const MemberView& member);
-/// The first alarm by which the member can't write; null: it can.
+/// Returns the first alarm that prevents the member from writing, or null if there is none.
 const AlarmInfo* find_write_alarm(const MemberView& member);
-/// It was a member, by its own log; one that is yet to join has only what the cluster began with.
+/// Returns true if the non-member `other` was removed from the cluster, or false if it has not joined yet
+/// (and so knows only the initial configuration). `other` must have a status.
 bool was_removed(const MemberView& other);
-/// Whether what the member says of committed entries is so: after a start it knows of none until a leader
-/// tells it.
+/// Returns true if the commit index in `status` is meaningful. After a restart, a member does not know its
+/// commit index until it hears from a leader or, as leader, commits an entry.
 bool has_known_commit(const pb::Status& status);
-/// All of it, as `raftctl status -o json` prints it.
+/// Returns the view in the format of `raftctl status -o json`.
 Json to_json(const ClusterView& view);
-/// Of a snapshot that a member fetches; 0 until its size is known.
+/// Returns the progress of a snapshot download in percent, or 0 if the total size is not known yet.
 uint64_t install_percent(const pb::InstallStatus& install);
-/// "63 % of 2 GiB".
+/// Formats the progress of a snapshot download, such as "63% of 2 GiB".
 std::string to_string(const pb::InstallStatus& install);
 
 }  // namespace raftd::view

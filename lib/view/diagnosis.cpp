@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "base/format.h"
 #include "view/advice.h"
 #include "view/text.h"
 
@@ -28,8 +29,8 @@ public:
         for (const MemberView& other : view_.non_members) diagnose_non_member(other);
         for (const GatewayView* gateway : failed_gateways(view_))
             add({"gateway_down", gateway->member,
-                 "the gateway of " + gateway->member + " at " + gateway->url +
-                     " is down: " + gateway->failure,
+                 fmt::format("the gateway of {} at {} is down: {}", gateway->member, gateway->url,
+                             gateway->failure),
                  "raftctl start " + gateway->member +
                      (processes_.contains(gateway->member) ? "" : " on its machine")});
         if (view_.leader != nullptr) check_lag();
@@ -53,27 +54,31 @@ private:
 
     void diagnose_unknown_state() {
         if (!view_.reported_leader.empty())
-            return add({"leader_unreachable", view_.reported_leader,
-                        view_.reported_leader + " leads, as the others say, and doesn't answer here",
-                        "check the network between this machine and " + view_.reported_leader, true});
+            return add(
+                {"leader_unreachable", view_.reported_leader,
+                 fmt::format("the other members report {} as leader, but it is unreachable from this machine",
+                             view_.reported_leader),
+                 "check the network between this machine and " + view_.reported_leader, true});
         const bool has_stopped = std::any_of(processes_.begin(), processes_.end(), [](const auto& entry) {
             return entry.second.is_local && !entry.second.is_running;
         });
-        // Where all run, what helps one of them helps.
+        // If all members are running, the hint for one member applies to all. Prefer a member that denied
+        // access.
         const MemberView* first = nullptr;
         for (const MemberView& member : view_.members)
             if (first == nullptr || (member.is_denied && !first->is_denied)) first = &member;
         if (first != nullptr && first->is_denied)
-            return add({"denied", "", "the members run, and don't let this client in: " + first->failure,
+            return add({"denied", "", "the members are running, but access is denied: " + first->failure,
                         access_denied_hint(first->reason), true});
         const auto wrong_cluster = std::ranges::find_if(view_.members, &MemberView::is_wrong_cluster);
         if (wrong_cluster != view_.members.end())
-            return add({"other_cluster", "",
-                        "another cluster answers at the addresses in cluster.toml: " + wrong_cluster->failure,
-                        kWrongClusterHint, true});
+            return add(
+                {"other_cluster", "",
+                 "the addresses in cluster.toml are in use by another cluster: " + wrong_cluster->failure,
+                 kWrongClusterHint, true});
         const auto processes = first == nullptr ? processes_.end() : processes_.find(first->name);
         const bool is_local = processes != processes_.end() && processes->second.is_local;
-        Finding finding{"nobody_answers", "", "no member of the cluster answers",
+        Finding finding{"nobody_answers", "", "no member of the cluster is responding",
                         has_stopped ? "raftctl start" : "start the members on their machines: raftctl start",
                         true};
         if (!has_stopped && is_local) {
@@ -84,7 +89,7 @@ private:
         add(std::move(finding));
     }
 
-    /// Appends are refused, and nothing else that was found says why.
+    /// Adds a finding if appends are refused and no earlier finding explains why.
     void diagnose_refusal() {
         const bool is_explained = std::any_of(findings_.begin(), findings_.end(),
                                               [](const Finding& entry) { return entry.blocks_commits; });
@@ -101,13 +106,13 @@ private:
         const MemberView* to = find_member(view_.leader->status->transfer_to());
         std::string name = to != nullptr ? to->name : "another member";
         add({"transfer", name,
-             view_.leader->name + " hands leadership over to " + name +
-                 ": appends wait until it leads, and go on after " +
-                 format_millis(view_.leader->status->election_timeout_ms()) + " at the latest",
+             fmt::format("{} is transferring leadership to {}: appends are paused for at most {}",
+                         view_.leader->name, name,
+                         format_millis(view_.leader->status->election_timeout_ms())),
              "raftctl wait leader", true});
     }
 
-    /// The newest configuration that any member reports.
+    /// Returns the status with the newest configuration, or null if no member responded.
     const pb::Status* newest_config() const {
         const pb::Status* result = nullptr;
         for (const MemberView& member : view_.members)
@@ -118,17 +123,17 @@ private:
     }
 
     void diagnose_no_leader() {
-        if (newest_config()->config_joint() && !has_joint_quorum()) return;  // halves() says what is missing
+        // check_joint_config() reports this case.
+        if (newest_config()->config_joint() && !has_joint_quorum()) return;
         if (const VoterCount up = view_.count_voters_up(); !up.has_quorum())
-            return add(
-                with_start_hint({"no_quorum",
-                                 "",
-                                 "only " + std::to_string(up.matching) + " of " + std::to_string(up.total) +
-                                     " voters answer, " + std::to_string(up.quorum()) + " are needed",
-                                 {},
-                                 true}));
+            return add(with_start_hint({"no_quorum",
+                                        "",
+                                        fmt::format("only {} of {} voters are responding; a quorum needs {}",
+                                                    up.matching, up.total, up.quorum()),
+                                        {},
+                                        true}));
         check_peer_links();
-        // One whose disk is full still has room for a vote, until its writes wait.
+        // A member with a full disk can still persist a vote, unless its writes have stalled.
         const VoterCount voting = view_.count_voters([](const MemberView& entry) {
             return is_reachable(entry) &&
                    std::none_of(entry.status->alarms().begin(), entry.status->alarms().end(),
@@ -139,15 +144,15 @@ private:
                                 });
         });
         add({"no_leader", "",
-             "a majority answers, but there is no leader: " +
+             "a majority is responding, but there is no leader: " +
                  (voting.has_quorum()
-                      ? "an election is in progress, or they can't reach each other"
-                      : "too few voters can write their vote: " + describe_write_failures(view_)),
+                      ? "an election is in progress, or the members cannot reach each other"
+                      : "too few voters can persist their vote: " + describe_write_failures(view_)),
              "raftctl wait leader; if that times out, look for peer_lost and peer_refused in raftctl logs",
              true});
     }
 
-    /// Without a leader: which members can't reach each other.
+    /// Reports the pairs of members that cannot reach each other. Used when there is no leader.
     void check_peer_links() {
         for (const MemberView& from : view_.members) {
             if (!is_reachable(from)) continue;
@@ -159,32 +164,35 @@ private:
         }
     }
 
-    /// A member as another one, or it itself, has it.
+    /// Returns the entry for `subject` in the configuration of `observer`, which may be the same member.
     static pb::MemberInfo member_info(const MemberView& subject, const MemberView& observer) {
         for (const pb::MemberInfo& info : observer.status->members())
             if (info.id() == subject.id) return info;
         return {};
     }
-    /// One member dials another at an address where that isn't: they moved without the cluster.
+    /// Returns the finding for a broken link. Detects the case in which `from` dials an outdated address
+    /// because `to` moved without a configuration change.
     Finding diagnose_broken_link(const MemberView& from, const MemberView& to,
                                  const pb::LinkStatus& link) const {
         const std::string dialed = member_info(to, from).peer(), advertised = member_info(to, to).peer();
         Finding finding{"not_connected", from.name,
-                        from.name + " isn't connected to " + to.name + " at " + dialed +
-                            (link.failure().empty() ? "" : ": " + link.failure()),
+                        fmt::format("{} is not connected to {} at {}{}", from.name, to.name, dialed,
+                                    link.failure().empty() ? "" : ": " + link.failure()),
                         link.hint().empty()
                             ? "check the network between their machines: raftctl events " + from.name
                             : link.hint()};
         if (advertised.empty() || advertised == dialed) return finding;
-        finding.message += "; " + to.name + " listens at " + advertised;
+        finding.message += fmt::format("; {} is listening on {}", to.name, advertised);
 
-        std::string command = "raftctl member set " + to.name + " --peer " + advertised;
+        std::string command = fmt::format("raftctl member set {} --peer {}", to.name, advertised);
         const auto client = [&](const MemberView& observer) { return member_info(to, observer).client(); };
         if (client(to) != client(from)) command += " --client " + client(to);
-        finding.hint = view_.leader != nullptr
-                           ? command
-                           : "set that address for " + to.name + " in the cluster.toml of " + from.name +
-                                 ", then: raftctl restart " + from.name;
+        finding.hint =
+            view_.leader != nullptr
+                ? command
+                : fmt::format(
+                      "set that address for {0} in the cluster.toml of {1}, then run raftctl restart {1}",
+                      to.name, from.name);
         return finding;
     }
 
@@ -222,14 +230,16 @@ private:
                    is_reachable(*member);
         });
         const bool is_local = survivor != processes_.end();
-        std::string remote_names;  // their disks may be whole
+        std::string remote_names;  // members on other machines, whose disks may be intact
         for (const MemberView& member : view_.members)
             if (!is_reachable(member) && !processes_.contains(member.name)) remote_names += " " + member.name;
-        return (remote_names.empty() ? "the missing members' data is gone: "
-                                     : "raftctl start " + remote_names.substr(1) +
-                                           " on their machines; only if their disks are lost for good: ") +
+        return (remote_names.empty()
+                    ? "the data of the missing members is lost: "
+                    : fmt::format(
+                          "raftctl start{} on their machines; only if their disks are permanently lost: ",
+                          remote_names)) +
                "raftctl recover --force-new-cluster " +
-               (is_local ? survivor->second.data_dir : "DATA_DIR, on a survivor");
+               (is_local ? survivor->second.data_dir : "DATA_DIR on a surviving member");
     }
 
     struct VoterSetStatus {
@@ -256,31 +266,33 @@ private:
                check_voter_set(newest_config()->next_voters()).has_quorum;
     }
 
-    /// A joint configuration needs a majority of each half.
+    /// Reports each voter set of a joint configuration that lacks a majority.
     void check_joint_config() {
         if (newest_config() == nullptr || !newest_config()->config_joint()) return;
         for (bool is_new : {false, true}) {
             VoterSetStatus voter_set =
                 check_voter_set(is_new ? newest_config()->next_voters() : newest_config()->voters());
             if (voter_set.has_quorum) continue;
-            add(with_start_hint({"joint_half",
-                                 "",
-                                 std::string("the membership change waits for a majority of its ") +
-                                     (is_new ? "new" : "old") + " half; missing: " + voter_set.missing,
-                                 {},
-                                 true}));
+            add(with_start_hint(
+                {"joint_half",
+                 "",
+                 fmt::format("the membership change is waiting for a majority of the {} voters; missing: {}",
+                             is_new ? "new" : "old", voter_set.missing),
+                 {},
+                 true}));
         }
     }
 
     void check_member(const MemberView& member) {
-        if (!is_reachable(member) && member.name == view_.reported_leader) return;  // said already
+        if (!is_reachable(member) && member.name == view_.reported_leader) return;  // already reported
         if (!is_reachable(member)) return add(diagnose_unreachable(member));
         if (member.is_silent)
             diagnose_silent_link(member);
         else if (!member.is_connected && view_.leader != nullptr)
             diagnose_disconnected(member);
         if (member.status->has_install()) diagnose_snapshot_install(member);
-        const AlarmInfo* first = find_write_alarm(member);  // what keeps it from writing stalls the disk, too
+        // Other write failures also raise disk_stalled, so report that alarm only if it comes first.
+        const AlarmInfo* first = find_write_alarm(member);
         for (const std::string& alarm : member.status->alarms()) {
             const AlarmInfo* info = find_alarm(alarm);
             if (info == nullptr || info->kind != AlarmKind::disk_stalled || info == first)
@@ -295,43 +307,49 @@ private:
                 advertised != member_info(member, *view_.leader).peer())
                 return add(diagnose_broken_link(*view_.leader, member, link));
         add({"not_connected", member.name,
-             member.name + " is up and " + member.failure + " (" + view_.leader->name + ")",
-             !member.hint.empty()
-                 ? member.hint
-                 : "raftctl events " + member.name + " shows its links; check the network between them"});
+             fmt::format("{} is up but {} ({})", member.name, member.failure, view_.leader->name),
+             !member.hint.empty() ? member.hint
+                                  : fmt::format("check the network between the two members; raftctl events "
+                                                "{} shows the connection history",
+                                                member.name)});
     }
 
     void diagnose_non_member(const MemberView& other) {
         if (was_removed(other))
             return add({"not_a_member", other.name,
-                        other.name + " runs, but isn't a member any more: it was removed from the cluster",
-                        "raftctl stop " + other.name + " on its machine ends it; raftctl member add " +
-                            other.name + " --local makes a new member there, under a new id"});
-        add({"not_a_member", other.name, other.name + " runs, but isn't a member yet",
-             "give the same raftctl member add or replace again to finish it"});
+                        fmt::format("{} is still running but was removed from the cluster", other.name),
+                        fmt::format("run raftctl stop {0} on its machine, or add it again under a new ID "
+                                    "with raftctl member add {0} --local",
+                                    other.name)});
+        add({"not_a_member", other.name, fmt::format("{} is running but is not a member yet", other.name),
+             "rerun the same raftctl member add or replace command to finish adding it"});
     }
 
-    /// Its log ends before the leader's begins: it catches up by a snapshot.
+    /// Reports a member that is catching up from a snapshot because its log ends before the leader's begins.
     void diagnose_snapshot_install(const MemberView& member) {
         const pb::InstallStatus& install = member.status->install();
         const MemberView* from = find_member(install.from());
-        std::string message = member.name + " fetches a snapshot from " +
-                              (from != nullptr ? from->name : "the leader") + ": " + to_string(install);
-        if (!install.why().empty()) message += "; it waits: " + install.why();
+        std::string message = fmt::format("{} is fetching a snapshot from {}: {}", member.name,
+                                          from != nullptr ? from->name : "the leader", to_string(install));
+        if (!install.why().empty()) message += "; waiting: " + install.why();
         add({"snapshot_install", member.name, message, "raftctl wait caught-up " + member.name});
     }
 
-    /// The member's answer shows which direction is cut: whether it hears the leader.
+    /// Reports a connection that carries no traffic. If the member still follows the leader, the broken
+    /// direction is from the member to the leader.
     void diagnose_silent_link(const MemberView& member) {
         const std::string& leader = view_.leader->name;
         bool hears_leader = member.status->leader() == view_.leader->id &&
                             member.status->term() == view_.leader->status->term();
         add({"link_cut", member.name,
-             "nothing gets from " +
-                 (hears_leader ? member.name + " to the leader " + leader
-                               : "the leader " + leader + " to " + member.name) +
-                 ", though they are connected",
-             "raftctl events " + member.name + " shows its links; check that way of the network"});
+             hears_leader
+                 ? fmt::format("messages from {} are not reaching leader {}, although the connection is open",
+                               member.name, leader)
+                 : fmt::format("messages from leader {} are not reaching {}, although the connection is open",
+                               leader, member.name),
+             fmt::format(
+                 "check the network in that direction; raftctl events {} shows the connection history",
+                 member.name)});
     }
 
     void check_member(const MemberView& member, const std::string& alarm) {
@@ -339,24 +357,25 @@ private:
         const std::string cause(parts.name);
         const AlarmInfo* info = find_alarm(alarm);
         if (info == nullptr)
-            return add(
-                {cause, member.name, member.name + " has the alarm " + alarm, "raftctl logs " + member.name});
+            return add({cause, member.name, fmt::format("{} has raised the alarm {}", member.name, alarm),
+                        "raftctl logs " + member.name});
         const bool blocks = info->write_failure != nullptr && !view_.refusal_name.empty() &&
                             (&member == view_.leader || cause == view_.refusal_name);
         std::string detail = parts.detail == info->detail ? "" : " (" + std::string(parts.detail) + ")";
         if (info->kind == AlarmKind::disk_stalled && member.status->unsynced_ms() != 0)
-            detail = " (a write waits for its sync for " + format_millis(member.status->unsynced_ms()) + ")";
+            detail = fmt::format(" (a write has been waiting {} for fsync)",
+                                 format_millis(member.status->unsynced_ms()));
         const auto processes = processes_.find(member.name);
         if (info->kind == AlarmKind::log_removed && processes != processes_.end() &&
             processes->second.has_data)
-            return add(
-                with_restart_hint({cause,
-                                   member.name,
-                                   member.name + " runs, and its folder was moved: it can't write any more",
-                                   {},
-                                   blocks},
-                                  {member.name}));
-        // The leader says it of another one.
+            return add(with_restart_hint(
+                {cause,
+                 member.name,
+                 fmt::format("{} is running but cannot write: its directory was moved", member.name),
+                 {},
+                 blocks},
+                {member.name}));
+        // The leader raises clock_skew on behalf of the affected member.
         const std::string subject = info->kind == AlarmKind::clock_skew ? parse_alarm_member(alarm) : "";
         if (!subject.empty())
             return add({cause, subject, subject + " " + info->description + detail,
@@ -367,7 +386,7 @@ private:
              format_alarm_hint(*info, member.name, view_.members.size() == 1), blocks});
     }
 
-    /// `member=n2` in an alarm; empty: it has none.
+    /// Returns the value of the `member=` field in `alarm`, or an empty string if there is no such field.
     static std::string parse_alarm_member(const std::string& alarm) {
         constexpr std::string_view kMember = " member=";
         const size_t at = alarm.find(kMember);
@@ -376,34 +395,40 @@ private:
         return alarm.substr(begin, alarm.find(' ', begin) - begin);
     }
 
-    /// Why a member doesn't answer.
+    /// Returns the finding that explains why `member` did not respond.
     Finding diagnose_unreachable(const MemberView& member) const {
         const std::string &name = member.name, &failure = member.failure;
         const auto it = processes_.find(name);
         const LocalProcessInfo process = it == processes_.end() ? LocalProcessInfo() : it->second;
         if (member.is_wrong_cluster && view_.count_up() == 0)
             return {"other_cluster", name,
-                    name + "'s address " + member.client + " is that of another cluster", kWrongClusterHint};
+                    fmt::format("the address of {} ({}) belongs to another cluster", name, member.client),
+                    kWrongClusterHint};
         if (member.is_wrong_cluster)
             return {"other_cluster", name,
-                    "at " + name + "'s address " + member.client + " another cluster answers: " + failure,
-                    "stop that one, or give the member another address: raftctl member set " + name +
-                        " --peer HOST:PORT --client HOST:PORT"};
+                    fmt::format("the address of {} ({}) is in use by another cluster: {}", name,
+                                member.client, failure),
+                    fmt::format("stop the other cluster, or change the member's address: raftctl member set "
+                                "{} --peer HOST:PORT --client HOST:PORT",
+                                name)};
         if (member.is_denied)
             return {"denied", name,
                     name +
                         (member.reason == Reason::peer_certificate_untrusted ||
                                  member.reason == Reason::peer_certificate_expired
-                             ? " runs, and this client doesn't let it in: "
-                             : " runs, and doesn't let this client in: ") +
+                             ? " is running, but this client rejected its certificate: "
+                             : " is running, but access is denied: ") +
                         failure,
                     access_denied_hint(member.reason)};
         if (member.reason == Reason::name_unresolved && (!process.is_local || process.is_running))
-            return {"name_unresolved", name, "cannot reach " + name + " at " + member.client + ": " + failure,
-                    "check the name, the name server and /etc/hosts"};
+            return {"name_unresolved", name,
+                    fmt::format("cannot reach {} at {}: {}", name, member.client, failure),
+                    "check the host name, the DNS server and /etc/hosts"};
         if (!process.is_local) {
-            // Nothing came in time: a process may hang there, and start would be content with it.
-            Finding down{"member_down", name, name + " at " + member.client + " doesn't answer: " + failure,
+            // After a timeout, the process may be hung. `raftctl start` would leave it running, so suggest a
+            // restart.
+            Finding down{"member_down", name,
+                         fmt::format("{} at {} is not responding: {}", name, member.client, failure),
                          "raftctl start " + name};
             if (member.reason == Reason::response_timeout) down = with_restart_hint(std::move(down), {name});
             down.hint += " on its machine";
@@ -412,14 +437,15 @@ private:
         if (process.is_running) return diagnose_running_member(member, process);
         if (!process.has_data) {
             const Finding lost{"member_down", name,
-                               name + " has lost its data: nothing is in " + process.data_dir,
+                               fmt::format("{} has lost its data: {} is empty", name, process.data_dir),
                                "raftctl member replace " + name + " --local"};
             return view_.count_voters_up().has_quorum() ? lost : with_start_hint(lost);
         }
         if (!process.exit_reason.message.empty())
-            return {"member_ended", name, name + " ended by itself: " + process.exit_reason.message,
+            return {"member_ended", name,
+                    fmt::format("{} exited unexpectedly: {}", name, process.exit_reason.message),
                     process.exit_reason.hint.empty() ? "raftctl logs " + name : process.exit_reason.hint};
-        return {"member_down", name, name + " isn't running", "raftctl start " + name};
+        return {"member_down", name, name + " is not running", "raftctl start " + name};
     }
 
     void check_lag() {
@@ -427,19 +453,19 @@ private:
         for (const auto& follower : leader.followers()) {
             const MemberView* member = find_member(follower.id());
             if (member == nullptr || !is_reachable(*member) || !follower.connected()) continue;
-            // Before its first answer the leader knows of nothing.
+            // The match index is 0 until the follower first responds to the leader.
             const uint64_t match_index =
                 follower.match_index() != 0 ? follower.match_index() : member->status->last_index();
             const uint64_t missing = leader.last_index() - std::min(leader.last_index(), match_index);
             if (missing < 1000) continue;
             add({member->is_voter ? "follower_behind" : "learner_behind", member->name,
-                 member->name + " is " + std::to_string(missing) + " entries behind" +
-                     (member->is_voter ? "" : "; it votes once it has caught up"),
+                 fmt::format("{} is {} entries behind{}", member->name, missing,
+                             member->is_voter ? "" : "; it becomes a voter once it has caught up"),
                  "raftctl wait caught-up " + member->name});
         }
     }
 
-    /// The member with the longest log: the leader, if there is one.
+    /// Returns the leader or, if there is no leader, the responding member with the longest log.
     const MemberView* find_longest_log() const {
         const MemberView* best = view_.leader;
         for (const MemberView& member : view_.members)
@@ -453,28 +479,31 @@ private:
         const MemberView* best = find_longest_log();
         if (best == nullptr) return;
         const pb::Status& status = *best->status;
-        std::string name = "record " + std::to_string(lsn);
         if (lsn < status.first_lsn())
             add({"lsn_trimmed", "",
-                 name + " was trimmed; the first there is has LSN " + std::to_string(status.first_lsn()),
+                 fmt::format("record {} was trimmed; the oldest available LSN is {}", lsn,
+                             status.first_lsn()),
                  "raftctl tail --from first"});
         else if (lsn <= status.commit_lsn())
-            add({"lsn_committed", "", name + " is committed", "raftctl get " + std::to_string(lsn)});
+            add({"lsn_committed", "", fmt::format("record {} is committed", lsn),
+                 fmt::format("raftctl get {}", lsn)});
         else if (lsn > status.last_lsn() && view_.leader == nullptr)
             add({"lsn_waits", "",
-                 name + " isn't in the logs of the members that answer; others may have it, and there is no "
-                        "leader",
+                 fmt::format("record {} is not on any responding member; there is no leader, and other "
+                             "members may have the record",
+                             lsn),
                  "raftctl wait leader", true});
         else if (lsn > status.last_lsn())
             add({"lsn_beyond_end", "",
-                 name + " doesn't exist: the last one has LSN " + std::to_string(status.last_lsn()),
+                 fmt::format("record {} does not exist; the last LSN is {}", lsn, status.last_lsn()),
                  "raftctl tail -n 1"});
         else
             add({"lsn_waits", "",
-                 name + " is in the log of " + best->name + " and not known to be on a majority: " +
-                     (view_.leader == nullptr ? "there is no leader"
-                                              : describe_missing_replicas(lsn, status)),
-                 "raftctl wait lsn " + std::to_string(lsn), true});
+                 fmt::format(
+                     "record {} is in the log of {} but is not known to be on a majority: {}", lsn,
+                     best->name,
+                     view_.leader == nullptr ? "there is no leader" : describe_missing_replicas(lsn, status)),
+                 fmt::format("raftctl wait lsn {}", lsn), true});
     }
 
     std::string describe_missing_replicas(uint64_t lsn, const pb::Status& leader) const {
@@ -484,7 +513,7 @@ private:
             if (member != nullptr && member->is_voter && follower.match_lsn() < lsn)
                 missing_on += (missing_on.empty() ? "" : ", ") + member->name;
         }
-        return missing_on.empty() ? "the leader's own disk is behind" : "missing on " + missing_on;
+        return missing_on.empty() ? "the leader has not synced it to disk yet" : "missing on " + missing_on;
     }
 
     const ClusterView& view_;

@@ -1,4 +1,5 @@
-// Why a cluster, or one of its records, isn't as it should be, and the step that helps.
+// The logic of `raftctl why`: explains why a cluster is unhealthy or a record is not committed, and suggests
+// a fix.
 #pragma once
 
 #include <map>
@@ -9,41 +10,42 @@
 
 namespace raftd::view {
 
-/// One reason.
+/// One diagnosed problem and its suggested fix.
 struct Finding {
-    std::string cause;   // a stable word, e.g. "no_quorum"
-    std::string member;  // whom it is about; empty: the cluster
+    std::string cause;   // stable identifier, such as "no_quorum"
+    std::string member;  // the affected member; empty if the finding concerns the whole cluster
     std::string message, hint;
-    bool blocks_commits = false;                    // nothing is committed while it lasts
+    bool blocks_commits = false;                    // the problem prevents all commits
     std::vector<std::string> members_to_restart{};  // the members that `hint` recommends restarting
 };
 
-/// How a daemon ended, as its log says.
+/// The reason why a daemon exited, taken from its log file.
 struct ExitReason {
-    std::string message;  // empty: it was asked to stop, runs, or said nothing
-    std::string hint;     // its own, when it had one
+    std::string message;  // empty if the daemon is running, was stopped on request, or logged no reason
+    std::string hint;     // the hint that the daemon logged, if any
 };
-/// What is known on this machine of members that don't answer.
+/// Information about an unresponsive member that is gathered from the local machine.
 struct LocalProcessInfo {
-    bool is_local = false;    // its folder is on this machine
-    bool is_running = false;  // a process holds its lock
+    bool is_local = false;    // the member's directory is on this machine
+    bool is_running = false;  // a process holds the member's lock file
     ExitReason exit_reason;
     std::string data_dir{};
-    std::string client_address{};  // its address as it says itself, asked by a way that needs none; empty: it
-                                   // is silent
-    bool has_data = true;          // something is in data_dir
+    /// The client address that the process reports over its local socket. Empty if the process does not
+    /// respond.
+    std::string client_address{};
+    bool has_data = true;  // `data_dir` is not empty
 };
 
-/// What helps if another cluster answers at every address.
-inline constexpr const char* kWrongClusterHint = "correct the id in cluster.toml, or the addresses";
+/// The hint to show when the configured addresses belong to a different cluster.
+inline constexpr const char* kWrongClusterHint = "correct the id or the addresses in cluster.toml";
 /// Returns the hint for a client whose connection was denied for `reason`.
 std::string access_denied_hint(Reason reason);
 
-/// Most important first. `words`: by member's name. `lsn`: also why that record isn't committed; 0: in
-/// general.
+/// Returns the problems found in `view`, starting with those that block commits. `processes` is keyed by
+/// member name. If `lsn` is not 0, also reports whether that record is committed and, if not, why.
 std::vector<Finding> diagnose(const ClusterView& view,
                               const std::map<std::string, LocalProcessInfo>& processes, uint64_t lsn);
-/// As `raftctl why -o json` prints it.
+/// Returns the findings in the format of `raftctl why -o json`.
 Json to_json(const ClusterView& view, const std::vector<Finding>& findings);
 
 }  // namespace raftd::view

@@ -1,4 +1,4 @@
-// What an error is called and how a program ends by it: the same words and numbers wherever one is shown.
+// Maps errors to the published error names and exit codes that all programs share.
 #pragma once
 
 #include <string_view>
@@ -7,14 +7,14 @@
 
 namespace raftd::view {
 
-/// One table for all commands; `raftctl help exit-codes` prints it.
+/// The exit codes of all commands. `raftctl help exit-codes` lists them.
 enum class ExitCode : int {
     success = 0,
     failed = 1,
-    usage = 2,        // also bad configuration and bad input
-    unreachable = 3,  // no endpoint answered, nothing was sent
-    unavailable = 4,  // no leader, no quorum, busy, disk full: nothing happened
-    unknown = 5,      // an append may have landed
+    usage = 2,        // also invalid configuration or input
+    unreachable = 3,  // no endpoint responded, so no request was sent
+    unavailable = 4,  // no leader, no quorum, busy or disk full; the request had no effect
+    unknown = 5,      // an append may or may not have been committed
     not_found = 6,
     conflict = 7,
     damaged = 8,
@@ -23,7 +23,7 @@ enum class ExitCode : int {
     interrupted = 130,
 };
 ExitCode to_exit_code(Errc code);
-/// The stable word for a code in JSON, e.g. "unavailable".
+/// Returns the stable name of `code` that is used in JSON output, such as "unavailable".
 const char* errc_name(Errc code);
 /// Returns the `code` of `error` in a JSON response of the HTTP API.
 const char* http_error_code(const Error& error);

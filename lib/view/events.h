@@ -1,4 +1,4 @@
-// What happened to members, by the lines of their logs.
+// Parses lines of the members' log files into events.
 #pragma once
 
 #include <optional>
@@ -9,16 +9,17 @@
 
 namespace raftd::view {
 
-/// One event of one member.
+/// An event logged by one member.
 struct EventEntry {
-    int64_t time_ms;
-    std::string member, line;
+    int64_t time_ms;           // milliseconds since the Unix epoch
+    std::string member, line;  // `line` is `event key=value ...`, without time or level
 };
 
-/// From a line of a member's log, as text or JSON. Nothing: it has no time.
+/// Parses a line of `member`'s log file in text or JSON format. Returns std::nullopt if the line has no valid
+/// timestamp or no event name.
 std::optional<EventEntry> parse_event_entry(const std::string& member, const std::string& line);
 
-/// As `raftctl events -o jsonl` prints it.
+/// Returns the event in the format of `raftctl events -o jsonl`.
 Json to_json(const EventEntry& entry);
 
 }  // namespace raftd::view

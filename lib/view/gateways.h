@@ -12,6 +12,7 @@ namespace raftd::view {
 
 struct ClusterView;
 
+/// The address and health of one member's HTTP gateway.
 struct GatewayView {
     enum class State : uint8_t { unknown, up, down };
 

@@ -1,4 +1,4 @@
-// Writes JSON, in the order of the calls.
+// A minimal JSON writer. Fields appear in the order in which they are added.
 #pragma once
 
 #include <concepts>
@@ -8,15 +8,15 @@
 
 namespace raftd::view {
 
-/// Text of a JSON string with its quotes. Bytes that aren't UTF-8 become U+FFFD.
+/// Returns `text` as a quoted JSON string. Invalid UTF-8 bytes are replaced with U+FFFD.
 std::string quote_json(std::string_view text);
 
-/// Builds one JSON object or array; numbers above 2^53 are the caller's to avoid.
+/// Builds one JSON object or array. The caller must avoid integers above 2^53, which many parsers round.
 class Json {
 public:
     static Json object() { return Json('{', '}'); }
     static Json array() { return Json('[', ']'); }
-    /// An array of texts.
+    /// Returns an array that contains the strings in `texts`.
     template <class Texts>
     static Json string_array(const Texts& texts) {
         Json json = array();
@@ -30,18 +30,19 @@ public:
     Json& add(std::string_view key, double value);
     Json& add(std::string_view key, bool value) { return put(key, value ? "true" : "false"); }
     Json& add(std::string_view key, const Json& value) { return put(key, value.text()); }
-    /// null where there is no value.
+    /// Adds the field `key` with the given value, or with null if `value` is empty.
     template <class Value>
     Json& add(std::string_view key, const std::optional<Value>& value) {
         return value ? add(key, *value) : put(key, "null");
     }
     Json& add_null(std::string_view key) { return put(key, "null"); }
-    /// For arrays.
+    /// Appends an element to an array.
     Json& add(const Json& value) { return put({}, value.text()); }
     Json& add(std::string_view value) { return put({}, quote_json(value)); }
 
+    /// Returns the serialized object or array.
     std::string text() const { return text_ + close_; }
-    /// An object as programs read it: a line of its own, which says by what schema.
+    /// Returns the serialized object with a leading "schema" field and a trailing newline.
     std::string to_line() const;
 
 private:
@@ -51,7 +52,7 @@ private:
     char close_;
 };
 
-/// For add(): nothing where an empty text or a 0 says that there is none.
+/// Returns std::nullopt if `value` is empty or 0, so that Json::add() writes null. Otherwise returns `value`.
 template <class Value>
 std::optional<Value> null_if_empty(const Value& value) {
     return value == Value() ? std::nullopt : std::optional<Value>(value);

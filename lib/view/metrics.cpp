@@ -7,16 +7,17 @@
 #include <map>
 #include <set>
 
+#include "base/format.h"
 #include "view/text.h"
 
 namespace raftd::view {
 namespace {
 
 double to_double(uint64_t value) { return static_cast<double>(value); }
-/// To the microsecond; a plain division leaves digits that mean nothing.
+/// Converts to seconds, rounded to a microsecond to avoid floating-point noise in the output.
 double ms_to_seconds(double ms) { return std::round(ms * 1000) / 1e6; }
 
-/// What a member that answers says of itself.
+/// A gauge that is computed from a member's status.
 struct StatusGauge {
     const char* name;
     double (*value)(const pb::Status& status);
@@ -25,83 +26,91 @@ struct StatusGauge {
 using StatusRef = const pb::Status&;
 constexpr StatusGauge kStatusGauges[] = {
     {"raftd_uptime_seconds", [](StatusRef s) { return ms_to_seconds(to_double(s.uptime_ms())); },
-     "Time since its start."},
-    {"raftd_leader", [](StatusRef s) { return s.role() == "leader" ? 1.0 : 0.0; }, "1: it leads."},
-    {"raftd_term", [](StatusRef s) { return to_double(s.term()); }, "Term that it is in."},
+     "Time since the member started."},
+    {"raftd_leader", [](StatusRef s) { return s.role() == "leader" ? 1.0 : 0.0; },
+     "1 if the member is the leader, otherwise 0."},
+    {"raftd_term", [](StatusRef s) { return to_double(s.term()); }, "Current Raft term."},
     {"raftd_first_lsn", [](StatusRef s) { return to_double(s.first_lsn()); },
-     "First record that is still there."},
-    {"raftd_commit_lsn", [](StatusRef s) { return to_double(s.commit_lsn()); }, "Last committed record."},
-    {"raftd_last_lsn", [](StatusRef s) { return to_double(s.last_lsn()); }, "Last record of its log."},
-    {"raftd_commit_index", [](StatusRef s) { return to_double(s.commit_index()); }, "Last committed entry."},
-    {"raftd_last_index", [](StatusRef s) { return to_double(s.last_index()); }, "Last entry of its log."},
+     "LSN of the oldest available record."},
+    {"raftd_commit_lsn", [](StatusRef s) { return to_double(s.commit_lsn()); },
+     "LSN of the last committed record."},
+    {"raftd_last_lsn", [](StatusRef s) { return to_double(s.last_lsn()); },
+     "LSN of the last record in the member's log."},
+    {"raftd_commit_index", [](StatusRef s) { return to_double(s.commit_index()); },
+     "Index of the last committed entry."},
+    {"raftd_last_index", [](StatusRef s) { return to_double(s.last_index()); },
+     "Index of the last entry in the member's log."},
     {"raftd_applied_index", [](StatusRef s) { return to_double(s.applied_index()); },
-     "Last entry applied to the replicated state."},
+     "Index of the last entry applied to the replicated state."},
     {"raftd_snapshot_lsn", [](StatusRef s) { return to_double(s.snapshot_lsn()); },
-     "Last record in its newest snapshot; 0: none yet."},
-    {"raftd_wal_bytes", [](StatusRef s) { return to_double(s.wal_bytes()); }, "Size of its write-ahead log."},
+     "LSN of the last record in the newest snapshot, or 0 if there is no snapshot."},
+    {"raftd_wal_bytes", [](StatusRef s) { return to_double(s.wal_bytes()); }, "Size of the write-ahead log."},
     {"raftd_archive_bytes", [](StatusRef s) { return to_double(s.archive_bytes()); },
-     "Size of its archives of the log."},
+     "Total size of the log archives."},
     {"raftd_state_file_bytes", [](StatusRef s) { return to_double(s.state_file_bytes()); },
-     "Size of the replicated state in its newest snapshot."},
+     "Size of the replicated state in the newest snapshot."},
     {"raftd_disk_free_bytes", [](StatusRef s) { return to_double(s.disk_free_bytes()); },
-     "Free room on the disk of its data directory."},
+     "Free space on the file system of the data directory."},
     {"raftd_sync_p99_seconds", [](StatusRef s) { return ms_to_seconds(s.sync_p99_ms()); },
-     "Time that 99 of 100 recent syncs of the log took at most."},
+     "99th percentile latency of recent log syncs."},
     {"raftd_sync_max_seconds", [](StatusRef s) { return ms_to_seconds(s.sync_max_ms()); },
-     "Longest time from a write of the log to its sync, since its start."},
+     "Longest time from a log write to its sync since the member started."},
     {"raftd_unsynced_seconds", [](StatusRef s) { return ms_to_seconds(to_double(s.unsynced_ms())); },
-     "Age of the oldest write that isn't synced; 0: none waits."},
+     "Age of the oldest unsynced write, or 0 if there is none."},
     {"raftd_clients", [](StatusRef s) { return to_double(s.clients()); },
-     "Connections of clients, the one that asks for this included."},
-    {"raftd_tails", [](StatusRef s) { return to_double(s.tails()); }, "Readers of the log that it serves."},
-    {"raftd_producers", [](StatusRef s) { return to_double(s.producers()); },
-     "Producers that are registered."},
-    {"raftd_cursors", [](StatusRef s) { return to_double(s.cursors()); }, "Cursors that the cluster keeps."},
+     "Open client connections, including the one that collects these metrics."},
+    {"raftd_tails", [](StatusRef s) { return to_double(s.tails()); }, "Active log readers."},
+    {"raftd_producers", [](StatusRef s) { return to_double(s.producers()); }, "Registered producers."},
+    {"raftd_cursors", [](StatusRef s) { return to_double(s.cursors()); }, "Cursors stored in the cluster."},
 };
 
-/// A counter of daemon/clients/status_requests.cpp, under its name there.
+/// Maps the key of a counter in daemon/clients/status_requests.cpp to its metric name and help text.
 struct CounterInfo {
     const char* key;
     const char* name;
     const char* help;
 };
 constexpr CounterInfo kCounters[] = {
-    {"turns", "raftd_turns_total", "Turns of its loop."},
-    {"events", "raftd_events_total", "Events that its loop took in: frames, finished writes, connections."},
-    {"appends", "raftd_appends_total", "Batches that it took as leader."},
-    {"append_bytes", "raftd_append_bytes_total", "Bytes of the batches that it took as leader."},
+    {"turns", "raftd_turns_total", "Event loop iterations."},
+    {"events", "raftd_events_total",
+     "Events processed by the event loop: frames, completed writes and connections."},
+    {"appends", "raftd_appends_total", "Batches accepted as leader."},
+    {"append_bytes", "raftd_append_bytes_total", "Bytes in the batches accepted as leader."},
     {"appends_refused", "raftd_appends_refused_total",
      "Batches refused: none of their records were committed."},
-    {"appends_unknown", "raftd_appends_unknown_total", "Batches whose outcome it didn't know."},
-    {"appends_repeated", "raftd_appends_repeated_total", "Batches sent again after they had been committed."},
+    {"appends_unknown", "raftd_appends_unknown_total", "Batches whose outcome was reported as unknown."},
+    {"appends_repeated", "raftd_appends_repeated_total",
+     "Duplicate batches received after the original was committed."},
     {"tail_bytes", "raftd_tail_bytes_total", "Bytes of the log sent to readers."},
     {"tail_frames", "raftd_tail_frames_total", "Frames sent to readers."},
-    {"peer_messages_in", "raftd_peer_messages_in_total", "Messages from other members."},
-    {"peer_messages_out", "raftd_peer_messages_out_total", "Messages to other members."},
-    {"peer_frames_bad", "raftd_peer_frames_bad_total", "Frames of other members that made no sense."},
-    {"archived_bytes", "raftd_archived_bytes_total", "Bytes of the log that went into archives."},
-    {"archive_yields", "raftd_archive_yields_total", "Times that archiving made way for appends."},
+    {"peer_messages_in", "raftd_peer_messages_in_total", "Messages received from other members."},
+    {"peer_messages_out", "raftd_peer_messages_out_total", "Messages sent to other members."},
+    {"peer_frames_bad", "raftd_peer_frames_bad_total", "Invalid frames received from other members."},
+    {"archived_bytes", "raftd_archived_bytes_total", "Bytes of the log that were archived."},
+    {"archive_yields", "raftd_archive_yields_total",
+     "Number of times archiving paused to give priority to appends."},
     {"files_sent_bytes", "raftd_files_sent_bytes_total", "Bytes of snapshot files sent to other members."},
-    {"scrub_passes", "raftd_scrub_passes_total", "Times that it has read back all its files."},
-    {"scrub_bytes", "raftd_scrub_bytes_total", "Bytes of its files read back to find damage."},
-    {"scrub_damages", "raftd_scrub_damages_total", "Damage found by reading back files."},
-    {"repaired_holes", "raftd_repaired_holes_total", "Damaged ranges of the log that were repaired."},
-    {"repaired_entries", "raftd_repaired_entries_total", "Damaged entries that were repaired."},
-    {"repaired_files", "raftd_repaired_files_total", "Damaged snapshot files that were repaired."},
-    {"log_reads", "raftd_log_reads_total", "Reads of the log that went to files, and not to memory."},
-    {"late_sends", "raftd_late_sends_total", "Messages to members that waited for a read of the log."},
-    {"chain_mismatches", "raftd_chain_mismatches_total", "Differences seen between its log and another's."},
-    {"elections", "raftd_elections_total", "Elections that it won."},
-    {"wal_groups", "raftd_wal_groups_total", "Groups written to the write-ahead log."},
+    {"scrub_passes", "raftd_scrub_passes_total", "Completed scrub passes over all of the member's files."},
+    {"scrub_bytes", "raftd_scrub_bytes_total", "Bytes read by the scrubber to check for corruption."},
+    {"scrub_damages", "raftd_scrub_damages_total", "Corruptions found by the scrubber."},
+    {"repaired_holes", "raftd_repaired_holes_total", "Corrupt log ranges that were repaired."},
+    {"repaired_entries", "raftd_repaired_entries_total", "Corrupt entries that were repaired."},
+    {"repaired_files", "raftd_repaired_files_total", "Corrupt snapshot files that were repaired."},
+    {"log_reads", "raftd_log_reads_total", "Log reads served from disk instead of memory."},
+    {"late_sends", "raftd_late_sends_total", "Messages to other members that were delayed by a log read."},
+    {"chain_mismatches", "raftd_chain_mismatches_total",
+     "Mismatches detected between this member's log and another member's."},
+    {"elections", "raftd_elections_total", "Elections won."},
+    {"wal_groups", "raftd_wal_groups_total", "Entry groups written to the write-ahead log (group commit)."},
     {"wal_group_entries", "raftd_wal_group_entries_total", "Entries written to the write-ahead log."},
     {"wal_syncs", "raftd_wal_syncs_total", "Syncs of the write-ahead log."},
     {"wal_bytes_written", "raftd_wal_written_bytes_total", "Bytes written to the write-ahead log."},
-    {"wal_rolls", "raftd_wal_rolls_total", "Segments of the write-ahead log that were begun."},
-    {"wal_cuts", "raftd_wal_cuts_total", "Times that the end of its log was replaced by a leader's."},
-    {"wal_marker_groups", "raftd_wal_marker_groups_total", "Closing markers, written when the log rests."},
+    {"wal_rolls", "raftd_wal_rolls_total", "Write-ahead log segments started."},
+    {"wal_cuts", "raftd_wal_cuts_total", "Log truncations caused by conflicting entries from a leader."},
+    {"wal_marker_groups", "raftd_wal_marker_groups_total", "Closing markers written while the log was idle."},
 };
-constexpr const char* kScrubPercent =
-    "scrub_percent";  // listed with the counters, but isn't one: it starts again at 0
+/// This value is reported among the counters, but it is a gauge that resets after each scrub pass.
+constexpr const char* kScrubPercent = "scrub_percent";
 
 using Labels = std::vector<std::pair<std::string, std::string>>;
 
@@ -112,7 +121,7 @@ public:
             if (member_name.empty() || member.name == member_name) members_.push_back(&member);
     }
 
-    /// `value`: of a member, or nothing.
+    /// Adds a gauge. `value` maps a MemberView to its sample, or to std::nullopt if the member has no sample.
     template <class Value>
     MetricFamily& add(std::string name, std::string help, Value value) {
         MetricFamily& family = families_.emplace_back(
@@ -145,7 +154,8 @@ private:
 };
 
 void MetricsBuilder::add_build_info() {
-    MetricFamily family{"raftd_build_info", "Always 1; its program's version.", false, {}};
+    MetricFamily family{
+        "raftd_build_info", "Always 1. The version label gives the raftd version.", false, {}};
     for (const MemberView* member : members_) {
         if (!member->status) continue;
         Labels labels = member_labels(*member);
@@ -155,10 +165,11 @@ void MetricsBuilder::add_build_info() {
     families_.push_back(std::move(family));
 }
 
-/// By their first word: what follows it (a file, a difference that grows) would make a series of each change.
+/// Counts alarms by name only. Including the details (a file name, a growing clock offset) would create a new
+/// time series for every change.
 void MetricsBuilder::add_alarms() {
     MetricFamily family{
-        "raftd_alarm", "How many alarms of this name are raised; absent: none is.", false, {}};
+        "raftd_alarm", "Number of active alarms with this name. Absent if there are none.", false, {}};
     for (const MemberView* member : members_) {
         if (!member->status) continue;
         std::map<std::string, double> counts;
@@ -194,10 +205,11 @@ void MetricsBuilder::add_counters() {
         unknown.erase(counter.key);
     }
     for (const std::string& key : unknown)
-        add_counter(key, "raftd_" + key + "_total", "The counter " + key + " of raftctl debug dump.");
+        add_counter(key, "raftd_" + key + "_total",
+                    fmt::format("The {} counter from raftctl debug dump.", key));
 }
 
-/// Line breaks and backslashes always, quotes in the value of a label only.
+/// Escapes newlines and backslashes. If `quotes` is true, as for label values, also escapes double quotes.
 std::string escape_prometheus(std::string_view text, bool quotes) {
     std::string out;
     for (char c : text) {
@@ -210,7 +222,7 @@ std::string escape_prometheus(std::string_view text, bool quotes) {
     return out;
 }
 
-/// The shortest digits that read back as the same number, never with an exponent: people read this too.
+/// Returns the shortest decimal form that round-trips. Avoids exponents for readability.
 std::string format_sample_value(double value) {
     char digits[std::numeric_limits<double>::max_exponent10 + 32];
     auto [end, status] = std::to_chars(digits, digits + sizeof digits, value, std::chars_format::fixed);
@@ -222,8 +234,10 @@ std::string format_sample_value(double value) {
 std::vector<MetricFamily> collect_metrics(const ClusterView& view, const std::string& member_name) {
     MetricsBuilder metrics(view, member_name);
     using Value = std::optional<double>;
-    metrics.add("raftd_up", "1: it answers.", [](const MemberView& m) -> Value { return m.status ? 1 : 0; });
-    metrics.add("raftd_connected", "1: it leads, or the leader hears it.",
+    metrics.add("raftd_up", "1 if the member responds, otherwise 0.",
+                [](const MemberView& m) -> Value { return m.status ? 1 : 0; });
+    metrics.add("raftd_connected",
+                "1 if the member is the leader or is in contact with the leader, otherwise 0.",
                 [](const MemberView& m) -> Value { return m.is_connected ? 1 : 0; });
     metrics.add("raftd_gateway_up",
                 "1 if the member's gateway responds, otherwise 0. Absent if it cannot be checked.",
@@ -234,20 +248,19 @@ std::vector<MetricFamily> collect_metrics(const ClusterView& view, const std::st
                     return gateway->state == GatewayView::State::up ? 1 : 0;
                 });
     metrics.add(
-        "raftd_lag_records", "Records that it is behind the leader's last one.",
+        "raftd_lag_records", "Number of records by which the member trails the leader.",
         [](const MemberView& m) { return m.lag_records ? Value(to_double(*m.lag_records)) : Value(); });
     metrics.add_build_info();
     metrics.add_alarms();
     for (const StatusGauge& gauge : kStatusGauges)
         metrics.add_from_status(gauge.name, gauge.help, gauge.value);
-    metrics.add_from_status("raftd_scrub_ratio",
-                            "Part of its files that the present reading back has done, 0 to 1.",
+    metrics.add_from_status("raftd_scrub_ratio", "Progress of the current scrub pass, from 0 to 1.",
                             [](const pb::Status& status) {
                                 const auto found = status.counters().find(kScrubPercent);
                                 return found == status.counters().end() ? 0 : to_double(found->second) / 100;
                             });
     metrics
-        .add_from_status("raftd_starts_total", "Starts of the member since it was made.",
+        .add_from_status("raftd_starts_total", "Number of times the member has started since it was created.",
                          [](const pb::Status& s) { return to_double(s.boot()); })
         .is_counter = true;
     metrics.add_counters();

@@ -1,5 +1,5 @@
-// What monitoring reads of a cluster, in Prometheus' exposition format 0.0.4. Each name stands in the table
-// of docs/reference.md, which a test compares with what is printed: dashboards and alerts rest on them.
+// Cluster metrics in the Prometheus exposition format 0.0.4. Dashboards and alerts depend on the metric
+// names, so a test compares them with the table in docs/reference.md.
 #pragma once
 
 #include <string>
@@ -10,21 +10,24 @@
 
 namespace raftd::view {
 
+/// One value of a metric, with its labels as (name, value) pairs.
 struct MetricSample {
     std::vector<std::pair<std::string, std::string>> labels;
     double value = 0;
 };
-/// All samples of one name; the format wants them together.
+/// All samples of one metric. The exposition format requires them to be contiguous.
 struct MetricFamily {
     std::string name, help;
-    bool is_counter = false;  // else a gauge
+    bool is_counter = false;  // false for a gauge
     std::vector<MetricSample> samples;
 };
 
-/// Of all members, or of `node` alone; of one that doesn't answer only that it is down. A counter of the
-/// daemon that this program doesn't know comes under its own name.
+/// Returns the metrics of the member `member_name`, or of all members if the name is empty. An unresponsive
+/// member has only the availability metrics, such as raftd_up. A daemon counter that this version does not
+/// know is exported as raftd_KEY_total.
 std::vector<MetricFamily> collect_metrics(const ClusterView& view, const std::string& member_name);
-/// A family without samples still has its two lines of comment, so that a reader learns what there may be.
+/// Formats `families` in the Prometheus text format. A family without samples still gets its HELP and TYPE
+/// lines, so that the output lists every available metric.
 std::string format_prometheus(const std::vector<MetricFamily>& families);
 
 }  // namespace raftd::view

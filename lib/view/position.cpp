@@ -6,12 +6,14 @@
 #include <optional>
 #include <string>
 
+#include "base/format.h"
 #include "conf/units.h"
 
 namespace raftd::view {
 namespace {
 
-constexpr const char* kPositionHint = "an LSN from 1 on, first, end, @2026-11-20T10:00, @1732100000, or -2h";
+constexpr const char* kPositionHint =
+    "use an LSN (1 or greater), first, end, @2026-11-20T10:00, @1732100000, or -2h";
 
 Error invalid_time_error(const std::string& message) { return error(Errc::bad_input, message); }
 
@@ -19,7 +21,7 @@ bool is_all_digits(std::string_view text) {
     return !text.empty() && text.find_first_not_of("0123456789") == std::string_view::npos;
 }
 
-/// Takes parts from the front of a text.
+/// Consumes the components of a timestamp from the front of a string.
 class TimeScanner {
 public:
     explicit TimeScanner(std::string_view text) : remaining_(text) {}
@@ -36,7 +38,8 @@ public:
         remaining_.remove_prefix(1);
         return true;
     }
-    /// `.5`, `,250`: milliseconds, what is finer is dropped. 0 when there is none.
+    /// Consumes a fraction such as `.5` or `,250` and returns it truncated to milliseconds. Returns 0 if
+    /// there is no fraction, and std::nullopt if the fraction is malformed.
     std::optional<int> consume_fraction() {
         if (!consume_any_of(".,")) return 0;
         size_t digits = std::min(remaining_.find_first_not_of("0123456789"), remaining_.size());
@@ -46,7 +49,7 @@ public:
         remaining_.remove_prefix(digits);
         return std::stoi(text);
     }
-    /// Seconds east of Greenwich of `Z`, `+01:00`, `-0530`.
+    /// Consumes a zone such as `Z`, `+01:00` or `-0530` and returns its offset in seconds east of UTC.
     std::optional<int> consume_zone() {
         if (consume_any_of("Zz")) return 0;
         int sign = consume_any_of("+") ? 1 : consume_any_of("-") ? -1 : 0;
@@ -66,14 +69,12 @@ private:
 Result<int64_t> parse_epoch(std::string_view text) {
     std::string_view seconds = text.substr(0, text.find_first_of(".,"));
     if (seconds.size() > 11)
-        return invalid_time_error(
-            "\"" + std::string(text) +
-            "\" is farther away than any record: seconds since 1970 are meant, and these look "
-            "like milliseconds");
+        return invalid_time_error(fmt::format(
+            "\"{}\" is too far in the future: expected seconds since 1970, not milliseconds", text));
     TimeScanner scanner(text.substr(seconds.size()));
     auto ms = scanner.consume_fraction();
     if (!ms || !scanner.is_at_end())
-        return invalid_time_error("\"" + std::string(text) + "\" is not a number of seconds");
+        return invalid_time_error(fmt::format("\"{}\" is not a number of seconds", text));
     return std::stoll(std::string(seconds)) * 1000 + *ms;
 }
 
@@ -89,8 +90,7 @@ Result<int64_t> local_time_to_ms(std::chrono::year_month_day day, int second_of_
     std::tm normalized = requested;
     std::time_t at = ::mktime(&normalized);
     if (normalized.tm_hour != requested.tm_hour || normalized.tm_min != requested.tm_min)
-        return invalid_time_error(
-            "the clocks of the local time zone leave this time out; add a zone, like Z");
+        return invalid_time_error("this time does not exist in the local time zone; add a zone, such as Z");
     return int64_t{at} * 1000;
 }
 
@@ -109,15 +109,16 @@ Result<TimeOfDay> parse_time_of_day(TimeScanner& scanner) {
         auto second = scanner.consume_number(2, 0, 60);
         auto ms = second ? scanner.consume_fraction() : std::nullopt;
         if (!ms) return invalid_time_error("the seconds must look like 05 or 59.250");
-        time.seconds += std::min(*second, 59);  // a leap second is the one before it, as in Unix time
+        time.seconds += std::min(*second, 59);  // Unix time has no leap seconds
         time.ms = *ms;
     }
     if (scanner.is_at_end()) return time;
     std::string zone(scanner.remaining());
     time.zone = scanner.consume_zone();
     if (!time.zone || !scanner.is_at_end())
-        return invalid_time_error(
-            "\"" + zone + "\" is not a time zone: Z, +01:00 and -0530 are, and none means local time");
+        return invalid_time_error(fmt::format(
+            "invalid time zone \"{}\": use Z or an offset such as +01:00 or -0530, or omit it for local time",
+            zone));
     return time;
 }
 
@@ -134,14 +135,15 @@ Result<ParsedTime> parse_timestamp(std::string_view text) {
     auto m = y && scanner.consume_any_of("-") ? scanner.consume_number(2, 0, 99) : std::nullopt;
     auto d = m && scanner.consume_any_of("-") ? scanner.consume_number(2, 0, 99) : std::nullopt;
     if (!d)
-        return invalid_time_error("\"" + std::string(text) + "\" is not a time: 2026-11-20T10:00:00Z is one");
+        return invalid_time_error(
+            fmt::format("invalid time \"{}\": expected a time such as 2026-11-20T10:00:00Z", text));
     year_month_day date{year(*y), month(static_cast<unsigned>(*m)), day(static_cast<unsigned>(*d))};
-    if (!date.ok()) return invalid_time_error("there is no day " + std::string(text.substr(0, 10)));
-    if (date.year() < year(1970)) return invalid_time_error("times begin with 1970");
+    if (!date.ok()) return invalid_time_error(fmt::format("invalid date {}", text.substr(0, 10)));
+    if (date.year() < year(1970)) return invalid_time_error("times before 1970 are not supported");
     TimeOfDay time;
     if (!scanner.is_at_end()) {
         if (!scanner.consume_any_of("Tt "))
-            return invalid_time_error("after the day, T and a time of day are expected");
+            return invalid_time_error("expected T and a time of day after the date");
         TRY(parsed, parse_time_of_day(scanner));
         time = parsed;
     }
@@ -163,7 +165,7 @@ Result<LogPosition> parse_position(std::string_view text, int64_t now_ms) {
     using Kind = LogPosition::Kind;
     if (text == "first") return LogPosition{Kind::first, 0};
     if (text == "end") return LogPosition{Kind::end, 0};
-    std::string message = "\"" + std::string(text) + "\" is not a position in the log";
+    std::string message = fmt::format("\"{}\" is not a position in the log", text);
     if (text.starts_with("@")) {
         auto time = parse_timestamp(text.substr(1));
         if (!time)
@@ -174,16 +176,17 @@ Result<LogPosition> parse_position(std::string_view text, int64_t now_ms) {
     const bool dash = text.starts_with("-");
     const auto ago = conf::parse_duration(text.substr(dash ? 1 : 0));
     if (dash && (!ago || text == "-0"))
-        return error(Errc::bad_input, message + ": a time ago looks like -30s, -2h or -7d", kPositionHint);
+        return error(Errc::bad_input, message + ": a relative time must look like -30s, -2h or -7d",
+                     kPositionHint);
     if (ago && !is_all_digits(text))
         return LogPosition{Kind::time,
                            static_cast<uint64_t>(std::max<int64_t>(now_ms - ago->ns / 1'000'000, 0)), false,
                            true};
     if (is_all_digits(text) && text.size() < 19 && text.find_first_not_of('0') != std::string_view::npos)
         return LogPosition{Kind::lsn, std::stoull(std::string(text))};
-    // People often forget the @ of a time.
+    // Users often forget the @ before a time.
     if (!is_all_digits(text) && parse_time_ms(text))
-        return error(Errc::bad_input, message, "a time begins with @: @" + std::string(text));
+        return error(Errc::bad_input, message, fmt::format("prefix a time with @: @{}", text));
     return error(Errc::bad_input, message, kPositionHint);
 }
 

@@ -1,4 +1,4 @@
-// A place in the log as people write it: an LSN, an end, or a time.
+// Parses user-supplied log positions and timestamps.
 #pragma once
 
 #include <string_view>
@@ -8,24 +8,27 @@
 
 namespace raftd::view {
 
+/// A position in the log: a log sequence number (LSN), the first record, the end, or a point in time.
 struct LogPosition {
     enum class Kind : uint8_t { lsn, first, end, time } kind = Kind::first;
-    uint64_t value = 0;          // LSN, or milliseconds since 1970
-    bool is_local_time = false;  // a time without a zone: another moment on a machine in another zone
-    bool is_relative = false;    // a time before now
+    uint64_t value = 0;          // an LSN, or milliseconds since the Unix epoch
+    bool is_local_time = false;  // the time had no zone, so its meaning depends on the local time zone
+    bool is_relative = false;    // the time was given relative to now
 };
-/// `17`, `first`, `end`, `@TIME`, `-2h` (before `now_ms`; `2h` is the same). Errors: bad_input, with what is
-/// wrong and the forms there are.
+/// Parses a position such as `17`, `first`, `end`, `@TIME` or `-2h` (two hours before `now_ms`; the minus
+/// sign is optional). Fails with Errc::bad_input and a hint that lists the valid forms.
 Result<LogPosition> parse_position(std::string_view text, int64_t now_ms);
 
+/// The result of parse_timestamp().
 struct ParsedTime {
-    int64_t ms = 0;  // since 1970
-    bool is_local_time = false;
+    int64_t ms = 0;              // milliseconds since the Unix epoch
+    bool is_local_time = false;  // the text had no time zone
 };
-/// What is meant by `1732100000[.5]` (seconds since 1970), `2026-11-20`,
-/// `2026-11-20T10:00[:30[.250]][Z|+01:00]` (RFC 3339; a space for the T). Without a zone it is local time.
-/// Errors: bad_input, with what is wrong; none before 1970.
+/// Parses `1732100000[.5]` (seconds since the Unix epoch), `2026-11-20`, or
+/// `2026-11-20T10:00[:30[.250]][Z|+01:00]` (RFC 3339; a space may replace the T). A time without a zone is
+/// local time. Fails with Errc::bad_input if the text is malformed or the date is before 1970.
 Result<ParsedTime> parse_timestamp(std::string_view text);
+/// Parses `text` like parse_timestamp() and returns milliseconds since the Unix epoch.
 Result<int64_t> parse_time_ms(std::string_view text);
 
 }  // namespace raftd::view

@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <cstring>
 
+#include "base/format.h"
 #include "view/json.h"
 #include "view/text.h"
 
@@ -28,14 +29,14 @@ EncodingNames encoding_names() {
 }
 
 Error RecordSplitter::too_long_error(uint64_t bytes) const {
-    const char* unit = framing_ == Framing::lines ? "line " : "record ";
-    return error(
-        Errc::bad_input, Reason::too_large,
-        unit + std::to_string(record_number()) + " is over the limit: at least " + std::to_string(bytes) +
-            " bytes, and a record has at most " + std::to_string(record_bytes_max_),
-        framing_ == Framing::length
-            ? "--format length reads a u32, big-endian, before each record; without it each line is one"
-            : "record_bytes_max under [log] in each member's raftd.toml allows more, up to 16MiB");
+    const char* unit = framing_ == Framing::lines ? "line" : "record";
+    return error(Errc::bad_input, Reason::too_large,
+                 fmt::format("{} {} is too large: at least {} bytes, but the limit is {}", unit,
+                             record_number(), bytes, record_bytes_max_),
+                 framing_ == Framing::length
+                     ? "--format length expects a big-endian u32 before each record; omit it to read one "
+                       "record per line"
+                     : "raise record_bytes_max under [log] in each member's raftd.toml (up to 16MiB)");
 }
 
 Result<void> RecordSplitter::add(ByteView record, std::vector<ByteView>& records) {
@@ -48,7 +49,7 @@ Result<void> RecordSplitter::add(ByteView record, std::vector<ByteView>& records
 Result<void> RecordSplitter::feed_length_prefixed(ByteView chunk, std::vector<ByteView>& records) {
     while (!chunk.empty()) {
         uint64_t needed_bytes = partial_.size() < 4 ? 4 : 4 + uint64_t{decode_big_endian(partial_)};
-        if (partial_.empty() && chunk.size() >= 4) {  // whole in this piece: no copy
+        if (partial_.empty() && chunk.size() >= 4) {  // avoid a copy if the chunk has the entire record
             uint64_t length = decode_big_endian(as_text(chunk));
             if (chunk.size() - 4 >= length) {
                 TRY_VOID(add(chunk.subspan(4, length), records));
@@ -93,7 +94,7 @@ Result<void> RecordSplitter::feed(ByteView chunk, std::vector<ByteView>& records
 Result<void> RecordSplitter::finish(std::vector<ByteView>& records) {
     if (framing_ == Framing::length && !partial_.empty())
         return error(Errc::bad_input,
-                     "record " + std::to_string(record_number()) + " is cut off: the input ended in it");
+                     fmt::format("record {} is truncated: unexpected end of input", record_number()));
     if (partial_.empty() && framing_ != Framing::raw) return {};
     assembled_ = std::exchange(partial_, {});
     return add(as_bytes(assembled_), records);
@@ -141,7 +142,8 @@ std::string format_record_json(uint64_t lsn, uint64_t timestamp_ms, ByteView dat
     if (data.size() > bytes_max) {
         json += "\"size\":" + std::to_string(data.size()) + ",";
         size_t end = bytes_max;
-        while (end > 0 && (data[end] & std::byte{0xc0}) == std::byte{0x80}) --end;  // not within a character
+        // Avoid splitting a UTF-8 sequence.
+        while (end > 0 && (data[end] & std::byte{0xc0}) == std::byte{0x80}) --end;
         data = data.first(bytes_max - end < 4 ? end : bytes_max);
     }
     return json + format_data_field(data, encoding) + "}";

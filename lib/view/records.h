@@ -1,4 +1,4 @@
-// Records to and from bytes: cutting an input into records, and writing records out.
+// Splits an input stream into records, and formats records for output.
 #pragma once
 
 #include <optional>
@@ -11,36 +11,40 @@
 
 namespace raftd::view {
 
+/// How records are delimited in a byte stream.
 enum class Framing : uint8_t {
-    lines,   // LF ends a record and isn't part of it
-    nul,     // a zero byte does
-    raw,     // the whole input is one record; records are written end to end
-    length,  // u32 big-endian before each
+    lines,   // each record ends with a newline, which is not part of the record
+    nul,     // each record ends with a NUL byte
+    raw,     // the entire input is one record; output has no delimiters
+    length,  // each record is preceded by its length as a big-endian u32
 };
+/// How record data is represented in JSON. `automatic` uses text for valid UTF-8 and base64 otherwise.
 enum class DataEncoding : uint8_t { automatic, text, encode_base64 };
 
-/// Words on the line for each of them.
+/// Tables that map command-line values to enumerators.
 using FramingNames = std::vector<std::pair<std::string, Framing>>;
 using EncodingNames = std::vector<std::pair<std::string, DataEncoding>>;
 FramingNames framing_names();
 EncodingNames encoding_names();
 
-/// Cuts an input that arrives in pieces into records.
+/// Incrementally splits a byte stream into records.
 class RecordSplitter {
 public:
     RecordSplitter(Framing framing, uint64_t record_bytes_max)
         : framing_(framing), record_bytes_max_(record_bytes_max) {}
 
-    /// Appends to `records` those that end in `piece`. Views of `piece`, or of this object until the next
-    /// call. Errors: bad_input when a record is longer than allowed (those before it have been added).
+    /// Appends the records that end in `chunk` to `records`. The views point into `chunk` or into an internal
+    /// buffer that is valid until the next call. Fails with Errc::bad_input if a record exceeds the size
+    /// limit; the preceding records are still appended.
     Result<void> feed(ByteView chunk, std::vector<ByteView>& records);
-    /// The input has ended: a last record counts even without its end mark. Errors: bad_input.
+    /// Signals the end of the input and appends the final record, even if its delimiter is missing. Fails
+    /// with Errc::bad_input if the input ends inside a length-prefixed record.
     Result<void> finish(std::vector<ByteView>& records);
-    /// Of a record that isn't whole yet.
+    /// Returns the number of buffered bytes of the incomplete record.
     uint64_t partial_bytes() const { return partial_.size(); }
     /// Returns the size of the splitter's buffers.
     uint64_t buffer_bytes() const { return partial_.capacity() + assembled_.capacity(); }
-    /// Number of the record that an error is about: 1, 2, ...
+    /// Returns the 1-based number of the record being parsed, for use in error messages.
     uint64_t record_number() const { return record_count_ + 1; }
 
 private:
@@ -51,17 +55,18 @@ private:
     Framing framing_;
     uint64_t record_bytes_max_;
     uint64_t record_count_ = 0;
-    std::string partial_;    // the beginning of a record that isn't whole
-    std::string assembled_;  // one that was completed by the last piece
+    std::string partial_;    // the start of an incomplete record
+    std::string assembled_;  // a record that spanned chunks and was completed by the last one
 };
 
-/// Appends one record to `into`, as tail writes it. `escape`: control bytes as \xNN, for a terminal.
+/// Appends `data` to `into` with the given framing. If `escape` is true, writes control bytes as \xNN so that
+/// the output is safe for a terminal.
 void write_record(std::string& into, Framing framing, ByteView data, bool escape);
-/// One record as `tail -o jsonl` shows it, without the end of the line. If it has more than `bytes_max`, only
-/// its beginning, and "size" says how many there are.
+/// Returns a record in the format of `raftctl tail -o jsonl`, without a newline. Data longer than `bytes_max`
+/// is truncated, and a "size" field then gives the full length.
 std::string format_record_json(uint64_t lsn, uint64_t timestamp_ms, ByteView data, DataEncoding encoding,
                                uint64_t bytes_max = UINT64_MAX);
-/// The members "data" or "data_base64" of a record's JSON object, without braces.
+/// Returns `"data":"..."` or `"data_base64":"..."` for inclusion in a record's JSON object.
 std::string format_data_field(ByteView data, DataEncoding encoding);
 std::string encode_base64(ByteView bytes);
 

@@ -3,6 +3,8 @@
 #include <algorithm>
 #include <cstdio>
 
+#include "base/format.h"
+
 namespace raftd::view {
 
 size_t utf8_sequence_length(std::string_view text) {
@@ -13,7 +15,7 @@ size_t utf8_sequence_length(std::string_view text) {
                          : (first & 0xf0) == 0xe0        ? 3
                          : first >= 0xf0 && first < 0xf5 ? 4
                                                          : 0;
-    // The second byte rules out longer forms than needed, surrogates, and what lies beyond U+10FFFF.
+    // The range of the second byte excludes overlong encodings, surrogates and code points above U+10FFFF.
     const unsigned low = first == 0xe0 ? 0xa0 : first == 0xf0 ? 0x90 : 0x80;
     const unsigned high = first == 0xed ? 0x9f : first == 0xf4 ? 0x8f : 0xbf;
     if (second < low || second > high) return 0;
@@ -56,27 +58,30 @@ std::string escape_unprintable(std::string_view bytes) {
 }
 
 std::string format_count(uint64_t count, const char* noun) {
-    return std::to_string(count) + " " + noun + (count == 1 ? "" : "s");
+    return fmt::format("{} {}{}", count, noun, count == 1 ? "" : "s");
 }
 
 std::string format_record_range(uint64_t first_lsn, uint64_t next_lsn) {
     const std::string text = format_count(next_lsn - std::min(next_lsn, first_lsn), "record");
     if (next_lsn <= first_lsn) return text;
-    return text + " (LSN " + std::to_string(first_lsn) + " to " + std::to_string(next_lsn - 1) + ")";
+    return fmt::format("{} (LSN {} to {})", text, first_lsn, next_lsn - 1);
 }
 
 std::string format_bytes(uint64_t bytes) {
     static constexpr const char* kUnits[] = {"B", "KiB", "MiB", "GiB", "TiB"};
     size_t unit = 0;
     double value = static_cast<double>(bytes);
-    while (value >= 1024 && unit < 4) value /= 1024, ++unit;
+    while (value >= 1024 && unit < 4) {
+        value /= 1024;
+        ++unit;
+    }
     char text[32];
     bool is_integer = unit == 0 || value >= 100 || value == static_cast<double>(static_cast<uint64_t>(value));
     std::snprintf(text, sizeof text, is_integer ? "%.0f %s" : "%.1f %s", value, kUnits[unit]);
     return text;
 }
 
-/// `4 d 4 h`: exact, as it may be what somebody has set.
+/// Formats a duration such as `4 d 4 h`. Does not round, because the value may be a configured setting.
 static std::string format_long_duration(int64_t seconds) {
     constexpr std::pair<int64_t, const char*> kUnits[] = {
         {86'400, " d"}, {3600, " h"}, {60, " min"}, {1, " s"}};
@@ -125,7 +130,7 @@ std::string format_table(std::vector<std::vector<Cell>> rows, std::string_view a
             if (i + 1 < row.size() || is_right_aligned(i))
                 widths[i] = std::max(widths[i], row[i].text.size());
         }
-        while (!row.empty() && row.back().text.empty()) row.pop_back();  // no spaces at a line's end
+        while (!row.empty() && row.back().text.empty()) row.pop_back();  // avoid trailing spaces
     }
     std::string text;
     for (const auto& row : rows) {

@@ -1,4 +1,4 @@
-// How numbers, names and tables are written for people.
+// Formats numbers, strings and tables for human-readable output.
 #pragma once
 
 #include <string>
@@ -9,27 +9,31 @@
 
 namespace raftd::view {
 
-/// "1 record", "5 records", "64 MiB", "1.5 s", "150 ms".
+/// Returns `count` followed by `noun`, pluralized if needed: "1 record", "5 records".
 std::string format_count(uint64_t count, const char* noun);
+/// Formats a size in binary units, such as "64 MiB".
 std::string format_bytes(uint64_t bytes);
-/// "3 records (LSN 5 to 7)", "0 records"; `next` is behind the last one.
+/// Describes the half-open range [first_lsn, next_lsn), such as "3 records (LSN 5 to 7)" or "0 records".
 std::string format_record_range(uint64_t first_lsn, uint64_t next_lsn);
+/// Formats a duration in a suitable unit, such as "150 ms", "1.5 s" or "4 d 4 h".
 std::string format_duration(Duration duration);
 
-/// Bytes of the UTF-8 sequence at the start of `text`; 0 when it isn't valid.
+/// Returns the length in bytes of the UTF-8 sequence at the start of `text`, or 0 if the sequence is invalid.
 size_t utf8_sequence_length(std::string_view text);
 bool is_utf8(std::string_view text);
-/// `before` and two digits.
+/// Appends `prefix` and then `byte` as two hexadecimal digits to `text`.
 void append_hex(std::string& text, const char* prefix, unsigned char byte);
-/// Control bytes, line breaks among them, and invalid UTF-8 as \xNN, so that no name drives a terminal or
-/// passes for another line. Records go into a pipe as they are.
+/// Returns `bytes` with invalid UTF-8 and control characters (including newlines, but not tabs) replaced by
+/// \xNN. This prevents untrusted text from injecting terminal escape sequences or forging lines of output.
 std::string escape_unprintable(std::string_view bytes);
 
-/// What a reader's eye should be drawn to.
+/// The severity with which text is highlighted on a terminal.
 enum class Highlight : uint8_t { none, warning, error };
-/// For a terminal: yellow or red. The text is escape_unprintable().
+/// Wraps `text` in ANSI color codes: yellow for a warning and red for an error. The caller must already have
+/// escaped `text` with escape_unprintable().
 std::string colorize(std::string text, Highlight highlight);
 
+/// A table cell with an optional highlight.
 struct Cell {
     Cell(std::string content, Highlight style = Highlight::none)
         : text(std::move(content)), highlight(style) {}
@@ -37,14 +41,14 @@ struct Cell {
     std::string text;
     Highlight highlight = Highlight::none;
 };
-/// A line for each row; columns are as wide as their longest cell, two spaces apart. `right`: a letter for
-/// each column, `r` for those that are aligned to the right. Cells are shown as escape_unprintable() has
-/// them.
+/// Formats `rows` as a table with one line per row and two spaces between columns. `alignment` has one letter
+/// per column; `r` aligns the column to the right. Cells are escaped with escape_unprintable().
 std::string format_table(const std::vector<std::vector<std::string>>& rows, std::string_view alignment);
-/// The same, with colour if that is wanted.
+/// Formats `rows` as an aligned table with escaped cells, and colors the highlighted cells if `color` is
+/// true. `alignment` has one letter per column; `r` aligns the column to the right.
 std::string format_table(std::vector<std::vector<Cell>> rows, std::string_view alignment, bool color);
 
-/// How one endpoint answered.
+/// The outcome of contacting one endpoint, for use in error reports.
 struct EndpointAttempt {
     std::string endpoint, result;
 };

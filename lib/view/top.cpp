@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <cmath>
 
+#include "base/format.h"
 #include "view/text.h"
 
 namespace raftd::view {
@@ -14,7 +15,7 @@ void push_sample(std::deque<double>& values, double value) {
     if (values.size() > kRateSamplesMax) values.pop_front();
 }
 
-/// The first `width` characters of each line; a byte that goes on with one costs nothing, nor does colour.
+/// Clips each line to `width` characters. UTF-8 continuation bytes and color codes have no width.
 std::string clip_lines(const std::string& text, size_t width) {
     std::string out;
     size_t column = 0;
@@ -43,7 +44,7 @@ std::string format_rate_row(const std::string& name, const std::deque<double>& v
     double peak = values.empty() ? 0 : *std::max_element(values.begin(), values.end());
     std::string row = name + text(last);
     row.resize(std::max<size_t>(row.size(), 24), ' ');
-    return row + format_sparkline(values) + "  most: " + text(peak) + "\n";
+    return row + format_sparkline(values) + "  peak: " + text(peak) + "\n";
 }
 
 std::vector<Cell> make_member_row(const MemberView& member) {
@@ -55,8 +56,8 @@ std::vector<Cell> make_member_row(const MemberView& member) {
     auto ms = [](double value) { return format_duration(microseconds(std::llround(value * 1000))); };
     std::string notes = member.failure;
     if (status.unsynced_ms() != 0)
-        notes += "  a write waits for " + ms(static_cast<double>(status.unsynced_ms()));
-    if (status.has_install()) notes += "  fetches a snapshot: " + to_string(status.install());
+        notes += "  write pending for " + ms(static_cast<double>(status.unsynced_ms()));
+    if (status.has_install()) notes += "  fetching snapshot: " + to_string(status.install());
     for (const std::string& alarm : status.alarms()) notes += "  " + alarm;
     notes.erase(0, notes.find_first_not_of(' '));
     return {member.name,
@@ -74,27 +75,30 @@ std::vector<Cell> make_member_row(const MemberView& member) {
 
 void RateHistory::sample(const ClusterView& view, Duration elapsed) {
     if (view.leader == nullptr || !view.leader->status->has_committed_in_term()) {
-        push_sample(records_, 0), push_sample(bytes_, 0);
+        push_sample(records_, 0);
+        push_sample(bytes_, 0);
         return;
     }
     const pb::Status& leader = *view.leader->status;
     const auto it = leader.counters().find("append_bytes");
     const uint64_t lsn = leader.commit_lsn(), bytes = it == leader.counters().end() ? 0 : it->second;
-    // Each leader counts its own bytes, from its start on; LSNs are the same on all.
+    // The byte counter is per process, so it is comparable only under the same leader. LSNs are cluster-wide.
     const bool is_same_leader = last_leader_ == view.leader->id && bytes >= last_bytes_;
     const double time = static_cast<double>(elapsed.ns) / 1e9;
     if (last_leader_ != 0 && time > 0) {
         push_sample(records_, static_cast<double>(lsn - std::min(lsn, last_lsn_)) / time);
         push_sample(bytes_, is_same_leader ? static_cast<double>(bytes - last_bytes_) / time : 0);
     }
-    last_lsn_ = std::max(lsn, last_lsn_), last_bytes_ = bytes, last_leader_ = view.leader->id;
+    last_lsn_ = std::max(lsn, last_lsn_);
+    last_bytes_ = bytes;
+    last_leader_ = view.leader->id;
 }
 
 std::string format_sparkline(const std::deque<double>& values) {
     static constexpr const char* kHeights[] = {" ", "▁", "▂", "▃", "▄", "▅", "▆", "▇", "█"};
     double peak = values.empty() ? 0 : *std::max_element(values.begin(), values.end());
     std::string text;
-    // Any value above 0 is visible, however small.
+    // Round up so that every positive value is visible.
     for (double value : values) text += kHeights[value <= 0 ? 0 : std::lround(std::ceil(value / peak * 8))];
     return text;
 }
@@ -103,12 +107,14 @@ std::string format_other_processes(const ClusterView& view, bool color) {
     std::string text, up, others;
     for (const MemberView& other : view.non_members) {
         const std::string name = escape_unprintable(other.name);
-        text += name + (was_removed(other) ? " was removed, and still runs: raftctl stop " + name + "\n"
-                                           : " runs, and hasn't joined yet\n");
+        text += was_removed(other)
+                    ? fmt::format("{0} was removed but is still running: raftctl stop {0}\n", name)
+                    : fmt::format("{} is running but has not joined yet\n", name);
     }
     for (const GatewayView& gateway : view.gateways) {
         if (gateway.state != GatewayView::State::up && !view.find(gateway.member)->status) continue;
-        const std::string subject = escape_unprintable("gateway of " + gateway.member + " at " + gateway.url);
+        const std::string subject =
+            escape_unprintable(fmt::format("gateway of {} at {}", gateway.member, gateway.url));
         if (gateway.state == GatewayView::State::up)
             up += " " + escape_unprintable(gateway.url);
         else if (gateway.state == GatewayView::State::down)
@@ -122,7 +128,7 @@ std::string format_other_processes(const ClusterView& view, bool color) {
 
 std::string format_top(const ClusterView& view, const RateHistory& rates, size_t width, bool color) {
     std::vector<std::vector<Cell>> rows = {
-        {"MEMBER", "ROLE", "STATE", "COMMIT", "LAG", "ANSWERS IN", "SYNC P99", "DISK FREE", ""}};
+        {"MEMBER", "ROLE", "STATE", "COMMIT", "LAG", "ROUND TRIP", "SYNC P99", "DISK FREE", ""}};
     for (const MemberView& member : view.members) rows.push_back(make_member_row(member));
     return clip_lines(format_colored_summary(view, color) + "\n\n" +
                           format_rate_row("records  ", rates.records(), false) +

@@ -1,5 +1,4 @@
-// The live view of `raftctl top` as text: how much the cluster takes in, and which member, disk or link slows
-// it down.
+// Renders the screen of `raftctl top`: the cluster's throughput and each member's lag and latencies.
 #pragma once
 
 #include <deque>
@@ -10,25 +9,28 @@
 
 namespace raftd::view {
 
-/// What came in a second, over the last minute.
+/// The append throughput of a cluster over the last 60 samples.
 class RateHistory {
 public:
-    /// `passed`: since the last call; the first one only says where counting begins.
+    /// Records the throughput since the previous call, which was `elapsed` ago. The first call that sees a
+    /// leader only sets the baseline. Records 0 if there is no established leader.
     void sample(const ClusterView& view, Duration elapsed);
+    /// Returns the samples in records per second, oldest first.
     const std::deque<double>& records() const { return records_; }
+    /// Returns the samples in bytes per second, oldest first.
     const std::deque<double>& bytes() const { return bytes_; }
 
 private:
     uint64_t last_lsn_ = 0, last_bytes_ = 0, last_leader_ = 0;
-    std::deque<double> records_, bytes_;  // a second, oldest first
+    std::deque<double> records_, bytes_;
 };
 
-/// Eight heights from 0 to the largest value: " ▁▂▃▄▅▆▇█".
+/// Returns one character of " ▁▂▃▄▅▆▇█" per value, scaled from 0 to the largest value.
 std::string format_sparkline(const std::deque<double>& values);
 /// Returns the lines below a table of members: one for each running non-member, one for all gateways that are
 /// up, and one for each other gateway whose member is up.
 std::string format_other_processes(const ClusterView& view, bool color);
-/// All of the picture but for what is beyond `width` columns; printable.
+/// Returns the complete screen, escaped for a terminal, with each line clipped to `width` columns.
 std::string format_top(const ClusterView& view, const RateHistory& rates, size_t width, bool color);
 
 }  // namespace raftd::view

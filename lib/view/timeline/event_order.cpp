@@ -8,7 +8,10 @@ namespace {
 
 uint32_t intern_node(const std::string& name, std::vector<std::string>& names) {
     const auto it = std::find(names.begin(), names.end(), name);
-    if (it == names.end()) return names.push_back(name), static_cast<uint32_t>(names.size());
+    if (it == names.end()) {
+        names.push_back(name);
+        return static_cast<uint32_t>(names.size());
+    }
     return static_cast<uint32_t>(it - names.begin()) + 1;
 }
 
@@ -32,10 +35,11 @@ void sort_by_time(std::vector<LogEvent>& events) {
                      [](const LogEvent& a, const LogEvent& b) { return a.time_ms < b.time_ms; });
 }
 
-/// In each term the clock of the leader counts: nobody follows it before it leads. Where the clock of a
-/// member is behind, its events are moved.
+/// Shifts the events of members whose clocks were behind, and returns the largest shift per node. The
+/// leader's clock is the reference in each term, because no member can follow a leader before its election.
 std::map<uint32_t, int64_t> correct_clock_skew(std::vector<LogEvent>& events, int64_t now_ms) {
-    // A clock that was set back had been wrong before: a machine without a battery starts in some other year.
+    // If a clock jumped backward, assume that the earlier timestamps were wrong. For example, a machine
+    // without a clock battery can boot in the wrong year.
     std::map<uint32_t, int64_t> next;
     for (auto event = events.rbegin(); event != events.rend(); ++event) {
         int64_t& later = next.try_emplace(event->node, now_ms).first->second;
@@ -69,7 +73,8 @@ std::map<uint32_t, int64_t> correct_clock_skew(std::vector<LogEvent>& events, in
     return max_lag_ms;
 }
 
-/// When the others lost a member that said nothing in between. Nothing: they didn't.
+/// Returns the earliest time in [from_ms, to_ms] at which another member lost its connection to `name` and
+/// did not reconnect within that range. Returns std::nullopt if there is no such time.
 std::optional<int64_t> find_disconnect_time(const std::vector<LogEvent>& events, const std::string& name,
                                             int64_t from_ms, int64_t to_ms) {
     std::map<uint32_t, int64_t> lost;
@@ -88,11 +93,12 @@ std::optional<int64_t> find_disconnect_time(const std::vector<LogEvent>& events,
     return first;
 }
 
-/// A process that is killed has no last word: its log goes on with the next start, or not at all.
+/// Inserts a silence event wherever a process disappeared without logging an exit event. The log file of a
+/// killed process either continues with the next start or ends.
 void add_silence_events(std::vector<LogEvent>& events, const ClusterView& view, int64_t now_ms,
                         const std::vector<std::string>& names) {
     struct NodeState {
-        bool is_running = false;  // something must follow
+        bool is_running = false;  // started, and no exit event seen since
         int64_t last_ms = 0;
         uint64_t term = 0;
     };
@@ -115,14 +121,15 @@ void add_silence_events(std::vector<LogEvent>& events, const ClusterView& view, 
         const bool first = !states.contains(event.node);
         NodeState& state = states[event.node];
         state.is_running = (state.is_running || first || starts) && !is_exit_event(event.name());
-        state.last_ms = event.time_ms, state.term = event.term;
+        state.last_ms = event.time_ms;
+        state.term = event.term;
     }
     for (uint32_t node = 1; node <= names.size(); ++node) {
         const MemberView* member = view.find(names[node - 1]);
         if (member == nullptr || (!member->status && !member->is_connected)) add_silence(node, now_ms);
     }
-    events.insert(events.begin(), silences.begin(),
-                  silences.end());  // before what others say of it at the same time
+    // Insert at the front so that a silence sorts before the other members' simultaneous reactions.
+    events.insert(events.begin(), silences.begin(), silences.end());
     sort_by_time(events);
 }
 

@@ -5,6 +5,7 @@
 #include <set>
 #include <span>
 
+#include "base/format.h"
 #include "view/timeline/event_order.h"
 
 namespace raftd::view {
@@ -13,35 +14,36 @@ namespace {
 using Kind = Timeline::Kind;
 using Role = Timeline::Role;
 
-/// Events that need a sentence and nothing more. What an alarm says as well isn't here.
+/// Describes an event that only adds a line to the timeline. Events that duplicate an alarm are not listed.
 struct EventDescription {
     std::string_view event;
     Kind kind;
-    const char* text;              // goes on after the member's name
-    bool is_cluster_wide = false;  // all members log it, in the same words
+    const char* text;              // follows the member's name, unless the event is cluster-wide
+    bool is_cluster_wide = false;  // every member logs an identical line
 };
 constexpr EventDescription kEventDescriptions[] = {
-    {"append_body_bad", Kind::fault, "was sent damaged entries, and took none"},
-    {"append_chain_mismatch", Kind::fault, "was sent entries that contradict its log, and took none"},
+    {"append_body_bad", Kind::fault, "rejects corrupt entries"},
+    {"append_chain_mismatch", Kind::fault, "rejects entries that conflict with its log"},
     {"checkpoint", Kind::note, "a checkpoint is complete", true},
     {"disk_slow", Kind::fault, "has a slow disk"},
     {"feature_raise", Kind::note, "raises the feature level"},
-    {"history_differs", Kind::fault, "has another log than a member that it talks to"},
-    {"hold_over", Kind::note, "a cursor's hold has ended: it kept more than its limit", true},
-    {"log_damaged", Kind::fault, "can't read a part of its log"},
+    {"history_differs", Kind::fault, "has a log that diverges from a peer's"},
+    {"hold_over", Kind::note, "a cursor's hold exceeded its limit and was released", true},
+    {"log_damaged", Kind::fault, "cannot read part of its log"},
     {"peer_refused", Kind::fault, "refuses a connection"},
     {"refused_by_peer", Kind::fault, "is refused by another member"},
     {"removed", Kind::config_changed, "is no longer a member"},
-    {"repair_begun", Kind::fault, "has damaged data, and fetches it from the others"},
-    {"repair_failed", Kind::fault, "can't repair damaged data"},
-    {"repair_waits", Kind::fault, "has no room to repair damaged data"},
-    {"repaired", Kind::note, "has repaired damaged data"},
-    {"snapshot_installed", Kind::snapshot, "gets a snapshot: its log ended before that of its leader began"},
-    {"states_differ", Kind::fault, "has another replicated state than another member"},
-    {"trimmed", Kind::note, "old records are dropped", true},
-    {"verify_damage", Kind::fault, "finds a damaged file"},
+    {"repair_begun", Kind::fault, "starts repairing corrupt data from other members"},
+    {"repair_failed", Kind::fault, "cannot repair corrupt data"},
+    {"repair_waits", Kind::fault, "lacks the disk space to repair corrupt data"},
+    {"repaired", Kind::note, "has repaired corrupt data"},
+    {"snapshot_installed", Kind::snapshot,
+     "installs a snapshot because its log is too far behind the leader's"},
+    {"states_differ", Kind::fault, "has a replicated state that differs from another member's"},
+    {"trimmed", Kind::note, "old records are trimmed", true},
+    {"verify_damage", Kind::fault, "finds a corrupt file"},
 };
-/// Those that change what a member is, or lasts.
+/// Events that change a member's state or that begin or end an interval.
 constexpr std::string_view kStateChangeEvents[] = {"alarm_cleared", "alarm_raised", "became_leader",
                                                    "configuration", "following",    "peer_linked",
                                                    "peer_lost",     "recovered",    "stopping"};
@@ -51,7 +53,7 @@ const EventDescription* find_description(std::string_view event) {
     return it == std::end(kEventDescriptions) ? nullptr : it;
 }
 
-/// Goes through all events in order of time, and keeps in mind what each member is.
+/// Replays events in chronological order, tracking the state of each member, to fill in a Timeline.
 class TimelineBuilder {
 public:
     TimelineBuilder(const ClusterView& view, Timeline& timeline) : view_(view), timeline_(timeline) {}
@@ -60,15 +62,15 @@ public:
 
 private:
     struct NodeState {
-        bool is_down = false, is_inferred = false;  // what it is, only others said
+        bool is_down = false, is_inferred = false;  // inferred: the role is known only from other members
         Timeline::Role role = Timeline::Role::non_member;
         uint64_t term = 0;
-        std::map<std::string, size_t> alarms{};  // their places in troubles
-        std::string last_message{};              // the last one, which is often repeated
+        std::map<std::string, size_t> alarms{};  // maps active alarms to indexes in Timeline::faults
+        std::string last_message{};              // used to suppress consecutive duplicates
     };
-    using NodePair = std::pair<uint32_t, uint32_t>;  // the smaller number first
+    using NodePair = std::pair<uint32_t, uint32_t>;  // the lower number comes first
 
-    /// 0: no member is called so.
+    /// Returns the node number of the member `name`, or 0 if there is no such member.
     uint32_t find_node(const std::string& name) const;
     const std::string& node_name(uint32_t node) const { return timeline_.names[node - 1]; }
     Instant event_time(const LogEvent& event) const {
@@ -96,13 +98,13 @@ private:
     const ClusterView& view_;
     Timeline& timeline_;
     std::map<uint32_t, NodeState> states_;
-    uint32_t leader_ = 0;  // the newest one
+    uint32_t leader_ = 0;  // the most recently elected leader
     uint64_t leader_term_ = 0;
-    Instant leaderless_since_ = kNever;        // since then nobody leads
-    std::set<uint64_t> elected_terms_;         // terms whose leader says so itself
-    std::map<NodePair, LogEvent> lost_links_;  // that are lost
-    std::set<std::string> seen_events_;        // what all members log, and one has
-    std::span<const LogEvent> later_events_;   // what comes after the present event
+    Instant leaderless_since_ = kNever;        // kNever while there is a leader
+    std::set<uint64_t> elected_terms_;         // terms for which the leader's own event is available
+    std::map<NodePair, LogEvent> lost_links_;  // links that are currently down
+    std::set<std::string> seen_events_;        // used to deduplicate cluster-wide events
+    std::span<const LogEvent> later_events_;   // the events after the one being processed
 };
 
 uint32_t TimelineBuilder::find_node(const std::string& name) const {
@@ -147,11 +149,14 @@ void TimelineBuilder::add(const LogEvent& event, Kind kind, std::string text, st
 
 void TimelineBuilder::set_role(Instant at, uint32_t node, Role role, uint64_t term) {
     NodeState& state = states_[node];
-    state.role = role, state.term = term, state.is_inferred = false;
+    state.role = role;
+    state.term = term;
+    state.is_inferred = false;
     timeline_.member_states.push_back({at, node, role, term, 0});
 }
 
-/// What a member was before its first event: if it didn't change since, what it is now.
+/// Sets a member's role before its first event. A member that is not in `changed` logged no role change, so
+/// its current role applies.
 void TimelineBuilder::set_initial_state(uint32_t node, const std::set<uint32_t>& changed) {
     set_role({}, node, Role::non_member, 0);
     const MemberView* member = view_.find(node_name(node));
@@ -159,24 +164,25 @@ void TimelineBuilder::set_initial_state(uint32_t node, const std::set<uint32_t>&
     const uint64_t term = member->status->term();
     if (member->status->role() != "leader")
         return set_role({}, node, member->is_voter ? Role::follower : Role::learner, term);
-    if (!changed.empty()) return;  // those that follow it say since when
+    if (!changed.empty()) return;  // the followers' events will show when it was elected
     timeline_.events.push_back({{},
                                 Kind::elected,
                                 node,
                                 term,
-                                node_name(node) + " leads term " + std::to_string(term),
-                                "it was elected before what is shown here",
+                                fmt::format("{} is leader (term {})", node_name(node), term),
+                                "elected before the start of this timeline",
                                 "",
                                 ""});
-    leader_ = node, leader_term_ = term;
+    leader_ = node;
+    leader_term_ = term;
     set_role({}, node, Role::leader, term);
 }
 
 void TimelineBuilder::on_start(const LogEvent& event) {
     const uint64_t boot = event.number_field("boot"), last = event.number_field("last");
     states_[event.node].is_down = false;
-    add(event, Kind::started, node_name(event.node) + (boot > 1 ? " is back" : " starts"),
-        last == 0 ? "" : "with its log up to entry " + std::to_string(last));
+    add(event, Kind::started, node_name(event.node) + (boot > 1 ? " restarts" : " starts"),
+        last == 0 ? "" : fmt::format("its log ends at entry {}", last));
     set_role(event_time(event), event.node, Role::pre_candidate, event.term);
     add_extent(event_time(event), event.node, last);
 }
@@ -186,14 +192,14 @@ void TimelineBuilder::on_exit(const LogEvent& event) {
     if (std::exchange(state.is_down, true)) return;
     const bool was_leader = leader_ == event.node && leaderless_since_ == kNever;
     if (was_leader) leaderless_since_ = event_time(event);
-    const std::string suffix = was_leader ? "; it led term " + std::to_string(leader_term_) : "";
+    const std::string suffix = was_leader ? fmt::format("; it was leader in term {}", leader_term_) : "";
     if (event.name() == "stopping")
-        add(event, Kind::exited, node_name(event.node) + " stops", "it was asked to" + suffix);
+        add(event, Kind::exited, node_name(event.node) + " stops", "shutdown requested" + suffix);
     else if (event.name() == kSilenceEvent)
-        add(event, Kind::exited, node_name(event.node) + " falls silent",
-            "its process has ended, or it is cut off" + suffix);
+        add(event, Kind::exited, node_name(event.node) + " stops responding",
+            "its process exited or it is partitioned" + suffix);
     else
-        add(event, Kind::exited, node_name(event.node) + " gives up",
+        add(event, Kind::exited, node_name(event.node) + " exits with an error",
             event.field("why") + event.field("what") + suffix);
     for (const auto& [alarm, index] : state.alarms) timeline_.faults[index].until = event_time(event);
     state.alarms.clear();
@@ -206,20 +212,20 @@ void TimelineBuilder::on_exit(const LogEvent& event) {
 
 void TimelineBuilder::on_role_change(const LogEvent& event) {
     NodeState& state = states_[event.node];
-    if (state.is_down) return;  // a leader that stops has handed over
+    if (state.is_down) return;  // a leader that is shutting down has already transferred leadership
     const std::string leader = event.field("leader");
     const bool leading = event.name() == "became_leader", has_leader = leader != "none";
     const std::string term = std::to_string(event.term);
     if (state.role == Role::leader && !leading) {
         if (leader_ == event.node && leaderless_since_ == kNever) leaderless_since_ = event_time(event);
-        add(event, Kind::stepped_down, node_name(event.node) + " leads no more",
-            event.term > state.term ? "it has heard of term " + term : "no majority answers it");
+        add(event, Kind::stepped_down, node_name(event.node) + " steps down",
+            event.term > state.term ? "it discovered term " + term : "it lost contact with the majority");
     }
     if (state.role == Role::paused && !leading)
-        add(event, Kind::resumed, node_name(event.node) + " goes on",
-            event.term > state.term ? "it has heard of term " + term : "no majority answers it");
+        add(event, Kind::resumed, node_name(event.node) + " resumes",
+            event.term > state.term ? "it discovered term " + term : "it lost contact with the majority");
     if (state.role == Role::follower && !has_leader && event.term == state.term)
-        add(event, Kind::pre_vote_started, node_name(event.node) + " hears no leader any more", "");
+        add(event, Kind::pre_vote_started, node_name(event.node) + " loses contact with the leader", "");
     if (leading)
         on_leader_elected(event, event.node);
     else if (has_leader && !elected_terms_.contains(event.term))
@@ -234,23 +240,24 @@ void TimelineBuilder::on_role_change(const LogEvent& event) {
     add_extent(event_time(event), event.node, event.number_field("last"));
 }
 
-/// Another one leads, and the former leader doesn't say that it noticed: it was paused, or cut off.
+/// Marks the previous leader as paused if it logs no event soon after a new leader is elected. Such a leader
+/// was either suspended or partitioned.
 void TimelineBuilder::mark_old_leader_paused(const LogEvent& event) {
     constexpr int64_t kStepDownGraceMs = 500;
     const auto notices = [&](const LogEvent& next) {
         return next.node == leader_ && next.time_ms <= event.time_ms + kStepDownGraceMs;
     };
-    // Of one whose own events are gone, nobody knows what it noticed.
+    // If the previous leader's own events are unavailable, their absence is not evidence of a pause.
     if (leader_ == 0 || states_[leader_].role != Role::leader || states_[leader_].is_inferred) return;
     if (std::ranges::any_of(later_events_, notices)) return;
-    add(event, Kind::paused, node_name(leader_) + " isn't heard any more",
-        "it stands still or is cut off, and doesn't know that it leads no more");
+    add(event, Kind::paused, node_name(leader_) + " is unresponsive",
+        "it is paused or partitioned and does not know that it has been replaced");
     timeline_.events.back().node = leader_;
     set_role(event_time(event), leader_, Role::paused, states_[leader_].term);
 }
 
-/// As it says itself, or as one does who follows it: it may have been started again since, and have
-/// forgotten.
+/// Records the election of `node`. `event` comes from the leader itself, or from a follower if the leader's
+/// events were lost in a restart.
 void TimelineBuilder::on_leader_elected(const LogEvent& event, uint32_t node) {
     if (event.term <= leader_term_) return;
     if (node != leader_) mark_old_leader_paused(event);
@@ -259,17 +266,16 @@ void TimelineBuilder::on_leader_elected(const LogEvent& event, uint32_t node) {
     const uint64_t commit = event.number_field("commit");
     std::string cause;
     if (leaderless_since_ != kNever)
-        cause = "nobody led for " + format_duration(event_time(event) - leaderless_since_);
+        cause = "no leader for " + format_duration(event_time(event) - leaderless_since_);
     if (commit > 0)
-        cause +=
-            (cause.empty() ? "" : "; ") + ("entries up to " + std::to_string(commit)) + " were committed";
+        cause += fmt::format("{}entries up to {} were committed", cause.empty() ? "" : "; ", commit);
     if (node != event.node) {
-        cause +=
-            (cause.empty() ? "" : "; ") + node_name(event.node) + " says so, its own events of then are gone";
+        cause += fmt::format("{}reported by {}, because the leader's own events are no longer available",
+                             cause.empty() ? "" : "; ", node_name(event.node));
         set_role(event_time(event), node, Role::leader, event.term);
         states_[node].is_inferred = true;
     }
-    add(event, Kind::elected, node_name(node) + " leads term " + std::to_string(event.term), cause);
+    add(event, Kind::elected, fmt::format("{} becomes leader (term {})", node_name(node), event.term), cause);
     timeline_.events.back().node = leader_ = node;
     leader_term_ = event.term;
     leaderless_since_ = kNever;
@@ -283,8 +289,11 @@ void TimelineBuilder::on_alarm(const LogEvent& event) {
     auto& raised = states_[event.node].alarms;
     const auto it = raised.find(alarm);
     if (event.name() == "alarm_cleared") {
-        add(event, Kind::note, member_name + ": the alarm \"" + label + "\" is over");
-        if (it != raised.end()) timeline_.faults[it->second].until = event_time(event), raised.erase(it);
+        add(event, Kind::note, fmt::format("{}: alarm \"{}\" cleared", member_name, label));
+        if (it != raised.end()) {
+            timeline_.faults[it->second].until = event_time(event);
+            raised.erase(it);
+        }
         return;
     }
     const AlarmInfo* info = find_alarm(alarm);
@@ -303,7 +312,8 @@ void TimelineBuilder::on_link_change(const LogEvent& event) {
     if (!states_[event.node].is_down && !states_[other].is_down) lost_links_.try_emplace(pair, event);
 }
 
-/// A connection that is back at once was only made another time, as it is after a change of members.
+/// Records the outage of a link. Brief outages are ignored, because members reconnect routinely, for example
+/// after a membership change.
 void TimelineBuilder::end_link_outage(NodePair pair, Instant until) {
     constexpr Duration kOutageMin = milliseconds(500);
     const auto it = lost_links_.find(pair);
@@ -322,7 +332,7 @@ void TimelineBuilder::on_configuration(const LogEvent& event) {
     if (!seen_events_.insert(event.field("index") + (joint ? " joint" : "")).second) return;
     const std::string count = format_count(event.number_field("members"), "member");
     add(event, Kind::config_changed,
-        joint ? "the members change: the old ones and the new ones must agree" : "there are " + count);
+        joint ? "membership change in progress (joint consensus)" : "the cluster has " + count);
 }
 
 void TimelineBuilder::on_other_event(const LogEvent& event) {
@@ -330,7 +340,8 @@ void TimelineBuilder::on_other_event(const LogEvent& event) {
     if (description == nullptr || (description->is_cluster_wide && !seen_events_.insert(event.line).second))
         return;
     const std::string ms = event.field("ms");
-    const std::string cause = event.name() == "disk_slow" ? "a write took " + ms + " ms" : event.field("why");
+    const std::string cause =
+        event.name() == "disk_slow" ? fmt::format("a write took {} ms", ms) : event.field("why");
     const std::string text =
         description->is_cluster_wide ? description->text : node_name(event.node) + " " + description->text;
     if (std::exchange(states_[event.node].last_message, text + cause) == text + cause) return;
@@ -339,7 +350,7 @@ void TimelineBuilder::on_other_event(const LogEvent& event) {
         timeline_.faults.push_back({event_time(event), event_time(event), event.node, 0, ""});
 }
 
-/// What members say now.
+/// Ends the timeline at `now_ms` and adds the current log length of each member.
 void TimelineBuilder::finish(int64_t now_ms) {
     timeline_.end = Instant{(now_ms - timeline_.begin_ms) * 1'000'000};
     while (!lost_links_.empty()) end_link_outage(lost_links_.begin()->first, kNever);
@@ -383,8 +394,8 @@ Incident build_incident(const ClusterView& view, std::vector<EventEntry> events,
     const OrderedEvents ordered = order_events(events, view, now_ms, names);
     for (const auto& [node, ms] : ordered.clock_lag_ms)
         if (constexpr int64_t kClockLagMinMs = 100; ms >= kClockLagMinMs)
-            incident.clock_notes.push_back("The clock of " + names[node - 1] + " was behind by " +
-                                           format_duration(milliseconds(ms)) + " or more.");
+            incident.clock_notes.push_back(fmt::format("The clock of {} was behind by at least {}.",
+                                                       names[node - 1], format_duration(milliseconds(ms))));
     TimelineBuilder builder(view, incident.timeline);
     builder.add_events(ordered.events, now_ms);
     builder.add_messages(std::move(messages));

@@ -1,5 +1,5 @@
-// What happened to real members, from what they, their logs and their black boxes say: the timeline of an
-// incident. It has no single appends, since nobody keeps those. Read next: page.h.
+// Builds the timeline of an incident in a real cluster from the members' status, log files and black boxes.
+// The timeline contains no individual appends, because members do not record them. page.h renders the result.
 #pragma once
 
 #include <string>
@@ -11,24 +11,25 @@
 
 namespace raftd::view {
 
-/// What a member got from another one, as its black box has it.
+/// A Raft message that a member received, as recorded in its black box.
 struct ReceivedMessage {
-    int64_t time_us;  // since 1970
-    std::string member;
-    uint64_t from;     // the other one's id
-    std::string text;  // as raft/text.h says it
+    int64_t time_us;     // microseconds since the Unix epoch
+    std::string member;  // the receiver's name
+    uint64_t from;       // the sender's node ID
+    std::string text;    // in the format of raft/text.h
 };
 
-/// Whether an event is in the picture. Logs have many that aren't.
+/// Returns true if `event` is of a type that appears in the timeline.
 bool is_timeline_event(const EventEntry& event);
 
+/// The result of build_incident().
 struct Incident {
     Timeline timeline;
-    /// Whose clock was found to be behind, and by how much, in sentences.
+    /// One sentence for each member whose clock was found to be behind.
     std::vector<std::string> clock_notes;
 };
-/// `events`: of each member in the order in which it logged them. `now_ms`: when the members were asked, by
-/// the clock of the one who asked.
+/// Builds a timeline from logged events and received messages. Each member's events must be in the order in
+/// which they were logged. `now_ms` is the caller's wall-clock time when the members were queried.
 Incident build_incident(const ClusterView& view, std::vector<EventEntry> events,
                         std::vector<ReceivedMessage> messages, int64_t now_ms);
 

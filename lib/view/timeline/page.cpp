@@ -13,7 +13,7 @@ namespace {
 
 constexpr size_t kDetailedExtentsMax = 30'000;
 
-/// JSON that may stand in a script element.
+/// Writes JSON that is safe to embed in an HTML script element.
 class ScriptJsonWriter {
 public:
     explicit ScriptJsonWriter(std::string& out) : out_(out) {}
@@ -46,20 +46,29 @@ private:
         if (!is_first_) out_ += ',';
         is_first_ = false;
     }
-    void write_value(std::string_view value) { write_separator(), write_string(value); }
+    void write_value(std::string_view value) {
+        write_separator();
+        write_string(value);
+    }
     void write_value(const std::string& value) { write_value(std::string_view(value)); }
     template <class Number>
     requires std::is_arithmetic_v<Number>
-    void write_value(Number value) { write_separator(), out_ += std::to_string(value); }
+    void write_value(Number value) {
+        write_separator();
+        out_ += std::to_string(value);
+    }
     void write_string(std::string_view text) {
         constexpr char kDigits[] = "0123456789abcdef";
         out_ += '"';
         for (const char c : text) {
             const auto byte = static_cast<unsigned char>(c);
-            if (byte < 0x20 || c == '"' || c == '\\' || c == '<')
-                out_ += "\\u00", out_ += kDigits[byte >> 4], out_ += kDigits[byte & 15];
-            else
+            if (byte < 0x20 || c == '"' || c == '\\' || c == '<') {
+                out_ += "\\u00";
+                out_ += kDigits[byte >> 4];
+                out_ += kDigits[byte & 15];
+            } else {
                 out_ += c;
+            }
         }
         out_ += '"';
     }
@@ -68,7 +77,7 @@ private:
     bool is_first_ = true;
 };
 
-/// Numbers that follow each other in a list are written as differences: most are small then.
+/// Encodes each number as the difference from the previous number, which keeps the page small.
 class DeltaEncoder {
 public:
     int64_t operator()(uint64_t value) {
@@ -111,7 +120,7 @@ public:
     }
 
 private:
-    /// The same times as in a trace.
+    /// Converts to microseconds, truncating in the same way as a trace.
     static uint64_t to_us(Instant at) { return static_cast<uint64_t>(at.ns) / 1000; }
     static int64_t to_us_or_never(Instant at) { return at == kNever ? -1 : at.ns / 1000; }
 
@@ -149,7 +158,7 @@ private:
         std::map<uint32_t, Instant> written;
         size_t remaining = timeline_.extents.size();
         for (const Timeline::LogExtent& item : timeline_.extents) {
-            // Of a long run, the older part is drawn less finely.
+            // Downsample the older part of a long run.
             if (--remaining > kDetailedExtentsMax && item.at - written[item.node] < milliseconds(50))
                 continue;
             written[item.node] = item.at;
@@ -167,7 +176,8 @@ private:
                                records(item.records), item.replica_mask, item.voters);
         json_.close(']');
     }
-    /// The text of a message is its words, which few messages have for themselves, and its numbers.
+    /// Writes each message as a shared template, in which `#` replaces every number, and its delta-encoded
+    /// numbers.
     void write_messages() {
         std::map<std::string, size_t> template_ids;
         std::vector<std::string> templates;
@@ -183,8 +193,10 @@ private:
                     text += c;
                     continue;
                 }
-                if (i == 0 || item.text[i - 1] < '0' || item.text[i - 1] > '9')
-                    text += '#', numbers.push_back(0);
+                if (i == 0 || item.text[i - 1] < '0' || item.text[i - 1] > '9') {
+                    text += '#';
+                    numbers.push_back(0);
+                }
                 numbers.back() = numbers.back() * 10 + static_cast<uint64_t>(c - '0');
             }
             const size_t template_id = template_ids.try_emplace(text, templates.size()).first->second;

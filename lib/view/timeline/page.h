@@ -1,6 +1,5 @@
-// A timeline as one web page that needs nothing else: who led, what was committed where, what went wrong, and
-// each message that is known. Its data is written by page.cpp and read by the script of page.html, so the two
-// change together.
+// Renders a timeline as a self-contained web page that shows leaders, commits, faults and messages. page.cpp
+// writes the data and the script in page.html reads it, so the two files must change together.
 #pragma once
 
 #include <string>
@@ -10,13 +9,15 @@
 
 namespace raftd::view {
 
+/// The descriptive text of a timeline page.
 struct PageInfo {
-    std::string title;                 // what kind of run, or how the cluster is, in a few words
-    std::string description{};         // more of it, for those who ask
-    std::string command;               // repeats the run, or makes the page
-    std::vector<std::string> notes{};  // what a reader must know of where it comes from, in sentences
+    std::string title;                 // the kind of run or the state of the cluster, in a few words
+    std::string description{};         // a longer description, shown as a tooltip
+    std::string command;               // the command that reproduces the run or the page
+    std::vector<std::string> notes{};  // sentences about the sources and limits of the data
 };
 
+/// Returns a self-contained HTML document that displays `timeline`.
 std::string render_timeline_page(const Timeline& timeline, const PageInfo& info);
 
 }  // namespace raftd::view

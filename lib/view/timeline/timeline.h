@@ -1,6 +1,6 @@
-// What happened in a cluster, as data: who led, what was committed, what went wrong. The simulator fills it
-// in from the cores that it runs (sim/history/history.h), incident.h from the events of real members, which
-// know less. page.h draws it.
+// The history of a cluster: leaders, commits and faults. The simulator fills it in from the Raft cores that
+// it runs (sim/history/history.h), and incident.h from the less detailed events of real members. page.h
+// renders it.
 #pragma once
 
 #include <cstdint>
@@ -13,38 +13,41 @@
 
 namespace raftd::view {
 
+/// The recorded history of a simulated run or a real incident. Nodes are numbered from 1.
 struct Timeline {
+    /// The type of an event. The order must match kKinds in page.html.
     enum class Kind : uint8_t {
-        started,           // a member's process, or a process again
-        exited,            // killed, or by itself
-        paused,            // stands still, as a stopped process or a swapped-out machine does
-        resumed,           // after a pause
-        pre_vote_started,  // a follower hears no leader, and asks whether it would be elected
-        election_started,  // for votes, in a new term
-        elected,           // has won the term
-        stepped_down,      // leads no more, and is still up
-        log_truncated,     // cuts entries off its log, which were never committed
-        snapshot,          // gets a snapshot in place of entries
-        config_changed,    // a configuration is appended, or committed
-        link_changed,      // links are cut or healed
-        fault,             // anything else that is done to a member
+        started,           // a member's process started or restarted
+        exited,            // a process exited or was killed
+        paused,            // a process was suspended, as by SIGSTOP or heavy swapping
+        resumed,           // a paused process continued
+        pre_vote_started,  // a follower timed out and started a pre-vote
+        election_started,  // a candidate requested votes in a new term
+        elected,           // a candidate became leader
+        stepped_down,      // a leader lost leadership but is still running
+        log_truncated,     // a member discarded uncommitted entries
+        snapshot,          // a member installed a snapshot
+        config_changed,    // a configuration was appended or committed
+        link_changed,      // network links were partitioned or healed
+        fault,             // any other fault on a member
         read,
-        note,        // a word of the scenario to its reader, or what a member did in passing
-        run_failed,  // the run, here
+        note,        // a scenario's comment, or a minor event
+        run_failed,  // the simulated run failed at this point
     };
     static constexpr size_t kKindCount = static_cast<size_t>(Kind::run_failed) + 1;
 
+    /// An entry in the page's event list.
     struct Event {
         Instant at{};
         Kind kind{};
-        uint32_t node = 0;  // a member; 0: nobody in particular
+        uint32_t node = 0;  // 0 if the event concerns no particular member
         uint64_t term = 0;
-        std::string text;             // in plain words
-        std::string cause{};          // what brought it about, if that is known
-        std::string raw{};            // in the words of raft/text.h, or of a log
-        std::string scenario_line{};  // of a scenario, which does the same (tests/scenarios/raft/README.md)
+        std::string text;             // human-readable description
+        std::string cause{};          // empty if unknown
+        std::string raw{};            // the trace line (raft/text.h) or log line
+        std::string scenario_line{};  // the equivalent scenario command (tests/scenarios/raft/README.md)
     };
-    /// What a member is from here on. `role` also has what isn't one to the algorithm.
+    /// A member's Raft role, extended with states that Raft does not model, such as `down` and `paused`.
     enum class Role : uint8_t {
         down,
         paused,
@@ -55,62 +58,66 @@ struct Timeline {
         candidate,
         leader
     };
+    /// A member's role and term from time `at` until its next MemberState.
     struct MemberState {
         Instant at{};
         uint32_t node = 0;
         Role role{};
         uint64_t term = 0;
-        uint32_t leader = 0;  // that it knows
+        uint32_t leader = 0;  // the leader known to this member, or 0
         bool operator==(const MemberState&) const = default;
     };
-    /// How far a member's log reaches from here on, how far it is on disk, and known to be committed.
+    /// A member's last, durable and commit indexes from time `at` onward.
     struct LogExtent {
         Instant at{};
         uint32_t node = 0;
         uint64_t last = 0, durable = 0, commit = 0;
     };
-    /// The terms of a member's log from here on.
+    /// The terms of the entries in a member's log from time `at` onward.
     struct LogTerms {
         Instant at{};
         uint32_t node = 0;
         uint64_t base = 0;
         std::vector<TermRun> runs;
     };
-    /// A leader saw that a majority holds everything up to `last`, which makes (before, last] safe.
+    /// Records that a leader advanced its commit index, committing the entries in (previous, last].
     struct Commit {
         Instant at{};
         uint32_t leader = 0;
         uint64_t previous = 0, last = 0;
-        uint64_t records = 0;       // of the whole log up to here; 0: not known
-        uint64_t replica_mask = 0;  // bit n: member n has it on disk
+        uint64_t records = 0;       // total number of records up to `last`; 0 if unknown
+        uint64_t replica_mask = 0;  // bit n is set if member n has the entries on disk
         uint32_t voters = 0;
     };
-    /// Something that lasts: a cut link from `who` to `other`, or what is wrong with `who` alone (`other` 0).
+    /// A fault that lasts for an interval: a broken link from `node` to `peer`, or a problem on `node` alone
+    /// if `peer` is 0.
     struct Fault {
         Instant from{}, until = kNever;
         uint32_t node = 0, peer = 0;
         std::string text{};
     };
+    /// A Raft message between two members.
     struct Message {
-        Instant sent_at{}, received_at = kNever;  // kNever: it was lost, or is still under way
+        Instant sent_at{}, received_at = kNever;  // kNever if the message was lost or is in flight
         uint32_t from = 0, to = 0;
-        std::string text;  // as raft/text.h says it
+        std::string text;  // in the format of raft/text.h
     };
     enum class Outcome : uint8_t { pending, committed, refused, unknown };
+    /// A client's append of `count` records, from submission until the client learned the outcome.
     struct Append {
         Instant from{}, until = kNever;
         uint32_t client = 0, count = 0;
         Outcome outcome{};
-        uint64_t first_lsn = 0;  // LSN, once committed
+        uint64_t first_lsn = 0;  // set once the append is committed
     };
-    /// The scenario does this from here on.
+    /// A line of a scenario file that starts executing at time `at`.
     struct Command {
         Instant at{};
         uint32_t line = 0;
         std::string text;
     };
 
-    /// Each in order of time. What a cluster can't tell stays empty, and the page doesn't speak of it.
+    /// Each list is sorted by time. A list stays empty if the source has no such data, and the page omits it.
     std::deque<Event> events;
     std::deque<MemberState> member_states;
     std::deque<LogExtent> extents;
@@ -120,13 +127,13 @@ struct Timeline {
     std::deque<Message> messages;
     std::deque<Append> appends;
     std::deque<Command> commands;
-    std::vector<std::string> names;  // of member 1, 2, ...
-    /// Time is counted in steps of a millisecond each: a scenario has none of its own.
+    std::vector<std::string> names;  // names[0] is the name of node 1
+    /// True for scenarios, which have no clock. Each step then counts as one millisecond.
     bool uses_step_time = false;
-    int64_t begin_ms = 0;           // the wall time of instant 0; 0: of a simulated cluster, which has none
-    std::string genesis;            // the first configuration
-    Instant end{};                  // of what was seen
-    uint64_t dropped_messages = 0;  // older ones, which weren't kept
+    int64_t begin_ms = 0;           // the wall-clock time of instant 0, or 0 for a simulated cluster
+    std::string genesis;            // the initial configuration
+    Instant end{};                  // the end of the observed period
+    uint64_t dropped_messages = 0;  // the number of old messages that were discarded
 };
 
 }  // namespace raftd::view
