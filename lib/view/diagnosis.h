@@ -30,7 +30,7 @@ struct LocalProcessInfo {
     bool is_running = false;  // a process holds the member's lock file
     ExitReason exit_reason;
     std::string data_dir{};
-    /// The client address that the process reports over its local socket. Empty if the process does not
+    /// The client address that the process reports over its admin socket. Empty if the process does not
     /// respond.
     std::string client_address{};
     bool has_data = true;  // `data_dir` is not empty
