@@ -1,5 +1,7 @@
 #include "cli/files/tls_files.h"
 
+#include "snapshot/datadir/identity.h"
+
 #include <sys/stat.h>
 #include <unistd.h>
 
