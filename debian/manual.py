@@ -116,7 +116,7 @@ def main():
     settings = re.sub("^## ", "# ", settings, flags=re.M)
     write("raftd.toml", 5, "settings of a raftd member", f"# DESCRIPTION\n\n{settings}", see)
     write("cluster.toml", 5, "the members of a raftd cluster",
-          "# DESCRIPTION\n" + section("reference.md", "The cluster's file"), see)
+          "# DESCRIPTION\n" + section("reference.md", "Cluster file"), see)
 
     for shell, path in COMPLETIONS.items():
         into = SHARE / path

@@ -33,7 +33,7 @@ class Settings:
         return self.retention + ARCHIVE_BYTES + MIB
 
     def disk_max(self):
-        """docs/reference.md, "How much disk and memory"."""
+        """docs/reference.md, "Disk and memory requirements"."""
         wal = max(2 * self.wal_keep, self.wal_keep + self.transfer_keep)
         return self.retention + wal + 6 * ARCHIVE_BYTES + 3 * self.segment + 64 * MIB
 
