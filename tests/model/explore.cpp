@@ -5,7 +5,7 @@
 namespace raftd::raft::model {
 
 namespace {
-/// Hashes seen, in one block; 0 isn't kept.
+/// An open-addressing set of state hashes. Zero marks an empty slot.
 class VisitedSet {
 public:
     bool insert(uint64_t hash) {
@@ -40,7 +40,7 @@ struct Step {
     Action action;
 };
 
-/// Replays the way to a state and puts it into words.
+/// Replays the actions that lead to state `to` and formats them, followed by `last` if it is not null.
 std::string format_trace(StateSpace& space, const std::vector<Step>& steps, uint32_t to, const Action* last) {
     std::vector<Action> actions;
     for (uint32_t at = to; at != 0; at = steps[at].parent) actions.push_back(steps[at].action);
@@ -79,7 +79,7 @@ SearchResult explore(const Bounds& bounds, uint64_t states_max) {
                     next.emplace_back(canonical, static_cast<uint32_t>(steps.size() - 1));
                 } catch (const Violation& violation) {
                     result.violation = std::string(violation.what()) + "\n" +
-                                       "(names change places where it makes no difference)\n" +
+                                       "(member IDs may be permuted between steps by symmetry reduction)\n" +
                                        format_trace(space, steps, number, &action);
                     level.clear(), next.clear();
                     break;

@@ -1,5 +1,5 @@
-// Breadth-first search of everything that can happen to three cores within bounds. It finds a shortest way to
-// a violation; if it finds none and is `complete`, there is none within the bounds.
+// Breadth-first search of the bounded state space of three Raft cores. The search finds a shortest trace to a
+// violation. If the search completes without finding a violation, none exists within the bounds.
 #pragma once
 
 #include <string>
@@ -13,16 +13,17 @@ namespace raftd::raft::model {
 struct SearchResult {
     uint64_t states = 0, transitions = 0;
     size_t depth = 0;
-    size_t machines = 0, messages = 0;  // different ones that occurred
-    bool is_complete = false;           // nothing is left to be looked at
-    std::string violation;              // with the way to it; empty: none
+    size_t machines = 0, messages = 0;  // distinct member states and messages
+    bool is_complete = false;           // all reachable states were visited
+    std::string violation;              // description and trace; empty if there is no violation
 };
 
-/// Ends at the first violation, or with `states_max` states.
+/// Searches the states within `bounds`. Stops at the first violation or after `states_max` states.
 SearchResult explore(const Bounds& bounds, uint64_t states_max);
 
-/// The bounds that have a name: small ones for each build, and larger ones for hours to spare.
+/// Returns the names of the predefined bounds. The small ones suit every build; the large ones take hours.
 std::vector<std::string> profile_names();
+/// Returns the predefined bounds called `name`. Throws std::invalid_argument if the name is unknown.
 Bounds profile(std::string_view name);
 
 }  // namespace raftd::raft::model

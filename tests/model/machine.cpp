@@ -20,7 +20,7 @@ std::vector<EntryMeta> entry_metas(const std::vector<Entry>& entries) {
     return out;
 }
 
-// --- keys
+// --- Fingerprints
 
 void put(ByteWriter& out, const Configuration& members) {
     out.put(uint64_t{members.auto_leave});
@@ -48,16 +48,16 @@ Fingerprint fingerprint_of(const ByteWriter& out) {
     return {checksum(out.view(), 1), checksum(out.view(), 2)};
 }
 
-// --- what only counts up
+// --- Normalization of counters and timers
 
-/// Reads don't take part, so rounds confirm nothing.
+/// Resets the heartbeat round, which is irrelevant because the model has no reads.
 void normalize_round(msg::Any& message) {
     if (auto* append = std::get_if<msg::AppendEntries>(&message)) append->round = 1;
     if (auto* ack = std::get_if<msg::AppendAck>(&message)) ack->round = 1;
     if (auto* reject = std::get_if<msg::AppendReject>(&message)) reject->round = 1;
 }
 
-/// For Log::serialize.
+/// A visitor for Log::serialize() that resets the configuration version and optionally permutes member IDs.
 struct LogNormalizer {
     const Permutation* permutation;
     template <class... T>
@@ -124,7 +124,7 @@ Fingerprint fingerprint_of(const std::vector<Entry>& entries, const std::vector<
     return fingerprint_of(out);
 }
 
-// --- a member
+// --- Machine
 
 Machine::Machine(NodeId id, const MachineConfig& config) : id_(id), config_(config) {}
 
@@ -172,8 +172,8 @@ void Machine::check() const {
     for (const Entry& entry : log_)
         if (entry.members) newest = &*entry.members;
     if (core_->status().membership.members != *newest)
-        throw Violation(to_text(id_) + " goes by " + to_text(core_->status().membership.members) +
-                        ", its log says " + to_text(*newest));
+        throw Violation(to_text(id_) + " uses configuration " + to_text(core_->status().membership.members) +
+                        ", but its log contains " + to_text(*newest));
 }
 
 void Machine::tick(std::vector<SentMessage>& out) {
@@ -198,10 +198,10 @@ void Machine::propose_membership(const Configuration& target, std::vector<SentMe
 void Machine::turn(std::vector<SentMessage>& out) {
     Output output;
     for (int iteration = 0;; ++iteration) {
-        if (iteration > 20) throw Violation("a turn never ends");
+        if (iteration > 20) throw Violation("a turn did not terminate");
         core_->collect_output(output);
         perform(output, out);
-        if (output.diverged) throw Violation(to_text(id_) + " is contradicted below its commit index");
+        if (output.diverged) throw Violation(to_text(id_) + " found a conflict below its commit index");
         if (output.proposal) {
             Entry entry{core_->next_id(), id_, boot_, std::nullopt};
             if (output.proposal->kind == EntryKind::membership) entry.members = output.proposal->membership;
@@ -247,10 +247,10 @@ void Machine::send(const OutgoingMessage& outgoing, std::vector<SentMessage>& ou
     if (const auto* vote = std::get_if<msg::VoteResponse>(&outgoing.message))
         if (vote->granted && !vote->pre_vote &&
             (hard_.term < vote->term || (hard_.term == vote->term && hard_.vote != outgoing.to)))
-            throw Violation(to_text(id_) + " speaks of a vote that isn't durable");
+            throw Violation(to_text(id_) + " granted a vote that is not durable");
     if (const auto* ack = std::get_if<msg::AppendAck>(&outgoing.message))
         if (raw(ack->match) > durable_.size())
-            throw Violation(to_text(id_) + " acknowledges what isn't durable");
+            throw Violation(to_text(id_) + " acknowledged entries that are not durable");
     SentMessage sent{id_, outgoing.to, outgoing.message, {}};
     normalize_round(sent.message);
     if (const auto* append = std::get_if<msg::AppendEntries>(&outgoing.message))
@@ -291,7 +291,7 @@ void Machine::normalize() {
     LogNormalizer fields{nullptr};
     s.log.serialize(fields);
     s.reported_config_version = 1;
-    // Write ids count from the last durable one.
+    // Renumber write IDs relative to the last durable write.
     const uint64_t before = raw(s.durable_write);
     auto rebase = [&](WriteId& id) { id = WriteId{raw(id) > before ? raw(id) - before : 0}; };
     for (size_t at = 0; at < s.pending_writes.size(); ++at)

@@ -1,6 +1,6 @@
-// One member of the model: a real core with the log, disk and unsent answers that its caller would keep. A
-// value. After each step time is taken out of it (all members were just heard, every timer may fire), and so
-// is everything else that only counts up, so that states which behave alike are equal.
+// A member in the model: a real Raft core with the log, disk and deferred messages that its caller would
+// maintain. Machine is a value type. After each step, its timers and counters are normalized so that
+// equivalent states compare equal: every peer was just heard from, and any timer may fire next.
 #pragma once
 
 #include <array>
@@ -17,7 +17,7 @@ struct Violation : std::runtime_error {
     using std::runtime_error::runtime_error;
 };
 
-/// `maker` and `life` stand for the payload: who made the entry, in which of its lives.
+/// A log entry. `creator` and `boot` replace the payload and identify the process that created the entry.
 struct Entry {
     EntryId id;
     NodeId creator{};
@@ -32,7 +32,7 @@ struct SentMessage {
     std::vector<Entry> entries;
 };
 
-/// Which member takes whose place; by id.
+/// Maps each member ID, used as the index, to its replacement.
 using Permutation = std::array<NodeId, 8>;
 Configuration permuted(const Configuration& members, const Permutation& permutation);
 Entry permuted(Entry entry, const Permutation& permutation);
@@ -52,7 +52,7 @@ Fingerprint fingerprint_of(const std::vector<Entry>& entries, const std::vector<
 struct MachineConfig {
     Options options;
     Configuration genesis;
-    bool slow_disk = false;  // writes become durable by an action of their own, and a crash loses the others
+    bool slow_disk = false;  // if true, writes stay volatile until a separate sync action
 };
 
 class Machine {
@@ -74,7 +74,7 @@ public:
     void deliver(const SentMessage& sent, std::vector<SentMessage>& out);
     void propose(std::vector<SentMessage>& out);
     void propose_membership(const Configuration& target, std::vector<SentMessage>& out);
-    /// The oldest write becomes durable.
+    /// Makes the oldest pending write durable and notifies the core.
     void sync(std::vector<SentMessage>& out);
 
     Fingerprint fingerprint() const;

@@ -1,7 +1,8 @@
-// raft_model: explores a named space of the core breadth-first and says how large it is.
+// raft_model: explores named state spaces of the Raft core breadth-first and reports their sizes.
 //   raft_model [--states N] [--terms N] [--entries N] [--messages N] [--crashes N] [--doubles N] [NAME ...]
-// Without a name: all of them. --states: stop after so many (default: when nothing is left); the others widen
-// or narrow the bounds. If a state violates an invariant, prints the way to it and exits 1.
+// Without a name, all profiles are explored. --states limits the number of states (default: unlimited), and
+// the other options override the profile's bounds. If a state violates an invariant, the program prints the
+// trace and exits with code 1.
 #include <chrono>
 #include <cstdio>
 #include <cstdlib>
@@ -27,10 +28,10 @@ bool run(const std::string& name, const std::vector<Option>& options, uint64_t s
     const double elapsed_s =
         std::chrono::duration<double>(std::chrono::steady_clock::now() - started_at).count();
     std::printf(
-        "%s: %lu states, %lu transitions, depth %zu, %s; %zu different members, %zu messages; %.1f s, %.0f "
+        "%s: %lu states, %lu transitions, depth %zu, %s; %zu member states, %zu messages; %.1f s, %.0f "
         "states/s\n",
         name.c_str(), result.states, result.transitions, result.depth,
-        result.is_complete ? "complete" : "cut off", result.machines, result.messages, elapsed_s,
+        result.is_complete ? "complete" : "incomplete", result.machines, result.messages, elapsed_s,
         static_cast<double>(result.states) / elapsed_s);
     if (!result.violation.empty()) std::printf("violated: %s", result.violation.c_str());
     std::fflush(stdout);

@@ -1,4 +1,4 @@
-// The spaces that have a name. Sizes, as measured: docs/testing.md.
+// The predefined bounds. docs/testing.md lists the measured sizes of their state spaces.
 #include <algorithm>
 #include <stdexcept>
 
@@ -39,13 +39,13 @@ struct Profile {
     const char* name;
     void (*configure)(Bounds&);
 };
-// Two messages on their way at once are what a leader of three says in one turn; older ones may be lost or
-// stay.
+// A leader of three members sends two messages per turn, so at least two must be allowed in flight. Older
+// messages may be lost or delayed.
 const Profile kProfiles[] = {
-    // Elections and replication: figures 7 and 8 of the paper live here.
+    // Elections and replication, including figures 7 and 8 of the Raft paper.
     {"log", [](Bounds& b) { b.terms = 3, b.entries = 4, b.messages = 2; }},
     {"log-crash", [](Bounds& b) { b.terms = 2, b.entries = 3, b.messages = 2, b.crashes = 1; }},
-    // Probes carry no entries: what they say of prev and commit stands alone.
+    // Probes carry no entries, so followers act on `prev` and `commit` alone.
     {"probe",
      [](Bounds& b) {
          b.config.options.batch_bytes_max = 200;
@@ -56,13 +56,13 @@ const Profile kProfiles[] = {
          b.config.options.pre_vote = b.config.options.check_quorum = true;
          b.terms = 2, b.entries = 3, b.messages = 2;
      }},
-    // {1 2 3} to any two of them: the leader may be who goes.
+    // Changes {1 2 3} to any two of these members, which may remove the leader.
     {"remove",
      [](Bounds& b) {
          b.targets = {members_of({1, 2}), members_of({1, 3}), members_of({2, 3})};
          b.terms = 2, b.entries = 4, b.messages = 2;
      }},
-    // {1} to {2 3}: nobody is in both sets.
+    // Changes {1} to the disjoint set {2 3}.
     {"replace",
      [](Bounds& b) {
          b.config.genesis = members_of({1}, {2, 3});
@@ -77,7 +77,7 @@ const Profile kProfiles[] = {
          b.symmetries = {make_permutation(1, 2, 3), make_permutation(1, 3, 2)};
          b.terms = 2, b.entries = 4, b.messages = 2, b.crashes = 1;
      }},
-    // {1 2} and a learner: it takes somebody's place.
+    // Starts with voters {1 2} and a learner that can replace a voter.
     {"swap",
      [](Bounds& b) {
          b.config.genesis = members_of({1, 2}, {3});
@@ -86,8 +86,8 @@ const Profile kProfiles[] = {
          b.symmetries = {make_permutation(1, 2, 3), make_permutation(2, 1, 3)};
          b.terms = 2, b.entries = 4, b.messages = 2;
      }},
-    // Too large to finish in an hour, so they are cut off. Messages come twice and late, writes take time, a
-    // crash loses what wasn't synced.
+    // The remaining spaces are too large to finish in an hour, so they are explored only partially. They add
+    // duplicated and late messages, slow writes, and crashes that lose unsynced writes.
     {"late", [](Bounds& b) { b.terms = 3, b.entries = 3, b.messages = 3, b.crashes = 1, b.duplicates = 1; }},
     {"disk",
      [](Bounds& b) {
@@ -121,7 +121,7 @@ Bounds profile(std::string_view name) {
             entry.configure(bounds);
             return bounds;
         }
-    throw std::invalid_argument("no such bounds: " + std::string(name));
+    throw std::invalid_argument("unknown profile: " + std::string(name));
 }
 
 }  // namespace raftd::raft::model

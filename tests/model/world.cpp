@@ -48,7 +48,7 @@ World StateSpace::initial_world() {
     return canonical(world);
 }
 
-// --- what may happen
+// --- Transitions
 
 void StateSpace::enabled_actions(const World& world, std::vector<Action>& out) const {
     out.clear();
@@ -68,7 +68,7 @@ void StateSpace::enabled_actions(const World& world, std::vector<Action>& out) c
     }
     for (uint8_t at = 0; at < world.message_count; ++at) {
         const auto to = static_cast<uint8_t>(raw(messages_[world.messages[at]].to) - 1);
-        // To be lost is to be left where it is; only for the sake of room it has to go.
+        // A message that is never delivered is equivalent to a lost one, so drop messages only to free slots.
         if (world.message_count + 2u > bounds_.messages) out.push_back({Action::drop, to, at});
         if (!machines_[world.members[to]].is_up()) continue;
         out.push_back({Action::deliver, to, at});
@@ -130,7 +130,7 @@ const StateSpace::Transition& StateSpace::cached_transition(uint32_t machine, Ac
     return transitions_.emplace(event, compute_transition(machine, action, sent)).first->second;
 }
 
-/// An answer of a term that is over for good says nothing any more.
+/// Returns true if the message is a response from before the recipient's durable term and thus has no effect.
 bool StateSpace::is_obsolete(uint32_t number, const World& world) const {
     const SentMessage& sent = messages_[number];
     const Term term = std::visit([](const auto& any) { return any.term; }, sent.message);
@@ -183,7 +183,7 @@ std::optional<World> StateSpace::apply(const World& before, Action action) {
     return world;
 }
 
-// --- what must hold
+// --- Invariants
 
 void StateSpace::check(World& world, const Transition& transition, uint32_t before) {
     const Machine& machine = machines_[transition.machine];
@@ -216,19 +216,20 @@ void StateSpace::check_commit(const World& world, const Machine& before, const M
     const size_t commit = raw(machine.core().commit());
     for (size_t at = 0; at < std::min(commit, history.committed.size()); ++at)
         if (machine.log()[at] != history.committed[at])
-            throw Violation(raft::to_text(machine.id()) + " commits another entry");
+            throw Violation(raft::to_text(machine.id()) + " committed a conflicting entry");
     if (commit <= history.committed.size()) return;
     if (machine.core().role() != Role::leader)
-        throw Violation(raft::to_text(machine.id()) + " commits what no leader has committed");
+        throw Violation(raft::to_text(machine.id()) + " committed an entry that no leader has committed");
     if (machine.log()[commit - 1].id.term != machine.core().term())
-        throw Violation("an older term is committed by counting");
+        throw Violation("an entry of an older term was committed by counting replicas");
     const bool was_leader = before.is_up() && before.core().role() == Role::leader;
     for (size_t at = history.committed.size(); at < commit; ++at) {
         const Entry& entry = machine.log()[at];
         auto holds = [&](NodeId id) -> uint64_t {
             return machines_[world.members[raw(id) - 1]].has_durable(entry) ? 1 : 0;
         };
-        // Up to the configuration of before it was that one which decided; behind it, perhaps its successor.
+        // The previous configuration commits entries up to and including its own. Later entries may be
+        // committed by its successor.
         const bool old = was_leader && at < raw(before.core().status().membership.index);
         const Machine& decider = old ? before : machine;
         const auto decides = [&](const Machine& voter) {
@@ -238,7 +239,7 @@ void StateSpace::check_commit(const World& world, const Machine& before, const M
         // appended.
         const bool precedes_new_config = was_leader && at + 1 < raw(machine.core().status().membership.index);
         if (!decides(decider) && !(precedes_new_config && decides(before)))
-            throw Violation("committed without a durable majority of each half");
+            throw Violation("committed without a durable majority of each voter set");
         history.committed.push_back(entry);
         history.commit_terms.push_back(raw(machine.core().term()));
     }
@@ -254,12 +255,12 @@ void StateSpace::check_changes(const Machine& before, const Machine& machine, co
         if (!log[at].members) continue;
         const bool is_own = at >= old_size && log[at].creator == machine.id();
         if (is_own && index > history.committed.size())
-            throw Violation("a change behind one that isn't committed");
+            throw Violation("a membership change follows an uncommitted change");
         auto own_term = [&](const Entry& entry) { return entry.id.term == machine.core().term(); };
         if (is_own && std::none_of(history.committed.begin(), history.committed.end(), own_term))
-            throw Violation("a change before an entry of the own term is committed");
+            throw Violation("a membership change precedes the leader's first commit in its term");
         if (is_own && !is_valid_transition(*active, *log[at].members))
-            throw Violation(raft::to_text(*log[at].members) + " behind " + raft::to_text(*active));
+            throw Violation(raft::to_text(*log[at].members) + " cannot follow " + raft::to_text(*active));
         active = &*log[at].members;
         index = at + 1;
     }
@@ -272,14 +273,14 @@ void StateSpace::check_matching(const World& world, const Machine& machine) cons
         for (size_t at = std::min(machine.log().size(), other.log().size()); at-- > 0;) {
             const Entry &mine = machine.log()[at], &theirs = other.log()[at];
             if (mine.id == theirs.id && mine != theirs)
-                throw Violation("two entries of one id: " + raft::to_text(mine.id));
-            if (has_matched && mine.id != theirs.id) throw Violation("logs don't match");
+                throw Violation("two different entries have the same ID: " + raft::to_text(mine.id));
+            if (has_matched && mine.id != theirs.id) throw Violation("logs do not match");
             has_matched = has_matched || mine.id == theirs.id;
         }
     }
 }
 
-// --- worlds that differ by names only
+// --- Symmetry reduction
 
 uint32_t StateSpace::intern(History history) {
     std::vector<uint64_t> numbers = history.leaders;
@@ -330,7 +331,7 @@ World StateSpace::canonical(const World& world) {
     return best;
 }
 
-// --- in words
+// --- Formatting
 
 std::string StateSpace::text(const World& world, Action action) const {
     static const char* const kNames[] = {"tick",  "deliver", "deliver a copy of", "lose",  "sync",

@@ -1,6 +1,6 @@
-// All members, the messages on their way and what history has to remember, as a handful of numbers: members,
-// messages and histories are kept once each and named by number, so that a state costs 64 bytes, and what an
-// event does to a member is worked out once.
+// The global state of the model: all members, the messages in flight and the history needed to check
+// invariants. Member states, messages and histories are interned and referenced by number, so a global state
+// takes at most 64 bytes, and the effect of an event on a member state is computed only once.
 #pragma once
 
 #include <array>
@@ -12,13 +12,13 @@
 
 namespace raftd::raft::model {
 
-/// What is explored: every state that can be reached within these bounds.
+/// The limits of the state space to explore.
 struct Bounds {
     std::string name;
     MachineConfig config;
-    std::vector<Configuration> targets;  // a change of members goes to one of these; none: no change
-    std::vector<Permutation>
-        symmetries;  // renamings under which all of it looks the same; the first changes nothing
+    std::vector<Configuration> targets;  // possible targets of a membership change; may be empty
+    /// The ID permutations under which the bounds are symmetric. The first is the identity.
+    std::vector<Permutation> symmetries;
     uint64_t terms = 2, entries = 3, messages = 3, crashes = 0, duplicates = 0;
 };
 
@@ -27,28 +27,29 @@ struct World {
     std::array<uint32_t, kMembers> members{};
     uint32_t history = 0;
     uint8_t crashes = 0, changes = 0, duplicates = 0, message_count = 0;
-    std::array<uint32_t, kMessagesMax> messages{};  // each once, rising
+    std::array<uint32_t, kMessagesMax> messages{};  // sorted, without duplicates
     uint64_t hash() const;
     bool operator==(const World&) const = default;
 };
 
 struct Action {
     enum Kind : uint8_t { tick, deliver, deliver_copy, drop, sync, crash, restart, propose, change } kind;
-    uint8_t member;    // by position
-    uint8_t argument;  // sent by position, or target
+    uint8_t member;    // index into World::members
+    uint8_t argument;  // index into World::messages or Bounds::targets
 };
 
-/// Makes the successors of worlds, and checks each (Violation).
+/// Generates the successors of states and checks their invariants.
 class StateSpace {
 public:
     explicit StateSpace(const Bounds& bounds);
 
     World initial_world();
-    /// Everything that may happen in `world` within the bounds.
+    /// Replaces the contents of `out` with the actions that are enabled in `world`.
     void enabled_actions(const World& world, std::vector<Action>& out) const;
-    /// Nothing when it leads out of the bounds.
+    /// Returns the state after `action`, or std::nullopt if the action is refused or exceeds the bounds.
+    /// Throws Violation if an invariant fails.
     std::optional<World> apply(const World& world, Action action);
-    /// The same for all worlds that differ by names only.
+    /// Returns the representative of all states that differ from `world` only by a permutation of member IDs.
     World canonical(const World& world);
     std::string text(const World& world, Action action) const;
     std::string text(const World& world) const;
@@ -57,7 +58,7 @@ public:
 
 private:
     static constexpr uint32_t kUnknown = UINT32_MAX;
-    /// What an event did to one member.
+    /// The cached effect of an event on a member.
     struct Transition {
         uint32_t machine = 0;
         std::vector<uint32_t> messages;
@@ -65,9 +66,9 @@ private:
         bool is_possible = true, log_changed = false, commit_raised = false;
     };
     struct History {
-        std::vector<uint64_t> leaders;  // of each term; 0: none yet
+        std::vector<uint64_t> leaders;  // indexed by term; 0 if the term has no leader yet
         std::vector<Entry> committed;
-        std::vector<uint64_t> commit_terms;  // the term of the leader that committed it
+        std::vector<uint64_t> commit_terms;  // the term in which each entry was committed
     };
     template <class T>
     struct InternTable {

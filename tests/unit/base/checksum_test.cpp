@@ -1,4 +1,4 @@
-// The checksum is XXH3-64 on every processor: a data directory may move to a machine with another one.
+// The checksum must be XXH3-64 on every processor, because a data directory can move between machines.
 #include "base/checksum.h"
 
 #include <gtest/gtest.h>
@@ -14,7 +14,7 @@
 namespace raftd {
 namespace {
 
-TEST(Checksum, IsWhatTheLibrarySaysForEveryProcessor) {
+TEST(Checksum, MatchesReferenceXxh3) {
     Random random(5);
     std::vector<std::byte> bytes(1u << 20);
     for (std::byte& byte : bytes) byte = static_cast<std::byte>(random.next());
@@ -30,7 +30,8 @@ TEST(Checksum, IsWhatTheLibrarySaysForEveryProcessor) {
 }
 
 #ifdef __x86_64__
-/// Requires: can_query_register_state(). Intel's manual, volume 1, 13.6.
+/// Returns true if the upper halves of the AVX registers are in use (Intel SDM, volume 1, section 13.6).
+/// Requires can_query_register_state().
 bool are_upper_halves_in_use() {
     uint32_t in_use = 0, high = 0;
     asm volatile("xgetbv" : "=a"(in_use), "=d"(high) : "c"(1) : "memory");
@@ -46,10 +47,10 @@ bool can_query_register_state() {
     return !are_upper_halves_in_use();
 }
 
-// The next SSE instruction would take longer than the checksum of a small record does.
-TEST(Checksum, LeavesNoWideRegisterInUse) {
+// Otherwise the AVX-to-SSE transition penalty would exceed the cost of checksumming a small record.
+TEST(Checksum, ClearsUpperAvxRegisters) {
     if (!can_query_register_state())
-        GTEST_SKIP() << "NOT TESTED: wide registers (this processor doesn't say)";
+        GTEST_SKIP() << "NOT TESTED: wide registers (this processor does not report their state)";
     const std::vector<std::byte> bytes(4096);
     for (size_t size : {260u, 4096u}) {
         const ByteView prefix = ByteView(bytes).first(size);

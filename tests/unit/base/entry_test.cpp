@@ -48,8 +48,8 @@ TEST(Entry, RoundTripsRecordsIncludingEmptyOnes) {
     EXPECT_EQ(cursor.remaining(), 0u);
 }
 
-// If any header byte could change unseen, a flipped bit would move an entry or its records.
-TEST(Entry, EveryFlippedBitIsFound) {
+// An undetected bit flip in the header could change the position of an entry or its records.
+TEST(Entry, DetectsEveryBitFlip) {
     LogPoint point;
     const std::vector<std::byte> original = encode_batch_entry(point, Term{3}, {"hello", "you"});
     for (size_t bit = 0; bit < original.size() * 8; ++bit) {
@@ -57,7 +57,7 @@ TEST(Entry, EveryFlippedBitIsFound) {
         bytes[bit / 8] ^= std::byte{1} << (bit % 8);
         EntryCursor cursor(bytes);
         const EntryHeader* header = cursor.next();
-        if (header == nullptr) continue;  // the length grew past the end
+        if (header == nullptr) continue;  // the corrupt length exceeds the buffer
         bool is_detected = check_header_format(*header) != EntryError::none ||
                            check_body(*header, cursor.body()) != EntryError::none ||
                            check_continuity(LogPoint{}, *header) != EntryError::none;
@@ -65,7 +65,7 @@ TEST(Entry, EveryFlippedBitIsFound) {
     }
 }
 
-TEST(Entry, TruncatedAtEveryByteIsNotWhole) {
+TEST(Entry, RejectsEveryTruncation) {
     LogPoint point;
     const std::vector<std::byte> original = encode_batch_entry(point, Term{1}, {"hello"});
     for (size_t length = 0; length < original.size(); ++length) {
@@ -75,7 +75,7 @@ TEST(Entry, TruncatedAtEveryByteIsNotWhole) {
     }
 }
 
-TEST(Entry, LyingCountsAreRefused) {
+TEST(Entry, RejectsInvalidRecordCounts) {
     std::array<std::byte, 9> body{};
     uint32_t length = 5;
     std::memcpy(body.data(), &length, 4);

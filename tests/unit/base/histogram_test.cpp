@@ -10,7 +10,7 @@
 namespace raftd {
 namespace {
 
-// A quantile that is off would make every number of the benchmark wrong without a sign.
+// Inaccurate quantiles would silently distort all benchmark results.
 TEST(Histogram, QuantilesAreWithinTwoPercent) {
     Histogram<6> histogram;
     Random random(3);
@@ -34,7 +34,7 @@ TEST(Histogram, QuantilesAreWithinTwoPercent) {
     EXPECT_EQ(histogram.count(), samples.size());
 }
 
-TEST(Histogram, ExtremesHaveABucket) {
+TEST(Histogram, HandlesExtremeValues) {
     Histogram<6> histogram;
     EXPECT_EQ(histogram.quantile(0.5), Duration{});
     histogram.add({-5});

@@ -1,4 +1,4 @@
-// cluster.toml is edited as text: everything else stays byte for byte.
+// Tests that editing cluster.toml and raftd.toml preserves all unrelated bytes.
 #include "conf/edit.h"
 
 #include <gtest/gtest.h>
@@ -54,7 +54,7 @@ std::string replace_first(std::string text, const std::string& from, const std::
     return text.replace(at, from.size(), to);
 }
 
-TEST(ClusterFileEdit, ChangesNothingWhenNothingDiffers) {
+TEST(ClusterFileEdit, LeavesUnchangedFileIntact) {
     EXPECT_EQ(*edit_cluster_toml(kClusterFile, parse_valid_spec(kClusterFile)), kClusterFile);
 }
 
@@ -69,7 +69,7 @@ TEST(ClusterFileEdit, RewritesOnlyTheValuesThatDiffer) {
     EXPECT_EQ(*edit_cluster_toml(kClusterFile, spec), expected);
 }
 
-TEST(ClusterFileEdit, AddsAKeyThatIsMissing) {
+TEST(ClusterFileEdit, AddsMissingKey) {
     ClusterSpec spec = parse_valid_spec(kClusterFile);
     spec.members[1].learner = true;
     ClusterSpec reparsed = parse_valid_spec(*edit_cluster_toml(kClusterFile, spec));
@@ -77,7 +77,7 @@ TEST(ClusterFileEdit, AddsAKeyThatIsMissing) {
     EXPECT_FALSE(reparsed.members[2].learner);
 }
 
-TEST(ClusterFileEdit, TakesABlockOutAndLeavesTheOthersComments) {
+TEST(ClusterFileEdit, RemovesMemberAndKeepsOtherComments) {
     ClusterSpec spec = parse_valid_spec(kClusterFile);
     spec.members.erase(spec.members.begin() + 1);
     std::string edited = *edit_cluster_toml(kClusterFile, spec);
@@ -87,7 +87,7 @@ TEST(ClusterFileEdit, TakesABlockOutAndLeavesTheOthersComments) {
     EXPECT_EQ(parse_valid_spec(edited).members.size(), 2u);
 }
 
-TEST(ClusterFileEdit, PutsNewBlocksAtTheEnd) {
+TEST(ClusterFileEdit, AppendsNewMembers) {
     ClusterSpec spec = parse_valid_spec(kClusterFile);
     MemberSpec new_member;
     new_member.id = NodeId{4};
@@ -100,7 +100,7 @@ TEST(ClusterFileEdit, PutsNewBlocksAtTheEnd) {
     EXPECT_EQ(parse_valid_spec(edited).members.back().data, "n4");
 }
 
-TEST(ClusterFileEdit, FillsInWhatANewMembersBlockLeavesOut) {
+TEST(ClusterFileEdit, FillsInOmittedKeysOfNewMember) {
     const std::string text = std::string(kClusterFile) +
                              "\n# on the new machine\n[[member]]\nname = \"n4\"  # nearly\n" +
                              "peer = \"127.0.0.1:7104\"\ndata = \"n4\"\n";
@@ -116,7 +116,7 @@ TEST(ClusterFileEdit, FillsInWhatANewMembersBlockLeavesOut) {
     EXPECT_EQ(*edit_cluster_toml(text, spec), expected);
 }
 
-TEST(ClusterFileEdit, CountsCharactersAndKeepsLineEnds) {
+TEST(ClusterFileEdit, HandlesUtf8AndPreservesLineEndings) {
     const std::string text = replace_first(kClusterFile, "data = \"n1\"", "data = \"dürr\"  # naïve\r");
     ClusterSpec spec = parse_valid_spec(text);
     spec.members[0].data = "n1-2";
@@ -125,7 +125,7 @@ TEST(ClusterFileEdit, CountsCharactersAndKeepsLineEnds) {
                                                             "role = \"voter\"", "role = \"learner\""));
 }
 
-TEST(ClusterFileEdit, RefusesAFormThatItCantEdit) {
+TEST(ClusterFileEdit, RejectsUneditableLayout) {
     const std::string text =
         "format = 1\nmember = [{id = 1, name = \"n1\", peer = \"h:1\"}]\n[cluster]\nname = \"d\"\n"
         "id = \"6f1c0000000000000000000000000001\"\n";
@@ -135,7 +135,7 @@ TEST(ClusterFileEdit, RefusesAFormThatItCantEdit) {
     EXPECT_EQ(edit_cluster_toml(text, spec).error().code, Errc::bad_input);
 }
 
-TEST(ClusterFileEdit, AReplacementTakesOverTheBlock) {
+TEST(ClusterFileEdit, ReplacementMemberReusesBlock) {
     ClusterSpec spec = parse_valid_spec(kClusterFile);
     spec.members[0].id = NodeId{4};
     spec.members[0].data = "n1-2";
@@ -157,7 +157,7 @@ level = "debug"
 )";
 const StringSetting kTlsDirSetting{"tls", "folder", "tls"};
 
-TEST(NodeFileEdit, PutsASettingIntoItsSection) {
+TEST(NodeFileEdit, AddsSettingToItsSection) {
     const std::string edited = *edit_node_toml(kMemberFile, kTlsDirSetting);
     EXPECT_EQ(edited, replace_first(kMemberFile, "[tls]\n", "[tls]\nfolder = \"tls\"\n"));
     EXPECT_EQ(*edit_node_toml(edited, kTlsDirSetting), edited);
@@ -169,7 +169,7 @@ TEST(NodeFileEdit, RewritesAValueInPlace) {
               replace_first(kMemberFile, "# folder = \"\" ", "folder = \"tls\" "));
 }
 
-TEST(NodeFileEdit, AddsASectionThatIsMissing) {
+TEST(NodeFileEdit, AddsMissingSection) {
     const std::string without_section = replace_first(kMemberFile, "[tls]\n", ""),
                       section = "\n[tls]\nfolder = \"tls\"\n";
     EXPECT_EQ(*edit_node_toml(without_section, kTlsDirSetting), without_section + section);
@@ -180,7 +180,7 @@ TEST(NodeFileEdit, AddsASectionThatIsMissing) {
     EXPECT_EQ(edit_node_toml("[tls", kTlsDirSetting).error().code, Errc::bad_input);
 }
 
-TEST(ClusterFileEdit, RefusesAFileThatIsWrong) {
+TEST(ClusterFileEdit, RejectsInvalidToml) {
     EXPECT_EQ(edit_cluster_toml("format = 1\n[cluster", parse_valid_spec(kClusterFile)).error().code,
               Errc::bad_input);
 }

@@ -42,8 +42,8 @@ TEST(NodeSettings, ReadsValuesWithUnits) {
     EXPECT_EQ(explicit_keys.size(), 8u);
 }
 
-// An error must show where it is and what would be right; these texts are what a person reads.
-TEST(NodeSettings, NamesTheNearestSetting) {
+// An error must show the location and suggest a correction.
+TEST(NodeSettings, SuggestsClosestSetting) {
     EXPECT_EQ(first_node_problem("[raft]\nheartbeat_intervall = \"1s\"\n"),
               "n1/raftd.toml:6:1: raft.heartbeat_intervall: unknown setting; did you mean "
               "raft.heartbeat_interval?");
@@ -53,24 +53,22 @@ TEST(NodeSettings, NamesTheNearestSetting) {
               "n1/raftd.toml:6:1: raft.zzzzzzzzz: unknown setting");
 }
 
-TEST(NodeSettings, ShowsTheRightFormForABareNumber) {
+TEST(NodeSettings, SuggestsUnitForBareNumber) {
     EXPECT_EQ(first_node_problem("[raft]\nelection_timeout = 1500\n"),
-              "n1/raftd.toml:6:20: raft.election_timeout: needs a duration in quotes, like \"1s\", not a "
-              "bare number; "
-              "write election_timeout = \"1500ms\"");
-    EXPECT_EQ(
-        first_node_problem("[log]\nsegment_bytes = 64\n"),
-        "n1/raftd.toml:6:17: log.segment_bytes: needs a size in quotes, like \"64MiB\", not a bare number; "
-        "write segment_bytes = \"64MiB\"");
+              "n1/raftd.toml:6:20: raft.election_timeout: expected a duration in quotes, like \"1s\", not an "
+              "integer; write election_timeout = \"1500ms\"");
+    EXPECT_EQ(first_node_problem("[log]\nsegment_bytes = 64\n"),
+              "n1/raftd.toml:6:17: log.segment_bytes: expected a size in quotes, like \"64MiB\", not an "
+              "integer; write segment_bytes = \"64MiB\"");
 }
 
-TEST(NodeSettings, RefusesWrongTypesUnitsAndRanges) {
+TEST(NodeSettings, RejectsInvalidTypesUnitsAndRanges) {
     EXPECT_EQ(first_node_problem("[log]\nsegment_bytes = \"64Mb\"\n"),
               "n1/raftd.toml:6:17: log.segment_bytes: \"64Mb\" is not a size in quotes, like \"64MiB\" "
               "(units: KiB MiB "
               "GiB TiB)");
     EXPECT_EQ(first_node_problem("[limits]\ntails_max = \"many\"\n"),
-              "n1/raftd.toml:6:13: limits.tails_max: needs a whole number, like 1024, not a text");
+              "n1/raftd.toml:6:13: limits.tails_max: expected an integer, like 1024, not a string");
     EXPECT_EQ(first_node_problem("[limits]\ntails_max = -1\n"),
               "n1/raftd.toml:6:13: limits.tails_max: must be 1 to 65536");
     EXPECT_EQ(first_node_problem("[logging]\nlevel = \"loud\"\n"),
@@ -81,29 +79,30 @@ TEST(NodeSettings, RefusesWrongTypesUnitsAndRanges) {
     EXPECT_NE(first_node_problem("[raft\n"), "");
 }
 
-TEST(NodeSettings, ExplainsWhatStopsTheParser) {
+TEST(NodeSettings, ExplainsSyntaxErrors) {
     EXPECT_EQ(first_node_problem("[logging]\nlevel = info  # for now\n"),
-              "n1/raftd.toml:6:12: a text needs quotes: \"info\"");
-    EXPECT_NE(first_node_problem("peer = 127.0.0.1:7101\n").find("a text needs quotes: \"127.0.0.1:7101\""),
-              std::string::npos);
-    EXPECT_NE(first_node_problem("[member]\n[[member]]\n").find("write [[ ]] there, too"), std::string::npos);
+              "n1/raftd.toml:6:12: strings must be quoted: \"info\"");
+    EXPECT_NE(
+        first_node_problem("peer = 127.0.0.1:7101\n").find("strings must be quoted: \"127.0.0.1:7101\""),
+        std::string::npos);
+    EXPECT_NE(first_node_problem("[member]\n[[member]]\n").find("use [[ ]] for both"), std::string::npos);
     for (const char* toml : {"name = \"n1\n", "x = 1\nx = 2\n", "[[member]\n"}) {
         const std::string message = first_node_problem(toml);
-        EXPECT_EQ(message.find("needs quotes"), message.npos) << message;
-        EXPECT_EQ(message.find("write [["), message.npos) << message;
+        EXPECT_EQ(message.find("must be quoted"), message.npos) << message;
+        EXPECT_EQ(message.find("use [["), message.npos) << message;
     }
 }
 
-TEST(NodeSettings, RefusesAHeartbeatTooCloseToTheElectionTimeout) {
+TEST(NodeSettings, RejectsHeartbeatTooCloseToElectionTimeout) {
     std::string problem = first_node_problem("[raft]\nheartbeat_interval = \"400ms\"\n");
     EXPECT_NE(problem.find("n1/raftd.toml:6:22: raft.election_timeout: is 1s, less than 3 x"),
               std::string::npos)
         << problem;
-    EXPECT_NE(problem.find("write at least \"1200ms\""), std::string::npos) << problem;
+    EXPECT_NE(problem.find("use at least \"1200ms\""), std::string::npos) << problem;
     EXPECT_EQ(first_node_problem("[raft]\nheartbeat_interval = \"300ms\"\n"), "");
 }
 
-TEST(NodeSettings, AsksForWhatIsMissing) {
+TEST(NodeSettings, ReportsMissingSettings) {
     std::vector<Problem> problems;
     parse_node_settings("", "raftd.toml", problems);
     ASSERT_EQ(problems.size(), 4u);
@@ -113,8 +112,8 @@ TEST(NodeSettings, AsksForWhatIsMissing) {
     EXPECT_EQ(problems_to_error(problems).code, Errc::bad_input);
 }
 
-// What init writes must load without a complaint and mean the same, whatever the values.
-TEST(NodeSettings, RenderedFileReadsBack) {
+// A file written by `raftctl init` must load without errors and produce the same settings.
+TEST(NodeSettings, RenderedFileRoundTrips) {
     NodeSettings settings;
     settings.cluster = "../cluster.toml";
     settings.name = "n1";
@@ -134,7 +133,7 @@ TEST(NodeSettings, RenderedFileReadsBack) {
     EXPECT_EQ(explicit_keys.size(), 6u);
 }
 
-TEST(SettingsTable, DefaultsLieInTheirRanges) {
+TEST(SettingsTable, DefaultsAreInRange) {
     for (const Setting& setting : settings_table()) {
         if (setting.is_required || setting.section == "listen") continue;
         EXPECT_EQ(first_node_problem("[" + std::string(setting.section) + "]\n" + std::string(setting.key) +
@@ -152,8 +151,8 @@ std::string settings_with_warnings(const std::string& text) {
     return keys;
 }
 
-// They are found out when the disk is full, or by the one large append of the year.
-TEST(SettingsTable, WarnsOfWhatFailsInAnEmergencyOnly) {
+// Without a warning, these settings would go unnoticed until the disk fills or a rare large append arrives.
+TEST(SettingsTable, WarnsAboutRiskySettings) {
     EXPECT_EQ(settings_with_warnings(""), "");
     EXPECT_EQ(settings_with_warnings("[log]\ndisk_free_min = \"16MiB\"\ndisk_free_reserve = \"8MiB\"\n"),
               "log.disk_free_reserve log.disk_free_min ");
@@ -167,8 +166,8 @@ TEST(SettingsTable, WarnsOfWhatFailsInAnEmergencyOnly) {
               "limits.append_queue_bytes_max ");
 }
 
-// The page is made from the table: `UPDATE_DOCS=1 build-dev/test_conf` writes it.
-TEST(SettingsTable, IsWhatTheDocsPageSays) {
+// The page is generated from the table. Run `UPDATE_DOCS=1 build-dev/test_conf` to regenerate it.
+TEST(SettingsTable, MatchesDocumentationPage) {
     std::string file = std::string(RAFTD_SOURCE_DIR) + "/docs/settings.md";
     if (std::getenv("UPDATE_DOCS") != nullptr) std::ofstream(file) << render_settings_page();
     auto page = read_text_file(file);
@@ -187,7 +186,7 @@ std::string first_cluster_problem(const std::string& extra_toml) {
     return problems.empty() ? "" : problems.front().location + ": " + problems.front().message;
 }
 
-TEST(ClusterSpec, RenderedFileReadsBack) {
+TEST(ClusterSpec, RenderedFileRoundTrips) {
     ClusterSpec spec;
     spec.name = "demo";
     spec.id = {1, 2};
@@ -204,8 +203,9 @@ TEST(ClusterSpec, RenderedFileReadsBack) {
     EXPECT_EQ(find_member(reparsed, "n2"), nullptr);
 }
 
-// Two members with one id or one address would vote as one, or talk to each other as somebody else.
-TEST(ClusterSpec, RefusesWhatTwoMembersShare) {
+// Members that share an ID would cast a single vote, and members that share an address would be mistaken for
+// each other.
+TEST(ClusterSpec, RejectsDuplicateOrInvalidMemberFields) {
     auto member = [](const char* id, const char* name, const char* peer, const char* client) {
         return std::string("[[member]]\nid = ") + id + "\nname = \"" + name + "\"\npeer = \"" + peer +
                "\"\nclient = \"" + client + "\"\n";
@@ -220,26 +220,27 @@ TEST(ClusterSpec, RefusesWhatTwoMembersShare) {
     EXPECT_EQ(first_cluster_problem(member("2", "n2", "127.0.0.1", "127.0.0.1:7202")),
               "cluster.toml:14:8: member.peer: \"127.0.0.1\" is not an address like \"127.0.0.1:7101\"");
     EXPECT_EQ(first_cluster_problem("[[member]]\nidd = 2\n"), "cluster.toml:11:1: member.name: missing");
-    EXPECT_EQ(first_cluster_problem(member("2", "n 2", "127.0.0.1:7102", "127.0.0.1:7202")),
-              "cluster.toml:13:8: member.name: \"n 2\" is not a name of letters, digits, . _ -");
+    EXPECT_EQ(
+        first_cluster_problem(member("2", "n 2", "127.0.0.1:7102", "127.0.0.1:7202")),
+        "cluster.toml:13:8: member.name: \"n 2\" is not a valid name; use letters, digits, '.', '_' and '-'");
 }
 
-TEST(ClusterSpec, NeedsAVoter) {
-    EXPECT_EQ(first_cluster_problem("role = \"learner\"\n"), "cluster.toml:12:1: has no voter");
+TEST(ClusterSpec, RequiresAVoter) {
+    EXPECT_EQ(first_cluster_problem("role = \"learner\"\n"), "cluster.toml:12:1: the cluster has no voter");
     EXPECT_EQ(first_cluster_problem("role = \"king\"\n"),
               "cluster.toml:11:8: member.role: \"king\" must be \"voter\" or \"learner\"");
 }
 
-TEST(LoadNodeSettings, SaysThatThereIsNoFile) {
+TEST(LoadNodeSettings, ReportsMissingFile) {
     auto missing = load_node_settings("/nonexistent/raftd.toml");
     ASSERT_FALSE(missing);
     EXPECT_EQ(missing.error().code, Errc::not_found);
-    EXPECT_EQ(missing.error().message, "can't read /nonexistent/raftd.toml: No such file or directory");
+    EXPECT_EQ(missing.error().message, "cannot read /nonexistent/raftd.toml: No such file or directory");
     EXPECT_EQ(read_text_file("/tmp").error().code, Errc::io);
 }
 
-// A gate reads its tokens again whenever they change, and serves nobody meanwhile.
-TEST(ReadText, TakesNoMoreThanSmallFiles) {
+// A gateway rereads its token file after every change and serves no requests during the read.
+TEST(ReadTextFile, RejectsFilesOverSizeLimit) {
     std::string path = (std::filesystem::temp_directory_path() / "raftd-text-XXXXXX").string();
     ::close(::mkstemp(path.data()));
     constexpr uintmax_t kMaxBytes = 16u << 20;
@@ -249,10 +250,10 @@ TEST(ReadText, TakesNoMoreThanSmallFiles) {
     const auto too_large = read_text_file(path);
     std::filesystem::remove(path);
     ASSERT_FALSE(too_large);
-    EXPECT_EQ(too_large.error().message, "can't read " + path + ": it has more than 16 MiB");
+    EXPECT_EQ(too_large.error().message, "cannot read " + path + ": the file is larger than 16 MiB");
 }
 
-TEST(Reload, TakesOverWhatTheTableAllowsAndNamesTheRest) {
+TEST(Reload, AppliesReloadableSettingsAndListsOthers) {
     NodeSettings running, updated;
     EXPECT_TRUE(apply_reloadable(running, updated).applied.empty());
     updated.logging.level = "debug";

@@ -1,4 +1,4 @@
-// The file of tokens: what a gate lets in by it, also while somebody writes it.
+// Tests parsing of the gateway's token file, including partially written files.
 #include "conf/tokens.h"
 
 #include <gtest/gtest.h>
@@ -9,19 +9,18 @@ namespace {
 const Tokens kTwoTokens{{"alice", {.read = true, .append = true}, hash_token("one")},
                         {"ingest", {.append = true}, hash_token("two")}};
 
-TEST(Tokens, AreReadAsTheyWereWritten) {
+TEST(Tokens, RoundTrip) {
     EXPECT_EQ(*parse_tokens(render_tokens(kTwoTokens)), kTwoTokens);
     EXPECT_EQ(parse_tokens(render_tokens({}))->size(), 0u);
-    EXPECT_FALSE(parse_tokens("")) << "as a file is for a moment while it is copied";
+    EXPECT_FALSE(parse_tokens("")) << "a file is briefly empty while it is being copied";
     EXPECT_EQ(hash_token("abc"), "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad");
     EXPECT_EQ(find_token(kTwoTokens, "two"), &kTwoTokens[1]);
     for (const char* unknown : {"", "three", "On", "one "})
         EXPECT_EQ(find_token(kTwoTokens, unknown), nullptr) << unknown;
 }
 
-// Cut off anywhere, it may have fewer tokens, but never another one, and never a name with a hash that is
-// somebody else's.
-TEST(Tokens, HalfAFileLetsInNobodyNew) {
+// A truncated file may contain fewer tokens, but never a different token or a name with the wrong hash.
+TEST(Tokens, TruncatedFileGrantsNoNewAccess) {
     const std::string text = render_tokens(kTwoTokens);
     for (size_t length = 0; length < text.size(); ++length) {
         const auto truncated = parse_tokens(std::string_view(text).substr(0, length));
@@ -31,7 +30,7 @@ TEST(Tokens, HalfAFileLetsInNobodyNew) {
     }
 }
 
-TEST(Tokens, AMistakeIsNamedByItsLine) {
+TEST(Tokens, ErrorsIncludeLineNumber) {
     const std::string hash = hash_token("x");
     for (const std::string& line : {"alice " + hash, "alice write " + hash, "alice read " + hash + "0",
                                     "al/ice read " + hash, " read " + hash, std::string("alice read ")}) {

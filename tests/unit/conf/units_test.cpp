@@ -7,7 +7,7 @@
 namespace raftd::conf {
 namespace {
 
-TEST(Units, ReadDurationsAndSizes) {
+TEST(Units, ParsesDurationsAndSizes) {
     EXPECT_EQ(parse_duration("150ms"), milliseconds(150));
     EXPECT_EQ(parse_duration("7d"), seconds(7 * 86400));
     EXPECT_EQ(parse_duration("5m"), seconds(300));
@@ -19,7 +19,7 @@ TEST(Units, ReadDurationsAndSizes) {
         EXPECT_FALSE(parse_bytes(bad)) << bad;
 }
 
-TEST(Units, WeeksYearsAndDecimalSizesAreReadButNotWritten) {
+TEST(Units, ParsesButNeverFormatsWeeksYearsAndDecimalSizes) {
     EXPECT_EQ(parse_duration("2w"), parse_duration("14d"));
     EXPECT_EQ(parse_duration("1y"), parse_duration("365d"));
     EXPECT_FALSE(parse_duration("293y"));
@@ -28,8 +28,8 @@ TEST(Units, WeeksYearsAndDecimalSizesAreReadButNotWritten) {
     EXPECT_EQ(format_bytes(1000), "1000");
 }
 
-// A value that is written must be read back as the same value, or a rewritten file changes a cluster.
-TEST(Units, TextFormsReadBack) {
+// If formatting lost precision, rewriting a file would change the cluster's settings.
+TEST(Units, FormattedValuesRoundTrip) {
     for (int64_t ns : {0l, 1'000l, 1'500'000l, 1'000'000'000l, 90'000'000'000l, 86'400'000'000'000l})
         EXPECT_EQ(parse_duration(format_duration(Duration{ns})), Duration{ns}) << ns;
     for (uint64_t bytes : {0ul, 1ul, 1023ul, 1024ul, 1536ul, 1ul << 20, (1ul << 30) + 1})
@@ -38,7 +38,7 @@ TEST(Units, TextFormsReadBack) {
     EXPECT_EQ(format_bytes(64u << 20), "64MiB");
 }
 
-TEST(HostPort, IsReadStrictly) {
+TEST(HostPort, RejectsMalformedAddresses) {
     auto v6 = parse_host_port("[::1]:7101");
     ASSERT_TRUE(v6);
     EXPECT_EQ(v6->host, "::1");
@@ -51,7 +51,7 @@ TEST(HostPort, IsReadStrictly) {
     EXPECT_FALSE(parse_host_port(std::string(254, 'a') + ":1"));
 }
 
-TEST(Nearest, FindsTypingErrorsAndNothingFar) {
+TEST(ClosestMatch, MatchesTyposButNotUnrelatedWords) {
     constexpr std::array<std::string_view, 4> kWords = {"start", "status", "stop", "append"};
     EXPECT_EQ(closest_match("statsu", kWords), "status");
     EXPECT_EQ(closest_match("apend", kWords), "append");
@@ -67,9 +67,9 @@ TEST(Names, AreSafeInPathsAndFiles) {
     EXPECT_FALSE(is_valid_name(std::string(64, 'a')));
 }
 
-// A listener beyond loopback is open to anyone who can reach it: nothing may be taken for loopback that only
-// looks like it.
-TEST(Addresses, OnlyThisMachinesOwnAreLoopback) {
+// A listener on a non-loopback address is exposed to the network, so addresses that merely resemble loopback
+// addresses must not qualify.
+TEST(Addresses, RecognizesOnlyRealLoopbackAddresses) {
     for (const char* loopback : {"127.0.0.1:7101", "127.8.8.8:1", "localhost:7101", "[::1]:7101"})
         EXPECT_TRUE(is_loopback(loopback)) << loopback;
     for (const char* external :

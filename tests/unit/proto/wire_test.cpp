@@ -1,5 +1,5 @@
-// The wire as docs/protocol.md shows it: each hex text there is built here from the structs, byte for byte,
-// then cut at every byte and flipped at every bit.
+// Tests the wire format against docs/protocol.md. Each hex dump in that document is rebuilt from the structs
+// and compared, and then tested with every truncation and every bit flip.
 #include <gtest/gtest.h>
 
 #include <fstream>
@@ -29,7 +29,7 @@ std::string hex_of(ByteView bytes) {
     return text;
 }
 
-/// The hex texts of the document by name, without white space.
+/// Returns the document's hex dumps by name, with whitespace removed.
 std::map<std::string, std::string> documented_frames() {
     std::ifstream file(RAFTD_SOURCE_DIR "/docs/protocol.md");
     std::map<std::string, std::string> texts;
@@ -150,31 +150,31 @@ FrameError check_whole_frame(ByteView frame) {
     return check_payload(header, frame.subspan(kFrameHeaderBytes));
 }
 
-// Another language's client is written from the document alone.
-TEST(Wire, TheDocumentShowsWhatIsSent) {
+// Clients in other languages are written from the document alone.
+TEST(Wire, FramesMatchDocumentation) {
     auto texts = documented_frames();
     auto frames = example_frames();
     EXPECT_EQ(texts.size(), frames.size());
     for (const auto& [name, frame] : frames) EXPECT_EQ(texts[name], hex_of(frame.view())) << name;
 }
 
-TEST(Wire, EveryFrameIsWhole) {
+TEST(Wire, ExampleFramesAreValid) {
     for (const auto& [name, frame] : example_frames())
         EXPECT_EQ(check_whole_frame(frame.view()), FrameError::none) << name;
 }
 
-TEST(Wire, CutAtEveryByteIsRefused) {
+TEST(Wire, RejectsEveryTruncation) {
     for (const auto& [name, frame] : example_frames())
         for (uint32_t length = kFrameHeaderBytes; length < frame.size(); ++length) {
             std::vector<std::byte> bytes(frame.view().begin(), frame.view().begin() + length);
             EXPECT_NE(check_whole_frame(bytes), FrameError::none) << name << " " << length;
-            // Also when the length tells of the cut: then the checksum doesn't fit.
+            // If the length field matches the truncated size, the frame must still be rejected.
             std::memcpy(bytes.data(), &length, 4);
             EXPECT_NE(check_whole_frame(bytes), FrameError::none) << name << " " << length;
         }
 }
 
-TEST(Wire, EveryFlippedBitOfHeaderAndFixedPartIsFound) {
+TEST(Wire, DetectsEveryBitFlipInHeaderAndFixedPart) {
     for (const auto& [name, frame] : example_frames()) {
         uint32_t covered = kFrameHeaderBytes + fixed_size(frame.view().subspan(kFrameHeaderBytes));
         for (uint32_t bit = 0; bit < covered * 8; ++bit) {
@@ -185,8 +185,8 @@ TEST(Wire, EveryFlippedBitOfHeaderAndFixedPartIsFound) {
     }
 }
 
-// The body is not covered by the frame's checksum; its own must find what the frame's doesn't.
-TEST(Wire, EveryFlippedBitOfABodyIsFoundByItsOwnChecksum) {
+// The frame checksum does not cover the body.
+TEST(Wire, BodyChecksumDetectsEveryBitFlip) {
     Slice frame = append_frame();
     uint32_t from = kFrameHeaderBytes + sizeof(AppendRequest);
     for (uint32_t bit = from * 8; bit < frame.size() * 8; ++bit) {
@@ -198,9 +198,9 @@ TEST(Wire, EveryFlippedBitOfABodyIsFoundByItsOwnChecksum) {
     }
 }
 
-// A newer sender appends fields: the older reader takes what it knows, and the rest still begins where it
-// does.
-TEST(Wire, LongerFixedPartsAreRead) {
+// A newer sender may append fields. An older reader must read the known fields and still locate the data
+// after them.
+TEST(Wire, AcceptsLongerFixedParts) {
     struct Longer {
         TailCredit base_fields;
         uint64_t added;
@@ -216,7 +216,7 @@ TEST(Wire, LongerFixedPartsAreRead) {
     EXPECT_FALSE(read_fixed(payload, larger_struct));
 }
 
-TEST(Wire, SizesThatLieAreRefused) {
+TEST(Wire, RejectsInvalidSizesAndTypes) {
     for (uint32_t size : {0u, 3u, 17u, 0x7fffffffu, 0xffffffffu}) {
         TailCredit credit{size, 0, 1};
         ByteView payload = fixed_bytes(credit);
@@ -229,12 +229,13 @@ TEST(Wire, SizesThatLieAreRefused) {
     EXPECT_EQ(check_header({19, 1, 0, 0, 0}, 1000), FrameError::too_short);
     EXPECT_EQ(check_header({1001, 1, 0, 0, 0}, 1000), FrameError::too_long);
     EXPECT_EQ(check_header({1000, 1, 0, 0, 0}, 1000), FrameError::none);
-    for (const uint16_t type : std::initializer_list<uint16_t>{0, 256, 0x1f5})  // the last: how TLS begins
+    for (const uint16_t type :
+         std::initializer_list<uint16_t>{0, 256, 0x1f5})  // 0x1f5 is from a TLS handshake
         EXPECT_EQ(check_header({1000, type, 0, 0, 0}, 1000), FrameError::unknown_type) << type;
 }
 
-// The size itself would be read past the end.
-TEST(Wire, APayloadWithoutRoomForItsSizeIsRefused) {
+// Otherwise reading the size field would overrun the buffer.
+TEST(Wire, RejectsPayloadShorterThanSizeField) {
     for (size_t length = 0; length < 4; ++length) {
         const std::vector<std::byte> payload(length);
         EXPECT_EQ(check_payload({}, payload), FrameError::too_short);
@@ -242,16 +243,16 @@ TEST(Wire, APayloadWithoutRoomForItsSizeIsRefused) {
     }
 }
 
-// These words are all that a log says about why a connection was closed.
-TEST(Wire, EachFaultHasWordsOfItsOwn) {
+// The message is the only explanation that the log gives for closing a connection.
+TEST(Wire, FrameErrorsHaveDistinctMessages) {
     std::set<std::string> messages{"?"};
     for (FrameError fault : {FrameError::none, FrameError::too_long, FrameError::too_short,
                              FrameError::unknown_type, FrameError::checksum_mismatch})
         EXPECT_TRUE(messages.insert(text_of(fault)).second) << text_of(fault);
 }
 
-// The code decides how raftctl exits, and the hint is what its user does next.
-TEST(Wire, ARefusalKeepsItsCodeAndItsWords) {
+// The code determines the exit code of raftctl, and the hint tells the user what to do next.
+TEST(Wire, DecodedErrorKeepsCodeMessageAndHint) {
     pb::Error wire_error;
     wire_error.set_code(static_cast<decltype(wire_error.code())>(Errc::not_found));
     wire_error.set_message("no such cursor");
@@ -262,7 +263,7 @@ TEST(Wire, ARefusalKeepsItsCodeAndItsWords) {
     EXPECT_EQ(decoded.hint, "raftctl cursor list");
 }
 
-TEST(Wire, AMessageComesOutAsItWentIn) {
+TEST(Wire, MessageFrameRoundTrips) {
     Slice frame = make_message_frame(FrameType::request, 9, as_bytes("message"));
     EXPECT_EQ(as_text(extract_message(frame.view().subspan(kFrameHeaderBytes))), "message");
     EXPECT_EQ(header_of(frame.view()).stream, 9u);
@@ -270,8 +271,7 @@ TEST(Wire, AMessageComesOutAsItWentIn) {
     EXPECT_EQ(check_whole_frame(empty.view()), FrameError::none);
 }
 
-// Head and rest in two slices are the same bytes as in one.
-TEST(Wire, AFrameInPartsIsTheSameFrame) {
+TEST(Wire, PrefixPlusBodyEqualsFullFrame) {
     Slice frame = append_frame();
     ByteView payload = frame.view().subspan(kFrameHeaderBytes);
     ByteView body = payload.subspan(sizeof(AppendRequest));

@@ -1,4 +1,4 @@
-// A core that doesn't lead, given events that are rare or come at an odd moment.
+// Tests how a follower handles rare or unusually timed events.
 #include <gtest/gtest.h>
 
 #include "raft/state.h"
@@ -12,16 +12,16 @@ Role role_after_timeout(SingleCore& node) {
     return node.core.role();
 }
 
-// It would raise the others' terms for an election that it can't finish.
-TEST(RaftFollower, DoesNotCampaignWithoutRoomForItsVoteOrATermToDoItIn) {
+// The member would raise the terms of its peers for an election that it cannot complete.
+TEST(RaftFollower, DoesNotCampaignWithFullDiskOrExhaustedTerms) {
     SingleCore healthy, full({.health = {.can_vote = false}}), exhausted({.term = kTermMax - 1});
     EXPECT_EQ(role_after_timeout(healthy), Role::pre_candidate);
     EXPECT_EQ(role_after_timeout(full), Role::follower);
     EXPECT_EQ(role_after_timeout(exhausted), Role::follower);
 }
 
-// A learner campaigns for a candidate whose log is too old to get its vote. One that is no member mustn't.
-TEST(RaftFollower, OnlyAMemberCampaignsBecauseItWasAskedForItsVote) {
+// A learner campaigns after rejecting a candidate whose log is out of date. A non-member must not.
+TEST(RaftFollower, VoteRequestTriggersCampaignOnlyForMembers) {
     for (const bool is_member : {true, false}) {
         SingleCore node({.members = is_member ? make_config({2, 3}, {1}) : make_config({2, 3}),
                          .term = Term{2},
@@ -32,7 +32,7 @@ TEST(RaftFollower, OnlyAMemberCampaignsBecauseItWasAskedForItsVote) {
     }
 }
 
-TEST(RaftFollower, AStrangerDoesNotCountForTheFirstElection) {
+TEST(RaftFollower, NonMemberDoesNotCountTowardFirstElection) {
     SingleCore node({.options = {.min_members = 2}, .term = Term{}});
     node.step(ev::LinkChanged{NodeId{9}, true});
     EXPECT_EQ(role_after_timeout(node), Role::follower);
@@ -81,8 +81,8 @@ TEST(RaftFollower, GrantingAPreVoteCancelsTheEarlyFirstElection) {
     EXPECT_FALSE(campaigns_within(node, milliseconds(100)));
 }
 
-// The request came twice, and between the two this member began to ask for pre-votes itself.
-TEST(RaftFollower, AVoteIsRepeatedDuringItsOwnPreVote) {
+// The request is duplicated, and this member starts a pre-vote between the two copies.
+TEST(RaftFollower, RepeatsVoteDuringOwnPreVote) {
     SingleCore node;
     const msg::RequestVote request{Term{2}, {}, false, false};
     node.receive(2, request);
@@ -95,8 +95,8 @@ TEST(RaftFollower, AVoteIsRepeatedDuringItsOwnPreVote) {
     EXPECT_FALSE(node.sent_to<msg::VoteResponse>(3).at(0).granted);
 }
 
-// Bytes that are still under way from an older term don't show that the present leader is alive.
-TEST(RaftFollower, OnlyADownloadOfThePresentTermPutsTheElectionOff) {
+// Snapshot data from an older term does not prove that the current leader is alive.
+TEST(RaftFollower, OnlyCurrentTermSnapshotProgressDelaysElection) {
     SingleCore node;
     node.receive(2, msg::AppendEntries{Term{3}, {}, {}, {}, 1});
     const Instant due = node.core.deadline();
@@ -107,8 +107,8 @@ TEST(RaftFollower, OnlyADownloadOfThePresentTermPutsTheElectionOff) {
     EXPECT_EQ(node.core.deadline(), due + milliseconds(100));
 }
 
-// Figure 8: entry 2 of term 2 was committed in term 4, while the leader of term 3 has its own entry there.
-TEST(RaftFollower, ADeposedLeaderDoesntContradictASnapshot) {
+// Figure 8: entry 2 of term 2 was committed in term 4, but the leader of term 3 has a different entry 2.
+TEST(RaftFollower, DeposedLeaderCannotConflictWithSnapshot) {
     SingleCore node({.term = Term{3}});
     node.step(ev::SnapshotProgress{NodeId{3}, Term{4}});
     node.step(ev::SnapshotInstalled{{Term{2}, Index{2}}, make_config({1, 2, 3})});
@@ -117,10 +117,10 @@ TEST(RaftFollower, ADeposedLeaderDoesntContradictASnapshot) {
     EXPECT_FALSE(node.output.diverged);
     EXPECT_EQ(node.core.term(), Term{4});
     node.step(ev::SnapshotProgress{NodeId{3}, Term{uint64_t{1} << 50}});
-    EXPECT_EQ(node.core.term(), Term{4}) << "nobody has missed so many elections";
+    EXPECT_EQ(node.core.term(), Term{4}) << "an implausibly large term must be ignored";
 }
 
-TEST(RaftFollower, WhatIsMeantForALeaderChangesNothing) {
+TEST(RaftFollower, IgnoresLeaderOnlyEvents) {
     SingleCore node;
     const Core::AppendResult result = node.propose();
     EXPECT_EQ(result.last, result.keep_upto);
@@ -132,8 +132,8 @@ TEST(RaftFollower, WhatIsMeantForALeaderChangesNothing) {
     EXPECT_FALSE(node.output.diverged);
 }
 
-// P7: a leader that doesn't answer mustn't let them pile up.
-TEST(RaftFollower, MoreReadsThanCanWaitAreRefused) {
+// P7: reads must not accumulate without limit while the leader is unresponsive.
+TEST(RaftFollower, RejectsReadsOverPendingLimit) {
     constexpr uint64_t kWaiting = 1u << 14;
     SingleCore node;
     node.receive(2, msg::AppendEntries{Term{1}, {}, {}, {}, 1});
@@ -142,8 +142,8 @@ TEST(RaftFollower, MoreReadsThanCanWaitAreRefused) {
     EXPECT_EQ(node.output.reads_failed, std::vector<ReadId>{ReadId{kWaiting + 1}});
 }
 
-// It would be in force at once, and no majority could be counted by it.
-TEST(RaftFollower, AConfigurationThatCannotBeIsNotAppended) {
+// The configuration would take effect immediately, and no quorum could be computed from it.
+TEST(RaftFollower, DoesNotAppendInvalidConfiguration) {
     const std::vector<Member> three = make_config({1, 2, 3}).current,
                               learners = make_config({}, {1, 2}).current;
     std::vector<Member> too_many;
@@ -160,7 +160,8 @@ TEST(RaftFollower, AConfigurationThatCannotBeIsNotAppended) {
     }
 }
 
-/// Entries 3 to 5 are damaged, of unknown terms from 2 to 3. A snapshot says that `commit` is committed.
+/// Returns a start state in which entries 3 to 5 are corrupt and have unknown terms between 2 and 3. A
+/// snapshot shows that `commit` is committed.
 CoreStart start_with_gap(Index commit = {}) {
     return {.term = Term{3},
             .runs = {{Term{2}, Index{1}}, {Term{3}, Index{6}}},
@@ -169,8 +170,8 @@ CoreStart start_with_gap(Index commit = {}) {
             .commit = commit};
 }
 
-// A conflict makes the leader go back and replace entries, which it must never do to committed ones.
-TEST(RaftGap, AProbeIsAConflictOnlyIfItsTermCannotStandThereAndNothingIsCommitted) {
+// A conflict causes the leader to back up and overwrite entries, which must never affect committed entries.
+TEST(RaftGap, ProbeConflictsOnlyIfTermIsImpossibleAndUncommitted) {
     const auto reject_reason = [](Term probed, Index commit) {
         SingleCore node(start_with_gap(commit));
         node.receive(2, msg::AppendEntries{Term{4}, {probed, Index{4}}, Index{4}, {}, 1});
@@ -182,8 +183,8 @@ TEST(RaftGap, AProbeIsAConflictOnlyIfItsTermCannotStandThereAndNothingIsCommitte
     EXPECT_EQ(reject_reason(Term{4}, Index{4}), msg::RejectReason::repairing);
 }
 
-// H6: no repair could make these logs agree, so the member stops instead of waiting for one.
-TEST(RaftGap, ALeaderThatContradictsACommittedEntryInItIsReported) {
+// H6: no repair can reconcile these logs, so the member stops instead of waiting.
+TEST(RaftGap, ReportsConflictWithCommittedEntry) {
     SingleCore node(start_with_gap(Index{7}));
     const EntryMeta entries[] = {{{Term{2}, Index{3}}, 10}, {{Term{4}, Index{4}}, 10}};
     node.receive(2, msg::AppendEntries{Term{4}, {Term{2}, Index{2}}, Index{4}, {}, 1}, entries);
@@ -192,15 +193,15 @@ TEST(RaftGap, ALeaderThatContradictsACommittedEntryInItIsReported) {
     EXPECT_EQ(node.core.last(), Index{9});
 }
 
-// Terms never fall along a log, so there is nothing to wait for.
-TEST(RaftGap, ASnapshotOfAnOlderTermThanTheEntryBeforeItIsTaken) {
+// Terms never decrease along a log, so the mismatch is known without a repair.
+TEST(RaftGap, AcceptsSnapshotWithTermOlderThanPrecedingEntry) {
     const SingleCore node(start_with_gap());
     EXPECT_TRUE(node.core.can_install({Term{1}, Index{4}}));
     EXPECT_FALSE(node.core.can_install({Term{2}, Index{4}}));
 }
 
-// The log's files learn of the snapshot only with the next write. Until then the core still knows of a hole.
-TEST(RaftGap, EntriesAfterASnapshotThatReplacedItWaitUntilItIsReportedGone) {
+// The WAL is reset to the snapshot only by the next write. Until then, the core still sees a hole.
+TEST(RaftGap, RejectsAppendsAfterSnapshotUntilHoleIsCleared) {
     SingleCore node(start_with_gap());
     const EntryMeta entries[] = {{{Term{4}, Index{4}}, 10}, {{Term{4}, Index{5}}, 10}};
     const msg::AppendEntries append{Term{4}, {Term{4}, Index{3}}, Index{5}, Index{4}, 1};
@@ -213,9 +214,9 @@ TEST(RaftGap, EntriesAfterASnapshotThatReplacedItWaitUntilItIsReportedGone) {
     EXPECT_EQ(node.core.last(), Index{5});
 }
 
-// The commit index passed the snapshot while that was being installed. The damaged entries will go without a
-// repair, so only the snapshot can tell of a change of members among them.
-TEST(RaftGap, ASnapshotThatTheLogOvertookStillBringsItsMembers) {
+// The commit index passes the snapshot during its installation. The corrupt entries will be discarded without
+// a repair, so the snapshot is the only source for a membership change among them.
+TEST(RaftGap, OvertakenSnapshotStillUpdatesMembership) {
     SingleCore node(start_with_gap());
     node.receive(2, msg::AppendEntries{Term{3}, {Term{3}, Index{9}}, Index{9}, Index{8}, 1});
     ASSERT_EQ(node.core.commit(), Index{8});
@@ -223,12 +224,13 @@ TEST(RaftGap, ASnapshotThatTheLogOvertookStillBringsItsMembers) {
     node.step(ev::SnapshotInstalled{{Term{3}, Index{7}}, changed});
     EXPECT_EQ(node.core.status().membership.members, changed);
     node.step(ev::SnapshotInstalled{{Term{2}, Index{2}}, make_config({1, 2, 3})});
-    EXPECT_EQ(node.core.status().membership.members, changed) << "an older one brings nothing back";
+    EXPECT_EQ(node.core.status().membership.members, changed)
+        << "an older snapshot must not revert the change";
     EXPECT_EQ(node.core.commit(), Index{8});
     EXPECT_EQ(node.core.last(), Index{9});
 }
 
-TEST(RaftInstall, ASnapshotThatTheLogOvertookChangesNothing) {
+TEST(RaftInstall, IgnoresSnapshotOvertakenByLog) {
     SingleCore node({.runs = {{Term{1}, Index{1}}}, .last = Index{9}, .commit = Index{8}});
     node.step(ev::SnapshotInstalled{{Term{1}, Index{7}}, make_config({1, 2, 3})});
     node.turn();
@@ -236,9 +238,9 @@ TEST(RaftInstall, ASnapshotThatTheLogOvertookChangesNothing) {
     EXPECT_EQ(node.core.status().base, EntryId{});
 }
 
-// The entries came from a leader that has been deposed since (figure 8), in the turn of the install. Neither
-// the answer to them nor a write that is under way may vouch for what the snapshot has replaced.
-TEST(RaftInstall, NothingVouchesForEntriesThatItReplaced) {
+// Entries from a leader that has since been deposed (figure 8) arrive in the same turn as the installation.
+// Neither the response nor a write in progress may acknowledge entries that the snapshot replaced.
+TEST(RaftInstall, NeverAcknowledgesReplacedEntries) {
     SingleCore node({.term = Term{3}});
     const EntryMeta entries[] = {
         {{Term{3}, Index{1}}, 10}, {{Term{3}, Index{2}}, 10}, {{Term{3}, Index{3}}, 10}};
@@ -247,15 +249,15 @@ TEST(RaftInstall, NothingVouchesForEntriesThatItReplaced) {
     node.turn();
     node.receive(2, append, entries);
     node.step(ev::SnapshotInstalled{{Term{2}, Index{2}}, make_config({1, 2, 3})});
-    node.core.set_invariant_checks(false);  // so that a mistake fails this test and doesn't end the program
+    node.core.set_invariant_checks(false);  // fail the test instead of aborting the program
     node.turn_and_sync();
     EXPECT_EQ(node.sent_to<msg::AppendAck>(2).at(0).match, Index{2});
     EXPECT_EQ(node.sent_to<msg::AppendAck>(2).at(0).round, 5u);
     EXPECT_EQ(node.core.status().durable, Index{2});
 }
 
-// A snapshot covers the repaired entries by now, or a new leader has cut them off.
-TEST(RaftRepaired, WhatLiesOutsideTheLogByNowIsIgnored) {
+// A snapshot now covers the repaired entries, or a new leader has truncated them.
+TEST(RaftRepaired, IgnoresRepairOutsideLog) {
     SingleCore node({.base = {Term{1}, Index{5}}, .runs = {{Term{2}, Index{6}}}, .last = Index{9}});
     const TermRun run{Term{1}, Index{3}};
     for (const Index last : {Index{5}, Index{12}}) {
@@ -266,8 +268,9 @@ TEST(RaftRepaired, WhatLiesOutsideTheLogByNowIsIgnored) {
     }
 }
 
-// A snapshot has taken the first terms away. Of the configurations, one was known and one is older than that.
-TEST(RaftRepaired, WhatIsKnownOrGoneIsNotAddedAgain) {
+// A snapshot covers the first term runs. One repaired configuration is already known, and the other precedes
+// it.
+TEST(RaftRepaired, SkipsKnownAndCompactedMetadata) {
     const std::vector<ConfigEntry> known_configs{{Index{}, make_config({1})},
                                                  {Index{8}, make_config({1}, {2, 3})}};
     const TermRun guessed[] = {{Term{2}, Index{6}}, {Term{4}, Index{9}}};
@@ -280,7 +283,7 @@ TEST(RaftRepaired, WhatIsKnownOrGoneIsNotAddedAgain) {
     EXPECT_EQ(log.configs().size(), 3u);
     EXPECT_EQ(log.config_at(Index{7}).members, repaired[0].members);
     EXPECT_EQ(log.active_config().members, known_configs[1].members);
-    EXPECT_FALSE(log.matches({Term{}, Index{4}})) << "below the base, 0 means that the term isn't known";
+    EXPECT_FALSE(log.matches({Term{}, Index{4}})) << "below the base, 0 means that the term is unknown";
 }
 
 }  // namespace

@@ -1,6 +1,6 @@
-// Peers are trusted for liveness, never for what they send: any well-formed message in any state must be
-// answered or ignored. Cores that get real traffic get nonsense in between; checks of state and
-// transition stay on, and a failed CHECK ends the test.
+// Peers are trusted for liveness, but not for the content of their messages: a core in any state must respond
+// to or ignore any well-formed message. This test mixes random messages with valid traffic while the
+// invariant checks are enabled. A failed CHECK aborts the test.
 #include "base/check.h"
 #include "base/random.h"
 #include "tests/support/raft_cluster.h"
@@ -14,7 +14,7 @@ class MessageFuzzer {
 public:
     explicit MessageFuzzer(uint64_t seed) : random_(seed) {}
 
-    /// Numbers near the core's own, and now and then far off.
+    /// Returns a number that is usually close to `actual` and occasionally extreme.
     uint64_t near(uint64_t actual) {
         switch (random_.below(10)) {
             case 0: return random_.next();
@@ -53,7 +53,7 @@ public:
                 return msg::ReadIndexResponse{term(core), ReadId{near(1)}, index(core), random_.chance(0.5)};
         }
     }
-    /// Sometimes in order, sometimes not at all.
+    /// Returns entries for `append`, which are sometimes inconsistent with it or out of order.
     std::vector<EntryMeta> entries(const msg::AppendEntries& append) {
         std::vector<EntryMeta> out;
         const uint64_t count =
@@ -119,7 +119,7 @@ TEST(RaftFuzz, NoMessageInAnyStateFailsACheck) {
             if (kind == 0) core.step({now, ev::Tick{}});
             if (kind == 1) core.step({now, ev::Durable{written}});
             if (kind == 2) core.step({now, ev::Read{ReadId{static_cast<uint64_t>(step) + 1}}});
-            // Helps it to become leader, which has most of the state.
+            // Grant votes so that the core reaches the leader role, which has the most state.
             if (kind == 3 && (core.role() == Role::candidate || core.role() == Role::pre_candidate)) {
                 const bool pre = core.role() == Role::pre_candidate;
                 core.step(
@@ -136,7 +136,7 @@ TEST(RaftFuzz, NoMessageInAnyStateFailsACheck) {
             if (kind > 4) {
                 const msg::Any message = fuzzer.message(core);
                 const bool is_from_leader =
-                    message.index() == 0 || message.index() == 5;  // keeps it a follower
+                    message.index() == 0 || message.index() == 5;  // would make the core a follower
                 if (keeps_leading && is_from_leader && !random.chance(0.05)) continue;
                 std::vector<EntryMeta> entries;
                 if (const auto* append = std::get_if<msg::AppendEntries>(&message))

@@ -1,4 +1,4 @@
-// A core that leads, given events that are rare or come at an odd moment.
+// Tests how a leader handles rare or unusually timed events.
 #include <gtest/gtest.h>
 
 #include "raft/text.h"
@@ -7,8 +7,9 @@
 namespace raftd::raft::test {
 namespace {
 
-// Entries would pile up in memory, and a change would count on a copy that isn't being made.
-TEST(RaftLeader, WithAStalledDiskTakesNothingAndDoesNotCountItself) {
+// Otherwise entries would accumulate in memory, and a membership change would rely on a replica that cannot
+// write.
+TEST(RaftLeader, StalledDiskBlocksProposalsAndLeavesQuorum) {
     SingleCore node;
     node.become_leader();
     node.ack_from(2);
@@ -23,9 +24,9 @@ TEST(RaftLeader, WithAStalledDiskTakesNothingAndDoesNotCountItself) {
     EXPECT_EQ(node.core.check_change(make_config({1, 2})), std::nullopt);
 }
 
-// H22, at the two moments when no configuration waits for its commit: before the first entry, and before the
-// second.
-TEST(RaftLeader, ASecondChangeIsRefusedFromTheRequestToTheEnd) {
+// H22: covers the two points at which no configuration is uncommitted, which are before the first and before
+// the second configuration entry.
+TEST(RaftLeader, RejectsSecondChangeUntilFirstCompletes) {
     SingleCore node;
     node.become_leader();
     for (uint64_t id : {2u, 3u}) node.ack_from(id);
@@ -44,8 +45,8 @@ TEST(RaftLeader, ASecondChangeIsRefusedFromTheRequestToTheEnd) {
     EXPECT_EQ(node.core.status().membership.members, first);
 }
 
-// Otherwise a lowered limit would forbid the very changes that lead back under it.
-TEST(RaftLeader, MoreMembersThanAllowedMayBecomeFewer) {
+// Otherwise lowering the limit would forbid the changes that are needed to satisfy it.
+TEST(RaftLeader, AllowsShrinkingWhileOverMemberLimit) {
     SingleCore node({.members = make_config({1, 2}, {3, 4}), .options = {.members_max = 2}});
     node.become_leader();
     node.ack_from(2);
@@ -53,7 +54,7 @@ TEST(RaftLeader, MoreMembersThanAllowedMayBecomeFewer) {
     EXPECT_EQ(node.core.check_change(make_config({1, 2}, {3, 4, 5})), ChangeRefusal::too_many_members);
 }
 
-TEST(RaftLeader, LeavesAJointConfigurationOnlyIfThatSaysSo) {
+TEST(RaftLeader, StaysInJointConfigurationWithoutAutoLeave) {
     SingleCore node({.members = {make_config({1, 2, 3}).current, make_config({1, 2}).current, false}});
     node.become_leader();
     node.ack_from(2);
@@ -62,8 +63,8 @@ TEST(RaftLeader, LeavesAJointConfigurationOnlyIfThatSaysSo) {
     EXPECT_NE(to_text(node.core.status()).find("members={1 2 3}->{1 2}"), std::string::npos);
 }
 
-// The answer that commits its removal ends its leadership in the middle of the step.
-TEST(RaftLeader, RemovedWithoutASuccessorStepsDownAtTheCommit) {
+// The response that commits the leader's removal makes the leader step down in the middle of a step.
+TEST(RaftLeader, StepsDownWhenRemovalCommitsWithoutSuccessor) {
     SingleCore node({.members = {make_config({1, 2}).current, make_config({2}).current, true}});
     node.become_leader();
     node.step(ev::PeerHealth{NodeId{2}, false});
@@ -74,8 +75,8 @@ TEST(RaftLeader, RemovedWithoutASuccessorStepsDownAtTheCommit) {
     EXPECT_EQ(node.core.role(), Role::follower);
 }
 
-// Otherwise it would take no appends until the transfer timed out.
-TEST(RaftLeader, ATransferEndsWhenItsTargetLosesItsVote) {
+// Otherwise the leader would reject appends until the transfer timed out.
+TEST(RaftLeader, AbortsTransferWhenTargetIsNoLongerVoter) {
     SingleCore node({.members = {make_config({1, 2, 3}).current, make_config({1, 2}).current, true}});
     node.become_leader();
     node.ack_from(3);
@@ -87,9 +88,9 @@ TEST(RaftLeader, ATransferEndsWhenItsTargetLosesItsVote) {
     EXPECT_TRUE(node.core.accepts_proposals());
 }
 
-// Members that stop say that they are unfit, and those that are then removed never take it back. In a process
-// that outlived 64 of them, no other member could be marked any more.
-TEST(RaftLeader, KnowsWhoIsUnfitHoweverManyHaveLeft) {
+// Regression test: a stopping member reports itself as unhealthy, and a removed member never clears that
+// report. After 64 removals, no further member could be marked as unhealthy.
+TEST(RaftLeader, TracksUnhealthyPeersAfterManyRemovals) {
     SingleCore node;
     node.become_leader();
     node.step(ev::PeerHealth{NodeId{3}, false});
@@ -104,8 +105,8 @@ TEST(RaftLeader, KnowsWhoIsUnfitHoweverManyHaveLeft) {
     }
 }
 
-// A cluster that can't commit has more pressing needs than its favourite leader.
-TEST(RaftLeader, PriorityWaitsForItsFirstCommit) {
+// A priority-based transfer must not disrupt a cluster that cannot commit yet.
+TEST(RaftLeader, PriorityTransferWaitsForFirstCommit) {
     CoreStart start{.members = make_config({1, 2, 3, 4, 5}), .options = {.check_quorum = false}};
     start.members.current[1].priority = 5;
     SingleCore node(start);
@@ -120,7 +121,8 @@ TEST(RaftLeader, PriorityWaitsForItsFirstCommit) {
     EXPECT_EQ(node.core.status().transfer_to, NodeId{2});
 }
 
-/// Leads term 2, with entries up to 8 of term 1 in files only, and none up to `base`.
+/// Returns a leader of term 2. Its entries up to 8 are from term 1 and only on disk, and entries up to `base`
+/// are compacted.
 SingleCore leader_with_old_entries(Index base = {}) {
     SingleCore node(
         {.base = {Term{raw(base) == 0 ? 0u : 1u}, base}, .runs = {{Term{1}, base + 1}}, .last = Index{8}});
@@ -128,8 +130,8 @@ SingleCore leader_with_old_entries(Index base = {}) {
     return node;
 }
 
-// It may have got the entries from another member meanwhile.
-TEST(RaftLeader, StopsOfferingASnapshotToAFollowerThatNamesACommonEntry) {
+// The follower may have received the entries from another member in the meantime.
+TEST(RaftLeader, StopsOfferingSnapshotWhenFollowerReportsCommonEntry) {
     SingleCore node = leader_with_old_entries(Index{5});
     const auto mode_after = [&](EntryId hint) {
         node.receive(2, msg::AppendReject{Term{2}, hint, hint.index, 1, msg::RejectReason::conflict});
@@ -142,7 +144,7 @@ TEST(RaftLeader, StopsOfferingASnapshotToAFollowerThatNamesACommonEntry) {
     EXPECT_EQ(node.sent_to<msg::AppendEntries>(2).at(0).prev, (EntryId{Term{1}, Index{7}}));
 }
 
-/// Member 2 has entries up to 2. Returns the number of the fetch that the leader starts for it.
+/// Reports that member 2 has entries up to 2. Returns the ID of the fetch that the leader starts for it.
 uint64_t start_fetch_for_follower(SingleCore& node) {
     node.receive(2,
                  msg::AppendReject{Term{2}, {Term{1}, Index{2}}, Index{2}, 1, msg::RejectReason::conflict});
@@ -151,8 +153,8 @@ uint64_t start_fetch_for_follower(SingleCore& node) {
     return node.output.fetch.at(0).id;
 }
 
-// Asking again at once would keep a processor and the disk busy until the repair.
-TEST(RaftLeader, AsksForDamagedEntriesAgainAHeartbeatLater) {
+// Retrying immediately would keep a CPU and the disk busy until the repair completes.
+TEST(RaftLeader, RetriesCorruptFetchAfterHeartbeat) {
     SingleCore node = leader_with_old_entries();
     node.step(ev::Fetched{start_fetch_for_follower(node), NodeId{2}, {}, {}, 0, ev::FetchStatus::corrupt});
     node.turn();
@@ -162,7 +164,7 @@ TEST(RaftLeader, AsksForDamagedEntriesAgainAHeartbeatLater) {
     EXPECT_EQ(node.output.fetch.at(0).first, Index{3});
 }
 
-TEST(RaftLeader, OffersASnapshotForEntriesThatWentWhileTheyWereRead) {
+TEST(RaftLeader, OffersSnapshotIfEntriesAreCompactedDuringFetch) {
     SingleCore node = leader_with_old_entries();
     const uint64_t fetch = start_fetch_for_follower(node);
     node.ack_from(3);
@@ -173,21 +175,20 @@ TEST(RaftLeader, OffersASnapshotForEntriesThatWentWhileTheyWereRead) {
     EXPECT_EQ(node.sent_to<msg::InstallSnapshot>(2).at(0).last_included.index, Index{6});
 }
 
-TEST(RaftLeader, SendsNoFetchedRangeThatItsLogDoesNotHave) {
+TEST(RaftLeader, DoesNotSendFetchedRangeOutsideLog) {
     for (const Index last : {Index{1}, Index{10}}) {
         SingleCore node = leader_with_old_entries();
         node.step(
             ev::Fetched{start_fetch_for_follower(node), NodeId{2}, Index{3}, last, 100, ev::FetchStatus::ok});
-        node.core.set_invariant_checks(
-            false);  // so that a mistake fails this test and doesn't end the program
+        node.core.set_invariant_checks(false);  // fail the test instead of aborting the program
         node.turn();
         EXPECT_TRUE(node.sent_to<msg::AppendEntries>(2).empty());
         EXPECT_EQ(node.output.fetch.size(), 1u);
     }
 }
 
-// It was elected while the snapshot was being installed.
-TEST(RaftLeader, KeepsItsLogWhateverASnapshotSays) {
+// The member was elected while the snapshot was being installed.
+TEST(RaftLeader, KeepsLogWhenSnapshotIsInstalled) {
     SingleCore node = leader_with_old_entries();
     node.step(ev::SnapshotInstalled{{Term{1}, Index{20}}, make_config({1, 2, 3})});
     node.turn();
@@ -196,8 +197,8 @@ TEST(RaftLeader, KeepsItsLogWhateverASnapshotSays) {
     EXPECT_EQ(node.core.commit(), Index{});
 }
 
-// Majorities are counted over the followers that it knows: a member that isn't among them fails a CHECK.
-TEST(RaftLeader, FollowsMembersThatASnapshotOrARepairBrings) {
+// Quorums are computed from the tracked followers, so an untracked member would fail a CHECK.
+TEST(RaftLeader, TracksMembersAddedBySnapshotOrRepair) {
     const ConfigEntry config{Index{4}, make_config({1, 2, 3, 4})};
     const TermRun run{Term{1}, Index{3}};
     SingleCore installed = leader_with_old_entries(), repaired = leader_with_old_entries();

@@ -1,5 +1,5 @@
-// Majorities and term runs against naive versions of themselves: an off-by-one here commits what a minority
-// holds, or keeps a follower from ever catching up.
+// Compares quorum and term-run computations with naive reference implementations. An off-by-one error could
+// commit an entry that only a minority stores, or prevent a follower from catching up.
 #include "raft/quorum.h"
 
 #include <gtest/gtest.h>
@@ -23,7 +23,7 @@ Configuration random_members(Random& random) {
     return members;
 }
 
-/// True when a majority of each half that has voters says yes, and at least one half has.
+/// Returns true if there are voters and a majority of each nonempty voter set agrees.
 template <class Yes>
 bool naive_majority(const Configuration& members, Yes agrees) {
     bool any = false;
@@ -41,7 +41,7 @@ bool naive_majority(const Configuration& members, Yes agrees) {
     return any;
 }
 
-TEST(RaftQuorum, ReachesWhatANaiveCountReaches) {
+TEST(RaftQuorum, QuorumValueMatchesNaiveCount) {
     Random random(1);
     for (int round = 0; round < 20000; ++round) {
         const Configuration members = random_members(random);
@@ -54,7 +54,7 @@ TEST(RaftQuorum, ReachesWhatANaiveCountReaches) {
     }
 }
 
-TEST(RaftQuorum, TallyIsWonOrLostExactlyWhenNothingCanChangeIt) {
+TEST(RaftQuorum, TallyIsDecidedExactlyWhenOutcomeIsCertain) {
     Random random(2);
     for (int round = 0; round < 20000; ++round) {
         const Configuration members = random_members(random);
@@ -67,15 +67,16 @@ TEST(RaftQuorum, TallyIsWonOrLostExactlyWhenNothingCanChangeIt) {
     }
 }
 
-// Two quorums of one configuration always share a voter; of a joint one, in both halves.
-TEST(RaftQuorum, AnyTwoQuorumsMeet) {
+// Two quorums of a configuration always share a voter. In a joint configuration, this applies to both voter
+// sets.
+TEST(RaftQuorum, AnyTwoQuorumsIntersect) {
     Random random(3);
     for (int round = 0; round < 20000; ++round) {
         const Configuration members = random_members(random);
         std::map<NodeId, int> a, b;
         for (uint64_t id = 1; id <= 9; ++id) {
             a[NodeId{id}] = random.chance(0.6) ? 1 : 0;
-            b[NodeId{id}] = a[NodeId{id}] == 1 ? 0 : 1;  // everybody else
+            b[NodeId{id}] = a[NodeId{id}] == 1 ? 0 : 1;  // the complement of a
         }
         const bool first = tally_votes(members, [&](NodeId id) { return a[id]; }) == VoteResult::won;
         const bool second = tally_votes(members, [&](NodeId id) { return b[id]; }) == VoteResult::won;
@@ -83,7 +84,7 @@ TEST(RaftQuorum, AnyTwoQuorumsMeet) {
     }
 }
 
-/// A log that remembers each entry's term, for comparison.
+/// A reference log that stores the term of every entry.
 struct NaiveLog {
     EntryId base;
     std::vector<Term> terms;
@@ -99,14 +100,14 @@ struct NaiveLog {
     }
 };
 
-TEST(RaftLog, RunsSayWhatAListOfTermsSays) {
+TEST(RaftLog, MatchesNaiveLog) {
     for (uint64_t seed = 1; seed <= 200; ++seed) {
         Random random(seed);
         NaiveLog naive{{Term{random.below(3)}, Index{random.below(5)}}, {}};
         if (naive.base.index == Index{}) naive.base.term = Term{};
         const std::vector<ConfigEntry> configs{{Index{}, {}}};
         Log log(RecoveredState{{}, naive.base, {}, naive.base.index, configs, {}, 0}, 2000);
-        std::vector<uint64_t> sizes;  // of naive.terms
+        std::vector<uint64_t> sizes;  // parallel to naive.terms
         for (int step = 0; step < 300; ++step) {
             const auto dice = random.below(10);
             if (dice < 6) {
@@ -155,7 +156,7 @@ TEST(RaftLog, RunsSayWhatAListOfTermsSays) {
     }
 }
 
-/// How a leader finds the last common entry, message by message.
+// Simulates the exchange of messages by which a leader finds the last common entry.
 TEST(RaftLog, BackOffEndsWithinOneTripPerTermRun) {
     for (uint64_t seed = 1; seed <= 3000; ++seed) {
         Random random(seed);
@@ -172,7 +173,7 @@ TEST(RaftLog, BackOffEndsWithinOneTripPerTermRun) {
         };
         grow(shared, Index{}, random.below(60), term);
         if (!shared.empty()) term = shared.back().id.term;
-        // One leader a term: behind the fork one log has odd steps from here, the other even ones.
+        // A term has only one leader, so after the fork one log uses odd terms and the other uses even terms.
         const Index fork{shared.size()};
         grow(a, fork, random.below(80), term + 1);
         grow(b, fork, random.below(80), term + 2);
@@ -192,8 +193,8 @@ TEST(RaftLog, BackOffEndsWithinOneTripPerTermRun) {
     }
 }
 
-// Thesis 4.3: any other step from a joint configuration lets two majorities decide apart.
-TEST(RaftQuorum, OnlyItsSecondHalfMayFollowAJointConfiguration) {
+// Thesis 4.3: any other transition from a joint configuration allows two disjoint majorities.
+TEST(RaftQuorum, OnlyIncomingSetMayFollowJointConfiguration) {
     const std::vector<Member> before{{NodeId{1}}}, after{{NodeId{2}}}, other{{NodeId{3}}};
     const Configuration joint{before, after, true};
     EXPECT_TRUE(is_valid_transition(joint, {after, {}, false}));
@@ -201,8 +202,8 @@ TEST(RaftQuorum, OnlyItsSecondHalfMayFollowAJointConfiguration) {
     EXPECT_FALSE(is_valid_transition(joint, {after, other, true}));
 }
 
-// P7: the bound in bytes alone would let tiny entries take much memory.
-TEST(RaftLog, SizesAreKeptOfSoManyEntriesAtMost) {
+// P7: with only a byte limit, the sizes of many tiny entries would use too much memory.
+TEST(RaftLog, LimitsNumberOfTrackedEntrySizes) {
     EntrySizes sizes(UINT64_MAX);
     EXPECT_FALSE(sizes.contains(Index{}));
     EXPECT_EQ(sizes.total_bytes(), 0u);

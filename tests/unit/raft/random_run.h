@@ -1,7 +1,7 @@
-// A random run over a cluster of cores: messages lost, doubled, reordered; crashes that lose what wasn't
-// synced; cut links; transfers; compaction; any set of members turned into any other, with new ones joining
-// and removed ones going on to run. The cluster's own checks look at every step; at the end all heals and the
-// members must agree. Throws Violation. The same seed gives the same run.
+// A deterministic, seeded random run over a cluster of cores. The run loses, duplicates and reorders
+// messages, crashes members with unsynced writes, partitions links, transfers leadership, compacts logs and
+// makes arbitrary membership changes, during which removed members keep running. Invariants are checked after
+// every step. Finally, all faults are healed and the members must converge. Failures throw Violation.
 #pragma once
 
 #include "base/random.h"
@@ -46,7 +46,7 @@ public:
         }
     }
     uint64_t changes() const { return cluster_.changes_committed; }
-    /// How all members stand, one a line.
+    /// Returns the status of every member, one per line.
     std::string describe() {
         std::string out;
         for (NodeId id : cluster_.ids()) {
@@ -81,7 +81,7 @@ private:
         cluster_.start(id);
         started_.push_back(id);
     }
-    /// Of those that were ever started.
+    /// Returns a random member among those that have been started at least once.
     NodeId random_member() { return started_[random_.below(started_.size())]; }
     void random_step() {
         const double roll = static_cast<double>(random_.below(1000)) / 1000;
@@ -122,8 +122,8 @@ private:
         cluster_.turn(id);
     }
     uint8_t priority() { return static_cast<uint8_t>(knobs_.priorities ? random_.below(3) : 0); }
-    /// Each member may go, become a learner or a voter; new ones come as learners, most with the intent to be
-    /// promoted. At times all voters go at once and the learners take their place.
+    /// Proposes a random membership change. Each member may be removed, demoted or promoted. New members join
+    /// as learners, most of them marked for promotion. Occasionally the learners replace all voters.
     void change() {
         const auto leader = random_.chance(0.9) ? cluster_.leader() : random_member();
         if (!knobs_.changes || !leader || !cluster_.member(*leader).core) return;
@@ -143,7 +143,7 @@ private:
                 core.max_member_id() + 1 + (target.current.empty() ? 0 : new_id_count(core, target));
             if (raw(id) > cluster_.ids().size() || target.current.size() >= 7) break;
             target.current.push_back({id, true, random_.chance(0.8), priority()});
-            if (random_.chance(0.9) && !was_started(id)) start(id);  // the rest: dead addresses, for now
+            if (random_.chance(0.9) && !was_started(id)) start(id);  // the others stay down for now
         }
         if (!core.check_change(target))
             cluster_.step(*leader, {}, {cluster_.now, ev::ProposeMembership{target}});
@@ -193,33 +193,33 @@ private:
             cluster_.turn(id);
         }
         cluster_.settle(seconds(10));
-        require(cluster_.leader().has_value(), "no leader 10 T after all healed");
+        require(cluster_.leader().has_value(), "no leader 10 election timeouts after healing");
         if (knobs_.priorities) cluster_.settle(seconds(15));
         const NodeId leader = cluster_.leader().value();
-        require(cluster_.propose(leader, 3, 200), "the leader takes nothing");
+        require(cluster_.propose(leader, 3, 200), "the leader rejected a proposal");
         cluster_.turn(leader);
         cluster_.settle(seconds(2));
         cluster_.check_log_matching();
         check_agreement(cluster_.member(leader));
         const Term term = cluster_.member(leader).core->term();
         cluster_.settle(seconds(20));
-        require(cluster_.member(leader).core->term() == term, "an election though nothing failed");
+        require(cluster_.member(leader).core->term() == term, "an election occurred without a fault");
     }
     void check_agreement(const TestNode& first) {
         require(first.core->role() == Role::leader, "a healthy leader was deposed");
         const Status view = first.core->status();
         const Configuration& members = view.membership.members;
-        require(!members.is_joint(), "a joint configuration is never left");
-        require(is_voter(members, first.id), "somebody leads who doesn't vote");
+        require(!members.is_joint(), "the cluster is stuck in a joint configuration");
+        require(is_voter(members, first.id), "the leader is not a voter");
         for (const Member& member : members.current)
-            require(!member.promote, "a learner that has all is never promoted");
+            require(!member.promote, "a caught-up learner was not promoted");
         for (NodeId id : cluster_.ids()) {
             const TestNode& member = cluster_.member(id);
-            require(member.reads_pending.empty(), "a read hangs");
-            require(!member.diverged, "a member believes the cluster contradicts it");
-            if (!is_member(members, id)) continue;  // hears no more
-            require(member.core->last() == first.core->last(), "a log stays behind");
-            require(member.core->commit() == first.core->last(), "a commit index stays behind");
+            require(member.reads_pending.empty(), "a read never completed");
+            require(!member.diverged, "a member reported divergence");
+            if (!is_member(members, id)) continue;  // no longer receives entries
+            require(member.core->last() == first.core->last(), "a member's log did not catch up");
+            require(member.core->commit() == first.core->last(), "a member's commit index did not catch up");
         }
     }
     static void require(bool condition, const char* message) {

@@ -1,6 +1,5 @@
-// Random schedules over bare cores (tests/unit/raft/random_run.h). Without them an interleaving that we
-// didn't think of would go unseen until the simulator's next night. RAFTD_SEED=n runs one, RAFTD_SEEDS=n that
-// many.
+// Runs random schedules over bare cores (tests/unit/raft/random_run.h) to find unexpected interleavings
+// before the nightly simulation does. RAFTD_SEED=n runs a single seed, and RAFTD_SEEDS=n runs n seeds.
 #include <gtest/gtest.h>
 
 #include <cstdlib>
@@ -27,7 +26,7 @@ TEST(RaftRandom, SafeUnderAnyScheduleAndLiveOnceHealed) {
             FAIL() << violation.what() << "; repeat with RAFTD_SEED=" << seed << "\n" << schedule.describe();
         }
     }
-    std::printf("%lu runs, %lu changes of members committed\n", count, changes);
+    std::printf("%lu runs, %lu membership changes committed\n", count, changes);
     if (count >= 60) {
         EXPECT_GT(changes, count / 2);
     }

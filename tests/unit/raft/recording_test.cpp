@@ -1,5 +1,5 @@
-// A saved core and the events after it must give the same outputs again; otherwise a black box would show
-// another run than the one that failed.
+// Replaying recorded events on a saved core must reproduce the original outputs. Otherwise a black box would
+// not show the run that failed.
 #include "raft/recording.h"
 
 #include <gtest/gtest.h>
@@ -17,10 +17,10 @@
 namespace raftd::raft::test {
 namespace {
 
-/// What one member was given and what it answered, from the moment it was saved.
+/// The inputs and outputs of a member since its state was saved.
 struct CoreTrace {
     struct Step {
-        std::vector<std::byte> event;  // empty: a collect
+        std::vector<std::byte> event;  // empty for a call to collect_output()
         std::vector<std::string> output;
     };
     NodeId node_id;
@@ -52,10 +52,10 @@ void run_random_steps(Cluster& cluster, Random& random, int steps) {
     }
 }
 
-// Between two steps much is owed that the next collect gives out.
-TEST(RaftRecord, AllOfACoreIsSavedAtAnyMoment) {
+// Between steps, the core holds pending output for the next collect_output(), which must also be saved.
+TEST(RaftRecord, CoreRoundTripsAtEveryStep) {
 #ifdef __clang__
-    GTEST_SKIP() << "NOT TESTED: that equal cores are saved as equal bytes (clang can't clear padding)";
+    GTEST_SKIP() << "NOT TESTED: that equal cores are saved as equal bytes (clang cannot clear padding)";
 #endif
     Random random(3);
     Cluster cluster({{NodeId{1}}, {NodeId{2}}, {NodeId{3}}}, Options{}, 3);
@@ -73,8 +73,8 @@ TEST(RaftRecord, AllOfACoreIsSavedAtAnyMoment) {
     EXPECT_GT(saved, 1000u);
 }
 
-// A Core is a value. A copy that lacked or shared some state would spoil a run that tries two event orders.
-TEST(RaftRecord, ACopyOfACoreGoesItsOwnWay) {
+// Core is a value type. A copy that lacked or shared state would invalidate runs that try two event orders.
+TEST(RaftRecord, CopiedCoreIsIndependent) {
     SingleCore node;
     node.become_leader();
     Core copy(node.core);
@@ -87,8 +87,8 @@ TEST(RaftRecord, ACopyOfACoreGoesItsOwnWay) {
     EXPECT_EQ(node.core.commit(), Index{1});
 }
 
-// Golden scripts and black boxes name values by these words.
-TEST(RaftText, NoTwoValuesHaveTheSameWords) {
+// Golden scripts and black boxes identify values by these strings.
+TEST(RaftText, ValuesHaveDistinctText) {
     std::set<std::string> texts;
     const auto add = [&](const std::string& text) {
         EXPECT_TRUE(texts.insert(text).second) << text;
@@ -109,21 +109,21 @@ TEST(RaftText, NoTwoValuesHaveTheSameWords) {
         add(to_text(msg::Any(msg::AppendReject{Term{1}, {}, Index{}, 1, reason})));
 }
 
-// People read these lines in a black box. The other value of each flag is in the test of all kinds.
-TEST(RaftText, AnEventSaysWhichWayItsFlagsStand) {
+// The opposite value of each flag is covered by RoundTripsAndFormatsEveryEventKind.
+TEST(RaftText, EventTextShowsFlagValues) {
     EXPECT_EQ(to_text(Event{{}, ev::LinkChanged{NodeId{3}, false}}), "link n3 down");
     EXPECT_EQ(to_text(Event{{}, ev::PeerHealth{NodeId{3}, true}}), "peer n3 fit");
     EXPECT_EQ(to_text(Event{{}, Health{.can_lead = false}}), "health no-lead");
     EXPECT_EQ(to_text(Event{{}, ev::ReadersWaiting{false}}), "readers none");
 }
 
-// A black box shows what a peer sent, nonsense too. Written as a range, these would look right.
-TEST(RaftText, EntriesWithAGapAreNoRange) {
+// A black box must show invalid input from a peer. Formatted as a range, these entries would appear valid.
+TEST(RaftText, NoncontiguousEntriesAreNotFormattedAsRange) {
     const EntryMeta entries[] = {{{Term{1}, Index{2}}}, {{Term{1}, Index{3}}}, {{Term{1}, Index{7}}}};
     EXPECT_EQ(to_text(entries), "[2..3@1 7@1]");
 }
 
-TEST(RaftReads, MoreThanCanWaitAreRefused) {
+TEST(RaftReads, LeaderRejectsReadsOverPendingLimit) {
     constexpr uint64_t kReadsMax = 1u << 14;
     const Configuration alone{{{NodeId{1}, false, false, 0}, {NodeId{2}, true, false, 0}}, {}, false};
     const ConfigEntry genesis{Index{}, alone};
@@ -131,7 +131,7 @@ TEST(RaftReads, MoreThanCanWaitAreRefused) {
         .hard = {}, .base = {}, .runs = {}, .last = {}, .configs = {&genesis, 1}, .health = {}, .boot = 1};
     Core core(Options{}, NodeId{1}, restart, 7, Instant{1});
     Output output;
-    while (core.role() != Role::leader) {  // nothing is committed in its term yet, so reads wait
+    while (core.role() != Role::leader) {  // reads wait until the first commit of the term
         const Instant now = core.deadline();
         core.step({now, ev::Tick{}});
         core.collect_output(output);
@@ -221,8 +221,7 @@ TEST(RaftRecord, EventsKeepEntriesAndConfigurations) {
     EXPECT_EQ(*message.entries[1].membership, members);
 }
 
-// People read these lines in a black box, and the replay goes by what was saved.
-TEST(RaftRecord, EachKindOfEventIsReadBackAndHasALine) {
+TEST(RaftRecord, RoundTripsAndFormatsEveryEventKind) {
     const Configuration pair{{{NodeId{1}}, {NodeId{2}, true}}, {}, false};
     const std::vector<EntryMeta> entries{{{Term{2}, Index{8}}, 100, nullptr}};
     const std::vector<TermRun> runs{{Term{1}, Index{3}}, {Term{2}, Index{5}}};
@@ -265,7 +264,7 @@ TEST(RaftRecord, EachKindOfEventIsReadBackAndHasALine) {
     }
 }
 
-TEST(RaftRecord, DamagedBytesAreRefused) {
+TEST(RaftRecord, RejectsCorruptData) {
     const std::vector<ConfigEntry> configs{{Index{}, {{{NodeId{1}}}, {}, false}}};
     const Core core(Options{}, NodeId{1}, RecoveredState{{}, {}, {}, {}, configs, {}, 1}, 1, Instant{0});
     const std::vector<std::byte> good = save_core(core);
@@ -280,8 +279,8 @@ TEST(RaftRecord, DamagedBytesAreRefused) {
     }
 }
 
-// The checksum fits, but another build wrote it, or its counts promise more than there is.
-TEST(RaftRecord, SealedBytesOfAnotherShapeAreRefused) {
+// The checksum is valid, but the data was written by another build or is shorter than its counts specify.
+TEST(RaftRecord, RejectsWrongLayoutWithValidChecksum) {
     const auto sealed = [](ByteView content) {
         ByteWriter writer;
         writer.put_bytes(content);
@@ -294,7 +293,7 @@ TEST(RaftRecord, SealedBytesOfAnotherShapeAreRefused) {
         for (size_t length = 0; length < content.size(); ++length)
             EXPECT_FALSE(parses(sealed(ByteView(content).first(length)))) << length;
         content[0] ^= std::byte{1};
-        EXPECT_FALSE(parses(sealed(content))) << "another layout";
+        EXPECT_FALSE(parses(sealed(content))) << "different layout";
     };
     check_all_lengths(save_core(SingleCore().core),
                       [](ByteView bytes) { return load_core(bytes).has_value(); });
@@ -303,8 +302,8 @@ TEST(RaftRecord, SealedBytesOfAnotherShapeAreRefused) {
                       [](ByteView bytes) { return RecordedEvent::decode(bytes).has_value(); });
 }
 
-// A black box may begin in the middle of a turn. The run that it shows had the checks off, as in a release.
-TEST(RaftRecord, AMessageThatIsOwedIsSavedToo) {
+// A black box can start in the middle of a turn. Invariant checks are disabled, as in a release build.
+TEST(RaftRecord, SavesPendingMessages) {
     SingleCore node;
     node.core.set_invariant_checks(false);
     node.receive(2, msg::RequestVote{Term{2}, {}, false, false});
@@ -317,8 +316,8 @@ TEST(RaftRecord, AMessageThatIsOwedIsSavedToo) {
     EXPECT_EQ(to_text(replayed), to_text(node.output));
 }
 
-// Its entries are a span into what it owns.
-TEST(RaftRecord, AnEventKeepsItsEntriesWhenItIsMoved) {
+// The event's entries are a span into storage that the RecordedEvent owns.
+TEST(RaftRecord, MovedEventKeepsEntries) {
     const EntryMeta entry{{Term{2}, Index{8}}};
     std::optional<RecordedEvent> recorded = RecordedEvent::decode(encode_event({Instant{1}, ev::Tick{}}));
     recorded = RecordedEvent::decode(encode_event({Instant{2}, ev::Propose{{&entry, 1}}}));

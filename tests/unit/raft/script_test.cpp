@@ -1,5 +1,5 @@
-// Runs the golden scripts of tests/scenarios/raft, each as a test of its own. RAFTD_REWRITE=1 writes the
-// output a script had into its file: look at each difference. One file by hand:
+// Runs each golden script in tests/scenarios/raft as a separate test. RAFTD_REWRITE=1 replaces the expected
+// output in each script with the actual output; review the differences afterward. To run a single script:
 //   test_raft --gtest_filter='*append_conflict_replaces_tail*'
 #include "tests/support/raft_script.h"
 
@@ -24,11 +24,11 @@ std::vector<std::filesystem::path> list_scripts() {
 
 class RaftScript : public testing::TestWithParam<std::filesystem::path> {};
 
-TEST_P(RaftScript, DoesWhatItSays) {
+TEST_P(RaftScript, MatchesExpectedOutput) {
     std::ifstream in(GetParam());
     std::stringstream text;
     text << in.rdbuf();
-    ASSERT_EQ(text.str().rfind("# ", 0), 0u) << "a script begins with what it is about";
+    ASSERT_EQ(text.str().rfind("# ", 0), 0u) << "a script must start with a descriptive comment";
     const ScriptResult result = run_script(text.str());
     if (std::getenv("RAFTD_REWRITE") != nullptr && !result.rewritten.empty()) {
         std::ofstream(GetParam()) << result.rewritten;

@@ -1,5 +1,4 @@
-// A scenario that was made smaller must still break, and have nothing in it that isn't needed: else its
-// reader looks for the bug in the wrong place.
+// A shrunk scenario must still fail and must contain no unnecessary commands, which would mislead the reader.
 #include "tests/support/raft_shrink.h"
 
 #include <gtest/gtest.h>
@@ -7,7 +6,7 @@
 namespace raftd::raft::test {
 namespace {
 
-/// Breaks once n2 crashed behind an election of n1, wherever these are.
+/// Returns the 1-based position of the first crash of n2 after an election of n1, or 0 if there is none.
 size_t failure_position(const Commands& commands) {
     bool elected = false;
     for (size_t at = 0; at < commands.size(); ++at) {
@@ -17,7 +16,7 @@ size_t failure_position(const Commands& commands) {
     return 0;
 }
 
-TEST(RaftShrink, KeepsOnlyWhatIsNeeded) {
+TEST(RaftShrink, RemovesUnnecessaryCommands) {
     for (size_t position = 1; position < 90; ++position) {
         Commands commands{"cluster nodes=3"};
         for (size_t i = 1; i < 100; ++i) commands.push_back("wait " + std::to_string(i));
@@ -28,7 +27,7 @@ TEST(RaftShrink, KeepsOnlyWhatIsNeeded) {
     }
 }
 
-TEST(RaftShrink, FindsOneCommandForMany) {
+TEST(RaftShrink, MergesCommandSequences) {
     const auto fails_after_election = [](const Commands& commands) {
         const auto has = [&](const char* command) {
             return std::find(commands.begin(), commands.end(), command) != commands.end();

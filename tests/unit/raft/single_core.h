@@ -1,5 +1,6 @@
-// One core, member 1, whose peers and disk the test plays event by event. For what a scenario can't say:
-// several events in one turn, and events that the cluster of tests/support/raft_cluster.h never makes.
+// A single core (member 1) whose peers and disk are simulated by the test, event by event. It covers cases
+// that scenarios cannot express: several events in one turn, and events that tests/support/raft_cluster.h
+// never generates.
 #pragma once
 
 #include <gtest/gtest.h>
@@ -18,7 +19,7 @@ inline Configuration make_config(std::initializer_list<uint64_t> voters,
     return config;
 }
 
-/// What the core finds at its start.
+/// The initial state of the core.
 struct CoreStart {
     Configuration members = make_config({1, 2, 3});
     Options options{};
@@ -40,13 +41,13 @@ struct SingleCore {
                                std::span<const EntryMeta> entries = {}) {
         return step(ev::Message{NodeId{id}, message, entries});
     }
-    /// This follower has the whole log.
+    /// Delivers an acknowledgment of the entire log from follower `id`.
     void ack_from(uint64_t id) { receive(id, msg::AppendAck{core.term(), core.last(), 1, false}); }
     Core::AppendResult propose(const Configuration* members = nullptr) {
         const EntryMeta entry{core.next_id(), 100, members};
         return step(ev::Propose{{&entry, 1}});
     }
-    /// Collects, and proposes what the core wants. `output` is that of the last round.
+    /// Collects output and proposes the entries that the core requests. Leaves the last round in `output`.
     void turn() {
         for (;;) {
             core.collect_output(output);
@@ -63,7 +64,7 @@ struct SingleCore {
         now = now + wait;
         step(ev::Tick{});
     }
-    /// Wins the next term. Its no-op is durable here, and no follower has answered yet.
+    /// Wins the election for the next term. The no-op entry is then locally durable but unacknowledged.
     void become_leader() {
         tick_after(seconds(1));
         for (const bool pre : {true, false}) {
@@ -73,7 +74,7 @@ struct SingleCore {
         }
         EXPECT_EQ(core.role(), Role::leader);
     }
-    /// The messages of one kind that `output` has for a member.
+    /// Returns the messages of type Message in `output` that are addressed to member `id`.
     template <class Message>
     std::vector<Message> sent_to(uint64_t id) const {
         std::vector<Message> messages;

@@ -1,4 +1,4 @@
-// What a core makes of a snapshot that its caller has installed, and of entries that it has repaired.
+// Tests how a core handles snapshots that its caller installed and entries that its caller repaired.
 #include <gtest/gtest.h>
 
 #include "raft/core.h"
@@ -6,9 +6,9 @@
 namespace raftd::raft {
 namespace {
 
-// The snapshot was fetched from a member that had gone on to a later term, and came before any message of
-// it: the log must never end in a term above the present one.
-TEST(RaftInstall, ASnapshotOfALaterTermBringsItsTerm) {
+// The snapshot comes from a member in a later term and arrives before any message of that term. The term of
+// the last log entry must never exceed the current term.
+TEST(RaftInstall, AdoptsLaterTermOfSnapshot) {
     const Configuration members{{{NodeId{1}, false, false, 0}, {NodeId{2}, false, false, 0}}, {}, false};
     const ConfigEntry genesis{Index{}, members};
     const RecoveredState restart{.hard = {Term{3}, NodeId{1}},
@@ -32,8 +32,8 @@ TEST(RaftInstall, ASnapshotOfALaterTermBringsItsTerm) {
     EXPECT_EQ(output.write->hard, (HardState{Term{5}, NodeId{}}));
 }
 
-// The log held what was installed, so its files stay; they may begin earlier than the core's log does.
-TEST(RaftInstall, FilesMayGoLaterThanTheSnapshotSaid) {
+// The log contains the snapshot's last entry, so the segments are kept and may start before the core's log.
+TEST(RaftInstall, IgnoresCompactionBelowSnapshot) {
     const Configuration members{{{NodeId{1}, false, false, 0}, {NodeId{2}, false, false, 0}}, {}, false};
     const ConfigEntry genesis{Index{}, members};
     const TermRun run{Term{2}, Index{1}};
@@ -53,8 +53,9 @@ TEST(RaftInstall, FilesMayGoLaterThanTheSnapshotSaid) {
     EXPECT_EQ(core.status().base.index, Index{30});
 }
 
-// Entries 3 to 6 are damaged, and taken for term 1 until they are repaired; 7 to 9 were acknowledged. Whether
-// the log holds a snapshot's end at 4 isn't known before: by a guess that fails, 7 to 9 would go.
+// Entries 3 to 6 are corrupt and are assumed to be of term 1 until repaired. Entries 7 to 9 were
+// acknowledged. Before the repair, the core cannot tell whether a snapshot that ends at 4 matches its log,
+// and a wrong guess would discard entries 7 to 9.
 struct CoreWithGap {
     const Configuration members{{{NodeId{1}, false, false, 0}, {NodeId{2}, false, false, 0}}, {}, false};
     const ConfigEntry genesis{Index{}, members};
@@ -78,7 +79,7 @@ struct CoreWithGap {
     }
 };
 
-TEST(RaftInstall, ASnapshotThatEndsInAHoleWaitsForTheRepair) {
+TEST(RaftInstall, SnapshotEndingInHoleWaitsForRepair) {
     CoreWithGap gap;
     gap.core.set_invariant_checks(true);
     for (uint64_t term = 1; term <= 3; ++term)
@@ -94,9 +95,9 @@ TEST(RaftInstall, ASnapshotThatEndsInAHoleWaitsForTheRepair) {
     EXPECT_EQ(gap.core.commit(), Index{4});
 }
 
-// Another leader's entries replaced the hole and all behind it. The log's files don't know that before they
-// are written: told of the hole once more, the core took its own committed entries for other ones.
-TEST(RaftInstall, AHoleThatWasCutOffIsntTakenAgain) {
+// Regression test: a new leader's entries replace the hole and all later entries, but the WAL keeps reporting
+// the hole until they are written. The core then mistook its own committed entries for conflicting ones.
+TEST(RaftInstall, IgnoresStaleReportOfTruncatedHole) {
     CoreWithGap gap;
     gap.core.set_invariant_checks(true);
     const EntryMeta entries[3] = {
@@ -113,29 +114,27 @@ TEST(RaftInstall, AHoleThatWasCutOffIsntTakenAgain) {
     EXPECT_EQ(gap.core.commit(), Index{5});
 }
 
-// Members that were changed by an entry in the hole: the snapshot knows them before the repair does.
-TEST(RaftInstall, ASnapshotBehindAHoleBringsItsMembers) {
+// An entry in the hole changed the membership, and the snapshot provides the change before the repair does.
+TEST(RaftInstall, SnapshotAfterHoleUpdatesMembership) {
     CoreWithGap gap;
     gap.core.set_invariant_checks(true);
     const Configuration changed{{{NodeId{1}, false, false, 0}, {NodeId{2}, true, false, 0}}, {}, false};
     gap.core.step({Instant{2}, ev::SnapshotInstalled{{Term{3}, Index{7}}, changed}});
-    EXPECT_EQ(gap.core.last(), Index{9}) << "the log holds what was installed";
+    EXPECT_EQ(gap.core.last(), Index{9}) << "the log contains the snapshot's last entry";
     EXPECT_EQ(gap.core.status().membership.members, changed);
 }
 
-// What is known, hole or not, is judged at once.
-TEST(RaftInstall, ASnapshotThatEndsBesideAHoleIsTaken) {
-    EXPECT_TRUE(CoreWithGap().accepts_snapshot({Term{1}, Index{2}}));  // before it
-    EXPECT_TRUE(CoreWithGap().accepts_snapshot({Term{3}, Index{7}}));  // after it, the same entry
-    EXPECT_TRUE(CoreWithGap().accepts_snapshot({Term{4}, Index{7}}));  // after it, another one
-    EXPECT_TRUE(
-        CoreWithGap().accepts_snapshot({Term{4}, Index{4}}));  // in it, and of a term that can't stand there
+TEST(RaftInstall, AcceptsSnapshotIfMatchIsDecidableDespiteHole) {
+    EXPECT_TRUE(CoreWithGap().accepts_snapshot({Term{1}, Index{2}}));   // before the hole
+    EXPECT_TRUE(CoreWithGap().accepts_snapshot({Term{3}, Index{7}}));   // after the hole, matching
+    EXPECT_TRUE(CoreWithGap().accepts_snapshot({Term{4}, Index{7}}));   // after the hole, conflicting
+    EXPECT_TRUE(CoreWithGap().accepts_snapshot({Term{4}, Index{4}}));   // in the hole, impossible term
     EXPECT_TRUE(CoreWithGap().accepts_snapshot({Term{4}, Index{12}}));  // after the log
 }
 
-// A snapshot ended in the middle of the damaged entries. Those behind it stay in the log, and a membership
-// among them is in force: without it this member would count other majorities than the rest.
-TEST(RaftRepaired, WhatLiesBehindASnapshotInTheHoleIsRestated) {
+// A snapshot ends within the corrupt entries. The later entries stay in the log and include the active
+// configuration, without which this member would compute different quorums than its peers.
+TEST(RaftRepaired, AppliesRepairAfterSnapshotInHole) {
     const Configuration members{{{NodeId{1}, false, false, 0}, {NodeId{2}, false, false, 0}}, {}, false};
     const Configuration changed{{{NodeId{1}, false, false, 0}, {NodeId{2}, true, false, 0}}, {}, false};
     const ConfigEntry genesis{Index{}, members};
@@ -159,10 +158,9 @@ TEST(RaftRepaired, WhatLiesBehindASnapshotInTheHoleIsRestated) {
     EXPECT_EQ(core.term_at(Index{11}), Term{1});
 }
 
-// A repair was under way when a new leader cut the damaged entries off and put its own in their place. What
-// the repair read is right and of no use: by it the core would give the new entries old terms, and a vote
-// against them.
-TEST(RaftRepaired, WhatWasCutOffMeanwhileIsntRestated) {
+// A new leader replaces the corrupt entries while a repair is in progress. Applying the obsolete repair would
+// give the new entries old terms, so the core could vote for a candidate that lacks them.
+TEST(RaftRepaired, IgnoresRepairOfReplacedEntries) {
     const Configuration members{{{NodeId{1}, false, false, 0}, {NodeId{2}, false, false, 0}}, {}, false};
     const ConfigEntry genesis{Index{}, members};
     const TermRun run{Term{6}, Index{1}};

@@ -12,7 +12,7 @@ MemberInfos two_member_infos() {
     return infos;
 }
 
-TEST(Addresses, AHintLeadsFromTheConfigurationToTheFile) {
+TEST(Addresses, HintOverridesConfiguredAddress) {
     MemberInfos infos = two_member_infos();
     apply_address_hints(infos, {make_address_hint(infos[NodeId{1}], "h:1", "h:101"),
                                 make_address_hint(infos[NodeId{2}], "h:9", "h:102")});
@@ -21,7 +21,7 @@ TEST(Addresses, AHintLeadsFromTheConfigurationToTheFile) {
     EXPECT_EQ(infos[NodeId{2}].client, "h:102");
 }
 
-TEST(Addresses, CountUntilTheConfigurationSaysSomethingElse) {
+TEST(Addresses, HintExpiresWhenConfiguredAddressChanges) {
     AddressHints hints{{NodeId{2}, "h:9", "", "h:2", ""}, {NodeId{7}, "h:9", "h:9", "", ""}};
     MemberInfos infos = two_member_infos();
     apply_address_hints(infos, hints);
@@ -35,19 +35,19 @@ TEST(Addresses, CountUntilTheConfigurationSaysSomethingElse) {
         EXPECT_EQ(infos[id].learner, info.learner);
     }
     infos = two_member_infos();
-    infos[NodeId{2}].peer = "h:5";  // the cluster moved it somewhere else meanwhile
+    infos[NodeId{2}].peer = "h:5";  // the configured address has since changed
     apply_address_hints(infos, hints);
     EXPECT_EQ(infos[NodeId{2}].peer, "h:5");
 }
 
-// Else a member whose port for clients was taken would try the same one again.
-TEST(Addresses, TheOneForClientsMovesByItself) {
+// Otherwise a member whose client port is in use would retry the same port.
+TEST(Addresses, ClientAddressHintAppliesIndependently) {
     MemberInfos infos = two_member_infos();
     const AddressHints hints{make_address_hint(infos[NodeId{2}], "h:2", "h:109")};
     apply_address_hints(infos, hints);
     EXPECT_EQ(infos[NodeId{2}].peer, "h:2");
     EXPECT_EQ(infos[NodeId{2}].client, "h:109");
-    infos[NodeId{2}].client = "h:105";  // the cluster moved it somewhere else meanwhile
+    infos[NodeId{2}].client = "h:105";  // the configured address has since changed
     apply_address_hints(infos, hints);
     EXPECT_EQ(infos[NodeId{2}].client, "h:105");
 }

@@ -1,11 +1,11 @@
-// An archive spends time only on records that shrink.
+// Tests that the archive writer spends CPU time only on compressible records.
 #include "tests/unit/snapshot/archive_fixture.h"
 
 namespace raftd::snapshot {
 namespace {
 
-// Time isn't spent on records that don't shrink: a harder level then changes nothing. Those that do get it.
-TEST_F(Archive, PacksOnlyWhatShrinksAsHardAsAsked) {
+// A higher level has no effect on incompressible records but does apply to compressible ones.
+TEST_F(Archive, AppliesLevelOnlyToCompressibleRecords) {
     const ArchiveLog random = long_log(3000, 600);
     auto first_frame = [&](int level) {
         return ArchiveReader::open(files, path(write(random, level)))->frames().front().compressed_bytes;
@@ -21,8 +21,8 @@ TEST_F(Archive, PacksOnlyWhatShrinksAsHardAsAsked) {
     EXPECT_LT(high_level_bytes * 3, text.bytes.size());
 }
 
-// Between small random records the headers shrink, and a quick level finds them as well as a hard one.
-TEST_F(Archive, PacksSmallRandomRecordsQuickly) {
+// With small random records, only the headers compress, and a fast level does as well as a high level.
+TEST_F(Archive, UsesFastLevelForSmallRandomRecords) {
     ArchiveLog log({Index{1000}, Term{2}, 42, Lsn{500}, 1000});
     Random random(7);
     for (int i = 0; i < 3000; ++i) {
@@ -35,8 +35,8 @@ TEST_F(Archive, PacksSmallRandomRecordsQuickly) {
     EXPECT_LT(bytes, log.bytes.size() * 85 / 100);
 }
 
-// The small table of a quick level would have forgotten a record before it comes again.
-TEST_F(Archive, FindsRecordsThatComeAgainMuchLater) {
+// The small hash table of a fast level would evict a record before the record repeats.
+TEST_F(Archive, CompressesDistantRepeats) {
     ArchiveLog log({Index{1000}, Term{2}, 42, Lsn{500}, 1000});
     for (uint64_t i = 0; i < 1000; ++i) {
         Random random(i % 40);
@@ -47,7 +47,7 @@ TEST_F(Archive, FindsRecordsThatComeAgainMuchLater) {
     EXPECT_LT(write(log, 1).file_bytes, log.bytes.size() / 5);
 }
 
-TEST_F(Archive, NoticesWhenRecordsBeginToShrink) {
+TEST_F(Archive, DetectsWhenRecordsBecomeCompressible) {
     ArchiveLog log = long_log(1500, 600);
     const uint64_t random_bytes = log.bytes.size();
     Random random(7);

@@ -1,4 +1,4 @@
-// Writes logs into archives, in files that are kept in memory.
+// A fixture that writes logs to archives in an in-memory file system.
 #pragma once
 
 #include <gtest/gtest.h>
@@ -13,7 +13,7 @@ class Archive : public ::testing::Test {
 protected:
     Archive() { files.create_dir("/s"); }
 
-    /// Archives the whole log, giving the writer `piece` entries at a time.
+    /// Archives the entire log, passing `entries_per_add` entries to the writer at a time.
     ArchiveInfo write(const ArchiveLog& log, int level = 1, size_t entries_per_add = 5) {
         ArchiveWriter writer("/s", log.before, level);
         for (size_t at = 0; at < log.end_offsets.size();) {

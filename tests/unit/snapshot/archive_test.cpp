@@ -40,15 +40,15 @@ std::string decompress_with_zstd(const std::string& file) {
     return content;
 }
 
-// Else a sync writes 64 MiB at once, and the log's own syncs wait behind them.
-TEST_F(Archive, IsOnItsWayToTheDiskBeforeItsSync) {
+// Otherwise one sync would flush 64 MiB and delay the syncs of the WAL.
+TEST_F(Archive, FlushesIncrementallyBeforeFinalSync) {
     write(long_log(3000, 6000));
     EXPECT_EQ(files.dirty_bytes_max, 0u);
     EXPECT_GT(files.sync_growth_max, 3 << 20);
     EXPECT_LT(files.sync_growth_max, 6 << 20);
 }
 
-TEST_F(Archive, GivesBackWhatWasWritten) {
+TEST_F(Archive, RoundTripsEntries) {
     const ArchiveLog log = long_log(3000, 600);
     const ArchiveInfo info = write(log);
     EXPECT_EQ(info.before, log.before);
@@ -66,7 +66,7 @@ TEST_F(Archive, GivesBackWhatWasWritten) {
     EXPECT_EQ(content, as_text(log.view()));
 }
 
-TEST_F(Archive, ACallThatFailsIsSaid) {
+TEST_F(Archive, ReportsEveryIoError) {
     const ArchiveLog log = long_log(3000, 600);
     auto write_archive = [&]() -> Result<ArchiveInfo> {
         ArchiveWriter writer("/s", log.before, 1);
@@ -78,14 +78,14 @@ TEST_F(Archive, ACallThatFailsIsSaid) {
     EXPECT_GT(files.fail_each_call([&] { return verify_archive(files, "/s", name); }), 5u);
 }
 
-// What zstd -dc prints is the entries and nothing else.
+// `zstd -dc` must print exactly the entries.
 TEST_F(Archive, IsAPlainZstdFileOfItsEntries) {
     const ArchiveLog log = long_log(2000, 600);
     EXPECT_EQ(decompress_with_zstd(files.content(path(write(log)))), as_text(log.view()));
 }
 
-// Members cut what they read at other places, and may compress harder: the name must not show it (H13).
-TEST_F(Archive, HasAHashOfItsEntriesAlone) {
+// H13: members may use different read sizes and compression levels, which must not affect the name.
+TEST_F(Archive, HashDependsOnlyOnEntries) {
     const ArchiveLog log = long_log(700, 900);
     const ArchiveInfo info = write(log, 1, 700);
     for (int level : {1, 3, 9}) {
@@ -99,7 +99,7 @@ TEST_F(Archive, HasAHashOfItsEntriesAlone) {
     EXPECT_NE(write(long_log(701, 900)).hash, info.hash);
 }
 
-TEST_F(Archive, IsKnownByItsName) {
+TEST_F(Archive, RecognizesArchiveNames) {
     const std::string hash(32, 'a');
     EXPECT_TRUE(is_archive_name("1-20-" + hash + ".zst"));
     for (std::string_view name : {"1-20.zst", "manifest-7.json", "state-7", "CURRENT", "-1-2.zst", ""})
@@ -112,7 +112,7 @@ TEST_F(Archive, IsKnownByItsName) {
     EXPECT_FALSE(is_archive_name("../1-20-" + hash + ".zst"));
 }
 
-// A reader finds the first entry by index, LSN and time wherever it lies, compared with a plain search.
+// Compares lookups with a linear search.
 TEST_F(Archive, FindsByIndexLsnAndTime) {
     const ArchiveLog log = long_log(1500, 700);
     auto reader = ArchiveReader::open(files, path(write(log)));
@@ -156,13 +156,13 @@ TEST_F(Archive, FindsByIndexLsnAndTime) {
         const uint64_t lsn = raw(log.points[at].lsn_next) - 1;
         auto single = reader->read({By::lsn, lsn, Index{UINT64_MAX}, 1 << 20, lsn}, buffer);
         ASSERT_TRUE(single);
-        EXPECT_EQ(single->first, single->last) << "one batch holds it";
+        EXPECT_EQ(single->first, single->last) << "the LSN belongs to a single batch";
         EXPECT_EQ(single->after, log.points[raw(single->last) - 1001]);
         EXPECT_GT(raw(single->after.lsn_next), lsn);
     }
 }
 
-TEST_F(Archive, SaysHowMuchRoomALargeEntryNeeds) {
+TEST_F(Archive, ReportsBufferSizeNeededForLargeEntry) {
     ArchiveLog log;
     log.add_batch({"small"});
     log.add_batch({std::string(3 << 20, 'x')});
@@ -178,7 +178,7 @@ TEST_F(Archive, SaysHowMuchRoomALargeEntryNeeds) {
     EXPECT_EQ(reader->read({By::index, 2, Index{UINT64_MAX}, 1}, buffer)->bytes, buffer.size());
 }
 
-TEST_F(Archive, IsNotMadeOfEntriesThatDontFollow) {
+TEST_F(Archive, WriterRejectsCorruptOrDiscontinuousEntries) {
     const ArchiveLog log = small_log();
     for (size_t at : {0ul, 100ul, 150ul, log.bytes.size() - 1}) {
         std::vector<std::byte> bytes = log.bytes;
@@ -192,8 +192,8 @@ TEST_F(Archive, IsNotMadeOfEntriesThatDontFollow) {
     EXPECT_FALSE(truncated.add(files, log.view().first(log.bytes.size() - 1)));
 }
 
-// The fixture was written once: files of today must be readable for good, and new ones say the same.
-TEST_F(Archive, ReadsTheFixture) {
+// Existing archives must remain readable, and new archives of the same entries must have the same hash.
+TEST_F(Archive, ReadsGoldenFile) {
     const std::vector<std::byte> bytes = read_hex("archive.hex");
     const ArchiveLog log = small_log();
     const ArchiveInfo written = write(log);
@@ -205,8 +205,9 @@ TEST_F(Archive, ReadsTheFixture) {
     EXPECT_EQ(decompress_with_zstd(std::string(as_text(bytes))), as_text(log.view()));
 }
 
-// Each byte changed in three ways: refused, by name and offset, and by every way of reading.
-TEST_F(Archive, RefusesEveryChangedByte) {
+// Each byte is changed in three ways. Verification must report the file and offset, and a read must never
+// return corrupt data.
+TEST_F(Archive, DetectsEveryCorruptByte) {
     const ArchiveLog log = small_log();
     const std::string name = write(log).name(), original = files.content("/s/" + name);
     std::vector<std::byte> buffer(4096);
@@ -229,8 +230,9 @@ TEST_F(Archive, RefusesEveryChangedByte) {
     }
 }
 
-// A damaged version number isn't taken for a newer one: what is only damaged is fetched again.
-TEST_F(Archive, ANewerFormatIsTold) {
+// A newer format must be distinguished from a corrupt version number, because corrupt archives are fetched
+// again.
+TEST_F(Archive, ReportsNewerFormat) {
     const std::string name = write(small_log()).name(), original = files.content("/s/" + name);
     ArchiveFooter footer;
     std::memcpy(&footer, original.data() + original.size() - sizeof footer, sizeof footer);
@@ -245,7 +247,7 @@ TEST_F(Archive, ANewerFormatIsTold) {
     EXPECT_EQ(info.error().code, Errc::too_new) << info.error().message;
 }
 
-TEST_F(Archive, RefusesEveryTruncation) {
+TEST_F(Archive, RejectsEveryTruncation) {
     const std::string name = write(small_log()).name(), original = files.content("/s/" + name);
     for (size_t bytes = 0; bytes < original.size(); ++bytes) {
         auto info = verify(original.substr(0, bytes), name);
@@ -256,8 +258,8 @@ TEST_F(Archive, RefusesEveryTruncation) {
     EXPECT_FALSE(verify(original + original, name));
 }
 
-// An archive whose checksums were made to fit: lengths and counts are bounded before memory is taken.
-TEST_F(Archive, RefusesAnIndexThatLies) {
+// The checksums are forged to match. Lengths and counts must be validated before memory is allocated.
+TEST_F(Archive, RejectsForgedIndex) {
     const std::string name = write(small_log()).name(), original = files.content("/s/" + name);
     ArchiveFooter footer;
     std::memcpy(&footer, original.data() + original.size() - sizeof footer, sizeof footer);
@@ -283,8 +285,8 @@ TEST_F(Archive, RefusesAnIndexThatLies) {
     }
 }
 
-// A frame that would unpack to far more than the index says.
-TEST_F(Archive, RefusesAFrameThatUnpacksToMore) {
+// The frame is a decompression bomb.
+TEST_F(Archive, RejectsFrameLargerThanDeclared) {
     const std::string name = write(small_log()).name();
     std::string file = files.content("/s/" + name);
     ArchiveHeader header;
@@ -314,8 +316,8 @@ TEST_F(Archive, RefusesAFrameThatUnpacksToMore) {
     }
 }
 
-// The disk fails at every operation: an error, never a file under an archive's name that isn't whole.
-TEST_F(Archive, IsNamedOnlyWhenWhole) {
+// Fails each disk operation in turn. An incomplete file must never have the name of an archive.
+TEST_F(Archive, GetsFinalNameOnlyWhenComplete) {
     const ArchiveLog log = small_log();
     const std::string name = write(log).name();
     bool done = false;
@@ -333,24 +335,26 @@ TEST_F(Archive, IsNamedOnlyWhenWhole) {
     EXPECT_TRUE(verify_archive(files, "/s", name));
 }
 
-// A peer asks for files by name. The first number finds the archive, but the rest of the name must fit too.
-TEST_F(Archive, IsFoundOnlyByItsWholeName) {
+// Peers request files by name. The lookup uses the first index, but the rest of the name must also match.
+TEST_F(Archive, LookupRequiresExactName) {
     const std::vector<ArchiveInfo> archives{write(small_log())};
     EXPECT_EQ(find_archive(archives, archives[0].name()), archives.data());
     EXPECT_EQ(find_archive(archives, "17-19-" + std::string(32, 'a') + ".zst"), nullptr);
     EXPECT_EQ(find_archive(archives, "17/../../identity.toml"), nullptr);
 }
 
-TEST_F(Archive, UnderAnothersNameIsDamage) {
+TEST_F(Archive, ReportsWrongFileNameAsCorruption) {
     const ArchiveInfo info = write(small_log());
     auto misnamed = verify(files.content(path(info)), "17-19-" + std::string(32, 'a') + ".zst");
     ASSERT_FALSE(misnamed);
     EXPECT_EQ(misnamed.error().code, Errc::damaged);
-    EXPECT_TRUE(misnamed.error().message.ends_with("it holds " + info.name())) << misnamed.error().message;
+    EXPECT_TRUE(
+        misnamed.error().message.ends_with("does not match the content, which is archive " + info.name()))
+        << misnamed.error().message;
 }
 
-// Whole blocks and the rest are written apart. One archive in 4,096 has no rest.
-TEST_F(Archive, MayEndExactlyWithABlock) {
+// Full blocks and the remainder are written separately. One archive in 4,096 has no remainder.
+TEST_F(Archive, MayEndOnBlockBoundary) {
     Random random(1);
     std::string record;
     ArchiveInfo info;
@@ -366,8 +370,8 @@ TEST_F(Archive, MayEndExactlyWithABlock) {
     EXPECT_TRUE(verify_archive(files, "/s", info.name()));
 }
 
-// The last frame, which finish() packs, is the one that makes the writer empty its buffer.
-TEST_F(Archive, AFailedWriteOfTheLastFrameIsSaid) {
+// The last frame, which finish() compresses, is the frame that causes the writer to flush its buffer.
+TEST_F(Archive, ReportsFailedWriteOfLastFrame) {
     Random random(1);
     ArchiveLog log;
     for (size_t bytes : {900u << 10, 200u << 10}) {
@@ -383,8 +387,9 @@ TEST_F(Archive, AFailedWriteOfTheLastFrameIsSaid) {
     EXPECT_GT(files.fail_each_call(write_archive), 5u);
 }
 
-// A disk that fills may take a part of a write and report no error. The log is dropped for this file.
-TEST_F(Archive, AWriteThatComesShortIsAFullDisk) {
+// A nearly full disk may perform a short write without an error. The log is deleted once it is archived, so a
+// missed short write would lose data.
+TEST_F(Archive, ReportsShortWriteAsFullDisk) {
     const ArchiveLog log = long_log(3000, 600);
     for (uint64_t nth = 1;; ++nth) {
         fakes::ShortIoFiles full_disk;
@@ -395,17 +400,17 @@ TEST_F(Archive, AWriteThatComesShortIsAFullDisk) {
             TRY_VOID(writer.add(full_disk, log.view()));
             return writer.finish(full_disk);
         }();
-        if (full_disk.short_write_at != 0) {  // there are fewer writes than that
+        if (full_disk.short_write_at != 0) {  // there were fewer than nth writes
             EXPECT_GT(nth, 2u);
             break;
         }
         ASSERT_FALSE(written) << nth;
-        EXPECT_EQ(written.error().message, "can't write /s/archive.tmp: No space left on device");
+        EXPECT_EQ(written.error().message, "cannot write /s/archive.tmp: No space left on device");
     }
 }
 
-// It takes the unfinished frame and the running hash along.
-TEST_F(Archive, AWriterThatWasMovedGoesOn) {
+// The move must transfer the unfinished frame and the running hash.
+TEST_F(Archive, MovedWriterContinues) {
     const ArchiveLog log = small_log();
     ArchiveWriter first("/s", log.before, 1), last("/elsewhere", {}, 1);
     ASSERT_TRUE(first.add(files, log.view().first(log.end_offsets[0])));

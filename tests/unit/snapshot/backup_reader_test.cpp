@@ -1,5 +1,4 @@
-// A backup as a file: what is read of it, and that whatever isn't one is refused with words and in little
-// memory.
+// Tests reading backup files. An invalid backup must be rejected with a clear error and bounded memory use.
 #include <gtest/gtest.h>
 
 #include <cctype>
@@ -32,7 +31,7 @@ struct BackupRig {
         TRY(backup, BackupReader::open(files, "/save"));
         return backup.verify();
     }
-    /// The refusal of this tar; it mustn't be taken.
+    /// Expects that `tar` is rejected and returns the error.
     Error expect_rejected(const std::string& tar) {
         write_tar(tar);
         Result<void> result = open_and_verify();
@@ -47,7 +46,7 @@ struct BackupRig {
     }
 };
 
-/// With one field of the first header changed, and its sum right.
+/// Returns `tar` with `bytes` at offset `at` of the header at offset `header`, and an updated checksum.
 std::string with_tar_field(std::string tar, size_t header, size_t at, std::string_view bytes) {
     tar.replace(header + at, bytes.size(), bytes);
     std::fill_n(tar.begin() + static_cast<std::ptrdiff_t>(header) + 148, 8, ' ');
@@ -59,7 +58,7 @@ std::string with_tar_field(std::string tar, size_t header, size_t at, std::strin
     return tar;
 }
 
-TEST(Saved, ReadsBackWhatAMemberHas) {
+TEST(Backup, RoundTripsMemberSnapshot) {
     BackupRig rig;
     auto backup = BackupReader::open(rig.files, "/save");
     ASSERT_TRUE(backup) << backup.error().message;
@@ -67,7 +66,8 @@ TEST(Saved, ReadsBackWhatAMemberHas) {
     EXPECT_EQ(backup->genesis().cluster_id, rig.cluster.genesis.cluster_id);
     EXPECT_GE(backup->snapshot().archives.size(), 3u);
     EXPECT_EQ(backup->bytes(), rig.files.content("/save").size());
-    EXPECT_EQ(BackupReader::open_directory(rig.files, "/member")->bytes(), 0u) << "it is no tar";
+    EXPECT_EQ(BackupReader::open_directory(rig.files, "/member")->bytes(), 0u)
+        << "a directory has no tar size";
     auto verified = backup->verify();
     EXPECT_TRUE(verified) << verified.error().message;
     auto state = backup->open_state();
@@ -77,10 +77,10 @@ TEST(Saved, ReadsBackWhatAMemberHas) {
     EXPECT_EQ(loaded->digest(), rig.cluster.state.digest());
     EXPECT_TRUE(looks_like_backup(rig.files, "/save"));
     EXPECT_FALSE(looks_like_backup(rig.files, "/member/" + rig.contents.back().first));
-    EXPECT_EQ(raw(next_member_id(*backup).value()), 7u) << "6 was a member for a while";
+    EXPECT_EQ(raw(next_member_id(*backup).value()), 7u) << "ID 6 belonged to a former member";
 }
 
-TEST(Saved, ACallThatFailsIsSaid) {
+TEST(Backup, ReportsEveryIoError) {
     BackupRig rig;
     EXPECT_GT(rig.files.fail_each_call([&] { return rig.open_and_verify(); }), 25u);
 
@@ -103,7 +103,7 @@ TEST(Saved, ACallThatFailsIsSaid) {
     EXPECT_EQ(restore_data_dir(rig.files, "/other", *backup, plan, NodeId{8}).error().code, Errc::bad_input);
 }
 
-TEST(Saved, NothingCanBeWrittenThroughIt) {
+TEST(Backup, FilesAreReadOnly) {
     BackupRig rig;
     auto backup = BackupReader::open(rig.files, "/save");
     ASSERT_TRUE(backup);
@@ -124,21 +124,20 @@ TEST(Saved, NothingCanBeWrittenThroughIt) {
     EXPECT_EQ(files.list("/save", err).size(), rig.contents.size());
 }
 
-TEST(Saved, ATarThatToolsPackedAgainIsTaken) {
+TEST(Backup, AcceptsTarRepackedByOtherTools) {
     BackupRig rig;
     std::string tar = make_tar(rig.contents);
     tar = with_tar_field(tar, 0, 257, std::string_view("ustar  \0", 8));  // GNU tar's magic
-    tar = with_tar_field(tar, 0, 100, std::string_view("0000644\0", 8));  // another mode and owner
+    tar = with_tar_field(tar, 0, 100, std::string_view("0000644\0", 8));  // different mode and owner
     tar = with_tar_field(tar, 0, 265, "root");
-    tar = with_tar_field(tar, 0, 156, std::string_view("\0", 1));  // a plain file, as old tools mark it
-    tar.resize(tar.size() + 8192);                                 // the record filled
+    tar = with_tar_field(tar, 0, 156, std::string_view("\0", 1));  // the legacy type of a regular file
+    tar.resize(tar.size() + 8192);                                 // padding to a full tar record
     rig.write_tar(tar);
     auto result = rig.open_and_verify();
     EXPECT_TRUE(result) << result.error().message;
 }
 
-// A name is one of a backup's own, or there is none.
-TEST(Saved, NamesThatNoSaveHasAreRefused) {
+TEST(Backup, RejectsUnexpectedFileNames) {
     BackupRig rig;
     for (const char* name :
          {"../CURRENT", "/etc/passwd", "a/b", ".", "..", "CURRENT/", "x", "manifest-.json", "manifest-123456",
@@ -147,26 +146,26 @@ TEST(Saved, NamesThatNoSaveHasAreRefused) {
         field.resize(100);
         const Error failure = rig.expect_rejected(with_tar_field(make_tar(rig.contents), 0, 0, field));
         EXPECT_EQ(failure.code, Errc::damaged) << name;
-        EXPECT_NE(failure.message.find("a name that no backup has"), std::string::npos)
+        EXPECT_NE(failure.message.find("unexpected file name in a backup"), std::string::npos)
             << name << ": " << failure.message;
     }
 }
 
-TEST(Saved, EntriesThatAreNoPlainFilesAreRefused) {
+TEST(Backup, RejectsNonRegularFiles) {
     BackupRig rig;
     const std::string tar = make_tar(rig.contents);
     for (char type :
          {'1', '2', '3', '4', '5', '6', '7', 'x', 'g', 'L', 'K', 'S', 'M', '\x01', '\x7f', '\xff'}) {
         const Error failure = rig.expect_rejected(with_tar_field(tar, 0, 156, std::string_view(&type, 1)));
         EXPECT_EQ(failure.code, Errc::damaged);
-        EXPECT_NE(failure.message.find("no plain file"), std::string::npos) << failure.message;
+        EXPECT_NE(failure.message.find("not a regular file"), std::string::npos) << failure.message;
         EXPECT_EQ(failure.message.ends_with("(type ?)"), std::isalnum(static_cast<unsigned char>(type)) == 0);
     }
     EXPECT_EQ(rig.expect_rejected(with_tar_field(tar, 0, 157, "target")).code, Errc::damaged);
     EXPECT_EQ(rig.expect_rejected(with_tar_field(tar, 0, 345, "folder")).code, Errc::damaged);
 }
 
-TEST(Saved, SizesThatLieAreRefused) {
+TEST(Backup, RejectsInvalidSizes) {
     BackupRig rig;
     const std::string tar = make_tar(rig.contents);
     for (std::string_view size :
@@ -179,11 +178,11 @@ TEST(Saved, SizesThatLieAreRefused) {
         EXPECT_EQ(failure.code, Errc::damaged) << failure.message;
     }
     std::string bad_checksum = tar;
-    bad_checksum[150] = '7';  // of the sum
+    bad_checksum[150] = '7';  // a digit of the checksum
     EXPECT_NE(rig.expect_rejected(bad_checksum).message.find("checksum"), std::string::npos);
 }
 
-TEST(Saved, CutOffAnywhereOrWithSomethingBehindItIsRefused) {
+TEST(Backup, RejectsTruncationAndTrailingData) {
     BackupRig rig;
     const std::string tar = make_tar(rig.contents);
     for (size_t bytes = 0; bytes < tar.size(); bytes += bytes < 2048 ? 101 : 512) {
@@ -196,7 +195,7 @@ TEST(Saved, CutOffAnywhereOrWithSomethingBehindItIsRefused) {
     EXPECT_EQ(rig.expect_rejected("#!/bin/sh\n" + std::string(4096, 'x')).code, Errc::bad_input);
 }
 
-TEST(Saved, MoreOrLessThanTheManifestNamesIsRefused) {
+TEST(Backup, RejectsMissingDuplicateOrExtraFiles) {
     BackupRig rig;
     for (size_t i = 0; i < rig.contents.size(); ++i) {
         Contents incomplete = rig.contents;
@@ -204,7 +203,7 @@ TEST(Saved, MoreOrLessThanTheManifestNamesIsRefused) {
         EXPECT_EQ(rig.expect_rejected(make_tar(incomplete)).code, Errc::damaged) << i;
         Contents duplicated = rig.contents;
         duplicated.push_back(rig.contents[i]);
-        EXPECT_NE(rig.expect_rejected(make_tar(duplicated)).message.find("there twice"), std::string::npos)
+        EXPECT_NE(rig.expect_rejected(make_tar(duplicated)).message.find("appears twice"), std::string::npos)
             << i;
         Contents longer = rig.contents;
         longer[i].second += 'x';
@@ -212,10 +211,11 @@ TEST(Saved, MoreOrLessThanTheManifestNamesIsRefused) {
     }
     Contents extra = rig.contents;
     extra.emplace_back("state-7", "x");
-    EXPECT_NE(rig.expect_rejected(make_tar(extra)).message.find("doesn't name"), std::string::npos);
+    EXPECT_NE(rig.expect_rejected(make_tar(extra)).message.find("is not listed in the manifest"),
+              std::string::npos);
 }
 
-TEST(Saved, AnyFlippedBitOfContentIsFound) {
+TEST(Backup, DetectsBitFlipsInContent) {
     BackupRig rig;
     Random random(5);
     const std::string tar = make_tar(rig.contents);
@@ -225,8 +225,8 @@ TEST(Saved, AnyFlippedBitOfContentIsFound) {
         const size_t at = random.below(tar.size());
         corrupt[at] = static_cast<char>(corrupt[at] ^ (1 << random.below(8)));
         rig.write_tar(corrupt);
-        padding += rig.open_and_verify()
-                       .has_value();  // behind a file, or a field that says nothing: mode, owner, time
+        // Only flips in padding or in ignored fields (mode, owner, time) may go undetected.
+        padding += rig.open_and_verify().has_value();
     }
     EXPECT_LT(padding, 200u);
     for (const auto& [name, content] : rig.contents) {
@@ -240,8 +240,8 @@ TEST(Saved, AnyFlippedBitOfContentIsFound) {
     }
 }
 
-// A backup made by an earlier version stays readable: its bytes stand in tests/support/golden/.
-TEST(Saved, TheFixtureReadsBack) {
+// A backup from an earlier version must remain readable. The fixture is in tests/support/golden/.
+TEST(Backup, ReadsGoldenFile) {
     raftd::fakes::MemoryFiles files;
     files.put("/save", std::string(as_text(read_hex("save.hex"))));
     auto backup = BackupReader::open(files, "/save");
@@ -251,8 +251,8 @@ TEST(Saved, TheFixtureReadsBack) {
     EXPECT_EQ(to_hex(backup->snapshot().archives[0].hash).substr(0, 8), "91f4b710");
 }
 
-// H14: an archive that is whole in itself and of another history is found by its chain.
-TEST(Saved, AnArchiveOfAnotherHistoryIsFound) {
+// H14: the chain exposes an archive that is valid by itself but belongs to a different history.
+TEST(Backup, DetectsArchiveFromDifferentHistory) {
     BackupRig rig;
     BackupSource other(2);
     raftd::fakes::MemoryFiles files;
@@ -266,7 +266,7 @@ TEST(Saved, AnArchiveOfAnotherHistoryIsFound) {
     EXPECT_EQ(rig.expect_rejected(make_tar(swapped)).code, Errc::damaged);
 }
 
-// A file of no bytes, or of whole blocks, has no padding behind it.
+// A file that is empty or consists of full blocks has no padding.
 TEST(TarWriter, PadsOnlyUpToTheNextBlock) {
     const Contents contents{{"empty", ""}, {"block", std::string(kTarBlockBytes, 'x')}, {"byte", "y"}};
     raftd::fakes::MemoryFiles files;
@@ -281,9 +281,9 @@ TEST(TarWriter, PadsOnlyUpToTheNextBlock) {
     }
 }
 
-// Else a backup on a full disk, or into a closed pipe, would be called complete.
-TEST(TarWriter, SaysEachFailureOfItsSink) {
-    for (uint64_t failing = 1; failing <= 5; ++failing) {  // header, content, padding, end; then none
+// Otherwise a backup to a full disk or a closed pipe would be reported as complete.
+TEST(TarWriter, ReportsEverySinkError) {
+    for (uint64_t failing = 1; failing <= 5; ++failing) {  // header, content, padding, end, no failure
         uint64_t calls = 0, written = 0;
         TarWriter writer(
             [&](ByteView bytes) -> Result<void> {
@@ -297,16 +297,17 @@ TEST(TarWriter, SaysEachFailureOfItsSink) {
     }
 }
 
-// Its size is asked once, before its headers are read. Somebody may still be copying it, or copy over it.
-TEST(Saved, ATarWhoseSizeChangesMeanwhileIsCutOff) {
+// The size is queried once, before the headers are read. Another process may still be writing or overwriting
+// the file.
+TEST(Backup, ReportsConcurrentResizeAsTruncation) {
     struct ResizingFiles final : raftd::fakes::MemoryFiles {
         uint64_t bytes = 0;
         io::FileResult size(io::FileId) override { return {0, bytes}; }
     } files;
     const std::string tar = make_tar(BackupRig().contents);
     files.put("/save", tar);
-    for (const auto& [bytes, message] : {std::pair(size_t{100}, "at byte 0: CURRENT is cut off"),
-                                         std::pair(tar.size() + 1, "the tar is cut off")}) {
+    for (const auto& [bytes, message] : {std::pair(size_t{100}, "at byte 0: CURRENT is truncated"),
+                                         std::pair(tar.size() + 1, "the tar file is truncated")}) {
         files.bytes = bytes;
         auto backup = BackupReader::open(files, "/save");
         ASSERT_FALSE(backup);
@@ -314,7 +315,7 @@ TEST(Saved, ATarWhoseSizeChangesMeanwhileIsCutOff) {
     }
 }
 
-TEST(Saved, WhatIsMissingOrUnreadableIsNone) {
+TEST(Backup, MissingOrUnreadableFileIsNotABackup) {
     BackupRig rig;
     auto missing = BackupReader::open(rig.files, "/nowhere");
     ASSERT_FALSE(missing);
@@ -324,14 +325,14 @@ TEST(Saved, WhatIsMissingOrUnreadableIsNone) {
     EXPECT_FALSE(looks_like_backup(rig.files, "/save"));
 }
 
-// A member names the files that it sends for a backup, and a tar has room for 100 bytes of a name.
-TEST(Saved, NoNameIsLongerThanATarTakes) {
+// The names of backup files come from a member, and the name field of a tar header has only 100 bytes.
+TEST(Backup, RejectsNamesTooLongForTar) {
     EXPECT_GT(backup_file_bytes_max("state-" + std::string(94, '1')), 0u);
     EXPECT_EQ(backup_file_bytes_max("state-" + std::string(95, '1')), 0u);
 }
 
-// All that reads a Saved counts on its snapshot.
-TEST(Saved, AGenesisAloneIsNone) {
+// All users of BackupReader assume that there is a snapshot.
+TEST(Backup, RejectsGenesisWithoutSnapshot) {
     BackupRig rig;
     ASSERT_TRUE(create_data_dir(rig.files, "/new", source_genesis(), NodeId{1}));
     auto from_dir = BackupReader::open_directory(rig.files, "/new/snapshot");
@@ -340,11 +341,11 @@ TEST(Saved, AGenesisAloneIsNone) {
     Contents contents;
     for (const std::string name : {"CURRENT", "manifest-0.json"})
         contents.emplace_back(name, rig.files.content("/new/snapshot/" + name));
-    EXPECT_EQ(rig.expect_rejected(make_tar(contents)).message, "/save: it holds a genesis and no snapshot");
+    EXPECT_EQ(rig.expect_rejected(make_tar(contents)).message, "/save: contains a genesis but no snapshot");
 }
 
-// H14: each file is whole and each hash fits, but the log began with another genesis.
-TEST(Saved, ALogOfAnotherGenesisIsFound) {
+// H14: every file is intact and every hash matches, but the log started from a different genesis.
+TEST(Backup, DetectsLogFromDifferentGenesis) {
     BackupRig rig;
     SnapshotManifest manifest = *read_current(rig.files, "/member")->snapshot;
     Genesis other = source_genesis();
@@ -353,11 +354,11 @@ TEST(Saved, ALogOfAnotherGenesisIsFound) {
     ASSERT_TRUE(write_genesis(rig.files, "/member", other));
     ASSERT_TRUE(publish(rig.files, "/member", manifest));
     EXPECT_EQ(rig.expect_rejected(make_tar(backup_files(rig.files, "/member"))).message,
-              "/save: its first archive doesn't begin with its genesis");
+              "/save: the first archive does not start at the genesis");
 }
 
-// A backup that was checked in part must not pass for a good one.
-TEST(Saved, AnInterruptedCheckFails) {
+// A partially verified backup must not be reported as valid.
+TEST(Backup, InterruptedVerificationFails) {
     BackupRig rig;
     auto result = BackupReader::open(rig.files, "/save")->verify([](size_t archive) { return archive == 0; });
     ASSERT_FALSE(result);

@@ -1,5 +1,5 @@
-// The file `boots` where its checksums can't help: copies that are intact and still wrong, more peers than it
-// has room for, a write that comes short.
+// Tests the `boots` file in cases that checksums do not cover, such as invalid copies with valid checksums,
+// more peers than fit, and short writes.
 #include "snapshot/datadir/boots.h"
 
 #include <gtest/gtest.h>
@@ -18,10 +18,11 @@ BootState boots_with_peers(uint64_t peers) {
     return boots;
 }
 
-// Places in a copy without peers and earlier starts (docs/formats.md).
+// Field offsets in a copy that has no peers and no previous boots (docs/formats.md).
 constexpr size_t kBootsFormatAt = 4, kBootsLengthAt = 8, kBootsPeersAt = 40, kBootsStartsAt = 48;
 
-/// One number of the first copy is another, and the copy has the checksum for that. The second one is good.
+/// Parses a file whose first copy has `value` at offset `at` and a matching checksum. The second copy is
+/// valid.
 Result<BootsFile> parse_forged_boots(size_t at, uint32_t value) {
     std::vector<std::byte> bytes = encode_boots(boots_with_peers(0), 7);
     std::memcpy(bytes.data() + at, &value, sizeof value);
@@ -56,8 +57,8 @@ TEST(BootsFile, OneReadableCopyIsEnough) {
         }
 }
 
-// No count or length may lead outside of the copy, or take more memory than it has bytes.
-TEST(BootsFile, ACopyThatContradictsItselfDoesntCount) {
+// A count or length must not cause a read outside the copy or an allocation larger than the copy.
+TEST(BootsFile, IgnoresInconsistentCopy) {
     EXPECT_EQ(parse_forged_boots(kBootsFormatAt, 1).value().current_copies, 2u);
     const std::pair<size_t, uint32_t> forgeries[] = {
         {kBootsFormatAt, 0},  {kBootsLengthAt, 0},         {kBootsLengthAt, 24},
@@ -83,11 +84,11 @@ TEST(BootsFile, TheDurableEndSurvivesCorruptionOfEitherCopy) {
             EXPECT_TRUE(!parsed.is_copy_corrupt || parsed.newest_copy == (copy == 0 ? 1u : 0u)) << at;
             corrupt[original.size() / 2 - copy + at] ^= std::byte{1};
             EXPECT_EQ(!parse_boots(corrupt), parsed.is_copy_corrupt)
-                << "the same byte of both copies, at " << at;
+                << "both copies are corrupt at byte " << at;
         }
 }
 
-// Version 0.1.0 overwrites each copy up to its checksum and leaves the durable end behind it.
+// Version 0.1.0 overwrites each copy only up to its checksum, so the old durable end remains after it.
 TEST(BootsFile, ARewriteWithoutADurableEndInvalidatesTheOldOne) {
     fakes::MemoryFiles files;
     files.create_dir("/data");
@@ -98,22 +99,23 @@ TEST(BootsFile, ARewriteWithoutADurableEndInvalidatesTheOldOne) {
     EXPECT_FALSE(parse_boots(as_bytes(files.content("/data/boots"))).value().boots.durable_end);
 }
 
-// The other copy is older then: with it, a boot number would be used twice.
-TEST(BootsFile, OneCopyOfANewerFormatMakesItTooNew) {
+// The other copy may be stale, and using it would reuse a boot number.
+TEST(BootsFile, ReportsTooNewIfEitherCopyIsNewer) {
     auto parsed = parse_forged_boots(kBootsFormatAt, 2);
     ASSERT_FALSE(parsed);
     EXPECT_EQ(parsed.error().code, Errc::too_new);
 }
 
-// The second copy begins in the middle. If that isn't at a block, one torn write could damage both.
-TEST(BootsFile, IsTwoHalvesOfWholeBlocks) {
+// The second copy starts in the middle of the file. Without block alignment, one torn write could corrupt
+// both copies.
+TEST(BootsFile, RequiresBlockAlignedCopies) {
     std::vector<std::byte> bytes = encode_boots(boots_with_peers(2), 7);
     bytes.resize(bytes.size() + 4096);
     EXPECT_FALSE(parse_boots(bytes));
 }
 
-// Written in place, the first copy would run into the second.
-TEST(BootsFile, GrowsWhenItHasNoRoomLeft) {
+// If written in place, the first copy would overlap the second.
+TEST(BootsFile, GrowsWhenFull) {
     fakes::MemoryFiles files;
     files.create_dir("/data");
     files.sync_dir("/");
@@ -127,8 +129,8 @@ TEST(BootsFile, GrowsWhenItHasNoRoomLeft) {
     }
 }
 
-// The copy that was being written is lost, so the other one must stay as it is.
-TEST(BootsFile, AShortWriteIsAFailureAndLeavesAGoodCopy) {
+// The copy being written is lost, so the other copy must not be modified.
+TEST(BootsFile, ShortWriteFailsAndLeavesValidCopy) {
     for (uint64_t nth : {1u, 2u}) {
         fakes::ShortIoFiles files;
         files.create_dir("/data");

@@ -1,5 +1,5 @@
-// What a member sends of its snapshot is checked on the way: damage is found before it is sent, wherever the
-// parts begin, and nothing intact is refused.
+// Tests the verification of snapshot files while a member serves them. Corruption must be detected before it
+// is sent, regardless of chunk boundaries, and intact data must never be rejected.
 #include "snapshot/chunk_verifier.h"
 
 #include <gtest/gtest.h>
@@ -16,14 +16,14 @@
 namespace raftd::snapshot {
 namespace {
 
-struct PartChecks : ::testing::Test {
+struct ChunkVerifierTest : ::testing::Test {
     using Depth = ChunkVerifier::Depth;
     fakes::MemoryFiles files;
     std::string name;
     std::optional<StateFileInfo> state;
-    uint64_t chunk_bytes = 100'000;  // ends and begins within frames
+    uint64_t chunk_bytes = 100'000;  // not aligned with frames
 
-    PartChecks() { files.create_dir("/s"); }
+    ChunkVerifierTest() { files.create_dir("/s"); }
     void make_archive() {
         ArchiveLog log({Index{1000}, Term{2}, 42, Lsn{500}, 1000});
         Random random(7);
@@ -44,7 +44,8 @@ struct PartChecks : ::testing::Test {
         bytes[offset] = static_cast<char>(bytes[offset] ^ 8);
         files.put("/s/" + name, bytes);
     }
-    /// Gives it away from `offset` on; where a part was refused, or the file's size.
+    /// Serves the file from `offset`. Returns the offset of the first rejected chunk, or the file size if no
+    /// chunk is rejected.
     uint64_t serve(ChunkVerifier& check, uint64_t offset, uint64_t tag = 1) {
         const std::string bytes = content();
         while (offset < bytes.size()) {
@@ -65,7 +66,7 @@ struct PartChecks : ::testing::Test {
     }
 };
 
-TEST_F(PartChecks, WhatIsWholeGoesFromWhereverItIsAsked) {
+TEST_F(ChunkVerifierTest, ServesIntactFileFromAnyOffset) {
     for (const bool is_archive : {true, false}) {
         is_archive ? make_archive() : make_state();
         ChunkVerifier check("/s/" + name, name, state, Depth::content);
@@ -74,10 +75,11 @@ TEST_F(PartChecks, WhatIsWholeGoesFromWhereverItIsAsked) {
     }
 }
 
-// Every part of an archive lies in frames with checksums, or in the index, which has one: the part before the
-// damage goes, the one that holds it doesn't, also for somebody who has the bytes before from elsewhere.
-TEST_F(PartChecks, DamageOfAnArchiveIsMetBeforeItHasGone) {
-    using Case = std::pair<Depth, uint64_t>;  // and the size of a part: with 900,000 most frames lie in one
+// Checksums cover every frame and the index. The corrupt chunk must be rejected even if the receiver obtained
+// the earlier chunks from another member.
+TEST_F(ChunkVerifierTest, DetectsArchiveCorruptionBeforeSendingIt) {
+    using Case =
+        std::pair<Depth, uint64_t>;  // depth and chunk size; a 900,000-byte chunk contains whole frames
     for (const auto& [depth, bytes] : {Case(Depth::frames, 100'000), Case(Depth::frames, 900'000),
                                        Case(Depth::content, 100'000), Case(Depth::content, 900'000)}) {
         chunk_bytes = bytes;
@@ -90,22 +92,21 @@ TEST_F(PartChecks, DamageOfAnArchiveIsMetBeforeItHasGone) {
             flip_bit(at);
             const uint64_t rejected_at = serve(0, depth);
             EXPECT_LE(rejected_at, at);
-            // At the earliest where the frame begins.
-            EXPECT_GE(rejected_at + chunk_bytes + frames[0].compressed_bytes, at) << "for nothing";
+            // Chunks before the corrupt frame must be served.
+            EXPECT_GE(rejected_at + chunk_bytes + frames[0].compressed_bytes, at) << "rejected too early";
             EXPECT_LE(serve(at / chunk_bytes * chunk_bytes, depth), at);
         }
         for (uint64_t from_end : {30u, 100u, 500u}) {
             files.put("/s/" + name, original);
             flip_bit(original.size() - from_end);
-            EXPECT_EQ(serve(0, depth), 0u) << "the index is damaged";
+            EXPECT_EQ(serve(0, depth), 0u) << "the index is corrupt";
             EXPECT_EQ(serve(original.size() - 1, depth), original.size() - 1);
         }
         files.remove("/s/" + name);
     }
 }
 
-// Its name says something else than it holds.
-TEST_F(PartChecks, AnArchiveUnderAnothersNameIsNotGiven) {
+TEST_F(ChunkVerifierTest, RejectsArchiveWithWrongName) {
     make_archive();
     std::string wrong_name = name;
     wrong_name[wrong_name.size() - 5] = wrong_name[wrong_name.size() - 5] == '0' ? '1' : '0';
@@ -114,8 +115,8 @@ TEST_F(PartChecks, AnArchiveUnderAnothersNameIsNotGiven) {
     EXPECT_EQ(serve(0), 0u);
 }
 
-// Frames and index are right, but for the hash, as memory that flips a bit could make them.
-TEST_F(PartChecks, AnArchiveOfAnotherHashNeverGoesWhole) {
+// The frames and index are valid except for the hash, as could happen after a bit flip in memory.
+TEST_F(ChunkVerifierTest, NeverCompletesArchiveWithWrongHash) {
     make_archive();
     auto reader = ArchiveReader::open(files, "/s/" + name);
     std::string bytes = content();
@@ -132,12 +133,12 @@ TEST_F(PartChecks, AnArchiveOfAnotherHashNeverGoesWhole) {
     ASSERT_TRUE(ArchiveReader::open(files, "/s/" + name));
     EXPECT_EQ(serve(300'000), bytes.size());
     EXPECT_LT(serve(0), bytes.size());
-    EXPECT_EQ(serve(0, Depth::frames), bytes.size()) << "not looked at by this depth";
+    EXPECT_EQ(serve(0, Depth::frames), bytes.size()) << "this depth does not check the hash";
 }
 
-// Only its hash as a whole tells that it is damaged: the last part is kept back. Who has the beginning from
-// elsewhere finds the damage itself, and asks again from the start.
-TEST_F(PartChecks, ADamagedStateNeverGoesWhole) {
+// Only the hash of the entire file reveals corruption, so the last chunk is withheld. A receiver that
+// obtained the beginning from another member detects the corruption itself and restarts from offset 0.
+TEST_F(ChunkVerifierTest, NeverCompletesCorruptStateFile) {
     make_state();
     const uint64_t size = content().size();
     for (uint64_t at : {uint64_t{0}, size / 2, size - 1}) {
@@ -150,11 +151,11 @@ TEST_F(PartChecks, ADamagedStateNeverGoesWhole) {
         EXPECT_EQ(serve(check, 0), size);
     }
     files.put("/s/" + name, content().substr(1));
-    EXPECT_EQ(serve(0), 0u) << "of another length";
+    EXPECT_EQ(serve(0), 0u) << "wrong file size";
 }
 
-// The file was replaced between two parts, as a repair does: what was hashed of the old one says nothing.
-TEST_F(PartChecks, AnotherFileOfTheNameIsHashedFromItsBeginning) {
+// A repair replaces the file between two chunks, which invalidates the partial hash of the old file.
+TEST_F(ChunkVerifierTest, RestartsHashWhenFileIsReplaced) {
     make_state();
     ChunkVerifier check("/s/" + name, name, state, Depth::content);
     const std::string original = content();
@@ -166,8 +167,8 @@ TEST_F(PartChecks, AnotherFileOfTheNameIsHashedFromItsBeginning) {
     EXPECT_EQ(serve(check, chunk_bytes, 2), original.size());
 }
 
-// A check that was made while a state wasn't in force knows no hash. It must not be used once there is one.
-TEST_F(PartChecks, OneIsKeptOnlyForTheSameNameAndState) {
+// A verifier created before the state file became current has no expected hash and must not be reused later.
+TEST_F(ChunkVerifierTest, IsReusableOnlyForSameNameAndState) {
     make_state();
     const ChunkVerifier check("/s/" + name, name, std::nullopt, Depth::frames);
     EXPECT_TRUE(check.is_for_file(name, std::nullopt));
@@ -175,7 +176,7 @@ TEST_F(PartChecks, OneIsKeptOnlyForTheSameNameAndState) {
     EXPECT_FALSE(check.is_for_file("state-34", std::nullopt));
 }
 
-TEST(Sha256Hasher, TakesWhatWasAddedAlongWhenItIsMoved) {
+TEST(Sha256Hasher, MovePreservesState) {
     Sha256Hasher first, reference;
     first.add(as_bytes("ab"));
     Sha256Hasher second(std::move(first));

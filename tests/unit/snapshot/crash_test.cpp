@@ -1,6 +1,7 @@
-// Power cuts at every call to the disk of taking a snapshot, each with several random subsets of what wasn't
-// synced, each followed by a start (itself cut now and then), another snapshot, a second crash and a second
-// start. CURRENT always leads to a whole snapshot, never an older one than was in force, and leftovers go.
+// Injects a power loss at every disk call made while taking a snapshot, each time keeping several random
+// subsets of the unsynced writes. Each crash is followed by a startup (which may also crash), another
+// snapshot, a second crash and a second startup. CURRENT must always refer to a complete snapshot that is no
+// older than the last published one, and leftover files must be removed.
 #include <gtest/gtest.h>
 
 #include "sim/world/machine.h"
@@ -40,7 +41,7 @@ public:
         EXPECT_FALSE(storage.has_unsynced());
     }
 
-    /// False: the power went.
+    /// Runs `work` in a simulated process. Returns false if power was lost.
     bool run_in_process(const std::function<void(io::Files&)>& work) {
         sim::SimWorld world(storage, random_.next());
         const bool survived = world.machine().run([&] { work(world.machine().files()); });
@@ -60,7 +61,8 @@ public:
         };
     }
 
-    /// As a member does: archives up to S, the state at S, the manifest, CURRENT; then what is older goes.
+    /// Takes a snapshot as a member does: writes the archives, the state, the manifest and CURRENT, and then
+    /// removes obsolete files.
     void take_snapshot(uint64_t archives) {
         run_in_process([&](io::Files& files) {
             auto current = read_current(files, kCrashSnapshotDir);
@@ -96,7 +98,8 @@ public:
         });
     }
 
-    /// A start: whole, as new as was in force, and nothing is left over. False: the power went.
+    /// Starts up and verifies that the snapshot is complete and up to date and that no leftover files remain.
+    /// Returns false if power was lost.
     bool start() {
         return run_in_process([&](io::Files& files) {
             auto dir = prepare_startup(files, kCrashDataDir, 7);
@@ -106,7 +109,7 @@ public:
             EXPECT_LE(dir->base.index, attempted_);
             published_ = dir->base.index;
             std::function<sim::DiskFault(uint64_t, const sim::DiskCall&)> fault;
-            std::swap(fault, storage.fault_hook);  // the rest is a look from outside
+            std::swap(fault, storage.fault_hook);  // no faults during verification
             std::set<std::string> names{"CURRENT", dir->current.name, dir->current.genesis_name};
             if (dir->current.snapshot) verify_snapshot(files, *dir->current.snapshot, names);
             int error = 0;
@@ -165,7 +168,8 @@ void start_with_crashes(SnapshotRig& rig, Random& random) {
     ASSERT_TRUE(rig.start());
 }
 
-/// Takes a snapshot with the power cut at its n-th disk call, for every n there is.
+/// Takes a snapshot with a power loss at the nth disk call, for every n. Returns the number of crashes
+/// tested.
 uint64_t crash_at_every_call(uint64_t earlier_snapshots, uint64_t archives, uint64_t subsets) {
     uint64_t states = 0;
     bool reached = true;
@@ -192,9 +196,9 @@ uint64_t crash_at_every_call(uint64_t earlier_snapshots, uint64_t archives, uint
     return states;
 }
 
-TEST(SnapshotCrash, First) { EXPECT_GT(crash_at_every_call(0, 2, 20), 300u); }
+TEST(SnapshotCrash, FirstSnapshotSurvivesPowerLoss) { EXPECT_GT(crash_at_every_call(0, 2, 20), 300u); }
 
-TEST(SnapshotCrash, BehindAnother) { EXPECT_GT(crash_at_every_call(2, 2, 20), 300u); }
+TEST(SnapshotCrash, LaterSnapshotSurvivesPowerLoss) { EXPECT_GT(crash_at_every_call(2, 2, 20), 300u); }
 
 }  // namespace
 }  // namespace raftd::snapshot

@@ -16,7 +16,7 @@ namespace {
 using raftd::fakes::MemoryFiles;
 const ClusterId kCluster{0x6f1c000000000001u, 0x8000000000000002u};
 
-/// A start that nothing refuses.
+/// Prepares and commits a startup.
 Result<DataDir> open_data_dir(io::Files& files, std::string_view path, uint64_t nonce) {
     TRY(dir, prepare_startup(files, path, nonce));
     TRY_VOID(commit_startup(files, dir));
@@ -35,8 +35,8 @@ Genesis three_member_genesis() {
     return genesis;
 }
 
-// Several machines run init apart and must begin from the same bytes, or their chains never agree.
-TEST(Manifest, IsTheSameBytesEverywhereAndReadsBack) {
+// Machines that run init independently must produce identical bytes, or their chains will never match.
+TEST(Manifest, EncodingIsDeterministicAndRoundTrips) {
     std::string text = encode_genesis(three_member_genesis());
     EXPECT_EQ(text, encode_genesis(three_member_genesis()));
     EXPECT_EQ(text.find(' '), std::string::npos);
@@ -51,8 +51,8 @@ TEST(Manifest, IsTheSameBytesEverywhereAndReadsBack) {
     EXPECT_TRUE(members.current[2].learner);
 }
 
-// Directories of before these keys were there begin with the chain that their bytes give.
-TEST(Manifest, WritesTheBoundsOfItsMembersOnlyWhenThereAreSome) {
+// Directories created before these keys existed must keep their original chain.
+TEST(Manifest, OmitsMemberLimitsUnlessSet) {
     Genesis genesis = three_member_genesis();
     EXPECT_EQ(encode_genesis(genesis).find("m_members"), std::string::npos);
     uint64_t chain = genesis_point(genesis).chain;
@@ -65,7 +65,7 @@ TEST(Manifest, WritesTheBoundsOfItsMembersOnlyWhenThereAreSome) {
     EXPECT_NE(genesis_point(*parsed).chain, chain);
 }
 
-TEST(Manifest, KeepsNumbersThatJsonReadersRound) {
+TEST(Manifest, PreservesLargeIntegers) {
     Genesis genesis = three_member_genesis();
     genesis.at = {Term{7}, Index{65536}};
     genesis.chain_before = 0xfedcba9876543211u;
@@ -75,7 +75,7 @@ TEST(Manifest, KeepsNumbersThatJsonReadersRound) {
     EXPECT_EQ(parsed->at, genesis.at);
 }
 
-TEST(Manifest, RefusesWhatItWouldNotWrite) {
+TEST(Manifest, RejectsMalformedOrNoncanonicalText) {
     std::string text = encode_genesis(three_member_genesis());
     EXPECT_FALSE(parse_genesis(text.substr(0, text.size() - 1)));
     EXPECT_FALSE(parse_genesis(" " + text));
@@ -86,7 +86,7 @@ TEST(Manifest, RefusesWhatItWouldNotWrite) {
     EXPECT_EQ(parse_genesis(newer).error().code, Errc::too_new);
 }
 
-TEST(Manifest, OfANewerFeatureLevelIsTooNew) {
+TEST(Manifest, ReportsNewerFeatureLevel) {
     Genesis genesis = three_member_genesis();
     genesis.feature_level = 1000;
     auto newer = parse_genesis(encode_genesis(genesis));
@@ -95,8 +95,8 @@ TEST(Manifest, OfANewerFeatureLevelIsTooNew) {
     EXPECT_NE(newer.error().message.find("feature level 1000"), std::string::npos);
 }
 
-// printf '%s:1' CLUSTER_ID | sha256sum gives the same first 32 digits: a reader of the docs can check it.
-TEST(Incarnation, IsTheShaOfClusterAndMember) {
+// The expected value is the first 32 digits of `printf '%s:1' CLUSTER_ID | sha256sum`, as documented.
+TEST(Incarnation, IsSha256OfClusterAndMemberIds) {
     EXPECT_EQ(to_hex(genesis_incarnation(ClusterId{}, NodeId{1})), "ed093ea075616cca2b4946b1e8121e74");
     EXPECT_NE(genesis_incarnation(kCluster, NodeId{1}), genesis_incarnation(kCluster, NodeId{2}));
 }
@@ -110,12 +110,12 @@ TEST(DataDir, InspectingChangesNothing) {
         EXPECT_EQ(inspected->boots.own.number, 0u);
     }
     EXPECT_EQ(prepare_startup(files, "/data", 7)->boots.own.number, 1u);
-    EXPECT_EQ(inspect_data_dir(files, "/data")->boots.own, BootId{}) << "it may still be refused";
+    EXPECT_EQ(inspect_data_dir(files, "/data")->boots.own, BootId{}) << "the startup is not committed yet";
     EXPECT_EQ(open_data_dir(files, "/data", 7)->boots.own.number, 1u);
     EXPECT_EQ(inspect_data_dir(files, "/data")->boots.own, (BootId{1, 7}));
 }
 
-TEST(DataDir, IsMadeOnceAndOpensWithARisingBoot) {
+TEST(DataDir, IsCreatedOnceAndIncrementsBootNumber) {
     MemoryFiles files;
     ASSERT_TRUE(create_data_dir(files, "/data", three_member_genesis(), NodeId{2}));
     auto first = open_data_dir(files, "/data", 11);
@@ -134,8 +134,8 @@ TEST(DataDir, IsMadeOnceAndOpensWithARisingBoot) {
     EXPECT_EQ(again.error().code, Errc::conflict);
 }
 
-// Parts of two directories, each good in itself.
-TEST(DataDir, TheManifestsMemberIsThisOne) {
+// Mixes files from two directories, each of which is valid.
+TEST(DataDir, RejectsIncarnationMismatchWithManifest) {
     MemoryFiles files;
     Genesis other = three_member_genesis();
     other.members[1].incarnation.low ^= 1;
@@ -161,7 +161,7 @@ TEST(DataDir, BelongsToOneMemberOfOneCluster) {
     EXPECT_NE(other_name.error().hint, other_cluster.error().hint);
 }
 
-TEST(DataDir, ACallThatFailsIsSaid) {
+TEST(DataDir, ReportsEveryIoError) {
     MemoryFiles files;
     uint64_t tries = 0;
     auto create_dir = [&] {
@@ -171,8 +171,8 @@ TEST(DataDir, ACallThatFailsIsSaid) {
     const std::string dir = "/data" + std::to_string(tries);
     auto open_dir = [&]() -> Result<void> {
         TRY(data_dir, open_data_dir(files, dir, 11));
-        if (!data_dir.warnings.empty())
-            return error(Errc::io, data_dir.warnings.front());  // only room isn't free again
+        // A failure to remove leftovers is only a warning.
+        if (!data_dir.warnings.empty()) return error(Errc::io, data_dir.warnings.front());
         return {};
     };
     // An interrupted fetch is restarted, and both reads of `boots` are retried one copy at a time.
@@ -194,9 +194,9 @@ TEST(DataDir, RemembersTheBootsOfPeers) {
     EXPECT_EQ(data_dir->boots.peers, boots.peers);
 }
 
-// Who is put back to an old image has other starts behind it than its peers saw, whatever its number is by
-// now.
-TEST(DataDir, RemembersTheStartsBeforeTheLast) {
+// A member rolled back to an old disk image has a different boot history than its peers saw, regardless of
+// its current boot number.
+TEST(DataDir, RemembersPreviousBootNonces) {
     MemoryFiles files;
     ASSERT_TRUE(create_data_dir(files, "/data", three_member_genesis(), NodeId{1}));
     for (uint64_t nonce = 1; nonce <= 4; ++nonce) ASSERT_TRUE(open_data_dir(files, "/data", nonce * 11));
@@ -217,8 +217,8 @@ BootState sample_boots() {
     return boots;
 }
 
-// Rot in one copy costs nothing, in both it is damage: a start never forgets its number.
-TEST(DataDir, OneGoodCopyOfTheBootsIsEnough) {
+// Corruption of one copy is harmless. Corruption of both is an error, so a boot number is never forgotten.
+TEST(DataDir, ToleratesOneCorruptCopyOfBoots) {
     const std::vector<std::byte> original = encode_boots(sample_boots(), 7);
     const size_t half = original.size() / 2;
     uint64_t survived = 0;
@@ -238,8 +238,8 @@ TEST(DataDir, OneGoodCopyOfTheBootsIsEnough) {
         EXPECT_FALSE(parse_boots(ByteView(original).first(bytes))) << bytes;
 }
 
-// A start on a full disk, and the greeting of a peer that was started again: both write this file.
-TEST(DataDir, AFullDiskHasRoomForTheBoots) {
+// The file is written at startup and on a handshake with a restarted peer. Both must work on a full disk.
+TEST(DataDir, UpdatesBootsOnFullDisk) {
     sim::SimStorage storage;
     sim::SimFiles files(storage);
     ASSERT_TRUE(create_data_dir(files, "/data", three_member_genesis(), NodeId{1}));
@@ -251,8 +251,8 @@ TEST(DataDir, AFullDiskHasRoomForTheBoots) {
     }
 }
 
-// One copy is whole at any time, and what was returned is durable.
-TEST(DataDir, APowerCutWhileBootsAreWrittenLeavesTheOldOrTheNew) {
+// One copy is always intact, and a successful write is durable.
+TEST(DataDir, BootsUpdateIsAtomicOnPowerLoss) {
     Random random(1);
     uint64_t old_count = 0, new_count = 0;
     for (uint64_t crash_at = 1; crash_at <= 16; ++crash_at)
@@ -276,7 +276,7 @@ TEST(DataDir, APowerCutWhileBootsAreWrittenLeavesTheOldOrTheNew) {
             storage.crash(random, sim::CrashPolicy::sample(random));
             sim::SimFiles after(storage);
             auto data_dir = inspect_data_dir(after, "/data");
-            ASSERT_TRUE(data_dir) << "cut at call " << crash_at << ": " << data_dir.error().message;
+            ASSERT_TRUE(data_dir) << "power loss at call " << crash_at << ": " << data_dir.error().message;
             const bool is_new = data_dir->boots.own == newer.own;
             EXPECT_TRUE(is_new || data_dir->boots.own == sample_boots().own);
             EXPECT_TRUE(is_new || !is_written);
@@ -287,9 +287,9 @@ TEST(DataDir, APowerCutWhileBootsAreWrittenLeavesTheOldOrTheNew) {
     EXPECT_GT(new_count, 50u);
 }
 
-// A killed process or a power cut at any step of making leaves nothing, a directory called half-made, or a
-// whole one: never damage, and never one that looks ready but isn't.
-TEST(DataDir, CrashWhileMakingIsCalledHalfMade) {
+// A kill or power loss at any step of creation must leave the directory absent, reported as incomplete, or
+// complete. The directory must never appear corrupt or falsely appear ready.
+TEST(DataDir, ReportsCrashDuringCreationAsIncomplete) {
     for (bool loses_power : {false, true}) {
         bool is_created = false;
         uint64_t incomplete = 0;
@@ -311,7 +311,7 @@ TEST(DataDir, CrashWhileMakingIsCalledHalfMade) {
     }
 }
 
-TEST(DataDir, WithoutIdentityIsHalfMade) {
+TEST(DataDir, ReportsMissingIdentityAsIncomplete) {
     MemoryFiles files;
     files.create_dir("/data");
     files.put("/data/boots", "x");
@@ -321,8 +321,8 @@ TEST(DataDir, WithoutIdentityIsHalfMade) {
     EXPECT_EQ(open_data_dir(files, "/none", 1).error().code, Errc::not_found);
 }
 
-// An edited or rotten file must never make this member somebody else, or forget its boots.
-TEST(DataDir, EveryFlippedByteIsDamage) {
+// An edited or corrupt file must never change the member's identity.
+TEST(DataDir, DetectsEveryCorruptByte) {
     for (const char* name : {"/data/identity.toml", "/data/snapshot/manifest-0.json"}) {
         MemoryFiles files;
         ASSERT_TRUE(create_data_dir(files, "/data", three_member_genesis(), NodeId{1}));
@@ -338,13 +338,13 @@ TEST(DataDir, EveryFlippedByteIsDamage) {
         }
         for (size_t bytes = 0; bytes < original.size(); ++bytes) {
             files.put(name, original.substr(0, bytes));
-            ASSERT_FALSE(open_data_dir(files, "/data", 1)) << name << " cut to " << bytes;
+            ASSERT_FALSE(open_data_dir(files, "/data", 1)) << name << " truncated to " << bytes;
         }
     }
 }
 
-// The name and the hash of the manifest stand in it: one byte that is wrong is known by the others.
-TEST(DataDir, AFlippedByteOfCurrentIsPutRight) {
+// CURRENT contains the name and hash of the manifest, so a single corrupt byte can be corrected.
+TEST(DataDir, CorrectsOneCorruptByteInCurrent) {
     MemoryFiles files;
     ASSERT_TRUE(create_data_dir(files, "/data", three_member_genesis(), NodeId{1}));
     const std::string name = "/data/snapshot/CURRENT", original = files.content(name);
@@ -367,11 +367,11 @@ TEST(DataDir, AFlippedByteOfCurrentIsPutRight) {
     }
     for (size_t bytes = 0; bytes < original.size(); ++bytes) {
         files.put(name, original.substr(0, bytes));
-        ASSERT_FALSE(open_data_dir(files, "/data", 1)) << name << " cut to " << bytes;
+        ASSERT_FALSE(open_data_dir(files, "/data", 1)) << name << " truncated to " << bytes;
     }
 }
 
-TEST(DataDir, RefusesTheIdentityOfAnotherCluster) {
+TEST(DataDir, RejectsIdentityOfAnotherCluster) {
     MemoryFiles files;
     ASSERT_TRUE(create_data_dir(files, "/data", three_member_genesis(), NodeId{1}));
     Identity other{ClusterId{1, 1}, "other", NodeId{1}, "n1", Incarnation{2, 2}};
@@ -379,7 +379,7 @@ TEST(DataDir, RefusesTheIdentityOfAnotherCluster) {
     EXPECT_EQ(open_data_dir(files, "/data", 1).error().code, Errc::damaged);
 }
 
-TEST(Identity, OfANewerFormatIsTooNew) {
+TEST(Identity, ReportsNewerFormat) {
     std::string text = encode_identity({kCluster, "demo", NodeId{2}, "n2", {1, 2}});
     ASSERT_TRUE(parse_identity(text));
     text.resize(text.rfind("checksum"));
@@ -389,7 +389,7 @@ TEST(Identity, OfANewerFormatIsTooNew) {
     EXPECT_EQ(newer.error().code, Errc::too_new) << newer.error().message;
 }
 
-TEST(Identity, SaysWhoseCertificateLiesThere) {
+TEST(Identity, CertificateMismatchNamesOwner) {
     const Identity identity{kCluster, "demo", NodeId{2}, "n2", {1, 2}};
     EXPECT_TRUE(check_certificate(identity, {.cluster = kCluster, .member = NodeId{2}}, "tls"));
     const std::pair<Principal, const char*> others[] = {
@@ -404,27 +404,27 @@ TEST(Identity, SaysWhoseCertificateLiesThere) {
     }
 }
 
-TEST(DataDir, IsMadeOnlyForAMemberOfTheManifest) {
+TEST(DataDir, CreationRequiresMemberInManifest) {
     MemoryFiles files;
     EXPECT_EQ(create_data_dir(files, "/data", three_member_genesis(), NodeId{9}).error().code,
               Errc::bad_input);
     EXPECT_FALSE(files.exists("/data"));
 }
 
-// The library would round such a number or cut it down, in a way that depends on the processor.
-TEST(Manifest, TakesOnlyWholeNumbersThatFit) {
+// The JSON library would round or truncate these numbers in a processor-dependent way.
+TEST(Manifest, AcceptsOnlyIntegersInRange) {
     const std::string key = "\"feature_level\":";
     for (const char* number : {"-1", "1.5", "1e99", "4294967297", "\"1\""}) {
         std::string text = encode_genesis(three_member_genesis());
         auto parsed = parse_genesis(text.replace(text.find(key) + key.size(), 1, number));
         ASSERT_FALSE(parsed) << number;
-        EXPECT_EQ(parsed.error().message, "manifest: not a number from 0 to 4294967295");
+        EXPECT_EQ(parsed.error().message, "manifest: expected a number from 0 to 4294967295");
     }
 }
 
-// A member that began to count its starts again would be taken for an old copy of itself, or hide that it is
-// one.
-TEST(DataDir, WithoutItsBootsIsDamaged) {
+// A member that restarted its boot count would be mistaken for a stale copy of itself, or would conceal that
+// it is stale.
+TEST(DataDir, ReportsLostBootsAsCorruption) {
     MemoryFiles files;
     ASSERT_TRUE(create_data_dir(files, "/data", three_member_genesis(), NodeId{1}));
     files.put("/data/boots", std::string(files.content("/data/boots").size(), '\0'));
@@ -433,13 +433,13 @@ TEST(DataDir, WithoutItsBootsIsDamaged) {
     auto missing = open_data_dir(files, "/data", 1);
     ASSERT_FALSE(zeroed || missing);
     EXPECT_EQ(zeroed.error().code, Errc::damaged);
-    EXPECT_EQ(zeroed.error().message, "/data/boots at byte 0: neither of its copies has its checksum");
+    EXPECT_EQ(zeroed.error().message, "/data/boots at byte 0: checksum mismatch in both copies");
     EXPECT_EQ(missing.error().code, Errc::damaged);
     EXPECT_EQ(missing.error().message, "/data/boots is missing");
 }
 
-// Only a start can correct the byte. Whatever reads CURRENT later would find it damaged.
-TEST(DataDir, DoesntStartUntilCurrentIsPutRight) {
+// Only startup can correct the byte. Later readers of CURRENT would report corruption.
+TEST(DataDir, StartupFailsIfCurrentCannotBeCorrected) {
     MemoryFiles files;
     ASSERT_TRUE(create_data_dir(files, "/data", three_member_genesis(), NodeId{1}));
     files.put("/data/snapshot/CURRENT", files.content("/data/snapshot/CURRENT").replace(0, 1, "M"));
@@ -448,14 +448,14 @@ TEST(DataDir, DoesntStartUntilCurrentIsPutRight) {
     files.fails_at = 1;
     auto started = commit_startup(files, *dir);
     ASSERT_FALSE(started);
-    EXPECT_TRUE(started.error().message.starts_with("can't write /data/snapshot/CURRENT"))
+    EXPECT_TRUE(started.error().message.starts_with("cannot write /data/snapshot/CURRENT"))
         << started.error().message;
     ASSERT_TRUE(open_data_dir(files, "/data", 1));
     EXPECT_TRUE(read_current(files, "/data/snapshot"));
 }
 
-// Its own name is durable only when the folder above is synced, also if the path doesn't name that one.
-TEST(DataDir, IsSyncedIntoTheWorkingFolder) {
+// The new directory is durable only after its parent is synced, even if the path does not name the parent.
+TEST(DataDir, SyncsWorkingDirectoryForRelativePath) {
     struct SyncRecordingFiles final : MemoryFiles {
         std::string synced_last;
         io::FileResult sync_dir(std::string_view path) override {

@@ -43,7 +43,7 @@ public:
     Status Append(const leveldb::Slice& bytes) override {
         std::lock_guard lock(env_.mutex_);
         Status status = env_.begin_operation_locked();
-        // What a full disk took before it was full stays in the file.
+        // A failed append leaves partial data in the file, as on a full disk.
         file_->content.append(bytes.data(), status.ok() ? bytes.size() : bytes.size() / 2);
         return status;
     }
@@ -96,7 +96,7 @@ void FaultEnv::crash(Random& random) {
     names_ = history_[random.below(history_.size())];
     for (auto& [name, file] : names_) {
         const size_t unsynced = file->content.size() - file->synced;
-        // All, nothing, or a part of what wasn't synced.
+        // Keep all, some or none of the unsynced data.
         const size_t kept = random.below(3) == 0 ? unsynced : random.below(unsynced + 1);
         file->content.resize(file->synced + (random.below(4) == 0 ? 0 : kept));
         file->synced = file->content.size();

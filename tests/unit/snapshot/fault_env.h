@@ -1,6 +1,6 @@
-// Files of LevelDB in memory: any operation may be made to fail, and a crash loses what wasn't synced. A file
-// loses a part at its end; of names, the newest changes go since a MANIFEST was synced (with it LevelDB syncs
-// the directory). Threads are LevelDB's own, so all of it is behind one lock.
+// An in-memory LevelDB environment with fault injection. Any operation can be made to fail. A crash loses a
+// suffix of each file's unsynced data and a suffix of the directory changes since the last MANIFEST sync,
+// which is when LevelDB syncs the directory. One mutex guards all state because LevelDB uses its own threads.
 #pragma once
 
 #include <leveldb/env.h>
@@ -19,11 +19,12 @@ class FaultEnv final : public leveldb::EnvWrapper {
 public:
     FaultEnv();
 
-    /// The Nth operation from now on fails, and with `lasting` all after it. 0: none.
+    /// Makes the nth operation from now fail, and all later operations too if `permanent` is true. Zero
+    /// disables failures.
     void fail_at(uint64_t n, bool permanent);
     bool has_failed();
     void crash(Random& random);
-    /// Changes a byte of one of the files. False: there is none.
+    /// Changes a random byte of a random file. Returns false if there is no nonempty file.
     bool corrupt(Random& random);
 
     leveldb::Status NewSequentialFile(const std::string& name, leveldb::SequentialFile** result) override;
@@ -50,14 +51,14 @@ private:
     class Reader;
     class Writer;
 
-    leveldb::Status begin_operation();  // counts, and fails when it is its turn
+    leveldb::Status begin_operation();  // counts the operation and injects a failure if due
     leveldb::Status begin_operation_locked();
     FileRef find_locked(const std::string& name) const;
     void record_names() { history_.push_back(names_); }
 
     std::mutex mutex_;
     Names names_;
-    std::vector<Names> history_;  // after each change since the directory was synced; the first is durable
+    std::vector<Names> history_;  // directory states since the last sync; the first is durable
     uint64_t fail_at_ = 0, operations_ = 0;
     bool permanent_ = false, failed_ = false;
 };

@@ -1,5 +1,5 @@
-// What was fetched of a snapshot counts once it is checked and synced, piece by piece; all else is removed,
-// so that it is fetched again instead of being checked for ever.
+// A fetched snapshot file is accepted only after it has been incrementally verified and synced. A file that
+// fails verification is removed so that it is fetched again.
 #include "snapshot/fetched_file.h"
 
 #include <gtest/gtest.h>
@@ -34,7 +34,7 @@ struct FetchedFiles : ::testing::Test {
         state.name = state.state->name;
         state_bytes = files.content("/s/" + state.name);
     }
-    /// Puts these bytes there, not synced.
+    /// Writes `bytes` to kFetchedPath without syncing the content.
     void write_fetched(const std::string& bytes) {
         int error = 0;
         const io::FileId file = files.open(kFetchedPath, io::OpenMode::truncate, error);
@@ -42,7 +42,7 @@ struct FetchedFiles : ::testing::Test {
         files.close(file);
         files.sync_dir("/s");
     }
-    /// Pieces until it was taken; 0: it wasn't, and is gone.
+    /// Returns the number of steps needed to accept the file, or 0 if the file was rejected and removed.
     uint64_t verify_fetched(const std::string& bytes, const FetchedFile::Expected& expected) {
         write_fetched(bytes);
         FetchedFile fetched(kFetchedPath, expected);
@@ -57,7 +57,7 @@ struct FetchedFiles : ::testing::Test {
     }
 };
 
-TEST_F(FetchedFiles, WhatIsWantedIsTakenInPiecesAndOutlivesAPowerCut) {
+TEST_F(FetchedFiles, VerifiesIncrementallyAndSurvivesPowerLoss) {
     for (const auto& [expected, bytes] : {std::pair(archive, archive_bytes), std::pair(state, state_bytes)}) {
         EXPECT_GT(verify_fetched(bytes, expected), 2u);
         files.power_cut();
@@ -65,7 +65,7 @@ TEST_F(FetchedFiles, WhatIsWantedIsTakenInPiecesAndOutlivesAPowerCut) {
     }
 }
 
-TEST_F(FetchedFiles, AnythingElseIsRefusedAndRemoved) {
+TEST_F(FetchedFiles, RejectsAndRemovesMismatchedFile) {
     for (const auto& [expected, bytes] : {std::pair(archive, archive_bytes), std::pair(state, state_bytes)}) {
         for (size_t at : {size_t{100}, bytes.size() / 2, bytes.size() - 1}) {
             std::string corrupt = bytes;
@@ -79,7 +79,7 @@ TEST_F(FetchedFiles, AnythingElseIsRefusedAndRemoved) {
     EXPECT_EQ(verify_fetched(archive_bytes, state), 0u);
 }
 
-TEST_F(FetchedFiles, ACallThatFailsIsSaidAndTheFileIsGone) {
+TEST_F(FetchedFiles, ReportsIoErrorAndRemovesFile) {
     for (FetchedFile::Expected expected : {archive, state}) {
         expected.is_resumed = true;
         const std::string& bytes = expected.archive ? archive_bytes : state_bytes;
@@ -95,28 +95,29 @@ TEST_F(FetchedFiles, ACallThatFailsIsSaidAndTheFileIsGone) {
                 if (*done) return {};
             }
         };
-        EXPECT_GT(files.fail_each_call(try_verify, 1), 8u);  // the cache isn't emptied
+        EXPECT_GT(files.fail_each_call(try_verify, 1), 8u);  // failing to drop the cache is harmless
     }
 }
 
-// Members may pack the same content differently.
-TEST_F(FetchedFiles, AnArchiveIsWhatItHolds) {
+// Members may compress the same content differently.
+TEST_F(FetchedFiles, ComparesArchivesByContent) {
     FetchedFile::Expected expected = archive;
     --expected.archive->file_bytes;
     EXPECT_GT(verify_fetched(archive_bytes, expected), 0u);
     expected = archive;
     expected.archive->end.term = expected.archive->end.term + 1;
-    EXPECT_EQ(verify_fetched(archive_bytes, expected), 0u) << "not the log that the manifest speaks of";
+    EXPECT_EQ(verify_fetched(archive_bytes, expected), 0u) << "the end position differs from the manifest";
     expected = archive;
     ++expected.archive->content_bytes;
     EXPECT_EQ(verify_fetched(archive_bytes, expected), 0u);
     expected = archive;
     expected.archive->hash.back() ^= 1;
-    EXPECT_EQ(verify_fetched(archive_bytes, expected), 0u) << "its name has only the first half of the hash";
+    EXPECT_EQ(verify_fetched(archive_bytes, expected), 0u)
+        << "the name contains only the first half of the hash";
 }
 
-// What an earlier try left is read and written once more. If that leaves out a byte, the byte isn't durable.
-TEST_F(FetchedFiles, ACallThatComesShortIsAFailure) {
+// Data from an earlier attempt is read and rewritten. A byte that is skipped would not be durable.
+TEST_F(FetchedFiles, ReportsShortReadsAndWrites) {
     archive.is_resumed = true;
     for (const auto& [countdown, errno_value] :
          {std::pair(&files.short_read_at, EIO), std::pair(&files.short_write_at, ENOSPC)}) {

@@ -1,5 +1,5 @@
-// The small decoders, with each field wrong in turn and no checksum that would show it: identity.toml, a
-// configuration, and the values of the replicated state. What they let through is believed from then on.
+// Tests the decoders of identity.toml, configurations and replicated state values with invalid fields that no
+// checksum detects. Decoded values are trusted afterward, so the decoders must validate them.
 #include <gtest/gtest.h>
 
 #include "base/checksum.h"
@@ -11,7 +11,7 @@
 namespace raftd::snapshot {
 namespace {
 
-/// With `line` in place of the one for `key`, and the checksum made to fit.
+/// Parses an identity file in which `line` replaces the line for `key` and the checksum matches.
 Result<Identity> parse_edited_identity(const std::string& key, const std::string& line) {
     std::string text = encode_identity({{3, 4}, "demo", NodeId{2}, "n2", {1, 2}});
     text.resize(text.rfind("checksum"));
@@ -38,11 +38,11 @@ TEST(Identity, NamesTheKeyThatIsMissingOrWrong) {
         EXPECT_TRUE(parsed.error().message.starts_with("identity.toml at byte 0: " + key + " is "))
             << parsed.error().message;
     }
-    EXPECT_EQ(parse_edited_identity("id", "\nid = 7").value().id, NodeId{7}) << "an empty line says nothing";
+    EXPECT_EQ(parse_edited_identity("id", "\nid = 7").value().id, NodeId{7}) << "empty lines are ignored";
 }
 
-// A leader would have to reach a member of whom it knows no address.
-TEST(ConfigurationBody, NamesTheMembersOfTheSecondHalfToo) {
+// Otherwise the leader would have to contact a member whose address is unknown.
+TEST(ConfigurationBody, RequiresInfoForIncomingMembers) {
     Configuration joint;
     joint.current = {{.id = NodeId{1}}};
     joint.incoming = {{.id = NodeId{2}}};
@@ -53,8 +53,8 @@ TEST(ConfigurationBody, NamesTheMembersOfTheSecondHalfToo) {
     EXPECT_TRUE(decode_cluster_config(Index{1}, encode_cluster_config(joint, infos)));
 }
 
-// The bound of the state's memory counts on this one.
-TEST(ConfigurationBody, BoundsNamesAndAddresses) {
+// The memory bound of the state depends on this limit.
+TEST(ConfigurationBody, LimitsNameAndAddressLengths) {
     Configuration single;
     single.current = {{.id = NodeId{1}}};
     for (auto text : {&MemberInfo::name, &MemberInfo::peer, &MemberInfo::client})
@@ -66,7 +66,8 @@ TEST(ConfigurationBody, BoundsNamesAndAddresses) {
         }
 }
 
-/// A value whose `field` is 1 is taken; with 0 there, or without its last byte, it isn't.
+/// Expects `decode` to accept `record` if `field` is 1, and to reject it if `field` is 0 or the last byte is
+/// missing.
 template <class Record, class Number, class Decode>
 void expect_rejects_zero(Number Record::*field, Decode decode, Record record = {}) {
     const std::string_view value(reinterpret_cast<const char*>(&record), sizeof record);
@@ -76,8 +77,8 @@ void expect_rejects_zero(Number Record::*field, Decode decode, Record record = {
     EXPECT_FALSE(decode(value.substr(0, value.size() - 1))) << testing::PrintToString(record);
 }
 
-// Zeros are what a disk most often gives in place of a value.
-TEST(StateValues, WhatCountsFromOneIsNeverZero) {
+// Disk corruption most often replaces a value with zeros.
+TEST(StateValues, RejectsZeroInOneBasedFields) {
     StateHeader header{};
     header.format = kStateFormat;
     expect_rejects_zero(&StateHeader::feature_level, decode_state_header, header);
@@ -90,8 +91,8 @@ TEST(StateValues, WhatCountsFromOneIsNeverZero) {
     expect_rejects_zero(&BatchResultRecord::index, decode_results);
 }
 
-// Else two keys would mean the same producer.
-TEST(StateValues, AKeyHasItsSlash) {
+// Otherwise two keys could identify the same producer.
+TEST(StateValues, KeyRequiresSlashSeparator) {
     std::string key = state_key(kProducerKeys, 7);
     EXPECT_EQ(parse_state_key(key, kProducerKeys), 7u);
     key[1] = '.';

@@ -1,6 +1,5 @@
-// Archives whose checksums are all right and whose parts don't fit each other, as a bug or a bit that flipped
-// in memory would write them. Readers are served without the hash of the whole, so each frame must be judged
-// by itself.
+// Tests archives that have valid checksums but are inconsistent, as a bug or a bit flip in memory could
+// produce. Reads do not verify the hash of the entire archive, so each frame must be validated individually.
 #include <gtest/gtest.h>
 #include <zstd.h>
 
@@ -13,13 +12,13 @@
 namespace raftd::snapshot {
 namespace {
 
-/// The parts of a good archive of two frames, with an entry each. A test changes one of them.
+/// The parts of a valid archive with two frames of one entry each. Tests modify a part and then call open().
 struct ForgedArchive {
     fakes::ShortIoFiles files;
     ArchiveHeader header{};
     std::array<FrameRecord, 2> records{};
     std::array<std::string, 2> contents;
-    uint32_t extra_claimed_bytes = 0;  // bytes of content, of the last frame
+    uint32_t extra_claimed_bytes = 0;  // added to the last frame's content size in the index
 
     explicit ForgedArchive(EntryKind last_kind = EntryKind::noop) {
         ArchiveLog log({Index{16}, Term{3}, 42, Lsn{9}, 1000});
@@ -57,7 +56,7 @@ struct ForgedArchive {
         files.put("/archive", std::string(as_text(file.view())));
         return ArchiveReader::open(files, "/archive");
     }
-    /// Why its entries aren't handed out, without the place; empty: they are.
+    /// Returns the error message of a read without the location, or an empty string if the read succeeds.
     std::string read_error() {
         auto reader = open();
         std::vector<std::byte> buffer(4096);
@@ -68,8 +67,8 @@ struct ForgedArchive {
     }
 };
 
-// Readers search by these numbers, so they must rise.
-TEST(ForgedArchives, AnIndexThatCantBeIsRefusedAtOnce) {
+// Readers search by these values, so the values must be monotonic.
+TEST(ForgedArchives, OpenRejectsInconsistentIndex) {
     EXPECT_EQ(ForgedArchive().read_error(), "");
     void (*const changes[])(ForgedArchive&) = {
         [](ForgedArchive& forged) { forged.header.reserved = 1; },
@@ -86,32 +85,32 @@ TEST(ForgedArchives, AnIndexThatCantBeIsRefusedAtOnce) {
     }
 }
 
-TEST(ForgedArchives, AFrameIsExactlyWhatTheIndexSays) {
+TEST(ForgedArchives, FrameMustMatchIndex) {
     ForgedArchive shorter, longer, other_end;
     shorter.extra_claimed_bytes = 1;
-    EXPECT_EQ(shorter.read_error(), "the frame holds less than the index says");
+    EXPECT_EQ(shorter.read_error(), "the decompressed frame is shorter than the index specifies");
     longer.contents[1] += 'x';
-    EXPECT_EQ(longer.read_error(), "the frame's entries don't end where the next frame begins");
+    EXPECT_EQ(longer.read_error(), "the frame's entries do not end where the next frame begins");
     other_end.header.end.chain ^= 1;
-    EXPECT_EQ(other_end.read_error(), "the frame's entries don't end where the next frame begins");
+    EXPECT_EQ(other_end.read_error(), "the frame's entries do not end where the next frame begins");
 }
 
 TEST(ForgedArchives, EachEntryIsChecked) {
     ForgedArchive chain, form(EntryKind{}), body;
     chain.contents[1][offsetof(EntryHeader, producer)] ^= 1;
-    EXPECT_EQ(chain.read_error(), "entry 18 of the frame is damaged: chain doesn't match");
-    EXPECT_EQ(form.read_error(), "entry 18 of the frame is damaged: unknown codec or flags");
+    EXPECT_EQ(chain.read_error(), "entry 18 in the frame is corrupt: chain mismatch");
+    EXPECT_EQ(form.read_error(), "entry 18 in the frame is corrupt: unknown codec or flags");
     body.contents[0].back() ^= 1;
-    EXPECT_EQ(body.read_error(), "entry 17 of the frame is damaged: body checksum doesn't match");
+    EXPECT_EQ(body.read_error(), "entry 17 in the frame is corrupt: body checksum mismatch");
 }
 
-// The file has become shorter since its size was asked.
-TEST(ForgedArchives, AShortReadSaysWhatIsCutOff) {
+// Simulates a file that shrinks after its size was queried.
+TEST(ForgedArchives, ShortReadNamesTruncatedPart) {
     uint64_t nth = 0;
     for (const std::string part : {"the footer", "the index", "a frame"}) {
         ForgedArchive forged;
         forged.files.short_read_at = ++nth;
-        EXPECT_EQ(forged.read_error(), part + " is cut off");
+        EXPECT_EQ(forged.read_error(), part + " is truncated");
     }
 }
 

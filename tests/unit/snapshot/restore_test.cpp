@@ -1,5 +1,5 @@
-// A restore of unusual snapshots, and one that is disturbed: trimmed logs, large archives, states that
-// contradict their manifest, calls that fail. The usual ones are in restore_test.cpp.
+// Tests restoring from unusual snapshots and under faults: trimmed logs, large archives, states that
+// contradict their manifest, and I/O errors.
 #include "snapshot/backup/restore.h"
 
 #include <gtest/gtest.h>
@@ -13,7 +13,7 @@ namespace {
 
 using StateKeys = std::map<std::string, std::string>;
 
-/// A test adds to the cluster's log, calls save(), and restores from the member's folder.
+/// Tests append to the cluster's log, call make_backup(), and restore from the member's directory.
 struct RestoreRig {
     BackupSource cluster{2};
     fakes::ShortIoFiles files;
@@ -24,7 +24,7 @@ struct RestoreRig {
                      .restore_point = {}};
     uint64_t attempts = 0;
 
-    /// `change`: of the state; the manifest has the hash of what it leaves.
+    /// Creates a backup whose state is modified by `change`. The manifest has the hash of the modified state.
     void make_backup(const std::function<void(StateKeys&)>& change = [](StateKeys&) {}) {
         cluster.add_archives(1);
         files.create_dir("/member");
@@ -46,13 +46,13 @@ struct RestoreRig {
         return {};
     }
     uint64_t last_lsn() const { return raw(cluster.log.end.lsn_next) - 1; }
-    /// Of the newest try.
+    /// Returns the directory of the latest restore attempt.
     std::string data_dir() const { return "/restored" + std::to_string(attempts); }
     Result<RestoreResult> restore() {
         ++attempts;
         return restore_data_dir(files, data_dir(), *backup, plan, NodeId{7});
     }
-    /// As a start of the restored member loads it.
+    /// Restores the backup and loads the state as the restored member would at startup.
     Result<daemon::State> restore_and_load() {
         TRY(result, restore());
         TRY(file, StateFile::open(files, data_dir() + "/snapshot", result.snapshot.state));
@@ -60,9 +60,8 @@ struct RestoreRig {
     }
 };
 
-// The records before the first one are still in the archives, but no reader gets them: the log would be
-// empty.
-TEST(Restoring, ACutKeepsAtLeastOneRecordThatWasntTrimmed) {
+// Trimmed records remain in the archives but cannot be read, so the restored log would be empty.
+TEST(Restore, RestorePointMustKeepAnUntrimmedRecord) {
     RestoreRig rig;
     const uint64_t first = rig.last_lsn() + 1;
     rig.cluster.write_records(2, 0, 0);
@@ -82,8 +81,8 @@ TEST(Restoring, ACutKeepsAtLeastOneRecordThatWasntTrimmed) {
     EXPECT_EQ(rig.restore_and_load().value().first_lsn(), Lsn{first});
 }
 
-// Real archives have hundreds of frames. A cut lies within one of them, or at its end.
-TEST(Restoring, CutsAnArchiveOfSeveralFramesAtEachBatch) {
+// Real archives have hundreds of frames. A restore point can be inside a frame or at its end.
+TEST(Restore, TruncatesMultiFrameArchiveAtEachBatch) {
     RestoreRig rig;
     const std::string record(kFrameContentBytes / 2, 'x');
     std::vector<std::byte> body(body_bytes_for(1, record.size()));
@@ -105,7 +104,7 @@ TEST(Restoring, CutsAnArchiveOfSeveralFramesAtEachBatch) {
     }
 }
 
-TEST(Restoring, OnlyABatchWithRecordsEndsALog) {
+TEST(Restore, EmptyBatchIsNotARestorePoint) {
     EntryHeader header = make_batch_header(1, {});
     header.lsn_first = 5;
     EXPECT_TRUE(is_batch_within_target({RestoreTarget::By::lsn, 5}, header));
@@ -113,15 +112,15 @@ TEST(Restoring, OnlyABatchWithRecordsEndsALog) {
     EXPECT_FALSE(is_batch_within_target({RestoreTarget::By::lsn, 5}, header));
 }
 
-// An archive that can't be read must not pass for one without batches: the cut would lie too early.
-TEST(Restoring, ACallThatFailsIsSaid) {
+// If an unreadable archive were treated as having no batches, the restore point would be too early.
+TEST(Restore, ReportsEveryIoError) {
     RestoreRig rig;
     rig.make_backup();
     EXPECT_GT(rig.files.fail_each_call([&] { return rig.set_restore_point(rig.last_lsn()); }), 6u);
     EXPECT_GT(rig.files.fail_each_call([&] { return rig.restore(); }), 40u);
 }
 
-TEST(Restoring, AWriteThatComesShortIsSaid) {
+TEST(Restore, ReportsShortWrites) {
     RestoreRig rig;
     rig.make_backup();
     for (uint64_t nth = 1;; ++nth) {
@@ -134,9 +133,9 @@ TEST(Restoring, AWriteThatComesShortIsSaid) {
     }
 }
 
-// Somebody copies a newer backup over this one after it was checked. The state comes before the archives in
-// the tar, so it may still be right when they are gone.
-TEST(Restoring, ABackupThatShrinksMeanwhileIsRefused) {
+// A newer backup overwrites this one after verification. The state precedes the archives in the tar file, so
+// the state may still be valid when the archives are gone.
+TEST(Restore, RejectsBackupTruncatedAfterVerification) {
     RestoreRig rig;
     rig.make_backup();
     const std::string tar = make_tar(backup_files(rig.files, "/member"));
@@ -151,8 +150,8 @@ TEST(Restoring, ABackupThatShrinksMeanwhileIsRefused) {
               "/save/" + rig.backup->snapshot().archives.back().name() + " changed while it was read");
 }
 
-// A folder has no headers that say how long its files were.
-TEST(Restoring, AnArchiveOfAFolderThatWasCutAfterItsCheckIsRefused) {
+// Unlike a tar file, a directory has no headers that record the original file sizes.
+TEST(Restore, RejectsDirectoryArchiveTruncatedAfterVerification) {
     RestoreRig rig;
     rig.make_backup();
     rig.backup.emplace(BackupReader::open_directory(rig.files, "/member").value());
@@ -164,8 +163,9 @@ TEST(Restoring, AnArchiveOfAFolderThatWasCutAfterItsCheckIsRefused) {
     EXPECT_EQ(result.error().message, path + " changed while it was read");
 }
 
-// Ctrl-C, while an archive is copied or the last one is made again. What is left must never start.
-TEST(Restoring, StopsWheneverItIsToldTo) {
+// Simulates Ctrl-C while an archive is copied or the last archive is rewritten. A member must never start
+// from the partial result.
+TEST(Restore, StopsWhenInterrupted) {
     RestoreRig rig;
     rig.make_backup();
     ASSERT_TRUE(rig.set_restore_point(rig.last_lsn()));
@@ -175,14 +175,15 @@ TEST(Restoring, StopsWheneverItIsToldTo) {
         rig.plan.should_continue = [&] { return ++polls != nth; };
         auto result = rig.restore();
         ASSERT_FALSE(result) << nth;
-        EXPECT_EQ(result.error().message, "interrupted; nothing was made");
+        EXPECT_EQ(result.error().message, "interrupted; nothing was created");
         EXPECT_EQ(polls, nth);
         EXPECT_FALSE(inspect_data_dir(rig.files, rig.data_dir()));
     }
 }
 
-// Its state counts on records that are gone. The new member must know, or it would give that out as a backup.
-TEST(Restoring, RemembersThatArchivesWereReleased) {
+// The state refers to records that no longer exist. The restored member must know this so that it does not
+// serve the snapshot as a backup.
+TEST(Restore, RemembersThatArchivesWereTrimmed) {
     RestoreRig rig;
     rig.make_backup();
     EXPECT_FALSE(rig.restore().value().snapshot.has_trimmed_archives(true));
@@ -193,8 +194,9 @@ TEST(Restoring, RemembersThatArchivesWereReleased) {
     EXPECT_TRUE(rig.restore().value().snapshot.has_trimmed_archives(true));
 }
 
-// `append --resume` under a name that the cut has dropped would begin with its first record again.
-TEST(Restoring, ACutMakesNamesIncompleteIfThereWereAny) {
+// Otherwise `append --resume` would restart from the first record for a producer name that the restore
+// dropped.
+TEST(Restore, RestorePointMarksDroppedProducerNamesIncomplete) {
     for (const bool has_names : {true, false}) {
         RestoreRig rig;
         rig.cluster.apply_entry(rig.cluster.log.close_producer(rig.cluster.state.find("job")->id, 1));
@@ -213,8 +215,8 @@ TEST(Restoring, ACutMakesNamesIncompleteIfThereWereAny) {
     }
 }
 
-// The state doesn't say how much of an upload had come by the cut.
-TEST(Restoring, ACutKeepsCheckpointsAndDropsUploads) {
+// The state does not record how much of an upload had arrived at the restore point.
+TEST(Restore, RestorePointKeepsCheckpointsAndDropsUploads) {
     RestoreRig rig;
     const size_t complete_count = rig.cluster.state.retention().checkpoints().size();
     rig.cluster.apply_entry(rig.cluster.log.put_checkpoint(rig.last_lsn(), 3, 0, 1));
@@ -231,28 +233,29 @@ void edit_state_header(StateKeys& keys, void (*change)(StateHeader&)) {
     value = encode_state_header(header);
 }
 
-/// The key of the newest mark, which says where the archives end.
+/// Returns the key of the newest archive mark, which records where the archives end.
 std::string last_mark_key(const StateKeys& keys) {
     return std::prev(keys.upper_bound(state_key(kArchiveMarkKeys, UINT64_MAX)))->first;
 }
 
-// A backup is foreign bytes, and the hash of a changed state may have been made to fit.
-TEST(Restoring, AStateThatCantBeIsRefused) {
+// A backup is untrusted input, and the hash of a modified state may have been forged to match.
+TEST(Restore, RejectsInvalidState) {
     const std::pair<void (*)(StateKeys&), const char*> cases[] = {
-        {[](StateKeys& keys) { keys.erase("t"); }, "which record is the first"},
-        {[](StateKeys& keys) { keys.erase("f"); }, "another format"},
+        {[](StateKeys& keys) { keys.erase("t"); }, "the retention record is missing or invalid"},
+        {[](StateKeys& keys) { keys.erase("f"); }, "unsupported state format"},
         {[](StateKeys& keys) { edit_state_header(keys, [](StateHeader& h) { ++h.format; }); },
-         "another format"},
+         "unsupported state format"},
         {[](StateKeys& keys) { edit_state_header(keys, [](StateHeader& h) { ++h.archive_entries; }); },
-         "the end of an archive"},
+         "not at an archive boundary"},
         {[](StateKeys& keys) { edit_state_header(keys, [](StateHeader& h) { ++h.feature_level; }); },
-         "another feature level"},
-        {[](StateKeys& keys) { keys.erase(last_mark_key(keys)); }, "where its archives end"},
+         "wrong feature level"},
+        {[](StateKeys& keys) { keys.erase(last_mark_key(keys)); }, "the mark for the end of the archives"},
         {[](StateKeys& keys) {
              keys[last_mark_key(keys)] = encode_archive_mark({1, 0, 0, 0});
          },
-         "where its archives end"},
-        {[](StateKeys& keys) { keys[state_key(kUsedIdKeys, UINT64_MAX)] = ""; }, "a member id that can't be"},
+         "the mark for the end of the archives"},
+        {[](StateKeys& keys) { keys[state_key(kUsedIdKeys, UINT64_MAX)] = ""; },
+         "a member id is out of range"},
     };
     for (const auto& [change, message] : cases) {
         RestoreRig rig;
@@ -266,9 +269,9 @@ TEST(Restoring, AStateThatCantBeIsRefused) {
     }
 }
 
-// A restore judges only the keys that it needs. Others must reach the start as they are, which then refuses
-// them, unless the cut drops their kind.
-TEST(Restoring, WhatItCantReadIsDroppedOrLeftForTheStart) {
+// A restore validates only the keys that it needs. Other invalid keys must be preserved so that startup
+// rejects them, unless a point-in-time restore drops all keys of that kind.
+TEST(Restore, DropsInvalidKeysOrLeavesThemForStartup) {
     const std::pair<std::string, bool> cases[] = {{state_key(kProducerKeys, 99), false},
                                                   {state_key(kCheckpointKeys, 99), false},
                                                   {state_key(kArchiveMarkKeys, 2), true},

@@ -1,5 +1,4 @@
-// Files in memory whose reads and writes may come short, as those of a file that shrinks or a disk that
-// fills.
+// An in-memory file system with short reads and writes, to simulate a shrinking file or a full disk.
 #pragma once
 
 #include "tests/support/memory_files.h"
@@ -8,7 +7,7 @@ namespace raftd::fakes {
 
 class ShortIoFiles : public MemoryFiles {
 public:
-    /// The so many-th read, or write, from now on leaves out its last byte; 0: none does.
+    /// If nonzero, the nth read or write from now omits its last byte.
     uint64_t short_read_at = 0, short_write_at = 0;
 
     io::FileResult read(io::FileId file, uint64_t offset, MutableBytes into) override {

@@ -49,7 +49,7 @@ SnapshotManifest sample_manifest() {
     return manifest;
 }
 
-TEST(SnapshotManifest, SaysAllOfItAndReadsBack) {
+TEST(SnapshotManifest, RoundTripsAllFields) {
     const SnapshotManifest manifest = sample_manifest();
     EXPECT_EQ(manifest.name(), "manifest-33.json");
     const std::string text = encode_snapshot_manifest(manifest);
@@ -64,12 +64,12 @@ TEST(SnapshotManifest, SaysAllOfItAndReadsBack) {
     const std::string point =
         "{\"chain\":\"000000000000008c\",\"index\":20,\"lsn_next\":21,\"term\":2,\"timestamp_ms\":20}";
     EXPECT_NE(text.find("\"end\":" + point), std::string::npos) << text;
-    ASSERT_EQ(parsed->configs.size(), 1u);  // with both halves, and as it was at S
+    ASSERT_EQ(parsed->configs.size(), 1u);  // the joint configuration at the snapshot position
     EXPECT_EQ(parsed->configs[0].membership, manifest.configs[0].membership);
     EXPECT_EQ(parsed->configs[0].infos[1].client, "h:4");
 }
 
-TEST(SnapshotManifest, OfANewerFormatIsTooNew) {
+TEST(SnapshotManifest, ReportsNewerFormat) {
     std::string text = encode_snapshot_manifest(sample_manifest());
     const size_t at = text.find("\"format\":") + 9;
     ASSERT_LT(at, text.size());
@@ -79,7 +79,7 @@ TEST(SnapshotManifest, OfANewerFormatIsTooNew) {
     EXPECT_EQ(newer.error().code, Errc::too_new) << newer.error().message;
 }
 
-TEST(SnapshotManifest, RefusesPartsThatContradictEachOther) {
+TEST(SnapshotManifest, RejectsInconsistentFields) {
     auto is_rejected = [](auto change) {
         SnapshotManifest manifest = sample_manifest();
         change(manifest);
@@ -105,11 +105,11 @@ TEST(SnapshotManifest, RefusesPartsThatContradictEachOther) {
         EXPECT_FALSE(parse_snapshot_manifest(text.substr(0, at)));
         std::string mutated = text;
         mutated[at] = '?';
-        (void)parse_snapshot_manifest(mutated);  // a value, or an error: never anything else
+        (void)parse_snapshot_manifest(mutated);  // must not crash or throw
     }
 }
 
-TEST(SnapshotDir, BelongsToTheGenesisThatItNames) {
+TEST(SnapshotDir, RejectsGenesisHashMismatch) {
     MemoryFiles files;
     files.create_dir("/s");
     files.put("/s/manifest-0.json", "{}");
@@ -117,10 +117,10 @@ TEST(SnapshotDir, BelongsToTheGenesisThatItNames) {
     auto current = read_current(files, "/s");
     ASSERT_FALSE(current);
     EXPECT_EQ(current.error().message,
-              "/s/manifest-0.json at byte 0: its hash isn't the one that the snapshot names");
+              "/s/manifest-0.json at byte 0: the hash does not match the snapshot manifest");
 }
 
-TEST(SnapshotDir, DoesntEndBeforeItsGenesis) {
+TEST(SnapshotDir, RejectsSnapshotEndingBeforeGenesis) {
     MemoryFiles files;
     files.create_dir("/s");
     Genesis genesis;
@@ -151,9 +151,9 @@ struct StateFileTest : ::testing::Test {
     StateFileInfo info;
 };
 
-TEST_F(StateFileTest, IsOnItsWayToTheDiskBeforeItsSync) { EXPECT_EQ(files.dirty_bytes_max, 0u); }
+TEST_F(StateFileTest, FlushesIncrementallyBeforeFinalSync) { EXPECT_EQ(files.dirty_bytes_max, 0u); }
 
-TEST_F(StateFileTest, HoldsAllKeysInOrder) {
+TEST_F(StateFileTest, ContainsAllKeysInOrder) {
     EXPECT_EQ(info.name, "state-33");
     auto file = StateFile::open(files, "/s", info);
     ASSERT_TRUE(file) << file.error().message;
@@ -162,10 +162,10 @@ TEST_F(StateFileTest, HoldsAllKeysInOrder) {
     std::map<std::string, std::string> keys;
     EXPECT_TRUE(file->for_each([&](auto key, auto value) { keys.emplace(key, value); }));
     EXPECT_EQ(keys, store.keys);
-    EXPECT_EQ(file->write({}).error().code, Errc::io) << "it is only read";
+    EXPECT_EQ(file->write({}).error().code, Errc::io) << "a state file is read-only";
 }
 
-TEST_F(StateFileTest, IsRefusedWithAnyOtherByte) {
+TEST_F(StateFileTest, DetectsEveryCorruptByte) {
     store.keys = {{"f", "header"}, {"u/7", ""}};
     info = *write_state_file(files, "/s", {Index{33}, Term{2}, 5, Lsn{9}, 7}, store);
     const std::string original = files.content("/s/state-33");
@@ -179,15 +179,15 @@ TEST_F(StateFileTest, IsRefusedWithAnyOtherByte) {
         (void)StateFile::parse(bytes, "x");
         files.put("/s/state-33", original.substr(0, at));
         EXPECT_FALSE(StateFile::open(files, "/s", info));
-        // Cut between two keys it is a shorter state: only its hash tells.
+        // Truncation between two keys yields a valid shorter state, which only the hash detects.
         (void)StateFile::parse(original.substr(0, at), "x");
     }
     EXPECT_EQ(StateFile::open(files, "/s", {"state-34", 1, {}}).error().code, Errc::not_found);
 }
 
-// A state of tens of MiB is read at any time, by a scrub or for another member: the file's bytes once, and no
-// second copy of them beside.
-TEST_F(StateFileTest, IsHeldOnceWhileItIsRead) {
+// A scrub or another member can read a state of tens of MiB at any time, so the file must not be held in
+// memory twice.
+TEST_F(StateFileTest, KeepsOneCopyInMemory) {
     for (int i = 0; i < 512; ++i) store.keys["a/" + std::to_string(1000 + i)] = std::string(128u << 10, 'x');
     info = *write_state_file(files, "/s", {Index{33}, Term{2}, 5, Lsn{9}, 7}, store);
     const auto proc_status_bytes = [](const std::string& name) {
@@ -196,16 +196,16 @@ TEST_F(StateFileTest, IsHeldOnceWhileItIsRead) {
             if (line.starts_with(name)) return std::stoull(line.substr(name.size())) << 10;
         return 0ull;
     };
-    ASSERT_TRUE(std::ofstream("/proc/self/clear_refs") << "5") << "the peak can't be reset";
+    ASSERT_TRUE(std::ofstream("/proc/self/clear_refs") << "5") << "cannot reset the peak RSS";
     [[maybe_unused]] const auto before = proc_status_bytes("VmRSS:");
     auto file = StateFile::open(files, "/s", info);
     ASSERT_TRUE(file) << file.error().message;
-#ifndef RAFTD_SANITIZED  // which has memory of its own for each page
+#ifndef RAFTD_SANITIZED  // sanitizers add shadow memory for each page
     EXPECT_LT(proc_status_bytes("VmHWM:"), before + info.bytes * 3 / 2);
 #endif
 }
 
-TEST_F(StateFileTest, BoundsItsLengthsAndWantsOrder) {
+TEST_F(StateFileTest, RejectsInvalidLengthsAndUnsortedKeys) {
     const std::string head = files.content("/s/state-33").substr(0, sizeof(StateFileHeader));
     auto key = [](uint32_t key_bytes, uint32_t value_bytes, std::string_view bytes) {
         std::string text(reinterpret_cast<const char*>(&key_bytes), 4);
@@ -220,7 +220,7 @@ TEST_F(StateFileTest, BoundsItsLengthsAndWantsOrder) {
     }
 }
 
-// A crash leaves what CURRENT doesn't lead to; a start removes that and nothing else.
+// A crash can leave files that CURRENT does not reference. Startup must remove exactly those files.
 TEST(SnapshotDir, RemovesLeftoversOnly) {
     MemoryFiles files;
     files.create_dir("/s");
@@ -246,8 +246,8 @@ TEST(SnapshotDir, RemovesLeftoversOnly) {
     EXPECT_EQ(std::set<std::string>(names.begin(), names.end()), kept);
 }
 
-// The list of archives isn't written again for a comparison, so its own parser must be strict.
-TEST(SnapshotManifest, TakesOnlyLowerCaseHexDigitsInItsArchives) {
+// The archive list is not re-encoded to check for canonical form, so its parser must be strict.
+TEST(SnapshotManifest, AcceptsOnlyLowercaseHexInArchiveList) {
     std::string text = encode_snapshot_manifest(sample_manifest());
     const size_t at = text.find("\"sha256\":\"") + 10;
     for (char digit = ' '; digit <= '~'; ++digit) {
@@ -258,9 +258,9 @@ TEST(SnapshotManifest, TakesOnlyLowerCaseHexDigitsInItsArchives) {
     }
 }
 
-/// The folder /s with sample_manifest() in force, and a genesis that fits it.
-struct SnapshotFolder : ::testing::Test {
-    SnapshotFolder() {
+/// A directory /s that contains sample_manifest() as the current manifest and a matching genesis.
+struct SnapshotDirTest : ::testing::Test {
+    SnapshotDirTest() {
         files.create_dir("/s");
         genesis.cluster_id = manifest.cluster_id;
         publish_manifest();
@@ -280,8 +280,9 @@ struct SnapshotFolder : ::testing::Test {
     SnapshotManifest manifest = sample_manifest();
 };
 
-// After a downgrade the operator must hear that, and of which file. Damage would call for a new member.
-TEST_F(SnapshotFolder, AManifestOfANewerVersionIsNoDamage) {
+// After a downgrade, the error must name the file as too new. Reporting corruption would suggest replacing
+// the member.
+TEST_F(SnapshotDirTest, ReportsNewerManifestAsTooNew) {
     genesis.feature_level = 1000;
     EXPECT_EQ(read_error().code, Errc::too_new);
     EXPECT_TRUE(read_error().message.starts_with("/s/manifest-0.json: ")) << read_error().message;
@@ -290,33 +291,34 @@ TEST_F(SnapshotFolder, AManifestOfANewerVersionIsNoDamage) {
     EXPECT_TRUE(read_error().message.starts_with("/s/manifest-33.json: ")) << read_error().message;
 }
 
-TEST_F(SnapshotFolder, IsOfOneCluster) {
+TEST_F(SnapshotDirTest, RejectsClusterIdMismatch) {
     manifest.cluster_id.low ^= 1;
     EXPECT_EQ(read_error().message,
-              "/s/manifest-33.json: the snapshot is of another cluster than the genesis");
+              "/s/manifest-33.json: the snapshot and the genesis belong to different clusters");
 }
 
-// What a crash or a bad disk has left beside the manifest must not keep a start from finding it.
-TEST_F(SnapshotFolder, CurrentIsPutRightAmongLeftovers) {
+// Files left by a crash or a bad disk must not prevent startup from finding the manifest.
+TEST_F(SnapshotDirTest, CorrectsCurrentDespiteLeftovers) {
     const std::string line = files.content("/s/CURRENT");
     files.put("/s/manifest-20.json.tmp", encode_snapshot_manifest(manifest));
-    files.create_dir("/s/manifest-21.json");  // it can't be read
+    files.create_dir("/s/manifest-21.json");  // unreadable as a file
     files.put("/s/CURRENT", "M" + line.substr(1));
     auto current = read_and_correct_current(files, "/s");
     ASSERT_TRUE(current) << current.error().message;
     EXPECT_EQ(current->corrected_line, line);
 }
 
-// A missing archive is fetched again later. A start goes on, and looks at the others.
-TEST_F(SnapshotFolder, AMissingArchiveKeepsItsSize) {
+// A missing archive is fetched later, so startup continues with the other archives.
+TEST_F(SnapshotDirTest, AMissingArchiveKeepsItsSize) {
     files.put("/s/" + manifest.archives[1].name(), "12345");
     update_archive_sizes(files, "/s", manifest);
     EXPECT_EQ(manifest.archives[0].file_bytes, 700u);
     EXPECT_EQ(manifest.archives[1].file_bytes, 5u);
 }
 
-// The note is all that tells a fetched file from a leftover. If it is damaged, they are fetched again.
-TEST_F(SnapshotFolder, OnlyAWholeNoteKeepsWhatWasFetched) {
+// Only the incoming manifest distinguishes fetched files from leftovers. If it is corrupt, the files are
+// fetched again.
+TEST_F(SnapshotDirTest, KeepsFetchedFilesOnlyWithValidIncomingManifest) {
     const std::string part = "state-33.0123456789abcdef.part";
     for (const std::string& name : {part, std::string("x.part")}) files.put("/s/" + name, "x");
     ASSERT_TRUE(write_incoming_manifest(files, "/s", manifest));
@@ -327,12 +329,12 @@ TEST_F(SnapshotFolder, OnlyAWholeNoteKeepsWhatWasFetched) {
     EXPECT_TRUE(list_incoming_files(files, "/s").empty());
 }
 
-// What is returned will be removed. That must never be a file in force, or the archive that is being written.
-TEST_F(SnapshotFolder, ForgettingAFetchGivesUpOnlyWhatIsKnownToBeLeft) {
+// The returned files will be removed, so they must never include a current file or the archive being written.
+TEST_F(SnapshotDirTest, ClearIncomingReturnsOnlyKnownLeftovers) {
     const std::string part = "/s/state-40.0123456789abcdef.part";
     for (const char* path : {"/s/state-33", "/s/state-40", "/s/archive.tmp", "/s/incoming", part.c_str()})
         files.put(path, "x");
-    files.fails_at = 1;  // CURRENT can't be read
+    files.fails_at = 1;  // reading CURRENT fails
     EXPECT_TRUE(clear_incoming(files, "/s").empty());
     EXPECT_TRUE(files.exists("/s/incoming"));
     EXPECT_EQ(clear_incoming(files, "/s"), std::vector<std::string>{"state-40"});
@@ -340,8 +342,8 @@ TEST_F(SnapshotFolder, ForgettingAFetchGivesUpOnlyWhatIsKnownToBeLeft) {
     EXPECT_TRUE(files.exists("/s/archive.tmp"));
 }
 
-// Somebody who makes room may be quicker. The other leftovers must go all the same.
-TEST(SnapshotDir, ALeftoverThatIsGoneAlreadyIsNoError) {
+// Another process may delete a file first to free space. The remaining leftovers must still be removed.
+TEST(SnapshotDir, ToleratesConcurrentlyRemovedLeftover) {
     struct RacingFiles final : MemoryFiles {
         io::FileResult remove(std::string_view path) override {
             MemoryFiles::remove("/s/state-1");

@@ -1,7 +1,6 @@
-// The contract that every store of the replicated state must keep (snapshot/state/store.h), as one suite of
-// tests. A program includes this, says how its stores are made (StoreUnderTest) and instantiates the suite.
-// The Nth operation on its files fails, once or from there on, for N = 1, 2, ... until nothing fails; a crash
-// loses what wasn't synced.
+// A test suite for the contract of every replicated-state store (snapshot/state/store.h). To use the suite,
+// implement StoreUnderTest and instantiate StoreContract. The suite fails the nth file operation, once or
+// permanently, for each n in turn, and simulates crashes that lose unsynced data.
 #pragma once
 
 #include <gtest/gtest.h>
@@ -11,18 +10,19 @@
 
 namespace raftd::snapshot {
 
-/// One store with the world below it.
+/// A store implementation and its underlying storage.
 class StoreUnderTest {
 public:
     virtual ~StoreUnderTest() = default;
     virtual StoreFactory& factory() = 0;
-    /// The Nth operation from now on that may fail does, and with `lasting` all after it. 0: none.
+    /// Makes the nth operation from now fail, and all later operations too if `permanent` is true. Zero
+    /// disables failures.
     virtual void fail_at(uint64_t n, bool permanent) = 0;
-    /// Whether the operation chosen was reached since.
+    /// Returns true if the failure scheduled by fail_at() has occurred.
     virtual bool has_failed() const = 0;
-    /// The power goes: what wasn't synced may be lost. No store is open.
+    /// Simulates a power loss, which may lose unsynced data. No store may be open.
     virtual void crash(Random& random) = 0;
-    /// Changes what is on the disk, so that it must be noticed. False: there is nothing to change.
+    /// Corrupts the stored data. Returns false if there is no data to corrupt.
     virtual bool corrupt(Random& random) = 0;
 };
 
@@ -34,7 +34,7 @@ protected:
 
     void SetUp() override { subject_ = GetParam()(); }
 
-    /// A batch that depends on `number` alone: some keys again and again, some gone, some large.
+    /// Returns a deterministic batch for `number` that mixes overwrites, deletions and large values.
     static StoreBatch make_batch(uint64_t number) {
         Random random(number);
         StoreBatch batch;
@@ -55,14 +55,14 @@ protected:
         Content content;
         std::string before;
         auto done = store.for_each([&](std::string_view key, std::string_view value) {
-            EXPECT_LT(before, key);  // in order, each once
+            EXPECT_LT(before, key);  // sorted and unique
             before = key;
             content.emplace(key, value);
         });
         EXPECT_TRUE(done) << done.error().message;
         return content;
     }
-    /// How many batches a store holds; what it holds must be exactly those.
+    /// Returns the number of batches applied to `store` and checks that its content matches them exactly.
     static uint64_t check_and_count_batches(const Store& store) {
         auto mark = store.marker();
         EXPECT_TRUE(mark);
@@ -88,9 +88,9 @@ protected:
     std::unique_ptr<StoreUnderTest> subject_;
 };
 
-TEST_P(StoreContract, BeginsEmpty) { EXPECT_EQ(check_and_count_batches(*open_store()), 0u); }
+TEST_P(StoreContract, StartsEmpty) { EXPECT_EQ(check_and_count_batches(*open_store()), 0u); }
 
-TEST_P(StoreContract, HoldsWhatWasWrittenAlsoWhenOpenedAgain) {
+TEST_P(StoreContract, ContentSurvivesReopen) {
     auto store = open_and_write(1, 200);
     EXPECT_EQ(check_and_count_batches(*store), 200u);
     store.reset();
@@ -98,7 +98,7 @@ TEST_P(StoreContract, HoldsWhatWasWrittenAlsoWhenOpenedAgain) {
     EXPECT_EQ(check_and_count_batches(*store), 230u);
 }
 
-TEST_P(StoreContract, WhatReplacesTheContentIsAllOfIt) {
+TEST_P(StoreContract, ReplaceContentRemovesOldKeys) {
     auto store = open_and_write(1, 30);
     StoreBatch all;
     all.marker = make_batch(50).marker;
@@ -107,15 +107,15 @@ TEST_P(StoreContract, WhatReplacesTheContentIsAllOfIt) {
     EXPECT_EQ(check_and_count_batches(*store), 50u);
 }
 
-TEST_P(StoreContract, RemovedIsEmptyAndCanBeUsedAgain) {
-    EXPECT_TRUE(subject_->factory().remove());  // nothing there yet
+TEST_P(StoreContract, RemovedStoreIsEmptyAndReusable) {
+    EXPECT_TRUE(subject_->factory().remove());  // the store does not exist yet
     open_and_write(1, 20).reset();
     EXPECT_TRUE(subject_->factory().remove());
     EXPECT_EQ(check_and_count_batches(*open_store()), 0u);
     EXPECT_EQ(check_and_count_batches(*open_and_write(1, 3)), 3u);
 }
 
-TEST_P(StoreContract, WhatWasFlushedIsThereAfterACrash) {
+TEST_P(StoreContract, FlushedDataSurvivesCrash) {
     for (uint64_t seed = 1; seed <= 5; ++seed) {
         SCOPED_TRACE(seed);
         Random random(seed);
@@ -128,7 +128,8 @@ TEST_P(StoreContract, WhatWasFlushedIsThereAfterACrash) {
         store.reset();
         subject_->crash(random);
         auto reopened = subject_->factory().open();
-        // What was lost behind the flush may be any suffix, or be noticed; never anything else.
+        // The store may lose a suffix of the writes after the flush. Any other loss must be reported as
+        // corruption.
         if (!reopened) {
             EXPECT_EQ(reopened.error().code, Errc::damaged) << reopened.error().message;
             continue;
@@ -137,7 +138,7 @@ TEST_P(StoreContract, WhatWasFlushedIsThereAfterACrash) {
     }
 }
 
-TEST_P(StoreContract, ACrashRightBehindAFlushLosesNothing) {
+TEST_P(StoreContract, CrashRightAfterFlushLosesNothing) {
     for (uint64_t seed = 1; seed <= 4; ++seed) {
         SCOPED_TRACE(seed);
         Random random(seed);
@@ -151,7 +152,7 @@ TEST_P(StoreContract, ACrashRightBehindAFlushLosesNothing) {
     }
 }
 
-TEST_P(StoreContract, DamageIsNoticedOrHarmless) {
+TEST_P(StoreContract, CorruptionIsDetectedOrHarmless) {
     for (uint64_t seed = 1; seed <= 7; ++seed) {
         SCOPED_TRACE(seed);
         Random random(seed);
@@ -163,7 +164,7 @@ TEST_P(StoreContract, DamageIsNoticedOrHarmless) {
         auto reopened = subject_->factory().open();
         if (reopened) {
             const uint64_t held = check_and_count_batches(**reopened);
-            EXPECT_TRUE(held == 60 || held == 0) << held;  // untouched, or gone as a whole
+            EXPECT_TRUE(held == 60 || held == 0) << held;  // intact or completely empty
         } else {
             EXPECT_NE(reopened.error().message, "");
         }
@@ -173,12 +174,12 @@ TEST_P(StoreContract, DamageIsNoticedOrHarmless) {
     }
 }
 
-/// Whatever operation fails: the error is reported, the store refuses from then on, and opened again it holds
-/// what was written before, the refused batch wholly or not at all.
-TEST_P(StoreContract, AnyOperationMayFail) {
+// A failed operation must be reported, and the store must reject later writes. After reopening, the store
+// must contain all earlier batches and either all or none of the failed batch.
+TEST_P(StoreContract, HandlesFailureOfAnyOperation) {
     for (bool permanent : {false, true}) {
         for (uint64_t n = 1;; ++n) {
-            SCOPED_TRACE(std::to_string(n) + (permanent ? " lasting" : " once"));
+            SCOPED_TRACE(std::to_string(n) + (permanent ? " permanent" : " once"));
             subject_ = GetParam()();
             open_and_write(1, 30).reset();
             subject_->fail_at(n, permanent);
@@ -202,7 +203,7 @@ TEST_P(StoreContract, AnyOperationMayFail) {
             if (reopened) {
                 uint64_t held = check_and_count_batches(**reopened);
                 EXPECT_TRUE(held == written || (refused && held == written + 1)) << held << " " << written;
-            } else {  // a cache may be lost to an error, if it says so
+            } else {  // the store is a cache, so a reported loss is acceptable
                 EXPECT_EQ(reopened.error().code, Errc::damaged) << reopened.error().message;
                 EXPECT_TRUE(subject_->factory().remove());
                 EXPECT_EQ(check_and_count_batches(*open_store()), 0u);

@@ -1,4 +1,4 @@
-// The store's contract, over LevelDB on the file system, LevelDB on files that fail, and the simulator's.
+// Runs the store contract against LevelDB on disk, LevelDB with fault injection, and the simulator's store.
 #include <gtest/gtest.h>
 #include <leveldb/db.h>
 
@@ -90,8 +90,8 @@ INSTANTIATE_TEST_SUITE_P(LevelDbOnFaultyFiles, StoreContract,
                          testing::Values(&make_store_under_test<LevelDbOnFaultEnv>));
 INSTANTIATE_TEST_SUITE_P(Simulator, StoreContract, testing::Values(&make_store_under_test<SimulatedStore>));
 
-// The sum over the content is what finds a batch that was lost in the middle: each file is good by itself.
-TEST(LevelDbStore, ABatchLostInTheMiddleIsDamage) {
+// Each file is valid by itself, so only the content checksum can detect a missing intermediate batch.
+TEST(LevelDbStore, ReportsLostIntermediateBatchAsCorruption) {
     FaultEnv env;
     LevelDbFactory factory("/data/state", &env);
     StoreBatch batch;
@@ -106,7 +106,7 @@ TEST(LevelDbStore, ABatchLostInTheMiddleIsDamage) {
     put(2, "b");
     std::vector<std::string> files;
     ASSERT_TRUE(env.GetChildren("/data/state", &files).ok());
-    // Each open begins a new table for what the log before it held; without one of them a key is missing.
+    // Each open converts the previous LevelDB log into a new table. Removing any table loses a key.
     size_t corrupt = 0, tables = 0;
     for (const std::string& file : files) {
         if (!file.ends_with(".ldb")) continue;
@@ -119,8 +119,7 @@ TEST(LevelDbStore, ABatchLostInTheMiddleIsDamage) {
     EXPECT_EQ(corrupt, tables);
 }
 
-// Keys that this program didn't write aren't taken for a state.
-TEST(LevelDbStore, AnotherProgramsKeysAreDamage) {
+TEST(LevelDbStore, ReportsForeignKeysAsCorruption) {
     FaultEnv env;
     const auto open_error = [&](const std::string& key) {
         leveldb::Options options;
@@ -134,10 +133,10 @@ TEST(LevelDbStore, AnotherProgramsKeysAreDamage) {
         return store ? Error{} : store.error();
     };
     EXPECT_EQ(open_error("key").code, Errc::damaged);
-    EXPECT_EQ(open_error("!mark").message, "/data/state: the mark can't be read");
+    EXPECT_EQ(open_error("!mark").message, "/data/state: invalid applied marker");
 }
 
-TEST(LevelDbStore, ASecondOneInTheSameDirectoryIsRefused) {
+TEST(LevelDbStore, RejectsSecondOpenOfSameDirectory) {
     LevelDbOnDisk on_disk;
     auto first = on_disk.factory().open();
     ASSERT_TRUE(first);
@@ -146,7 +145,7 @@ TEST(LevelDbStore, ASecondOneInTheSameDirectoryIsRefused) {
     EXPECT_EQ(second.error().code, Errc::io);
 }
 
-TEST(LevelDbStore, OpeningWhatIsNotThereMakesNothing) {
+TEST(LevelDbStore, OpenExistingDoesNotCreateStore) {
     fs::path missing_dir = fs::temp_directory_path() / ("raftd-no-store-" + std::to_string(::getpid()));
     auto store = LevelDbFactory(missing_dir.string()).open_existing();
     ASSERT_FALSE(store);
@@ -154,8 +153,8 @@ TEST(LevelDbStore, OpeningWhatIsNotThereMakesNothing) {
     EXPECT_FALSE(fs::exists(missing_dir));
 }
 
-// Else a check of simulated files would look at the real disk, and find no state to check.
-TEST(LevelDbStore, LooksForAnExistingOneAmongTheFilesItWasGiven) {
+// Otherwise a check of simulated files would look at the real disk and find no state.
+TEST(LevelDbStore, OpenExistingUsesGivenEnv) {
     FaultEnv env;
     LevelDbFactory factory("/data/state", &env);
     EXPECT_EQ(factory.open_existing().error().code, Errc::not_found);
@@ -163,7 +162,7 @@ TEST(LevelDbStore, LooksForAnExistingOneAmongTheFilesItWasGiven) {
     EXPECT_TRUE(factory.open_existing());
 }
 
-/// Changes the database at /data/state as another program would.
+/// Modifies the database at /data/state directly, bypassing the store.
 void edit_database_directly(FaultEnv& env, const std::function<void(leveldb::DB&)>& change) {
     leveldb::Options options;
     options.env = &env;
@@ -172,8 +171,8 @@ void edit_database_directly(FaultEnv& env, const std::function<void(leveldb::DB&
     change(*std::unique_ptr<leveldb::DB>(opened));
 }
 
-// LevelDB finds nothing wrong here: only the mark shows that this isn't the state that was written.
-TEST(LevelDbStore, ContentThatItsMarkDoesntVouchForIsDamage) {
+// The database is valid to LevelDB. Only the applied marker reveals that the content was modified.
+TEST(LevelDbStore, ReportsMarkerMismatchAsCorruption) {
     const auto open_error = [](const std::function<void(leveldb::DB&)>& change) {
         FaultEnv env;
         LevelDbFactory factory("/data/state", &env);
@@ -183,7 +182,7 @@ TEST(LevelDbStore, ContentThatItsMarkDoesntVouchForIsDamage) {
         EXPECT_TRUE(store || store.error().code == Errc::damaged);
         return store ? std::string() : store.error().message;
     };
-    const std::string other_keys = "/data/state: keys are missing, or are not those of the mark";
+    const std::string other_keys = "/data/state: checksum mismatch: keys are missing or were modified";
     EXPECT_EQ(open_error([](leveldb::DB&) {}), "");
     EXPECT_EQ(open_error([](leveldb::DB& db) { db.Delete({}, "a"); }), other_keys);
     EXPECT_EQ(open_error([](leveldb::DB& db) { db.Put({}, "b", "1"); }), other_keys);
@@ -193,10 +192,10 @@ TEST(LevelDbStore, ContentThatItsMarkDoesntVouchForIsDamage) {
         ++mark[0];
         db.Put({}, "!mark", mark);
     };
-    EXPECT_EQ(open_error(next_format), "/data/state: the mark can't be read");
+    EXPECT_EQ(open_error(next_format), "/data/state: invalid applied marker");
 }
 
-/// Answers with `status` when a table is opened, or a file is removed.
+/// An environment that returns `status` when a table is opened or a file is removed.
 struct FailingEnv final : leveldb::EnvWrapper {
     using EnvWrapper::EnvWrapper;
     leveldb::Status status;
@@ -210,9 +209,9 @@ struct FailingEnv final : leveldb::EnvWrapper {
     }
 };
 
-// A damaged state is made again from the log; a disk that fails isn't cured by that. The text goes into a log
-// line, whatever bytes LevelDB quotes.
-TEST(LevelDbStore, TellsDamageFromADiskThatFails) {
+// A corrupt state is rebuilt from the log, which does not help with a failing disk. The message is logged, so
+// unprintable bytes from LevelDB must be replaced.
+TEST(LevelDbStore, DistinguishesCorruptionFromIoErrors) {
     using leveldb::Status;
     const char* const quoted = "a\n\x7f\xff";
     for (const auto& [status, code] :
@@ -228,12 +227,12 @@ TEST(LevelDbStore, TellsDamageFromADiskThatFails) {
         EXPECT_EQ(store.error().code, code) << store.error().message;
         EXPECT_TRUE(store.error().message.ends_with(": a???")) << store.error().message;
         EXPECT_EQ(factory.remove().has_value(), status.IsNotFound())
-            << "what is gone already needn't be removed";
+            << "removing a missing file is not an error";
     }
 }
 
-// Keys that weren't seen would stay, under a mark that vouches for them.
-TEST(ReplaceContent, WritesNothingIfTheStoreCantBeRead) {
+// Otherwise unread keys would remain under a marker that declares them valid.
+TEST(ReplaceContent, WritesNothingIfStoreIsUnreadable) {
     struct UnreadableStore final : Store {
         uint64_t writes = 0;
         Result<void> write(const StoreBatch&) override {
