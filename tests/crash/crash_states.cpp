@@ -10,9 +10,9 @@ namespace {
 using ChoiceKind = sim::CrashChoices::Decision;
 
 constexpr size_t kSubsetPartsMax = 8;  // 2^8 subsets
-constexpr int kDrawsMax = 20;          // in a row that gave nothing new
+constexpr int kDrawsMax = 20;          // consecutive duplicates before random generation stops
 
-/// One number for all that is on it.
+/// Returns a checksum of all durable paths and file contents.
 uint64_t durable_checksum(const sim::SimStorage& disk) {
     uint64_t sum = 0;
     for (const std::string& path : disk.durable_paths())
@@ -26,7 +26,8 @@ bool is_keep_or_lose(ChoiceKind kind) {
 
 }  // namespace
 
-/// Asks `part` for each thing that is kept or lost, and leaves the rest whole, or to chance.
+/// Calls `keep_part` for each unsynced part that can be kept or lost. Tearing and stale blocks are chosen
+/// randomly if `random` is set, and are disabled otherwise.
 class CrashStates::Choices final : public sim::CrashChoices {
 public:
     using KeepPart = std::function<bool(size_t number)>;
@@ -77,7 +78,8 @@ void CrashStates::crash_keeping_all(sim::SimStorage& disk) {
     random_done_ = !keep_all.tearable && parts_ == 0;
 }
 
-/// The next one in counting order: the answers so far, the last "kept" turned into "lost".
+/// Generates the next subset in binary counting order by changing the last kept part to lost. Returns false
+/// if no subsets remain.
 bool CrashStates::next_subset(sim::SimStorage& disk) {
     while (!kept_.empty() && !kept_.back()) kept_.pop_back();
     if (kept_.empty()) return false;

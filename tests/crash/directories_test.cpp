@@ -1,6 +1,6 @@
-// Whole directories: the first start of a member (init, `member add`), and `snapshot restore` of a backup or
-// of a stopped member. Before the call returns there may be nothing, and then the directory is made again;
-// afterwards all of it is there.
+// Crash tests for creating complete directories: the first start of a member (`init`, `member add`), and a
+// new cluster from a backup or a stopped member. If power fails before the call returns, the directory may be
+// missing and is created again. After the call returns, the directory must be complete.
 #include <gtest/gtest.h>
 
 #include "snapshot/datadir/boots.h"
@@ -18,14 +18,14 @@ void remove_all(io::Files& files, const std::string& path) {
     files.remove(path);
 }
 
-/// A member's directory that processes are started on: each start has a number above all before (H7).
+/// A member's data directory. Each start must get a higher boot number than all earlier starts (H7).
 class DirectorySubject : public Subject {
 public:
     sim::SimStorage& disk() override { return disk_; }
     bool start() override {
         return run_in_process([this](io::Files& files) {
             exists_ = is_complete(files);
-            EXPECT_TRUE(exists_ || !is_acknowledged_) << "what was made is gone";
+            EXPECT_TRUE(exists_ || !is_acknowledged_) << "the acknowledged directory is missing";
             if (exists_) record_boot(files);
         });
     }
@@ -37,7 +37,7 @@ public:
     }
     void kill() override {}
 
-    /// False: the power went.
+    /// Runs `work` in a new simulated process. Returns false if power failed.
     bool run_in_process(const std::function<void(io::Files&)>& work) {
         sim::SimWorld world(disk_, ++processes_);
         const bool survived = world.machine().run([&] { work(world.machine().files()); });
@@ -45,11 +45,12 @@ public:
         return survived && !disk_.is_down();
     }
     virtual void create_directory(io::Files& files) = 0;
-    /// Who asked for it was told that it is there.
+    /// Records that the creation was reported as successful, so the directory must survive from now on.
     void mark_acknowledged() { is_acknowledged_ = true; }
 
 protected:
-    /// Whole; half of it is a failure, or isn't there.
+    /// Returns true if the directory is complete and false if it is missing. A partial directory that appears
+    /// usable fails the test.
     virtual bool is_complete(io::Files& files) = 0;
     virtual void remove_leftovers(io::Files& files) = 0;
     virtual std::string member_dir() const = 0;
@@ -101,7 +102,7 @@ private:
         options.disk_free_reserve = 0;
         return options;
     }
-    /// What a start refuses isn't there; what it takes is an empty log of this member.
+    /// Treats a directory that startup rejects as missing. An accepted directory must contain an empty log.
     bool is_complete(io::Files& files) override {
         auto dir = snapshot::inspect_data_dir(files, kDir);
         if (!dir) return false;
@@ -157,7 +158,7 @@ private:
 /// A new cluster of two members in /new.
 class NewCluster : public DirectorySubject {
 protected:
-    /// What it is made from is as it was.
+    /// Checks that the source of the new cluster is unchanged.
     virtual void expect_source(io::Files& files) = 0;
     virtual void expect_member(io::Files& files, const std::string& data_dir) = 0;
 
@@ -243,15 +244,22 @@ Script directory_script(const char* name, double cost = 1) {
             cost};
 }
 
-TEST(CrashFolders, FirstStart) { run_crash_script(directory_script<FirstStart>("first start")); }
-TEST(CrashFolders, KilledInBoots) { run_crash_script(directory_script<KilledInBoots>("killed in boots")); }
-TEST(CrashFolders, Restore) { run_crash_script(directory_script<Restore>("restore", 4)); }
-TEST(CrashFolders, Recover) { run_crash_script(directory_script<Recover>("recover", 4)); }
+TEST(CrashDirectories, FirstStartSurvivesPowerLoss) {
+    run_crash_script(directory_script<FirstStart>("first start"));
+}
+TEST(CrashDirectories, BootNumberIncreasesAfterKillDuringWrite) {
+    run_crash_script(directory_script<KilledInBoots>("killed in boots"));
+}
+TEST(CrashDirectories, RestoreSurvivesPowerLoss) {
+    run_crash_script(directory_script<Restore>("restore", 4));
+}
+TEST(CrashDirectories, RecoverSurvivesPowerLoss) {
+    run_crash_script(directory_script<Recover>("recover", 4));
+}
 
-// Nothing is promised before the call has come back, so of several syncs of one directory the last one
-// counts. Who reads a log syncs it first, in case it is only in the page cache; the old one here is on the
-// disk.
-TEST(CrashFolders, SlowNoSyncCanBeForgotten) {
+// Durability is promised only when the call returns, so only the last sync of each directory matters. Readers
+// also sync a log in case its data is only in the page cache, but the old log here is already durable.
+TEST(CrashDirectories, SlowSkippedSyncsAreDetected) {
     for (const Script& script :
          {directory_script<FirstStart>("first start"), directory_script<Restore>("restore", 4),
           directory_script<Recover>("recover", 4)}) {

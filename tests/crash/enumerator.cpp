@@ -28,7 +28,7 @@ bool is_mutation(const DiskCall& call) {
 }
 
 struct CrashPoint {
-    uint64_t call;  // of the script, before which it is; beyond the last: behind it
+    uint64_t call;  // the crash precedes this call; one past the last call means the end
     std::string description;
     std::unique_ptr<Subject> subject;
     std::unique_ptr<CrashStates> disks;
@@ -38,14 +38,15 @@ struct Recording {
     std::vector<CrashPoint> crash_points;
     Stats stats;
     uint64_t syncs = 0;
-    std::optional<SyncCall> skipped_sync;  // which sync was forgotten
+    std::optional<SyncCall> skipped_sync;
 };
 
 std::string text_of(const DiskCall& call) {
     return std::string(sim::text_of(call.op)) + " " + std::string(call.path);
 }
 
-/// Runs the script. `forgotten`: the number of the sync that does nothing; 0: none.
+/// Runs the script and records its crash points. If `sync_to_skip` is not 0, that sync has no effect and only
+/// later crash points are recorded.
 Recording record(const Script& script, uint64_t sync_to_skip, uint64_t seed) {
     Recording recording;
     std::unique_ptr<Subject> subject = script.prepare();
@@ -111,7 +112,7 @@ private:
         subject_.disk().crash(random_, sim::CrashPolicy::sample(random_));
         subject_.on_power_loss(random_);
     }
-    /// A start, which is itself cut now and then.
+    /// Starts the subject, after a random number of starts that are interrupted by a power loss.
     void start() {
         for (int i = 0; i < kInterruptedStartsMax && random_.chance(0.4) && !has_failed(); ++i) {
             const uint64_t crash_at = subject_.disk().call_count() + 1 + random_.below(start_calls_);
@@ -126,7 +127,7 @@ private:
         }
         if (has_failed()) return;
         ++stats_.starts;
-        EXPECT_TRUE(subject_.start()) << "it doesn't start";
+        EXPECT_TRUE(subject_.start()) << "the subject failed to start";
     }
 
     Subject& subject_;
@@ -135,17 +136,17 @@ private:
     Stats& stats_;
 };
 
-/// What is thrown is a failure too: of a check in the code, or of a rig that works on with what it found.
+/// Runs `work` and reports exceptions as test failures. Failed checks in the product or in a rig can throw.
 template <class Part>
 void run_catching(const Part& work) {
     try {
         work();
     } catch (const std::exception& exception) {
-        ADD_FAILURE() << "thrown: " << exception.what();
+        ADD_FAILURE() << "unexpected exception: " << exception.what();
     }
 }
 
-/// One disk of the moment; false: it has no other.
+/// Runs a recovery trial on the next crash state of `point`. Returns false if no states remain.
 bool test_next_state(CrashPoint& point, const Script& script, uint64_t seed, Stats& stats,
                      const std::function<bool()>& has_failed) {
     std::unique_ptr<Subject> subject = point.subject->copy();
@@ -159,13 +160,13 @@ bool test_next_state(CrashPoint& point, const Script& script, uint64_t seed, Sta
     return true;
 }
 
-/// Kills the process at each moment instead of cutting the power, restarts it, and only then loses everything
-/// that is unsynced. Whatever the restarted process found must have become durable.
+/// Kills the process at each crash point, restarts it, and only then discards all unsynced data. All data
+/// that the restarted process found must have become durable.
 void test_kills(const Script& script, Recording& recording, uint64_t seed) {
     Random random(seed);
     for (const CrashPoint& point : recording.crash_points) {
         SCOPED_TRACE(script.name + ", killed before call " + std::to_string(point.call) + " (" +
-                     point.description + "), restarted, then a power cut");
+                     point.description + "), restarted, then a power loss");
         const std::unique_ptr<Subject> subject = point.subject->copy();
         run_catching([&] {
             ASSERT_TRUE(subject->start());
@@ -180,7 +181,7 @@ void test_kills(const Script& script, Recording& recording, uint64_t seed) {
     }
 }
 
-/// Round after round, one disk of each moment, until that many were made or there are no more.
+/// Tests one state of each crash point per round, until `options.disks` states were tested or none remain.
 void test_crash_points(const Script& script, Recording& recording, const Options& options,
                        const std::function<bool()>& has_failed) {
     Stats& stats = recording.stats;
@@ -191,7 +192,7 @@ void test_crash_points(const Script& script, Recording& recording, const Options
         for (size_t i = 0; i < recording.crash_points.size() && stats.disks < disks; ++i) {
             const size_t last = recording.crash_points.size() - 1;
             CrashPoint& point = recording.crash_points[options.backwards ? last - i : i];
-            SCOPED_TRACE(script.name + ", power cut before call " + std::to_string(point.call) + " (" +
+            SCOPED_TRACE(script.name + ", power loss before call " + std::to_string(point.call) + " (" +
                          point.description + "), disk " + std::to_string(stats.disks));
             more |= test_next_state(point, script, options.seed + stats.disks, stats, has_failed);
             if (has_failed()) return;

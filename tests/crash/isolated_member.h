@@ -1,5 +1,5 @@
-// One member alone with a copy of its disk: what a start finds there after a power cut, and a real node on
-// it.
+// Runs a real node in isolation on a copy of a member's disk, and checks what the node recovers after a power
+// loss.
 #pragma once
 
 #include <gtest/gtest.h>
@@ -16,11 +16,11 @@
 
 namespace raftd::sim {
 
-/// What a member knows to be on its disk.
+/// The state that a member has treated as durable and must therefore recover.
 struct DurableState {
-    LogPoint durable;    // the end of what its core counts as durable
-    Index snapshot{};    // in force
-    uint64_t boots = 0;  // number of the newest start that has spoken
+    LogPoint durable;    // the last position that the Raft core considers durable
+    Index snapshot{};    // the index of the current snapshot
+    uint64_t boots = 0;  // the highest boot number of a completed start
 };
 
 class IsolatedMember {
@@ -34,12 +34,12 @@ public:
     }
     ~IsolatedMember() { stop(); }
 
-    /// Everything there is read and checked against what is known. False: the power went.
+    /// Reads the complete data directory and checks it against `known`. Returns false if power failed.
     bool check_disk() {
         SimWorld world(disk, ++start_count_);
         return world.machine().run([&] { check_data_dir(world.machine().files()); }) && !disk.is_down();
     }
-    /// A node comes up. False: the power went.
+    /// Starts a node. Returns false if the start failed or was interrupted by a power loss.
     bool start() {
         world_ = std::make_unique<SimWorld>(disk, ++start_count_);
         store_factory_ = std::make_unique<SimStoreFactory>(store);
@@ -48,7 +48,7 @@ public:
         EXPECT_TRUE(up || disk.is_down()) << world_->exit_status()->message;
         return up && !disk.is_down() && node_ != nullptr;
     }
-    /// As a process sees it, whatever is synced.
+    /// Returns the boot number that a process would read, whether or not it is synced.
     uint64_t boots_written() {
         SimFiles files(disk);
         auto dir = snapshot::inspect_data_dir(files, options_.settings.data_dir);
@@ -63,7 +63,7 @@ public:
         world_.reset();
     }
     const daemon::Node& node() const { return *node_; }
-    /// All that this node knows is on the disk is known from now on.
+    /// Advances `known` to the state that `node` considers durable.
     static void record_durable(const daemon::Node& node, DurableState& known) {
         const raft::Status view = node.core().status();
         if (auto point = node.log_at(view.durable); point && view.durable >= known.durable.index)
@@ -83,7 +83,7 @@ private:
         node_ = std::move(*opened);
         const raft::Status view = node_->core().status();
         EXPECT_GE(view.last, known.durable.index);
-        EXPECT_GE(view.base.index, base_);  // what went doesn't come back
+        EXPECT_GE(view.base.index, base_);  // dropped entries must not reappear
         base_ = view.base.index;
         EXPECT_GE(node_->snapshot() == nullptr ? Index{} : node_->snapshot()->at.index, known.snapshot);
         auto started = node_->start();
@@ -110,7 +110,7 @@ private:
         ASSERT_TRUE(walk) << walk.error().message;
         check_log(*walk, found);
         if (known.durable.index <= dir->base.index) return;  // superseded by the snapshot
-        ASSERT_TRUE(found) << "entry " << raw(known.durable.index) << " is gone";
+        ASSERT_TRUE(found) << "entry " << raw(known.durable.index) << " is missing";
         EXPECT_EQ(*found, known.durable);
     }
     void check_log(wal::OfflineReader& walk, std::optional<LogPoint>& found) {

@@ -1,5 +1,5 @@
-// The write-ahead log: appends, votes, rolls, cuts, removal of old segments, replacement by a snapshot, the
-// first start. WalRig's model knows every acknowledged write, and so what must be there.
+// Crash tests for the write-ahead log: appends, votes, rolls, truncations, segment removal and recycling,
+// resets and restarts. WalRig's model tracks the acknowledged writes that recovery must find.
 #include <gtest/gtest.h>
 
 #include "tests/crash/enumerator.h"
@@ -11,7 +11,7 @@ namespace {
 
 using wal::WalRig;
 
-/// What recoveries met, of all scripts.
+/// Counts the recovery actions taken across all scripts.
 struct RecoveryCounts {
     uint64_t torn = 0, finished_rolls = 0, torn_creations = 0, resets = 0;
 } recovery_counts;
@@ -63,7 +63,7 @@ void write_initial_entries(WalRig& rig) {
     ASSERT_TRUE(rig.run_until_durable(rig.append(4)));
 }
 
-// Small groups, of which every subset of sectors is made, and large ones.
+// Writes large groups, and a group small enough that every subset of its sectors is tested.
 Script append_script() {
     return wal_script("append", write_initial_entries, [](WalRig& rig) {
         ASSERT_TRUE(rig.run_until_durable(rig.append(1, 10)));
@@ -84,7 +84,7 @@ Script vote_script() {
     });
 }
 
-// For lack of room, while the segment behind the next is being made.
+// Rolls because the segment is full, while the next spare is being preallocated.
 Script roll_script() {
     return wal_script(
         "roll",
@@ -102,7 +102,7 @@ Script roll_script() {
         });
 }
 
-// Below what is durable, below what is in flight, twice in a row, to nothing at all.
+// Truncates durable entries, in-flight entries, twice in a row, and finally the whole log.
 Script truncate_script() {
     return wal_script("truncate", write_initial_entries, [](WalRig& rig) {
         rig.append(5);
@@ -117,7 +117,7 @@ Script truncate_script() {
     });
 }
 
-// Oldest first, as a snapshot lets them go.
+// Drops the segments that a snapshot covers, oldest first.
 Script drop_script() {
     return wal_script(
         "drop",
@@ -125,7 +125,7 @@ Script drop_script() {
             rig.write(0, 1, {Term{1}, NodeId{1}});
             while (rig.wal->counters().rolls < 3) ASSERT_TRUE(rig.run_until_durable(rig.append(6, 3000)));
             rig.run_until_idle();
-            rig.options.base = rig.model.end();  // as the snapshot would say at the next start
+            rig.options.base = rig.model.end();  // the snapshot's position at the next start
         },
         [](WalRig& rig) {
             rig.wal->drop_below(rig.model.end());
@@ -134,10 +134,10 @@ Script drop_script() {
         });
 }
 
-// A segment that went becomes the next one, and is written to.
+// Recycles a dropped segment and writes to it.
 Script recycle_script() {
     return wal_script(
-        "renew",
+        "recycle",
         [](WalRig& rig) {
             rig.write(0, 1, {Term{1}, NodeId{1}});
             while (rig.wal->counters().rolls < 3) ASSERT_TRUE(rig.run_until_durable(rig.append(6, 3000)));
@@ -154,8 +154,8 @@ Script recycle_script() {
         });
 }
 
-// The log is replaced by a snapshot: behind its end, and inside it where it holds another entry. What comes
-// back begins behind the snapshot; nothing of the old log does, but the promises.
+// Replaces the log with a snapshot that ends beyond the log or at a conflicting entry. The recovered log must
+// begin after the snapshot and keep only the hard state of the old log.
 Script reset_script(uint64_t index) {
     auto base = std::make_shared<LogPoint>();
     return wal_script(
@@ -163,8 +163,8 @@ Script reset_script(uint64_t index) {
         [base, index](WalRig& rig) {
             write_initial_entries(rig);
             ASSERT_TRUE(rig.run_until_durable(rig.write(2, 6, {Term{2}, NodeId{}})));
-            *base = rig.snapshot_point(index, Term{1});  // no entry of this log
-            rig.append(2);                               // under way
+            *base = rig.snapshot_point(index, Term{1});  // matches no entry of this log
+            rig.append(2);                               // in flight
             rig.install(*base);
         },
         [base, index](WalRig& rig) {
@@ -175,8 +175,7 @@ Script reset_script(uint64_t index) {
         });
 }
 
-// What a killed process wrote and didn't sync is there for the next one: which may only build on it once it
-// is on the disk.
+// A restarted process sees the unsynced writes of a killed process and must sync them before relying on them.
 Script restart_script() {
     return wal_script(
         "restart",
@@ -192,26 +191,26 @@ Script restart_script() {
         });
 }
 
-TEST(CrashLog, Append) {
+TEST(CrashLog, AppendSurvivesPowerLoss) {
     run_crash_script(append_script());
     EXPECT_GT(recovery_counts.torn, 10u);
 }
-TEST(CrashLog, Restart) { run_crash_script(restart_script()); }
-TEST(CrashLog, Vote) { run_crash_script(vote_script()); }
-TEST(CrashLog, Roll) {
+TEST(CrashLog, RestartSurvivesPowerLoss) { run_crash_script(restart_script()); }
+TEST(CrashLog, VoteSurvivesPowerLoss) { run_crash_script(vote_script()); }
+TEST(CrashLog, RollSurvivesPowerLoss) {
     run_crash_script(roll_script());
     EXPECT_GT(recovery_counts.finished_rolls, 0u);
 }
-TEST(CrashLog, Truncate) { run_crash_script(truncate_script()); }
-TEST(CrashLog, Drop) { run_crash_script(drop_script()); }
-TEST(CrashLog, Renew) { run_crash_script(recycle_script()); }
-TEST(CrashLog, Reset) {
+TEST(CrashLog, TruncationSurvivesPowerLoss) { run_crash_script(truncate_script()); }
+TEST(CrashLog, DropSurvivesPowerLoss) { run_crash_script(drop_script()); }
+TEST(CrashLog, RecyclingSurvivesPowerLoss) { run_crash_script(recycle_script()); }
+TEST(CrashLog, ResetSurvivesPowerLoss) {
     for (uint64_t index : {3, 9, 50}) run_crash_script(reset_script(index));
     EXPECT_GT(recovery_counts.resets, 0u);
     EXPECT_GT(recovery_counts.torn_creations, 0u);
 }
 
-/// What a sync of the log is for, by what was written right before it.
+/// Classifies a sync by the operation that preceded it.
 std::string sync_purpose(const SyncCall& sync) {
     const bool is_recycled = sync.previous_op == sim::DiskOp::rename && sync.previous_path.ends_with(".wal");
     if (sync.is_directory) return sync.previous_op == sim::DiskOp::remove || is_recycled ? "removal" : "name";
@@ -221,11 +220,12 @@ std::string sync_purpose(const SyncCall& sync) {
     return sync.bytes % wal::kBlockBytes == 0 ? "group" : "footer";
 }
 
-// A sync that is forgotten is noticed: of each group, of each header of a segment, of each name that a seal
-// leads to. Not missed, by what a start does without: a footer (it scans), a seal (the good header behind it
-// finishes the roll), the zeros (the header's sync has them too), the name of a segment that isn't used yet,
-// removals of obsolete segments, and at the end of each script the closing marker, which promises nothing.
-TEST(CrashLog, NoSyncCanBeForgotten) {
+// Skipping the sync of a group, a segment header or a file name that a seal refers to must cause a failure.
+// The following syncs may be skipped without a failure: a footer (recovery scans instead), a seal (the
+// successor's header lets recovery finish the roll), preallocated zeros (the header's sync covers them), the
+// name of an unused segment, the removal of an obsolete segment, and the closing marker at the end of a
+// script.
+TEST(CrashLog, SkippedSyncsAreDetected) {
     uint64_t syncs = 0, detected = 0;
     std::map<std::string, uint64_t> undetected;
     for (const Script& script : {append_script(), vote_script(), roll_script(), truncate_script(),
@@ -238,13 +238,14 @@ TEST(CrashLog, NoSyncCanBeForgotten) {
             markers += purpose == "group", names += purpose == "name";
             EXPECT_NE(purpose, "header") << script.name << " " << sync.path;
         }
-        // That one cuts two groups off before anybody heard that they are durable, and is idle twice.
+        // The truncate script discards two groups before they are acknowledged and writes two closing
+        // markers.
         EXPECT_LE(markers, script.name == "truncate" ? 4u : 1u) << script.name;
         // In these two scripts, a write comes between one removal and its sync, which then counts as a name.
-        EXPECT_LE(names, script.name == "renew" || script.name == "reset to 9" ? 2u : 1u) << script.name;
+        EXPECT_LE(names, script.name == "recycle" || script.name == "reset to 9" ? 2u : 1u) << script.name;
         syncs += skipped.syncs, detected += skipped.syncs - skipped.undetected.size();
     }
-    printf("%lu syncs forgotten, %lu of them noticed; not missed:", syncs, detected);
+    printf("%lu syncs skipped, %lu detected; undetected:", syncs, detected);
     for (const auto& [purpose, count] : undetected) printf(" %lu x %s", count, purpose.c_str());
     printf("\n");
     EXPECT_GT(detected, 50u);

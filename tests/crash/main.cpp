@@ -1,8 +1,12 @@
-// test_crash: power cuts at every disk call of scripted work (tests/crash/enumerator.h).
-//   test_crash [--disks N] [--disks-min M] [--seed S] [--ledger FILE] [options of gtest]
-// --disks: for each script (default 300). --disks-min: it is a failure if all scripts together have fewer.
-// --ledger: appends one line with the totals to FILE. Exits 1 if a disk isn't as it must be; the message
-// names script, call and disk.
+// test_crash simulates a power loss at every disk call of scripted workloads (tests/crash/enumerator.h).
+//
+//   test_crash [--disks N] [--disks-min M] [--seed S] [--ledger FILE] [GoogleTest options]
+//
+//   --disks      number of disk states per script (default 300)
+//   --disks-min  fail if all scripts together test fewer disk states
+//   --ledger     append a line with the totals to FILE
+//
+// Exits with code 1 if a trial fails. The message names the script, the call and the disk state.
 #include <gtest/gtest.h>
 
 #include <cstdio>
@@ -31,15 +35,15 @@ void run_crash_script(const Script& script) {
     totals().scripts[script.name].add(stats);
     if (testing::Test::HasFailure()) return;
     EXPECT_EQ(stats.crash_points, stats.mutations + 1) << script.name;
-    EXPECT_GE(stats.disks, stats.crash_points) << script.name << ": not every call was cut";
+    EXPECT_GE(stats.disks, stats.crash_points) << script.name << ": some crash points were not tested";
 }
 
 namespace {
 
 void print(const std::string& name, const Stats& stats) {
     std::printf(
-        "%-18s %5lu disk calls, %5lu change it (all cut), %7lu disks, %6lu torn, %6lu starts, %5lu cut; "
-        "%lu of %lu moments whole:",
+        "%-18s %5lu disk calls, %5lu mutations, %7lu disks, %6lu torn, %6lu starts, %5lu interrupted; "
+        "%lu of %lu crash points exhaustive:",
         name.c_str(),
         [&] {
             uint64_t calls = 0;
@@ -84,7 +88,7 @@ int main(int argc, char** argv) {
         else if (option == "--ledger" && value != nullptr)
             ledger = value;
         else
-            return std::fprintf(stderr, "test_crash: %s isn't known, or lacks its value\n", option.c_str()),
+            return std::fprintf(stderr, "test_crash: unknown option or missing value: %s\n", option.c_str()),
                    2;
     }
     int failed = RUN_ALL_TESTS();

@@ -1,6 +1,6 @@
-// A real member's daemon: it takes snapshots while appends go on, trims, and installs another member's
-// snapshot. The power is cut at each of its disk calls; each disk is read and checked completely, a real node
-// starts on it (one that is alone in its cluster also leads, writes and compacts), is cut again, and so on.
+// Crash tests for a real member that takes snapshots during appends, trims, and installs another member's
+// snapshot. Each resulting disk is verified completely before a real node starts on it and loses power again.
+// In a single-member cluster, that node also becomes leader, writes and compacts.
 #include <gtest/gtest.h>
 
 #include "tests/crash/isolated_member.h"
@@ -48,7 +48,7 @@ private:
     std::unique_ptr<IsolatedMember> member_;
 };
 
-/// A member of a running cluster: the script. Its copies are alone.
+/// A member of a running cluster, on which the script runs. Copies are isolated from the cluster.
 class ClusterSubject final : public Subject {
 public:
     explicit ClusterSubject(uint64_t seed, uint32_t members) : world(seed, small_cluster_options(members)) {
@@ -83,10 +83,10 @@ public:
     DurableState known;
 };
 
-// Two archives and their snapshots: each supersedes the one before, and segments go.
+// Creates two archives and their snapshots. Each snapshot supersedes the previous one and releases segments.
 Script snapshot_script() {
     return {
-        "take",
+        "snapshot",
         [] {
             auto subject = std::make_unique<ClusterSubject>(61, 1);
             subject->world.run_until([&] { return subject->snapshot() > Index{100}; });
@@ -125,7 +125,7 @@ Script trim_script() {
     };
 }
 
-// From the start of a member that is behind, until it has all.
+// Starts a lagging member and runs until the member has installed a snapshot and caught up.
 Script install_script() {
     return {
         "install",
@@ -135,7 +135,7 @@ Script install_script() {
             world.run_until([&] { return world.cluster.checker().committed() > 150; });
             subject->member = world.follower();
             const Index last = world.cluster.node(subject->member)->core().last();
-            subject->copy();  // what it knows goes with its process
+            subject->copy();  // records the durable state before the process is killed
             world.cluster.kill(subject->member);
             world.run_until([&] {
                 const uint32_t leader = world.leader();
@@ -155,14 +155,14 @@ Script install_script() {
     };
 }
 
-TEST(CrashMember, Take) { run_crash_script(snapshot_script()); }
-TEST(CrashMember, Trim) { run_crash_script(trim_script()); }
-TEST(CrashMember, Install) { run_crash_script(install_script()); }
+TEST(CrashMember, SnapshotSurvivesPowerLoss) { run_crash_script(snapshot_script()); }
+TEST(CrashMember, TrimSurvivesPowerLoss) { run_crash_script(trim_script()); }
+TEST(CrashMember, InstallSurvivesPowerLoss) { run_crash_script(install_script()); }
 
-/// Rests on nothing that is promised: what the log does without (log_test.cpp); the directory that holds a
-/// fetched file's new name (CURRENT's sync has it too); the note of what is being fetched; removals; and at a
-/// start that follows no power cut, the syncs of what was synced already. The second copy of the boots is
-/// only missed when the first is written over.
+/// Returns true if no durability guarantee depends on the sync. That applies to the log's optional syncs (see
+/// log_test.cpp), the directory sync after renaming a fetched file (the sync for CURRENT covers the rename),
+/// the record of a download in progress, removals, and startup syncs of data that is already durable. The
+/// second copy in `boots` matters only when the first copy is overwritten.
 bool is_redundant_sync(const SyncCall& sync) {
     if (sync.path.find("/wal") != std::string::npos) {
         const bool group = sync.previous_op == sim::DiskOp::write && sync.previous_path == sync.path &&
@@ -176,7 +176,7 @@ bool is_redundant_sync(const SyncCall& sync) {
     return sync.path.find("/incoming") != std::string::npos || sync.path.ends_with("/boots");
 }
 
-TEST(CrashMember, SlowNoSyncCanBeForgotten) {
+TEST(CrashMember, SlowSkippedSyncsAreDetected) {
     for (const Script& script : {trim_script(), install_script()}) {
         const SkippedSyncs skipped = skip_each_sync(script, {.disks = 180});
         for (const SyncCall& sync : skipped.undetected) EXPECT_TRUE(is_redundant_sync(sync)) << text_of(sync);

@@ -1,5 +1,5 @@
-// The repair of a damaged log: power cuts at each call of a repair, and again while the next process repairs.
-// What must be there is the whole log as it was acknowledged, and no hole but those that the damage made.
+// Crash tests for log repair, including power losses while the restarted process repairs again. Recovery must
+// find the complete acknowledged log and no holes other than the injected ones.
 #include <gtest/gtest.h>
 
 #include "tests/crash/enumerator.h"
@@ -13,12 +13,12 @@ namespace {
 using wal::Hole;
 using wal::WalRig;
 
-/// How starts found the log behind a power cut.
+/// Counts the states in which recovery found the log after a power loss.
 struct RepairCounts {
     uint64_t intact = 0, corrupt = 0, interrupted = 0;
 } repair_counts;
 
-/// Each start is followed by the repair of what it found.
+/// A log that repairs all of its holes after each start.
 class RepairSubject final : public Subject {
 public:
     RepairSubject(std::unique_ptr<WalRig> rig, std::vector<Hole> injected)
@@ -48,7 +48,7 @@ public:
         rig_->check_content();
     }
     void kill() override { rig_->kill(); }
-    /// False: the power went.
+    /// Repairs all holes. Returns false if power failed.
     bool repair() {
         const bool done = wal::repair_all(*rig_);
         EXPECT_TRUE(done || rig_->storage.is_down());
@@ -61,7 +61,7 @@ private:
     std::vector<Hole> injected_;
 };
 
-/// The groups that are lost, by their place among those of all segments.
+/// Selects the groups to corrupt and returns their indexes in `places`.
 using GroupSelector = std::function<std::vector<size_t>(const std::vector<wal::GroupLocation>& places)>;
 
 Script repair_script(std::string name, const GroupSelector& select_groups) {
@@ -86,7 +86,7 @@ Script repair_script(std::string name, const GroupSelector& select_groups) {
             const auto bytes = rig->storage.durable_bytes(groups.at(at).path);
             std::memcpy(&seal, bytes.data() + wal::kSealOffset, sizeof seal);
             const uint64_t footer = std::exchange(seal.footer_offset, 0);
-            if (footer == 0) continue;  // as if there had been no room for it: a start scans
+            if (footer == 0) continue;  // otherwise unlink the footer to force a scan
             wal::SegmentHeader header;
             std::memcpy(&header, bytes.data(), sizeof header);
             wal::set_checksum(seal, {seal.segment_id, header.salt});
@@ -107,7 +107,7 @@ Script repair_script(std::string name, const GroupSelector& select_groups) {
     return script;
 }
 
-/// Groups of the second segment: sealed, with one before and one behind it.
+/// Returns the indexes of up to `count` non-adjacent groups in the second of three segments.
 std::vector<size_t> middle_segment_groups(const std::vector<wal::GroupLocation>& groups, size_t count) {
     std::vector<size_t> positions;
     for (size_t i = 0; i < groups.size() && positions.size() < count; ++i)
@@ -115,19 +115,19 @@ std::vector<size_t> middle_segment_groups(const std::vector<wal::GroupLocation>&
     return positions;
 }
 
-TEST(CrashRepair, AMiddleSegment) {
+TEST(CrashRepair, MiddleSegmentRepairSurvivesPowerLoss) {
     run_crash_script(
         repair_script("repair: middle", [](const auto& groups) { return middle_segment_groups(groups, 1); }));
     EXPECT_GT(repair_counts.intact, 0u);
     EXPECT_GT(repair_counts.corrupt, 0u);
     EXPECT_GT(repair_counts.interrupted, 0u);
 }
-TEST(CrashRepair, TwoHolesOfOneSegment) {
+TEST(CrashRepair, TwoHoleRepairSurvivesPowerLoss) {
     run_crash_script(repair_script("repair: two holes",
                                    [](const auto& groups) { return middle_segment_groups(groups, 2); }));
 }
-// It is sealed first, and another one is active from then on.
-TEST(CrashRepair, TheActiveSegment) {
+// The repair first seals the segment and rolls to a new one.
+TEST(CrashRepair, ActiveSegmentRepairSurvivesPowerLoss) {
     run_crash_script(repair_script(
         "repair: active", [](const auto& groups) { return std::vector<size_t>{groups.size() - 2}; }));
 }

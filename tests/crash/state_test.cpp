@@ -1,6 +1,6 @@
-// The replicated state's store: LevelDB over the simulated disk. It is a cache (docs/durability.md): a start
-// finds exactly the sum of its first batches, all that were flushed among them, or is told of damage where
-// something was written since the flush. Never anything else.
+// Crash tests for the state store, which is LevelDB on the simulated disk. The store is a cache
+// (docs/durability.md). After a restart, the store must contain exactly a prefix of the batches that includes
+// all flushed batches. Corruption may be reported only if there were writes after the last flush.
 #include <gtest/gtest.h>
 
 #include "snapshot/state/leveldb_store.h"
@@ -17,7 +17,7 @@ using Content = snapshot::StoreContent;
 
 constexpr const char* kDir = "d/state";
 
-/// Depends on `number` alone: some keys again and again, some gone.
+/// Returns a batch, determined by `number`, that overwrites and deletes keys from a small set.
 StoreBatch make_batch(uint64_t number) {
     Random random(number);
     StoreBatch result;
@@ -52,7 +52,7 @@ public:
         if (disk_.is_down()) return false;
         if (!opened) {
             EXPECT_EQ(opened.error().code, Errc::damaged) << opened.error().message;
-            EXPECT_FALSE(is_flushed_) << "damage behind a flush: " << opened.error().message;
+            EXPECT_FALSE(is_flushed_) << "corrupt after a flush: " << opened.error().message;
             return recreate();
         }
         store_ = std::move(*opened);
@@ -90,9 +90,9 @@ private:
         auto mark = store_->marker();
         ASSERT_TRUE(mark);
         const uint64_t applied = *mark ? raw((*mark)->applied.index) : 0;
-        const bool is_lost = applied == 0 && is_new_dir_;  // LevelDB doesn't sync where its directory is
+        const bool is_lost = applied == 0 && is_new_dir_;  // LevelDB does not sync the parent directory
         EXPECT_TRUE(applied >= flushed_ || is_lost) << applied << " of " << flushed_;
-        EXPECT_LE(applied, max_written_);  // a removal that was cut may leave one that is whole
+        EXPECT_LE(applied, max_written_);  // an interrupted removal may leave the old store intact
         Content content;
         auto done = store_->for_each([&](auto key, auto value) { content.emplace(key, value); });
         ASSERT_TRUE(done) << done.error().message;
@@ -100,7 +100,7 @@ private:
         std::lock_guard lock(env_.mutex());
         written_ = applied, flushed_ = std::min(flushed_, applied);
     }
-    /// As a start does with a damaged one: away with it, the log has it all.
+    /// Replaces a corrupt store with an empty one, as a member does before replaying the log.
     bool recreate() {
         {
             std::lock_guard lock(env_.mutex());
@@ -119,8 +119,8 @@ private:
     snapshot::SimEnv env_{disk_};
     snapshot::LevelDbFactory factory_{kDir, &env_};
     std::unique_ptr<Store> store_;
-    uint64_t written_ = 0, flushed_ = 0, max_written_ = 0;  // in batches; of the present store, and of all
-    bool is_flushed_ = false;                               // nothing was written since the flush
+    uint64_t written_ = 0, flushed_ = 0, max_written_ = 0;  // batch counts; the maximum spans all stores
+    bool is_flushed_ = false;                               // no writes since the last flush
     bool is_new_dir_ = false;
 };
 
@@ -147,10 +147,9 @@ Script flush_script() {
             2};
 }
 
-TEST(CrashState, Flush) { run_crash_script(flush_script()); }
+TEST(CrashState, FlushSurvivesPowerLoss) { run_crash_script(flush_script()); }
 
-// Not missed: what a later sync of the same file has too.
-TEST(CrashState, NoSyncCanBeForgotten) {
+TEST(CrashState, SkippedSyncsAreDetected) {
     const SkippedSyncs skipped = skip_each_sync(flush_script(), {.disks = 300});
     for (const SyncCall& sync : skipped.undetected) printf("%s\n", text_of(sync).c_str());
     EXPECT_LE(skipped.undetected.size(), 0u);

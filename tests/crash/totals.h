@@ -1,4 +1,4 @@
-// How many disks the crash tests look at, as the command line says, and the totals.
+// The command-line options and accumulated statistics of test_crash.
 #pragma once
 
 #include "tests/crash/enumerator.h"
@@ -12,8 +12,8 @@ struct Totals {
 };
 Totals& totals();
 
-/// Enumerates the script within the budget. Every call of it that changes the disk is looked at: the counts
-/// are compared, and with `options.disks` at least as many as there are moments, none is left out.
+/// Enumerates the crash points of `script` within the configured budget and adds the statistics to totals().
+/// Fails the test unless every call that modifies the disk was tested.
 void run_crash_script(const Script& script);
 
 }  // namespace raftd::crash

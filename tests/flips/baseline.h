@@ -1,5 +1,5 @@
-// What a member's undamaged data directory holds, read once by the product's readers; what they say of a
-// damaged one is compared with it (tests/flips/readers.h).
+// The contents of a member's intact data directory, read once with the product's readers. Results from a
+// corrupted directory are compared with this baseline (tests/flips/readers.h).
 #pragma once
 
 #include "snapshot/archive_reader.h"
@@ -11,30 +11,31 @@ namespace raftd::flips {
 
 struct Baseline {
     snapshot::DataDir dir;
-    std::string snapshot, genesis;  // manifests, encoded
-    // The log: what a start finds, and each entry behind its base.
+    std::string snapshot, genesis;  // encoded manifests
+    // The recovered log and all entries after its base.
     HardState hard;
     LogPoint base, last;
     std::vector<TermRun> runs;
     std::vector<wal::RecoveryResult::Config> configs;
     std::vector<std::byte> entries;
-    std::vector<uint64_t> offsets;  // where each begins in `entries`, and the end
-    std::vector<LogPoint> points;   // the log behind base, behind the first entry, and so on
-    // The snapshot: each archive's frames, by the archive's name.
+    std::vector<uint64_t> offsets;  // the offset of each entry in `entries`, followed by the end
+    std::vector<LogPoint> points;   // the base, followed by the position after each entry
+    // The frames of each archive in the snapshot, by archive name.
     std::map<std::string, std::vector<std::string>> frames;
-    // The replicated state, as it is and as it was at the snapshot: the log makes the one of the other.
+    // The replicated state at the snapshot and at the last applied entry.
     using Keys = std::map<std::string, std::string>;
     std::map<Index, std::pair<snapshot::AppliedMarker, Keys>> states;
 
-    /// Entries (after, upto] as they are encoded.
+    /// Returns the encoded entries (after, upto].
     ByteView entries_between(Index after, Index upto) const;
-    const LogPoint* point_at(Index index) const;  // null: the log doesn't have it
+    const LogPoint* point_at(Index index) const;  // null if the index is outside the log
 };
 
-/// As a member opens it: with holes.
+/// Returns the options with which a member opens its log, which allow holes.
 wal::Options log_options(const snapshot::DataDir& dir);
+/// Returns all keys and values in `store`, or an empty map if reading fails.
 std::map<std::string, std::string> keys_of(const snapshot::Store& store);
-/// Requires: all of it is whole.
+/// Reads the baseline from the member's disk and its LevelDB disk. Both must be intact.
 Baseline read_baseline(SimStorage& disk, SimStorage& state);
 
 }  // namespace raftd::flips

@@ -1,7 +1,7 @@
-// What the product's readers say of a data directory with one wrong bit, judged by what it held before: the
-// same, or damage by file and offset, or a hole with both ends right. They read only the file with the bit,
-// since the others haven't changed, and change nothing themselves. Each reader that a member uses is among
-// them: of a start, of clients' reads, of the scrub, of what other members are given.
+// Runs the product's readers on a data directory with one flipped bit and compares the results with the
+// baseline. The readers must return the original data, report corruption with file and offset, or report a
+// hole with correct boundaries. The checks read only the affected file and never write. They cover every
+// reader that a member uses: startup, client reads, the scrub, and transfers to other members.
 #pragma once
 
 #include "tests/flips/baseline.h"
@@ -9,21 +9,23 @@
 
 namespace raftd::flips {
 
+/// The combined result of the readers for one flipped bit.
 struct Verdict {
     enum Kind : uint8_t {
-        intact,      // nothing is missing; `text` may have notes
-        corrupt,     // a hole, or a file of the snapshot: for the others to repair
-        refused,     // a start ends, by the file's name
-        undetected,  // a reader believed what never was
+        intact,      // no data is lost; `text` may contain warnings
+        corrupt,     // a hole or a corrupt snapshot file, which other members can repair
+        refused,     // startup fails with an error that names the file
+        undetected,  // a reader accepted wrong data or misreported the corruption
     };
     Kind kind = intact;
-    std::string text;  // all that they say: what a member's further life can depend on
+    std::string text;  // all reader output that can affect the member's later behavior
 };
 
 class Readers {
 public:
-    /// The disks may change under it, a bit at a time.
+    /// Keeps references to the arguments. The disks may change between calls to check().
     Readers(const Baseline& baseline, SimStorage& disk, SimStorage& state);
+    /// Runs the readers for the file that contains `bit`. The caller must have flipped the bit.
     Verdict check(const Bit& bit);
 
 private:
@@ -46,7 +48,7 @@ private:
     SimStorage& state_;
     sim::SimFiles files_{disk_};
     const wal::Options log_options_;
-    Slice read_buffer_;  // for reads
+    Slice read_buffer_;
 };
 
 }  // namespace raftd::flips

@@ -1,4 +1,4 @@
-// The write-ahead log, as a start recovers it, as reads find it, and as a scan of the damaged segment does.
+// The checks for the write-ahead log: recovery, reads, and the scan of a corrupt segment.
 #include <algorithm>
 
 #include "base/codec.h"
@@ -11,14 +11,14 @@ namespace {
 
 std::string text_of(const wal::Hole& hole) {
     return hole.message + " (" + std::to_string(raw(hole.from.index)) + ", " +
-           std::to_string(raw(hole.to.index)) + "] to byte " + std::to_string(hole.end_offset) + " behind " +
+           std::to_string(raw(hole.to.index)) + "] to byte " + std::to_string(hole.end_offset) + " group " +
            std::to_string(hole.group_number) + " " + std::to_string(hole.hard_number) + "\n";
 }
 
-/// What a running log takes over from a start, beside what it tells.
+/// Appends the recovery warnings and the internal state that the running log inherits to `out`.
 void describe(const wal::RecoveryResult& recovered, const wal::RecoveredFiles& files, std::string& out) {
     for (const std::string& note : files.warnings) out += note + "\n";
-    for (const std::string& path : files.leftover_paths) out += path + " goes\n";
+    for (const std::string& path : files.leftover_paths) out += path + " is removed\n";
     for (const wal::Hole& hole : files.holes) out += text_of(hole);
     ByteWriter numbers;
     numbers.put(files.hard.number);
@@ -44,7 +44,7 @@ bool Readers::matches_baseline(const wal::Hole& hole) const {
            hole.from.index < hole.to.index;
 }
 
-/// Why this isn't the log that stood there; empty: it is.
+/// Describes how the recovered log differs from the baseline. Returns an empty string if they match.
 std::string Readers::find_difference(const wal::RecoveryResult& recovered,
                                      const wal::RecoveredFiles& files) const {
     if (recovered.hard_state != baseline_.hard)
@@ -56,9 +56,9 @@ std::string Readers::find_difference(const wal::RecoveryResult& recovered,
                               recovered.base.index <= log_options_.base.index && base != nullptr &&
                               *base == recovered.base;
     if ((recovered.base != baseline_.base && !is_shortened) || recovered.last != baseline_.last)
-        return "the log begins or ends elsewhere";
+        return "wrong log base or end";
     for (const wal::Hole& hole : files.holes)
-        if (!matches_baseline(hole)) return "a hole with other ends: " + text_of(hole);
+        if (!matches_baseline(hole)) return "wrong hole boundaries: " + text_of(hole);
     auto is_in_hole = [&](Index index) {
         return std::any_of(files.holes.begin(), files.holes.end(), [&](const wal::Hole& hole) {
             return index > hole.from.index && index <= hole.to.index;
@@ -69,11 +69,11 @@ std::string Readers::find_difference(const wal::RecoveryResult& recovered,
         if (is_shortened && config.index <= recovered.base.index) continue;
         const bool same = at < recovered.configs.size() && recovered.configs[at].index == config.index &&
                           recovered.configs[at].body == config.body;
-        if (!same && !is_in_hole(config.index)) return "other configurations";
+        if (!same && !is_in_hole(config.index)) return "wrong configurations";
         at += same;
     }
-    if (at != recovered.configs.size()) return "a configuration that never was";
-    return files.holes.empty() && !is_shortened && recovered.term_runs != baseline_.runs ? "other terms" : "";
+    if (at != recovered.configs.size()) return "unexpected configuration";
+    return files.holes.empty() && !is_shortened && recovered.term_runs != baseline_.runs ? "wrong terms" : "";
 }
 
 Verdict Readers::check_log(const std::string& path) {
@@ -82,7 +82,7 @@ Verdict Readers::check_log(const std::string& path) {
     if (!files) {
         const std::string& message = files.error().message;
         if (files.error().code != Errc::damaged || message.find(" at byte ") == std::string::npos)
-            return {Verdict::undetected, "not told as damage: " + message};
+            return {Verdict::undetected, "not reported as corruption: " + message};
         return {Verdict::refused, message};
     }
     if (std::string difference = find_difference(recovered, *files); !difference.empty())
@@ -93,7 +93,7 @@ Verdict Readers::check_log(const std::string& path) {
     return verdict;
 }
 
-/// One read of a segment. False: it said damage, or what it gave never was.
+/// Performs one read and advances `next`. Returns false if the read fails or returns wrong entries.
 bool Readers::read(const wal::Segment& segment, wal::ReadRequest::By by, uint64_t value, Index& next,
                    Verdict& verdict) {
     wal::ReadJob job;
@@ -110,18 +110,17 @@ bool Readers::read(const wal::Segment& segment, wal::ReadRequest::By by, uint64_
     const ByteView expected = baseline_.entries_between(job.first - 1, job.last),
                    actual = read_buffer_.view().first(job.bytes);
     const bool same = job.first == next && as_text(expected) == as_text(actual);
-    if (!same) verdict = {Verdict::undetected, "other entries behind " + std::to_string(raw(next) - 1)};
+    if (!same) verdict = {Verdict::undetected, "wrong entries after " + std::to_string(raw(next) - 1)};
     next = job.last + 1;
     return same;
 }
 
-/// All of its entries, as a client's or a follower's read gets them; and the last batch by its LSN, for which
-/// a reader passes over those before.
+/// Reads the segment's last batch by LSN, which skips the earlier entries, and then all entries by index.
 void Readers::read_segment(const wal::RecoveredFiles& files, uint64_t id, Verdict& verdict) {
     using By = wal::ReadRequest::By;
     size_t at = 0;
     while (at < files.segments.size() && files.segments[at].key.id != id) ++at;
-    if (at == files.segments.size()) return;  // a spare, or it goes
+    if (at == files.segments.size()) return;  // a spare or an obsolete file
     const wal::Segment& segment = files.segments[at];
     const Index last = segment.logical_end.index;
     Index batch = last;
@@ -139,7 +138,7 @@ void Readers::read_segment(const wal::RecoveredFiles& files, uint64_t id, Verdic
     }
 }
 
-/// What the member does about an entry that can't be read: it must come out as a hole.
+/// Scans the segment as a member does after a failed read. A hole must cover `corrupt_index`.
 void Readers::scan_for_holes(const wal::RecoveredFiles& files, size_t segment, Index corrupt_index,
                              Verdict& verdict) {
     auto job = std::make_unique<wal::CorruptionScanJob>();
@@ -154,7 +153,7 @@ void Readers::scan_for_holes(const wal::RecoveredFiles& files, size_t segment, I
     for (wal::Hole& hole : job->holes) {
         verdict.text += text_of(hole);
         if (!matches_baseline(hole)) {
-            verdict = {Verdict::undetected, "a hole with other ends: " + text_of(hole)};
+            verdict = {Verdict::undetected, "wrong hole boundaries: " + text_of(hole)};
             return;
         }
         is_covered |= corrupt_index > hole.from.index && corrupt_index <= hole.to.index;

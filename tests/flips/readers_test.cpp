@@ -1,4 +1,4 @@
-// The sweep can fail: it finds what a careless reader would let through.
+// Verifies that the sweep's checks can fail, by simulating corruption that the readers do not detect.
 #include "tests/flips/readers.h"
 
 #include <gtest/gtest-spi.h>
@@ -11,13 +11,14 @@
 namespace raftd::flips {
 namespace {
 
-struct Judge : testing::Test {
+struct FlipChecks : testing::Test {
     StoppedCluster stopped;
     BitSpace directory{stopped};
     SimStorage disk{stopped.disks[kVictim]}, state{stopped.state};
     Baseline baseline{read_baseline(disk, state)};
 
-    std::string last_file_of_kind(const std::string& kind) const {  // the last one of it that isn't all zero
+    /// Returns the last file of the given kind whose first byte is not zero.
+    std::string last_file_of_kind(const std::string& kind) const {
         std::string path;
         for (const BitSpace::File& file : directory.files())
             if (kind_of(file.path) == kind && disk.visible_bytes(file.path)[0] != std::byte{0})
@@ -28,7 +29,7 @@ struct Judge : testing::Test {
         const Verdict verdict = Readers(baseline, disk, state).check({path, byte, 0});
         return verdict.kind == Verdict::undetected ? verdict.text : "nothing";
     }
-    /// Changes each group of the newest segment, with good checksums.
+    /// Applies `change` to each group header in the segment and recomputes the checksums.
     template <class Change>
     void forge(const std::string& path, Change&& change) {
         const std::vector<std::byte> bytes = disk.visible_bytes(path);
@@ -47,7 +48,7 @@ struct Judge : testing::Test {
     }
 };
 
-TEST_F(Judge, AnotherVoteOrALowerTermIsWrong) {
+TEST_F(FlipChecks, DetectWrongVoteOrLowerTerm) {
     const std::string path = last_file_of_kind("wal");
     EXPECT_EQ(undetected_reason(path), "nothing");
     forge(path, [](wal::GroupHeader& group) { group.hard.state.vote = group.hard.state.vote + 1; });
@@ -56,28 +57,29 @@ TEST_F(Judge, AnotherVoteOrALowerTermIsWrong) {
     EXPECT_EQ(undetected_reason(path), "term " + std::to_string(raw(baseline.hard.term) - 1) + ", vote 1");
 }
 
-TEST_F(Judge, ALowerBootNumberIsWrong) {
+TEST_F(FlipChecks, DetectLowerBootNumber) {
     snapshot::BootState older = baseline.dir.boots;
     --older.own.number;
     disk.overwrite("/data/boots", 0, snapshot::encode_boots(older, 1'000));
-    EXPECT_NE(undetected_reason("/data/boots").find("other boots"), std::string::npos);
+    EXPECT_NE(undetected_reason("/data/boots").find("wrong boot state"), std::string::npos);
 }
 
-// No bit is wrong here: so it is as if the readers didn't notice one.
-TEST_F(Judge, DamageThatNobodyNoticesIsWrong) {
-    EXPECT_EQ(undetected_reason(last_file_of_kind("archive")), "given to another member");
-    EXPECT_EQ(undetected_reason(last_file_of_kind("state-S")), "a state file is believed");
+// No bit is flipped, so the checks see the same results as if the readers had missed a flip.
+TEST_F(FlipChecks, DetectUnreportedCorruption) {
+    EXPECT_EQ(undetected_reason(last_file_of_kind("archive")),
+              "corrupt data would be sent to another member");
+    EXPECT_EQ(undetected_reason(last_file_of_kind("state-S")), "a corrupt state file was accepted");
     baseline.states.rbegin()->second.second["f"] += "x";
-    EXPECT_EQ(undetected_reason(std::string(kStateDir) + "/CURRENT"), "another state");
+    EXPECT_EQ(undetected_reason(std::string(kStateDir) + "/CURRENT"), "wrong state");
 }
 
-TEST_F(Judge, AnotherByteOfAnEntryIsWrong) {
+TEST_F(FlipChecks, DetectWrongEntryByte) {
     const std::string path = last_file_of_kind("wal");
     baseline.entries.back() ^= std::byte{1};
-    EXPECT_NE(undetected_reason(path).find("other entries"), std::string::npos) << undetected_reason(path);
+    EXPECT_NE(undetected_reason(path).find("wrong entries"), std::string::npos) << undetected_reason(path);
 }
 
-TEST_F(Judge, AHoleThatWouldBeFilledWithOthersIsWrong) {
+TEST_F(FlipChecks, DetectWrongHoleBoundaries) {
     const std::string path = last_file_of_kind("wal");
     const uint64_t first_body = wal::kFirstGroupOffset + wal::kGroupHeaderBytes + kEntryHeaderBytes;
     ASSERT_TRUE(disk.flip_bit(path, first_body, 0));
@@ -87,7 +89,7 @@ TEST_F(Judge, AHoleThatWouldBeFilledWithOthersIsWrong) {
     EXPECT_NE(undetected_reason(path, first_body), "nothing");
 }
 
-TEST_F(Judge, ARunThatEndsWithOtherBytesFails) {
+TEST_F(FlipChecks, DetectWrongEntriesAfterRestart) {
     DiskContent original = read_disk(disk);
     original.entries.back() ^= std::byte{1};
     testing::TestPartResultArray failures;

@@ -17,7 +17,7 @@ Result<DiskContent> read_content(SimStorage& disk, Index upto) {
     SimFiles files(disk);
     TRY(dir, snapshot::inspect_data_dir(files, Cluster::kDataDir));
     wal::Options options = log_options(dir);
-    options.allow_holes = false;  // damage is an error here
+    options.allow_holes = false;  // treat any corruption as an error
     TRY(walk, wal::OfflineReader::open(files, options));
     content.hard = walk.recovery_result().hard_state;
     content.base = walk.recovery_result().base.index;
@@ -89,7 +89,7 @@ Outcome RestartTrial::run(const Bit& bit) {
     return repaired ? Outcome::repaired : Outcome::intact;
 }
 
-/// As a start finds the log, on a copy: it changes what it finds.
+/// Sets first_hole_ by recovering the log. Works on a copy because recovery modifies the disk.
 void RestartTrial::find_first_hole() {
     SimStorage disk(disks_[kVictim]);
     sim::SimWorld world(disk);
@@ -133,7 +133,7 @@ void RestartTrial::start(uint32_t number) {
     if (number == kVictim) check_durable_state(*member.node);
 }
 
-/// What it may have voted and acknowledged is known to it still.
+/// Checks that the member still has its term, vote and log end.
 void RestartTrial::check_durable_state(const daemon::Node& node) const {
     const raft::Status view = node.core().status();
     EXPECT_GE(view.term, original_.hard.term);
@@ -149,7 +149,8 @@ bool RestartTrial::has_victim_exited() {
     return true;
 }
 
-/// Nobody believes that it has what is damaged, and it leads nobody.
+/// Checks that a member with a hole is not the leader and that no leader counts the corrupt entries as
+/// replicated.
 void RestartTrial::check_invariants() const {
     const daemon::Node& node = *members_[kVictim].node;
     if (!node.has_holes() || first_hole_ == Index{}) return;
@@ -161,7 +162,8 @@ void RestartTrial::check_invariants() const {
     }
 }
 
-/// It has read all its files since the start, found nothing or repaired it, and follows or leads.
+/// Returns true if the member has completed a scrub, has no corruption left, knows a leader and has caught
+/// up.
 bool RestartTrial::is_settled() const {
     const daemon::Node& node = *members_[kVictim].node;
     if (node.has_holes() || node.core().leader() == NodeId{} || node.core().commit() < original_.last)
@@ -175,7 +177,7 @@ void RestartTrial::compare_with_original(const DiskContent& after) const {
     EXPECT_GE(after.last, original_.last);
     EXPECT_GE(after.hard.term, original_.hard.term);
     EXPECT_TRUE(after.hard.term > original_.hard.term || after.hard.vote == original_.hard.vote);
-    // Segments may have gone meanwhile: the shorter one is a suffix.
+    // Segments may have been dropped in the meantime, so compare only the common suffix.
     const size_t common = std::min(after.entries.size(), original_.entries.size());
     EXPECT_TRUE(std::equal(after.entries.end() - static_cast<ptrdiff_t>(common), after.entries.end(),
                            original_.entries.end() - static_cast<ptrdiff_t>(common)));

@@ -1,6 +1,6 @@
-// The three members run again, one of them with a bit wrong (P5, H3): it comes up equal, is repaired by the
-// others, or refuses to start and names the file. Never other bytes, never a vote or an acknowledgement that
-// rests on what is damaged. Anything wrong fails the running test.
+// Restarts the three members after flipping one bit on one member's disk (P5, H3). That member must start
+// unchanged, be repaired by the others, or refuse to start and name the file. The member must never return
+// wrong data, or vote or acknowledge based on corrupt data. Violations fail the running test.
 #pragma once
 
 #include "sim/world/machine.h"
@@ -9,14 +9,14 @@
 
 namespace raftd::flips {
 
-/// What a disk holds when nobody runs on it.
+/// The log and hard state on the disk of a stopped member.
 struct DiskContent {
-    std::string read_error;  // why it can't be read; nothing else is set then
+    std::string read_error;  // if not empty, the other fields are unset
     HardState hard;
     Index base, last;
-    std::vector<std::byte> entries;  // behind base
+    std::vector<std::byte> entries;  // the encoded entries after `base`
 };
-/// All of it, with every chain, body and archive checked; entries up to `upto`.
+/// Reads the log up to `upto` and verifies the hash chain, the entry bodies, the archives and the state file.
 DiskContent read_disk(SimStorage& disk, Index upto = Index{UINT64_MAX});
 
 enum class Outcome : uint8_t { intact, repaired, refused, stuck };
@@ -25,11 +25,13 @@ inline constexpr const char* kOutcomeNames[kOutcomeCount] = {"equal", "repaired"
 
 class RestartTrial {
 public:
-    /// `before`: what the hurt member held when it was whole.
+    /// Copies the disks of `stopped`. `original` is the content of the victim's intact disk.
     RestartTrial(const StoppedCluster& stopped, const DiskContent& original, uint64_t seed);
     ~RestartTrial();
 
+    /// Flips `bit` and runs the cluster until the victim settles or exits, for at most 30 simulated seconds.
     Outcome run(const Bit& bit);
+    /// Returns the startup error, the exit message, or the state dump of a stuck member.
     const std::string& output() const { return output_; }
 
 private:
@@ -53,7 +55,7 @@ private:
     sim::SimNetwork network_;
     Random random_{5};
     const DiskContent& original_;
-    Index first_hole_{};  // the first entry of the log that a start knows to be damaged
+    Index first_hole_{};  // the first entry that recovery reports as corrupt; 0 if none
     std::array<SimStorage, kMembers + 1> disks_;
     std::array<sim::SimStoreDisk, kMembers + 1> stores_;
     std::array<daemon::NodeOptions, kMembers + 1> options_;

@@ -22,7 +22,7 @@ sim::ClusterOptions small_file_options() {
     return options;
 }
 
-/// Bytes that don't pack, in entries of all sizes, several a group: real archives and segments are full.
+/// Returns an incompressible record of random size, so that archives and segments fill up realistically.
 std::string random_record(Random& random) {
     std::string bytes(random.between(1, random.chance(0.3) ? 6000 : 300), '\0');
     for (char& byte : bytes) byte = static_cast<char>(random.below(256));
@@ -40,7 +40,7 @@ void append_random_records(SimFixture& world, sim::RawClient& client, uint64_t b
     }
 }
 
-/// First as it was at the newest snapshot, in a table, then as it is, in LevelDB's log.
+/// Writes the state of the newest snapshot to a LevelDB table and the later changes to LevelDB's log.
 void copy_state_to_leveldb(SimStorage& from, sim::SimStoreDisk& store, SimStorage& disk) {
     for (const char* dir : {"/data", kStateDir}) CHECK_EQ(disk.make_dir(dir), 0);
     sim::SimFiles files(from);
@@ -76,7 +76,7 @@ StoppedCluster::StoppedCluster() {
     world.start_loaded(seconds(2));
     world.writer->set_appending(false);
     world.run_until([&] { return world.writer->outstanding() == 0; });
-    world.writer->kill();  // it wouldn't know what others append
+    world.writer->kill();  // its checks do not expect other writers
     sim::RawClient client(world.kernel, world.network, 190);
     client.connect_to(Cluster::name_of(world.leader()));
     append_random_records(world, client, 600'000);
@@ -88,11 +88,11 @@ StoppedCluster::StoppedCluster() {
         disks[i] = world.cluster.storage(i);
         stores[i] = world.cluster.store(i);
         options[i] = world.cluster.node_options(i);
-        options[i].settings.snapshot.wal_keep_bytes = 1u << 30;    // no segment goes before it was read
-        if (i != kVictim) options[i].settings.log.scrub_rate = 0;  // nothing is wrong with theirs
+        options[i].settings.snapshot.wal_keep_bytes = 1u << 30;    // keep segments for the scrub
+        if (i != kVictim) options[i].settings.log.scrub_rate = 0;  // their disks are intact
     }
     copy_state_to_leveldb(disks[kVictim], stores[kVictim], state);
-    // At rest: what a cache still held is on the disk, or gone.
+    // Make all cached data durable.
     Random random(1);
     for (SimStorage* disk : {&disks[kVictim], &state}) disk->crash(random, sim::CrashPolicy::keep_all());
 }

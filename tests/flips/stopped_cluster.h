@@ -1,6 +1,5 @@
-// A cluster of three that was stopped in good order, and the data directory of one of its members: what the
-// sweep over single bits (tests/flips/sweep.h) damages. Equal in each run, so that a bit is known by its
-// number.
+// A cleanly stopped cluster of three members, one of whose data directories the bit flip sweep corrupts
+// (tests/flips/sweep.h). The contents are deterministic, so a number identifies the same bit in every run.
 #pragma once
 
 #include <array>
@@ -15,7 +14,7 @@ using sim::SimStorage;
 constexpr uint32_t kMembers = 3, kVictim = 2;
 constexpr const char* kStateDir = "/data/state";
 
-/// One bit of a file of the member kVictim.
+/// The location of a bit in a file of member kVictim.
 struct Bit {
     std::string path;
     uint64_t byte = 0;
@@ -26,15 +25,15 @@ struct StoppedCluster {
     std::array<SimStorage, kMembers + 1> disks;
     std::array<sim::SimStoreDisk, kMembers + 1> stores;
     std::array<daemon::NodeOptions, kMembers + 1> options;
-    /// The replicated state of kVictim once more, as LevelDB keeps it. A disk of its own, since LevelDB has a
-    /// thread of its own.
+    /// A copy of kVictim's replicated state in LevelDB format. The copy needs a separate disk because LevelDB
+    /// runs its own thread.
     SimStorage state;
 
     StoppedCluster();
     const SimStorage& disk_of(const std::string& path) const;
 };
 
-/// All there is to damage, in order.
+/// Numbers all bits in the victim's files.
 class BitSpace {
 public:
     struct File {
@@ -46,8 +45,8 @@ public:
     const std::vector<File>& files() const { return files_; }
     uint64_t bits() const { return bits_; }
     Bit nth(uint64_t number) const;
-    Bit random(Random& random) const;  // of each file as often
-    /// Of all names and bytes: two runs damaged the same directory.
+    Bit random(Random& random) const;  // each file is equally likely
+    /// Returns a checksum of all paths and contents, which shows whether two runs used the same directory.
     uint64_t checksum() const { return checksum_; }
 
 private:
@@ -55,7 +54,7 @@ private:
     uint64_t bits_ = 0, checksum_ = 0;
 };
 
-/// `wal`, `archive`, `boots` and so on.
+/// Returns the kind of the file, such as `wal`, `archive` or `boots`.
 std::string kind_of(const std::string& path);
 
 }  // namespace raftd::flips

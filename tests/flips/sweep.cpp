@@ -9,7 +9,7 @@ namespace {
 
 constexpr uint64_t kSampleOneIn = 4000, kClassBytes = 4096;
 
-/// How a member ends of whose disk the readers say so.
+/// Returns the restart outcome that the readers' verdict predicts.
 Outcome expected_outcome(Verdict::Kind kind) {
     return kind == Verdict::refused   ? Outcome::refused
            : kind == Verdict::corrupt ? Outcome::repaired
@@ -55,7 +55,7 @@ Outcome Sweep::run_restart(const Bit& bit, uint64_t seed, const Verdict& verdict
     const Outcome outcome = trial.run(bit);
     EXPECT_STREQ(kOutcomeNames[static_cast<int>(outcome)],
                  kOutcomeNames[static_cast<int>(expected_outcome(verdict.kind))])
-        << trial.output() << "\nand the readers said: " << verdict.text;
+        << trial.output() << "\nreader verdict: " << verdict.text;
     const std::string location = bit.path.substr(bit.path.rfind('/') + 1) + " at byte ";
     EXPECT_TRUE(outcome != Outcome::refused || trial.output().find(location) != std::string::npos)
         << trial.output();
@@ -71,7 +71,7 @@ void Sweep::flip(const Bit& bit, uint64_t seed, bool force_restart) {
     if (first || is_sampled || force_restart) {
         const Outcome outcome = run_restart(bit, seed, verdict);
         if (first) known->second = outcome;
-        EXPECT_EQ(outcome, known->second) << "another bit of the same class ended otherwise";
+        EXPECT_EQ(outcome, known->second) << "another bit of the same class had a different outcome";
     }
     stats.classes += first;
     ++stats.bits[kind_of(bit.path)][static_cast<size_t>(known->second)];

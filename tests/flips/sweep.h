@@ -1,9 +1,9 @@
-// Flips single bits of a member's data directory, each by itself. All readers look at each of them
-// (tests/flips/readers.h), in some twenty microseconds. What a member does next depends on its disk through
-// these readers alone, so bits of which they say the same, word by word, in the same 4 KiB of the same file
-// are one class, and end the same way: the first of a class runs on with the other members beside it
-// (tests/flips/restart_trial.h), which costs a hundred times as much. So does a random one in some thousands,
-// to check the assumption. Not covered: a second bit, or a crash, on top of the first.
+// Flips the bits of a member's data directory one at a time. All readers check each flip
+// (tests/flips/readers.h), which takes about 20 microseconds. A member accesses its disk only through these
+// readers, so bits in the same 4 KiB of a file that produce identical reader output form an equivalence class
+// with one outcome. The first bit of each class gets a full cluster restart (tests/flips/restart_trial.h),
+// which costs about 100 times as much. One in a few thousand other bits is also restarted to check this
+// assumption. The sweep does not combine a flip with a second flip or a crash.
 #pragma once
 
 #include <array>
@@ -15,8 +15,8 @@
 namespace raftd::flips {
 
 struct SweepStats {
-    std::map<std::string, std::array<uint64_t, kOutcomeCount>>
-        bits;  // by kind of file and how its class ended
+    /// The number of flipped bits, by kind of file and by the outcome of their class.
+    std::map<std::string, std::array<uint64_t, kOutcomeCount>> bits;
     uint64_t classes = 0, runs = 0;
 
     uint64_t flipped() const;
@@ -27,8 +27,8 @@ class Sweep {
 public:
     Sweep();
     const BitSpace& bit_space() const { return bit_space_; }
-    /// Looks at the bit; runs it when it is the first of its class, or is drawn, or `always`. What isn't as
-    /// it must be is a failure of the test.
+    /// Checks `bit` with the readers. Also runs a restart trial if the bit is the first of its class, is
+    /// sampled, or `force_restart` is set. Violations fail the running test.
     void flip(const Bit& bit, uint64_t seed, bool force_restart);
 
     SweepStats stats;

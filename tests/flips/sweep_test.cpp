@@ -1,4 +1,4 @@
-// Single bits of a member's data directory rot (P5, H3): each is noticed, or costs nothing.
+// Verifies that every single-bit flip in a member's data directory is detected or harmless (P5, H3).
 #include "tests/flips/sweep.h"
 
 #include <gtest/gtest.h>
@@ -11,8 +11,8 @@ uint64_t env_number(const char* name, uint64_t fallback) {
     return value != nullptr ? std::stoull(value) : fallback;
 }
 
-// RAFTD_FLIPS says how many.
-TEST(Flips, RandomBitsEndWellOrAreRefused) {
+// RAFTD_FLIPS sets the number of flips.
+TEST(Flips, RandomBitsAreHarmlessRepairedOrRejected) {
     const uint64_t count = env_number("RAFTD_FLIPS", 1000);
     Sweep sweep;
     Random random(23);
@@ -25,8 +25,8 @@ TEST(Flips, RandomBitsEndWellOrAreRefused) {
     EXPECT_GT(sweep.stats.bits["archive"][static_cast<size_t>(Outcome::repaired)], 0u);
 }
 
-// Some of all there are, in their order: RAFTD_FLIP_COUNT from RAFTD_FLIP_FROM on, each RAFTD_FLIP_STEP-th.
-// scripts/flips flips each.
+// Flips RAFTD_FLIP_COUNT bits, starting at RAFTD_FLIP_FROM, with a stride of RAFTD_FLIP_STEP. scripts/flips
+// runs this test to cover every bit.
 TEST(Flips, EachBitInTurn) {
     Sweep sweep;
     const uint64_t bits = sweep.bit_space().bits(), step = env_number("RAFTD_FLIP_STEP", 10007);

@@ -1,6 +1,6 @@
-// Scans, repairs, cuts and removals of segments that overlap. In a quick test each ends before the next
-// begins; on a slow disk they don't. The files must never have a gap, and none that went may come back: a
-// start refuses both.
+// Tests scans, repairs, truncations and segment removals that overlap, as they do on a slow disk. The
+// sequence of segment files must never have a gap and a removed file must never reappear, because recovery
+// rejects both.
 #include <cerrno>
 
 #include "tests/unit/wal/running_log.h"
@@ -8,21 +8,21 @@
 namespace raftd::wal {
 namespace {
 
-struct WalOverlap : testing::Test {
+struct WalConcurrentJobs : testing::Test {
     RunningLog log;
     const std::string oldest = log.last_group_of(0).path, second = log.last_group_of(1).path;
 };
 
-// A scan that saw the old file would report the hole again after its repair.
-TEST_F(WalOverlap, ASegmentIsScannedOrRepairedButNotBoth) {
+// A scan that read the old file would report the hole again after the repair.
+TEST_F(WalConcurrentJobs, ScanAndRepairDoNotRunConcurrently) {
     const Hole hole = log.make_hole_at(log.groups[2]);
     log.holds_jobs = true;
     log.scan(log.model.end().index + 1);
-    EXPECT_EQ(log.held.size(), 0u) << "no segment holds it";
+    EXPECT_EQ(log.held.size(), 0u) << "no segment contains this entry";
     log.scan(hole.to.index);
     log.scan(log.model.end().index);
     log.begin_repair(hole);
-    EXPECT_EQ(log.held.size(), 1u) << "the first scan";
+    EXPECT_EQ(log.held.size(), 1u) << "only the first scan should run";
     log.release();
     EXPECT_EQ(log.repair_failure(), "");
 
@@ -30,14 +30,14 @@ TEST_F(WalOverlap, ASegmentIsScannedOrRepairedButNotBoth) {
     log.holds_jobs = true;
     log.begin_repair(next);
     log.scan(next.to.index);
-    EXPECT_EQ(log.held.size(), 1u) << "the repair";
+    EXPECT_EQ(log.held.size(), 1u) << "only the repair should run";
     log.release();
     EXPECT_EQ(log.repair_failure(), "");
     EXPECT_TRUE(log.wal->holes().empty());
     log.expect_intact();
 }
 
-TEST_F(WalOverlap, ASegmentThatIsDroppedUnderAScanIsNeitherUsedAgainNorAHole) {
+TEST_F(WalConcurrentJobs, SegmentDroppedDuringScanIsNotRecycledOrReportedAsHole) {
     log.corrupt_group(log.groups[2]);
     log.holds_jobs = true;
     log.scan(Index{1});
@@ -50,8 +50,8 @@ TEST_F(WalOverlap, ASegmentThatIsDroppedUnderAScanIsNeitherUsedAgainNorAHole) {
     EXPECT_EQ(log.errors, "");
 }
 
-// An error wakes someone up.
-TEST_F(WalOverlap, AFileThatGoesBeforeItsScanBeginsIsNoError) {
+// A logged error would alert an operator needlessly.
+TEST_F(WalConcurrentJobs, SegmentRemovedBeforeScanLogsNoError) {
     log.run_and_settle([&] {
         log.wal->scan_for_corruption(Index{1});
         log.wal->drop_below(log.model.end());
@@ -60,8 +60,8 @@ TEST_F(WalOverlap, AFileThatGoesBeforeItsScanBeginsIsNoError) {
     EXPECT_EQ(log.errors, "");
 }
 
-// The entries were fetched for a hole that has changed since.
-TEST_F(WalOverlap, ARepairThatComesTooLateChangesNothing) {
+// The entries were fetched for a hole that has since been dropped or truncated.
+TEST_F(WalConcurrentJobs, StaleRepairChangesNothing) {
     const Hole dropped = log.make_hole_at(log.groups[2]);
     log.make_hole_at(log.last_group_of(1));
     const Hole truncated = log.make_hole_at(log.last_group_of(3));
@@ -72,21 +72,21 @@ TEST_F(WalOverlap, ARepairThatComesTooLateChangesNothing) {
     const uint64_t calls = log.storage.call_count();
     EXPECT_TRUE(log.wal->has_space_to_repair(dropped));
     log.begin_repair(dropped);
-    EXPECT_EQ(log.repair_failure(), "it was cut off, or is no longer needed");
+    EXPECT_EQ(log.repair_failure(), "the entries were truncated or are no longer needed");
     log.run_and_settle([&] { log.wal->repair(truncated, entries); });
-    EXPECT_EQ(log.repair_failure(), "it was cut off, or is no longer needed");
+    EXPECT_EQ(log.repair_failure(), "the entries were truncated or are no longer needed");
     EXPECT_EQ(log.storage.call_count(), calls);
     EXPECT_EQ(log.wal->holes().size(), 2u);
     ASSERT_TRUE(repair_all(log));
     log.expect_intact();
 }
 
-TEST_F(WalOverlap, ASegmentIsDroppedOnlyAfterItsRepair) {
+TEST_F(WalConcurrentJobs, DropWaitsForRunningRepair) {
     const Hole hole = log.make_hole_at(log.groups[2]);
     log.holds_jobs = true;
     log.begin_repair(hole);
     log.drop_upto(log.last_group_of(3).last);
-    log.run_and_settle([&] { log.wal->drop_below(log.model.at(1)); });  // takes nothing back
+    log.run_and_settle([&] { log.wal->drop_below(log.model.at(1)); });  // must not undo the drop
     EXPECT_TRUE(log.has_file(oldest) && log.has_file(second));
     log.release();
     EXPECT_FALSE(log.has_file(oldest));
@@ -94,7 +94,7 @@ TEST_F(WalOverlap, ASegmentIsDroppedOnlyAfterItsRepair) {
     log.expect_intact();
 }
 
-TEST_F(WalOverlap, ARepairThatStillWaitsHoldsNoSegmentBack) {
+TEST_F(WalConcurrentJobs, QueuedRepairDoesNotDelayDrop) {
     const Hole hole = log.make_hole_at(log.groups[2]);
     log.holds_jobs = true;
     log.scan(hole.to.index);
@@ -102,11 +102,11 @@ TEST_F(WalOverlap, ARepairThatStillWaitsHoldsNoSegmentBack) {
     log.drop_upto(log.last_group_of(0).last);
     EXPECT_FALSE(log.has_file(oldest));
     log.release();
-    EXPECT_EQ(log.repair_failure(), "it was cut off, or is no longer needed");
+    EXPECT_EQ(log.repair_failure(), "the entries were truncated or are no longer needed");
     log.expect_intact();
 }
 
-TEST_F(WalOverlap, ALogThatWasReplacedGoesOnlyAfterItsRepairAndBeforeNewerFiles) {
+TEST_F(WalConcurrentJobs, ResetRemovesFilesInOrderAfterRunningRepair) {
     const Hole hole = log.make_hole_at(log.groups[2]);
     log.holds_jobs = true;
     log.begin_repair(hole);
@@ -124,8 +124,8 @@ TEST_F(WalOverlap, ALogThatWasReplacedGoesOnlyAfterItsRepairAndBeforeNewerFiles)
     log.expect_intact();
 }
 
-// Until the cut is durable, a start finds the log without it, and needs what it cut off.
-TEST_F(WalOverlap, ASegmentThatACutShortenedStaysUntilTheCutIsDurable) {
+// Until the truncation is durable, recovery finds the old log and needs the truncated entries.
+TEST_F(WalConcurrentJobs, KeepsTruncatedSegmentUntilTruncationIsDurable) {
     const Index keep = log.groups[2].last;
     log.append(1);  // the roll has to wait for this group
     const WriteId id = log.write(raw(keep), 2, {Term{log.term() + 1}, NodeId{1}});
@@ -137,7 +137,7 @@ TEST_F(WalOverlap, ASegmentThatACutShortenedStaysUntilTheCutIsDurable) {
     log.expect_intact();
 }
 
-TEST_F(WalOverlap, NoFileIsUsedAgainWhileAnOlderOneCannotBeRemoved) {
+TEST_F(WalConcurrentJobs, DoesNotRecycleWhileOlderFileCannotBeRemoved) {
     log.storage.fault_hook = [&](uint64_t, const sim::DiskCall& call) {
         return sim::DiskFault{call.op == sim::DiskOp::remove && call.path == oldest ? EIO : 0};
     };
@@ -150,7 +150,7 @@ TEST_F(WalOverlap, NoFileIsUsedAgainWhileAnOlderOneCannotBeRemoved) {
     log.expect_intact();
 }
 
-TEST_F(WalOverlap, AFileThatCouldNotBeUsedAgainIsRemoved) {
+TEST_F(WalConcurrentJobs, RemovesFileAfterFailedRecycling) {
     log.drop_upto(log.last_group_of(1).last);
     bool failing = true;
     log.storage.fault_hook = [&](uint64_t, const sim::DiskCall& call) {
@@ -163,17 +163,18 @@ TEST_F(WalOverlap, AFileThatCouldNotBeUsedAgainIsRemoved) {
         ASSERT_TRUE(log.run_until_durable(log.append(1, 3000)));
     }
     log.world->run_for(milliseconds(100));
-    EXPECT_FALSE(log.has_file(oldest)) << "at once: the next try may need its room";
+    EXPECT_FALSE(log.has_file(oldest)) << "the next attempt may need the file's space";
     log.roll_over(2);
     log.expect_intact();
 }
 
-// Else the log would try for ever, and neither free space nor take a large entry.
-TEST_F(WalOverlap, AFileThatSomebodyElseRemovedCountsAsRemoved) {
+// Otherwise the log would retry forever and could neither free space nor accept a large entry.
+TEST_F(WalConcurrentJobs, ToleratesExternallyRemovedFile) {
     ASSERT_EQ(log.storage.remove(oldest), 0);
     log.drop_upto(log.last_group_of(3).last);
     EXPECT_FALSE(log.has_file(second));
-    ASSERT_EQ(log.storage.remove(log.storage.paths().back()), 0);  // the next segment, too small for this:
+    // Remove the spare segment, which is too small for the next record.
+    ASSERT_EQ(log.storage.remove(log.storage.paths().back()), 0);
     ASSERT_TRUE(log.run_until_durable(log.append_record(std::string(100'000, 'x'))));
     log.expect_intact();
 }

@@ -1,5 +1,5 @@
-// Long lives of a log: random writes, cuts, kills and power cuts, also in the recoveries. Power cuts at every
-// call of scripted work: tests/crash/log_test.cpp.
+// Runs random writes, truncations, kills and power losses, including power losses during recovery.
+// tests/crash/log_test.cpp enumerates the crash points of scripted workloads.
 #include <functional>
 
 #include "tests/support/wal_rig.h"
@@ -11,7 +11,7 @@ struct CrashStats {
     uint64_t states = 0, recoveries = 0, torn = 0, finished_rolls = 0, torn_creations = 0, resets = 0;
 };
 
-/// Recovers, with power cuts in the recovery itself, and leaves the log running.
+/// Recovers the log, with random power losses during recovery, and leaves the log running.
 void recover_with_crashes(WalRig& rig, Random& random, CrashStats& stats) {
     while (random.chance(0.4)) {
         const uint64_t crash_at = rig.storage.call_count() + 1 + random.below(25);
@@ -37,8 +37,7 @@ void print_crash_stats(const char* name, const CrashStats& stats) {
            name, stats.states, stats.recoveries, stats.torn, stats.finished_rolls, stats.torn_creations);
 }
 
-// A long life: random writes, cuts, kills and power cuts at random calls.
-TEST(WalCrash, RandomLives) {
+TEST(WalCrash, RandomCrashesLoseNoAcknowledgedWrites) {
     CrashStats stats;
     for (uint64_t seed = 1; seed <= 30; ++seed) {
         SCOPED_TRACE("seed " + std::to_string(seed));
@@ -74,7 +73,7 @@ TEST(WalCrash, RandomLives) {
             if (HasFailure()) return;
         }
     }
-    print_crash_stats("lives", stats);
+    print_crash_stats("random", stats);
 }
 
 }  // namespace

@@ -24,7 +24,7 @@ size_t count_lines(const std::string& text, const std::string& kind) {
     return count;
 }
 
-/// Segment 1: three groups, sealed by a cut; segment 2: one group and its closing marker.
+/// Writes segment 1 (three groups, sealed by a truncation) and segment 2 (one group and a closing marker).
 void write_two_segment_log(WalRig& rig) {
     rig.init();
     ASSERT_TRUE(rig.start());
@@ -35,7 +35,7 @@ void write_two_segment_log(WalRig& rig) {
     rig.kill();
 }
 
-TEST(WalDump, ShowsEveryPartOfAGoodSegment) {
+TEST(WalDump, ShowsEveryPartOfValidSegment) {
     WalRig rig;
     write_two_segment_log(rig);
     SegmentDump first = dump_by_id(rig.storage, 1);
@@ -48,12 +48,11 @@ TEST(WalDump, ShowsEveryPartOfAGoodSegment) {
     SegmentDump second = dump_by_id(rig.storage, 2, DumpFormat::jsonl);
     EXPECT_EQ(second.corruption_count, 0u);
     EXPECT_EQ(count_lines(second.text, "{\"kind\":\"group\",\"at\":8192,"), 1u) << second.text;
-    EXPECT_NE(second.text.find("\"begins_anew\":"), std::string::npos);  // keys are an interface
+    EXPECT_NE(second.text.find("\"begins_anew\":"), std::string::npos);  // the keys are published
     EXPECT_EQ(dump_by_id(rig.storage, 3).text.substr(0, 6), "unused");
 }
 
-// The tool is for broken files: it must name the place and go on behind it.
-TEST(WalDump, NamesDamageAndGoesOnBehindIt) {
+TEST(WalDump, ReportsCorruptionAndContinues) {
     WalRig rig;
     write_two_segment_log(rig);
     rig.storage.flip_bit(segment_path("d/wal", 1), kFirstGroupOffset + 5, 1);
@@ -67,8 +66,8 @@ TEST(WalDump, NamesDamageAndGoesOnBehindIt) {
     EXPECT_EQ(count_lines(dumped.text, "damage at=0 "), 1u) << dumped.text;
 }
 
-// Checksums don't find what was written wrong; what stands elsewhere does.
-TEST(WalDump, FindsWhatIsWholeAndCannotBe) {
+// Checksums cannot detect blocks that were written incorrectly, but cross-checks with other blocks can.
+TEST(WalDump, ReportsInconsistenciesDespiteValidChecksums) {
     WalRig pristine;
     write_two_segment_log(pristine);
     const auto header = read_struct<SegmentHeader>(pristine.storage, 1, 0);
@@ -95,7 +94,7 @@ TEST(WalDump, FindsWhatIsWholeAndCannotBe) {
             set_checksum(longer);
             write_struct(storage, 1, 0, longer);
         },
-        "the file is shorter than made");
+        "the file is shorter than its original size");
     const uint64_t second = group_locations(pristine.storage).at(1).offset;
     expect_reported(
         [&](auto& storage) {
@@ -104,7 +103,7 @@ TEST(WalDump, FindsWhatIsWholeAndCannotBe) {
             set_checksum(group, key);
             write_struct(storage, 1, second, group);
         },
-        "the group doesn't follow the one before it");
+        "the group does not follow the previous group");
     expect_reported(
         [&](auto& storage) {
             auto group = read_struct<GroupHeader>(storage, 1, second);
@@ -112,7 +111,7 @@ TEST(WalDump, FindsWhatIsWholeAndCannotBe) {
             set_checksum(group, key);
             write_struct(storage, 1, second, group);
         },
-        std::string("entry: ") + text_of(EntryError::chain_mismatch));
+        std::string("corrupt entry: ") + text_of(EntryError::chain_mismatch));
     expect_reported(
         [&](auto& storage) {
             auto seal = read_struct<Seal>(storage, 1, kSealOffset);
@@ -123,15 +122,15 @@ TEST(WalDump, FindsWhatIsWholeAndCannotBe) {
             write_struct(storage, 1, kSealOffset, seal);
             storage.overwrite(segment_path("d/wal", 1), seal.footer_offset, footer);
         },
-        "the footer doesn't say what the groups hold");
+        "the footer does not match the groups");
 }
 
-TEST(WalDump, TellsATornGroupFromDamage) {
+TEST(WalDump, DistinguishesTornGroupFromCorruption) {
     WalRig rig;
     rig.init();
     ASSERT_TRUE(rig.start());
     ASSERT_TRUE(rig.run_until_durable(rig.write(0, 2, {Term{1}, NodeId{1}})));
-    rig.kill();  // before a closing marker
+    rig.kill();  // before the closing marker is written
     rig.storage.flip_bit(segment_path("d/wal", 1), kFirstGroupOffset + kGroupHeaderBytes + 5, 1);
     const SegmentDump dumped = dump_by_id(rig.storage, 1);
     EXPECT_EQ(dumped.corruption_count, 0u);
@@ -139,7 +138,7 @@ TEST(WalDump, TellsATornGroupFromDamage) {
     EXPECT_EQ(count_lines(dumped.text, "torn at=8192 "), 1u) << dumped.text;
 }
 
-TEST(WalDump, NamesAPlaceThatCannotBeRead) {
+TEST(WalDump, ReportsReadError) {
     WalRig rig;
     write_two_segment_log(rig);
     rig.storage.fault_hook = [](uint64_t, const sim::DiskCall& call) {
@@ -148,21 +147,21 @@ TEST(WalDump, NamesAPlaceThatCannotBeRead) {
     };
     const SegmentDump dumped = dump_by_id(rig.storage, 1);
     EXPECT_GE(dumped.corruption_count, 1u);
-    EXPECT_NE(dumped.text.find("can't be read: Input/output error"), std::string::npos) << dumped.text;
+    EXPECT_NE(dumped.text.find("read failed: Input/output error"), std::string::npos) << dumped.text;
 }
 
-// Nothing was read there, which is not the same as zeros: nobody may remove this file as an unused one.
-TEST(WalDump, AHeaderThatCannotBeReadIsDamage) {
+// An unreadable header must not be treated as zeros, or the file could be removed as unused.
+TEST(WalDump, ReportsUnreadableHeaderAsCorrupt) {
     WalRig rig;
     write_two_segment_log(rig);
     make_bad_sectors(rig.storage, 1, 0, 512);
     const SegmentDump dumped = dump_by_id(rig.storage, 1);
     EXPECT_FALSE(dumped.is_unused);
     EXPECT_EQ(dumped.corruption_count, 1u);
-    EXPECT_EQ(dumped.text, "damage at=0 what=\"can't be read: Input/output error\"\n");
+    EXPECT_EQ(dumped.text, "damage at=0 what=\"read failed: Input/output error\"\n");
 }
 
-TEST(WalDump, AHeaderOfZerosBeforeGroupsIsDamage) {
+TEST(WalDump, ReportsZeroedHeaderBeforeGroupsAsCorrupt) {
     WalRig rig;
     write_two_segment_log(rig);
     int err = 0;
@@ -175,8 +174,8 @@ TEST(WalDump, AHeaderOfZerosBeforeGroupsIsDamage) {
     EXPECT_EQ(count_lines(dumped.text, "group "), 3u) << dumped.text;
 }
 
-// `raftctl fsck` calls the first harmless, and the second a loss.
-TEST(WalDump, TellsALostMarkerFromLostEntries) {
+// `raftctl fsck` reports a lost marker as harmless and lost entries as data loss.
+TEST(WalDump, DistinguishesLostMarkerFromLostEntries) {
     WalRig rig;
     write_two_segment_log(rig);
     ASSERT_TRUE(rig.start());
@@ -192,8 +191,8 @@ TEST(WalDump, TellsALostMarkerFromLostEntries) {
     }
 }
 
-// A file that was used again has groups of its former segment, and a record may hold a copy of a group.
-TEST(WalDump, WithoutAHeaderItListsOnlyGroupsOfThisSegmentAndPlace) {
+// A recycled file contains groups of its former segment, and a record may contain a copy of a group.
+TEST(WalDump, IgnoresForeignAndMisplacedGroupsWhenHeaderIsCorrupt) {
     WalRig rig;
     write_two_segment_log(rig);
     rig.storage.flip_bit(segment_path("d/wal", 1), 9, 1);
@@ -211,8 +210,7 @@ TEST(WalDump, WithoutAHeaderItListsOnlyGroupsOfThisSegmentAndPlace) {
     EXPECT_EQ(count_lines(dumped->text, "group "), 3u) << dumped->text;
 }
 
-// People give it whatever file they have.
-TEST(WalDump, SaysWhatIsWrongWithAFileThatIsNoSegment) {
+TEST(WalDump, ReportsFileThatIsNotASegment) {
     WalRig rig;
     sim::SimWorld world(rig.storage);
     io::Files& files = world.machine().files();
@@ -225,10 +223,10 @@ TEST(WalDump, SaysWhatIsWrongWithAFileThatIsNoSegment) {
     const auto directory = dump_segment(files, "d", DumpFormat::text);
     ASSERT_FALSE(directory);
     EXPECT_EQ(directory.error().code, Errc::io);
-    EXPECT_EQ(directory.error().message, "can't open d: Is a directory");
+    EXPECT_EQ(directory.error().message, "cannot open d: Is a directory");
 }
 
-TEST(WalDump, ACopyMayHaveAnyName) {
+TEST(WalDump, AcceptsAnyFileName) {
     WalRig rig;
     write_two_segment_log(rig);
     const std::string original = dump_by_id(rig.storage, 1).text;
@@ -241,7 +239,7 @@ TEST(WalDump, ACopyMayHaveAnyName) {
     EXPECT_EQ(dump_segment(files, segment_path("d/wal", 1), DumpFormat::text).error().code, Errc::not_found);
 }
 
-TEST(WalDump, NoFlippedBitBreaksIt) {
+TEST(WalDump, ToleratesBitFlips) {
     WalRig pristine;
     write_two_segment_log(pristine);
     Random random(1);

@@ -71,7 +71,7 @@ SegmentIndex sample_index() {
     return index;
 }
 
-// Files written by an earlier build must be read by this one: the bytes never change under one version.
+// The encoding must not change within a format version, so that files from earlier builds remain readable.
 TEST(WalFormat, MatchesTheGoldenBytes) {
     EXPECT_TRUE(equal(struct_bytes(sample_header()), read_hex("wal_segment_header.hex")));
     EXPECT_TRUE(equal(struct_bytes(sample_seal()), read_hex("wal_seal.hex")));
@@ -112,7 +112,7 @@ void expect_every_flip_detected(const T& value, Good is_valid) {
         EXPECT_FALSE(is_valid(struct_bytes(value).first(size))) << size;
 }
 
-TEST(WalFormat, EveryFlippedBitAndEveryShortBlockIsSeen) {
+TEST(WalFormat, DetectsEveryBitFlipAndShortBlock) {
     expect_every_flip_detected(sample_header(), [](ByteView bytes) {
         SegmentHeader parsed;
         return parse_segment_header(bytes, kKey.id, parsed) == BlockStatus::valid;
@@ -134,8 +134,7 @@ TEST(WalFormat, EveryFlippedBitAndEveryShortBlockIsSeen) {
     }
 }
 
-// A group of another segment, another place or without the salt is none.
-TEST(WalFormat, AGroupBelongsToItsSegmentPlaceAndSalt) {
+TEST(WalFormat, RejectsGroupWithWrongSegmentOffsetOrSalt) {
     const GroupHeader group = sample_group();
     GroupHeader parsed;
     EXPECT_FALSE(parse_group_header(struct_bytes(group), {kKey.id + 1, kKey.salt}, 0x4000, parsed));
@@ -143,8 +142,8 @@ TEST(WalFormat, AGroupBelongsToItsSegmentPlaceAndSalt) {
     EXPECT_FALSE(parse_group_header(struct_bytes(group), kKey, 0x5000, parsed));
 }
 
-// A checksum doesn't make a size possible. A walk would never get past a group of no bytes.
-TEST(WalFormat, ImpossibleSizesAreRefused) {
+// A valid checksum does not imply a valid size. A scan would never advance past a group of zero bytes.
+TEST(WalFormat, RejectsInvalidSizes) {
     SegmentHeader header = sample_header(), header_read;
     header.file_bytes = kFirstGroupOffset - 1;
     set_checksum(header);
@@ -157,8 +156,8 @@ TEST(WalFormat, ImpossibleSizesAreRefused) {
     }
 }
 
-// The same for a footer: its counts decide how much memory is taken.
-TEST(WalFormat, AFooterMustBeOfItsSegmentAndHoldWhatItCounts) {
+// The counts in a footer determine how much memory is allocated, so a valid checksum is not enough.
+TEST(WalFormat, RejectsFooterWithWrongSegmentOrCounts) {
     const std::vector<std::byte> good = encode_footer(kKey.id, kPoint, sample_index());
     const auto is_accepted = [&](auto change) {
         std::vector<std::byte> bytes = good;
@@ -175,10 +174,11 @@ TEST(WalFormat, AFooterMustBeOfItsSegmentAndHoldWhatItCounts) {
          {&FooterHeader::seek_point_count, &FooterHeader::term_run_count, &FooterHeader::config_count})
         for (const uint32_t value : {0u, UINT32_MAX})
             EXPECT_FALSE(is_accepted([&](FooterHeader& header) { header.*count = value; })) << value;
-    EXPECT_FALSE(decode_footer(good, kKey, {0, good.size(), checksum(good, kKey.salt)})) << "0 means none";
+    EXPECT_FALSE(decode_footer(good, kKey, {0, good.size(), checksum(good, kKey.salt)}))
+        << "offset 0 means no footer";
 }
 
-TEST(WalFormat, ZeroIsToldFromDamage) {
+TEST(WalFormat, DistinguishesZerosFromCorruption) {
     const std::vector<std::byte> zeros(kBlockBytes);
     SegmentHeader header;
     Seal seal;
@@ -188,15 +188,15 @@ TEST(WalFormat, ZeroIsToldFromDamage) {
     nonzero.back() = std::byte{1};
     EXPECT_FALSE(is_all_zero(nonzero));
     EXPECT_EQ(parse_segment_header(nonzero, 1, header), BlockStatus::corrupt);
-    // A seal that was begun has its first bytes: what is wrong behind it is no seal, and costs nothing.
+    // Only the seal's own bytes count. The rest of its block is ignored.
     EXPECT_EQ(parse_seal(nonzero, kKey, seal), BlockStatus::zero);
     nonzero[sizeof(Seal) - 1] = std::byte{1};
     EXPECT_EQ(parse_seal(nonzero, kKey, seal), BlockStatus::corrupt);
 }
 
-// What a newer version signed isn't known here; but a version that is wrong in a header of this one is
-// damage.
-TEST(WalFormat, ANewerVersionIsToldFromADamagedOne) {
+// A higher version number indicates a newer format only if the checksum covers that number. Otherwise the
+// header is corrupt.
+TEST(WalFormat, DistinguishesNewerVersionFromCorruption) {
     SegmentHeader header = sample_header(), parsed;
     header.magic_version = make_magic("rwalseg", kVersion + 2);
     EXPECT_EQ(parse_segment_header(struct_bytes(header), kKey.id, parsed), BlockStatus::corrupt);
@@ -213,7 +213,7 @@ TEST(WalFormat, NamesAreSixteenHexDigits) {
         EXPECT_FALSE(parse_segment_name(bad)) << bad;
 }
 
-TEST(WalIndex, MarksFindTheLastEarlyPlace) {
+TEST(WalIndex, FindsLastSeekPointBeforeTarget) {
     std::vector<SeekPoint> marks;
     for (uint64_t i = 0; i < 10; ++i)
         marks.push_back({{Index{i * 10}, Term{1}, i, Lsn{i * 20 + 1}, i * 100}, i << 16, i << 16});
@@ -229,7 +229,7 @@ TEST(WalIndex, MarksFindTheLastEarlyPlace) {
     EXPECT_EQ(seek_point_for_time(marks, 0), nullptr);
 }
 
-TEST(WalIndex, ACutForgetsWhatLiesBehind) {
+TEST(WalIndex, TruncationRemovesLaterItems) {
     SegmentIndex index = sample_index();
     index.truncate_after(Index{50});
     EXPECT_EQ(index.seek_points.size(), 1u);
@@ -240,7 +240,7 @@ TEST(WalIndex, ACutForgetsWhatLiesBehind) {
     EXPECT_TRUE(index.term_runs.empty());
 }
 
-TEST(WalIndex, LaterSegmentsCutEarlierOnes) {
+TEST(WalIndex, TruncationLowersLogicalEndOfSegments) {
     auto at = [](uint64_t index) { return LogPoint{Index{index}, Term{1}, index, Lsn{index + 1}, index}; };
     std::vector<Segment> segments(2);
     segments[0].end = segments[0].logical_end = at(100);
@@ -251,9 +251,9 @@ TEST(WalIndex, LaterSegmentsCutEarlierOnes) {
     EXPECT_EQ(segments[1].logical_end, at(110));
     truncate_segments(segments, at(60));
     EXPECT_EQ(segments[0].logical_end, at(60));
-    EXPECT_EQ(segments[1].logical_end, at(80));  // nothing of it is in force
+    EXPECT_EQ(segments[1].logical_end, at(80));  // the whole segment is truncated
     EXPECT_FALSE(segments[1].contains(Index{81}));
-    EXPECT_FALSE(segments[1].contains(Index{80}));  // its base is an entry of another
+    EXPECT_FALSE(segments[1].contains(Index{80}));  // the base entry belongs to another segment
     segments.erase(segments.begin());
     segments.push_back(segments.front());
     segments.back().base = at(60);

@@ -1,4 +1,4 @@
-// Logs written from end to end and walked from end to end.
+// Tests writing and reading complete logs without a running Wal.
 #include "wal/offline.h"
 
 #include "sim/world/files.h"
@@ -27,7 +27,7 @@ std::vector<std::byte> model_log_bytes(const WalRig& rig) {
     return all;
 }
 
-/// A running log's files, over several segments, with a suffix that was replaced.
+/// Writes a log of several segments in which a suffix was truncated and replaced.
 void write_sample_log(WalRig& rig) {
     rig.init();
     ASSERT_TRUE(rig.start()) << rig.failure_message();
@@ -39,7 +39,7 @@ void write_sample_log(WalRig& rig) {
     rig.kill();
 }
 
-TEST(WholeLog, WalkingGivesTheLogicalLogAndChangesNothing) {
+TEST(WalOffline, ReaderReturnsLogicalLogWithoutWriting) {
     WalRig rig(1);
     write_sample_log(rig);
     sim::SimWorld world(rig.storage);
@@ -59,8 +59,8 @@ TEST(WholeLog, WalkingGivesTheLogicalLogAndChangesNothing) {
     EXPECT_EQ(changes, 0u);
 }
 
-// A client that knows the salts can write records that pass for groups (H1).
-TEST(WholeLog, TheSeedDecidesEachSalt) {
+// A client that knows the salts could write records that are mistaken for groups (H1).
+TEST(WalOffline, SaltsDifferBySeedAndSegment) {
     WalRig rig(2);
     write_sample_log(rig);
     sim::SimWorld world(rig.storage);
@@ -84,7 +84,7 @@ TEST(WholeLog, TheSeedDecidesEachSalt) {
     EXPECT_EQ(salts.size(), 4u);
 }
 
-TEST(WholeLog, WhatIsMadeIsWhatARunningLogFinds) {
+TEST(WalOffline, WrittenLogIsRecoverable) {
     WalRig rig(2);
     write_sample_log(rig);
     sim::SimWorld world(rig.storage);
@@ -98,7 +98,7 @@ TEST(WholeLog, WhatIsMadeIsWhatARunningLogFinds) {
         EntryCursor cursor(all);
         while (cursor.next() != nullptr && cursor.offset() < all.size() / 2) half = cursor.offset();
         ASSERT_TRUE(writer.append(ByteView(all).first(half)));
-        EXPECT_FALSE(writer.append(ByteView(all).first(half))) << "these don't follow";
+        EXPECT_FALSE(writer.append(ByteView(all).first(half))) << "these entries are out of sequence";
         ASSERT_TRUE(writer.append(ByteView(all).subspan(half)));
         EXPECT_EQ(writer.end(), rig.model.end());
         ASSERT_TRUE(writer.finish());
@@ -124,7 +124,7 @@ TEST(WholeLog, WhatIsMadeIsWhatARunningLogFinds) {
     EXPECT_EQ(cursor.next()->index, 101u);
 }
 
-TEST(WholeLog, ALogWithoutEntriesIsOneToo) {
+TEST(WalOffline, WritesAndReadsEmptyLog) {
     WalRig rig(3);
     sim::SimWorld world(rig.storage);
     OfflineWriter writer(world.machine().files(), rig.options, {});
@@ -135,11 +135,11 @@ TEST(WholeLog, ALogWithoutEntriesIsOneToo) {
     EXPECT_TRUE(read_whole_log(*walk, kBlockBytes).empty());
 }
 
-TEST(WholeLog, DamageIsNamedByFileAndPlace) {
+TEST(WalOffline, ReaderReportsCorruptionWithFileAndOffset) {
     WalRig rig(4);
     write_sample_log(rig);
     sim::SimWorld world(rig.storage);
-    // A body in a sealed segment: a start reads only its footer.
+    // Corrupt an entry body in a sealed segment. Recovery reads only that segment's footer.
     ASSERT_TRUE(rig.storage.flip_bit(segment_path(rig.options.dir, 1),
                                      kFirstGroupOffset + kGroupHeaderBytes + 100, 3));
     auto walk = OfflineReader::open(world.machine().files(), rig.options);
@@ -151,8 +151,8 @@ TEST(WholeLog, DamageIsNamedByFileAndPlace) {
         << batch.error().message;
 }
 
-// A copy of the log must never end early, or begin late, without a word.
-TEST(WholeLog, AWalkSaysWhatItCannotGive) {
+// A copy of the log must never silently lack entries at either end.
+TEST(WalOffline, ReaderReportsMissingEntriesAndOpenErrors) {
     WalRig rig(4);
     write_sample_log(rig);
     rig.storage.remove(segment_path(rig.options.dir, 1));
@@ -173,12 +173,12 @@ TEST(WholeLog, AWalkSaysWhatItCannotGive) {
     walk->set_last_index(last + 1);
     expect_error(last, Errc::damaged, "entry " + std::to_string(raw(last) + 1) + " is missing");
     rig.storage.fault_hook = [](uint64_t, const sim::DiskCall&) { return sim::DiskFault{EMFILE}; };
-    expect_error(Index{150}, Errc::io, "can't open d/wal/");
+    expect_error(Index{150}, Errc::io, "cannot open d/wal/");
 }
 
 enum class InjectedFault { call_fails, short_write };
-/// Does `work` on copies of `disk`, each time with trouble for the next of its calls, but for reads. It has
-/// to say so. Once it is done without any, `check` gets what a power cut leaves.
+/// Runs `work` on copies of `disk`, injecting `fault` into each disk call in turn, except reads, and expects
+/// `work` to fail. After the first run without a fault, simulates a power loss and calls `check`.
 void fault_each_disk_call(const sim::SimStorage& disk, InjectedFault fault,
                           const std::function<Result<void>(io::Files&)>& work,
                           const std::function<void(io::Files&)>& check) {
@@ -193,7 +193,7 @@ void fault_each_disk_call(const sim::SimStorage& disk, InjectedFault fault,
             return fails ? sim::DiskFault{EIO} : sim::DiskFault{0, false, 20};
         };
         sim::SimFiles files(storage);
-        files.set_in_job(true);  // so that a failed sync returns
+        files.set_in_job(true);  // makes a failed sync return an error instead of exiting
         const Result<void> result = work(files);
         EXPECT_EQ(files.open_count(), 0u);
         ASSERT_EQ(result.has_value(), calls < nth);
@@ -208,8 +208,8 @@ void fault_each_disk_call(const sim::SimStorage& disk, InjectedFault fault,
     }
 }
 
-// A restore that overlooked a failure would hand over a member with a damaged log.
-TEST(WholeLog, MakingOneSaysWhenACallFails) {
+// A restore that ignored a failure would produce a member with a corrupt log.
+TEST(WalOffline, WriterReportsEveryDiskFailure) {
     for (const int count : {0, 12}) {
         WalRig rig(7);
         std::vector<std::byte> all;
@@ -233,16 +233,16 @@ TEST(WholeLog, MakingOneSaysWhenACallFails) {
     }
 }
 
-// The same for `raftctl init`.
-TEST(WholeLog, MakingTheFirstSegmentSaysWhenACallFails) {
+// `raftctl init` must not succeed with a corrupt log.
+TEST(WalOffline, CreateFirstSegmentReportsEveryDiskFailure) {
     WalRig rig(7);
     const auto work = [&](io::Files& files) { return create_first_segment(files, rig.options); };
     fault_each_disk_call(rig.storage, InjectedFault::call_fails, work,
                          [&](io::Files& files) { EXPECT_TRUE(OfflineReader::open(files, rig.options)); });
 }
 
-// Else a part of an entry would be dropped without a word.
-TEST(WholeLog, TakesWholeEntriesOnly) {
+// Otherwise the partial entry would be dropped silently.
+TEST(WalOffline, WriterRejectsPartialEntry) {
     WalRig rig(7);
     sim::SimFiles files(rig.storage);
     LogPoint end;
@@ -255,18 +255,18 @@ TEST(WholeLog, TakesWholeEntriesOnly) {
     EXPECT_EQ(writer.end(), end);
 }
 
-// An empty folder, such as a mount point, must not stand in the way.
-TEST(WholeLog, IsMadeInAFolderThatExists) {
+// The directory may already exist, for example as a mount point.
+TEST(WalOffline, WriterAcceptsExistingEmptyDirectory) {
     WalRig rig(7);
     rig.storage.make_dir(rig.options.dir);
     sim::SimFiles files(rig.storage);
     OfflineWriter writer(files, rig.options, {});
     EXPECT_TRUE(writer.finish());
     OfflineWriter second(files, rig.options, {});
-    EXPECT_FALSE(second.finish()) << "but never over a log";
+    EXPECT_FALSE(second.finish()) << "an existing log must not be overwritten";
 }
 
-TEST(WholeLog, IsNeverMadeOverAnother) {
+TEST(WalOffline, CreateFirstSegmentRejectsExistingLog) {
     WalRig rig(5);
     rig.init();
     sim::SimWorld world(rig.storage);
@@ -275,8 +275,8 @@ TEST(WholeLog, IsNeverMadeOverAnother) {
     EXPECT_EQ(again.error().code, Errc::conflict);
 }
 
-// The footer is an index of what stands before it, so only a segment that is whole gets another one.
-TEST(WholeLog, AFooterIsMadeAgainFromGoodGroupsOnly) {
+// The footer indexes the groups, so the footer can be rebuilt only if the rest of the segment is intact.
+TEST(WalOffline, RebuildFooterRequiresIntactSealedSegment) {
     WalRig pristine(6);
     write_sample_log(pristine);
     const std::vector<std::string> paths = pristine.storage.paths();
@@ -293,15 +293,15 @@ TEST(WholeLog, AFooterIsMadeAgainFromGoodGroupsOnly) {
         return result ? std::string() : result.error().message;
     };
     EXPECT_EQ(rebuild_error(first, 0), "");
-    EXPECT_NE(rebuild_error(first, 9).find("the segment's header is damaged"), std::string::npos);
-    EXPECT_NE(rebuild_error(first, kSealOffset + 9).find("the segment isn't sealed"), std::string::npos);
+    EXPECT_NE(rebuild_error(first, 9).find("the segment header is corrupt"), std::string::npos);
+    EXPECT_NE(rebuild_error(first, kSealOffset + 9).find("the segment is not sealed"), std::string::npos);
     EXPECT_NE(rebuild_error(first, kFirstGroupOffset + 9).find("at byte 8192"), std::string::npos);
-    EXPECT_NE(rebuild_error(active, 0).find("the segment isn't sealed"), std::string::npos) << active;
-    EXPECT_NE(rebuild_error(spare, 0).find("the segment's header is damaged"), std::string::npos) << spare;
+    EXPECT_NE(rebuild_error(active, 0).find("the segment is not sealed"), std::string::npos) << active;
+    EXPECT_NE(rebuild_error(spare, 0).find("the segment header is corrupt"), std::string::npos) << spare;
 }
 
-// A new footer would stand on top of a group, or vouch for an end that the seal denies.
-TEST(WholeLog, NoFooterIsMadeWhereSealAndGroupsDisagree) {
+// A new footer would overwrite a group or record an end that contradicts the seal.
+TEST(WalOffline, RebuildFooterRejectsSealThatContradictsGroups) {
     WalRig pristine(6);
     write_sample_log(pristine);
     const std::string path = segment_path(pristine.options.dir, 1);
@@ -312,16 +312,17 @@ TEST(WholeLog, NoFooterIsMadeWhereSealAndGroupsDisagree) {
         sim::SimFiles files(storage);
         const auto result = rebuild_footer(files, path);
         ASSERT_FALSE(result);
-        EXPECT_NE(result.error().message.find("don't end where the seal says"), std::string::npos);
+        EXPECT_NE(result.error().message.find("the end of the groups does not match the seal"),
+                  std::string::npos);
         EXPECT_EQ(storage.visible_bytes(path), before);
     }
     pristine.storage.rename(path, "d/copy");
     sim::SimFiles files(pristine.storage);
-    EXPECT_FALSE(rebuild_footer(files, "d/copy")) << "only its name says which segment it should be";
+    EXPECT_FALSE(rebuild_footer(files, "d/copy")) << "the file name must identify the segment";
 }
 
-// `raftctl fsck --repair` would call a footer repaired that isn't on the disk.
-TEST(WholeLog, MakingAFooterSaysWhenACallFails) {
+// Otherwise `raftctl fsck --repair` would report a repair that never reached the disk.
+TEST(WalOffline, RebuildFooterReportsEveryDiskFailure) {
     WalRig rig(6);
     write_sample_log(rig);
     const std::string path = segment_path(rig.options.dir, 1);

@@ -9,7 +9,7 @@ namespace {
 using By = ReadRequest::By;
 constexpr Index kNoIndexLimit{UINT64_MAX};
 
-/// Five segments or more, one of them cut twice.
+/// Writes at least five segments, one of which is truncated twice.
 void write_multi_segment_log(WalRig& rig) {
     rig.init();
     ASSERT_TRUE(rig.start()) << rig.failure_message();
@@ -27,7 +27,7 @@ EntryHeader model_header(const WalRig& rig, uint64_t index) {
     return header;
 }
 
-TEST(WalRead, ByIndexFromEverywhereOverSegmentsAndCuts) {
+TEST(WalRead, ByIndexSpansSegmentsAndTruncations) {
     WalRig rig;
     write_multi_segment_log(rig);
     Random random(3);
@@ -51,7 +51,7 @@ TEST(WalRead, ByIndexFromEverywhereOverSegmentsAndCuts) {
     }
 }
 
-TEST(WalRead, ByLsnFindsTheBatchThatHoldsIt) {
+TEST(WalRead, ByLsnFindsContainingBatch) {
     WalRig rig;
     write_multi_segment_log(rig);
     const uint64_t end = raw(rig.model.end().lsn_next);
@@ -68,7 +68,7 @@ TEST(WalRead, ByLsnFindsTheBatchThatHoldsIt) {
     EXPECT_EQ(rig.read({By::lsn, 0, 1000, kNoIndexLimit}).code, ReadCode::discarded);
 }
 
-TEST(WalRead, ByTimeFindsTheFirstEntryNotOlder) {
+TEST(WalRead, ByTimeFindsFirstEntryAtOrAfterTimestamp) {
     WalRig rig;
     write_multi_segment_log(rig);
     const uint64_t end = rig.model.end().timestamp_ms;
@@ -82,9 +82,8 @@ TEST(WalRead, ByTimeFindsTheFirstEntryNotOlder) {
     EXPECT_EQ(rig.read({By::time_ms, end + 1, 1000, kNoIndexLimit}).code, ReadCode::past_end);
 }
 
-// A reader that wants records up to an LSN gets no entry after the one that holds it, whatever else would
-// fit.
-TEST(WalRead, EndsWithTheEntryThatHoldsAnLsn) {
+// The read stops after the entry that contains last_lsn, even if more entries would fit.
+TEST(WalRead, StopsAtEntryContainingLastLsn) {
     WalRig rig;
     write_multi_segment_log(rig);
     Random random(5);
@@ -95,7 +94,7 @@ TEST(WalRead, EndsWithTheEntryThatHoldsAnLsn) {
         ASSERT_EQ(result.code, ReadCode::ok) << result.message;
         EXPECT_EQ(result.after, rig.model.at(raw(result.last)));
         EXPECT_LE(model_header(rig, raw(result.last)).lsn_first, upto);
-        if (result.after.lsn_next <= Lsn{upto}) {  // there is more in a later segment than one read takes
+        if (result.after.lsn_next <= Lsn{upto}) {  // the read stopped early, so continue it
             result = rig.read({By::index, raw(result.last) + 1, 1 << 20, kNoIndexLimit, upto});
             EXPECT_LE(model_header(rig, raw(result.last)).lsn_first, upto);
         }
@@ -103,8 +102,8 @@ TEST(WalRead, EndsWithTheEntryThatHoldsAnLsn) {
     }
 }
 
-// An entry larger than any segment gets one of its own size, and one read returns it whole.
-TEST(WalRead, AnEntryLargerThanASegment) {
+// An oversized entry gets a segment of sufficient size, and a single read returns the complete entry.
+TEST(WalRead, ReturnsEntryLargerThanSegment) {
     WalRig rig;
     rig.init();
     ASSERT_TRUE(rig.start());
@@ -119,8 +118,8 @@ TEST(WalRead, AnEntryLargerThanASegment) {
     EXPECT_EQ(rig.recovered.last, rig.model.end());
 }
 
-// H28: a read that began before a cut never hands out what was cut.
-TEST(WalRead, ReadsBegunBeforeACutBelowThemAreGone) {
+// H28: a read that started before a truncation never returns truncated entries.
+TEST(WalRead, TruncationDiscardsOverlappingReadInFlight) {
     WalRig rig;
     rig.init();
     ASSERT_TRUE(rig.start());
@@ -138,13 +137,13 @@ TEST(WalRead, ReadsBegunBeforeACutBelowThemAreGone) {
     EXPECT_EQ(results[0].code, ReadCode::discarded);
     EXPECT_EQ(results[1].code, ReadCode::ok);
     EXPECT_EQ(results[1].last, Index{8});
-    // Begun behind the cut, before the new entry is on disk: the old bytes are still in the file.
+    // This read starts after the truncation, while the file still contains the old entry.
     ReadResult result = rig.read({By::index, 11, 1000, kNoIndexLimit});
     EXPECT_TRUE(result.code == ReadCode::past_end || result.code == ReadCode::ok);
     if (result.code == ReadCode::ok) rig.expect_entries(result);
 }
 
-TEST(WalRead, WhatIsNotOnDiskYetIsBeyond) {
+TEST(WalRead, UnsyncedEntriesArePastEnd) {
     WalRig rig;
     rig.init();
     ASSERT_TRUE(rig.start());
@@ -154,14 +153,14 @@ TEST(WalRead, WhatIsNotOnDiskYetIsBeyond) {
     EXPECT_EQ(rig.read({By::index, 1, 1000, kNoIndexLimit}).code, ReadCode::ok);
 }
 
-TEST(WalRead, DroppedSegmentsAreGone) {
+TEST(WalRead, DroppedEntriesAreReportedAsDiscarded) {
     WalRig rig;
     write_multi_segment_log(rig);
     const uint64_t bytes = rig.wal->total_bytes();
     const LogPoint upto = rig.model.at(rig.model.log().size() / 2);
     rig.wal->drop_below(upto);
     rig.run_until_idle();
-    EXPECT_LE(rig.wal->total_bytes(), bytes);  // some files stay, to be used again
+    EXPECT_LE(rig.wal->total_bytes(), bytes);  // some files are kept for recycling
     EXPECT_GT(rig.wal->base().index, Index{});
     EXPECT_LE(rig.wal->base().index, upto.index);
     EXPECT_EQ(rig.read({By::index, raw(rig.wal->base().index), 1000, kNoIndexLimit}).code,
@@ -173,12 +172,12 @@ TEST(WalRead, DroppedSegmentsAreGone) {
     rig.check_content();
 }
 
-// Else a reader would be sent to the archives for entries that it has in hand, with good checksums.
-TEST(WalRead, WhatWasReadFromASegmentThatIsDroppedMeanwhileCounts) {
+// Otherwise the reader would go to the archives for entries that it has already read and verified.
+TEST(WalRead, ReadInFlightSurvivesSegmentDrop) {
     WalRig rig;
     write_multi_segment_log(rig);
     rig.wal->read({By::index, 1, 1000, kNoIndexLimit}, 5);
-    rig.wal->drop_below(rig.model.end(), 100 * rig.options.segment_bytes);  // the files stay as they are
+    rig.wal->drop_below(rig.model.end(), 100 * rig.options.segment_bytes);  // keeps the files unchanged
     ASSERT_GT(rig.wal->base().index, Index{1});
     rig.run_until_idle();
     const ReadResult result = rig.wal->take_read_result().value();
@@ -187,8 +186,8 @@ TEST(WalRead, WhatWasReadFromASegmentThatIsDroppedMeanwhileCounts) {
     rig.expect_entries(result);
 }
 
-// P5: damage is found by checksum, named, and never delivered; what lies before it still is.
-TEST(WalRead, DamageIsNamedAndNeverReturned) {
+// P5: corrupt entries are detected by checksum, reported and never returned. Earlier entries stay readable.
+TEST(WalRead, ReportsCorruptEntriesInsteadOfReturningThem) {
     WalRig pristine;
     write_multi_segment_log(pristine);
     pristine.crash(sim::CrashPolicy::keep_all());
@@ -201,7 +200,7 @@ TEST(WalRead, DamageIsNamedAndNeverReturned) {
         rig.model = pristine.model;
         rig.storage.flip_bit(path, kFirstGroupOffset + random.below(40'000),
                              static_cast<int>(random.below(8)));
-        if (!rig.start_unchecked()) {  // a membership entry
+        if (!rig.start_unchecked()) {  // the flip hit a membership entry
             EXPECT_EQ(rig.open_error.code, Errc::damaged);
             rig.kill();
             continue;
@@ -225,8 +224,8 @@ TEST(WalRead, DamageIsNamedAndNeverReturned) {
     EXPECT_GT(seen, 50u);
 }
 
-// What a bad sector holds isn't judged: the file may be whole.
-TEST(WalRead, APlaceThatCannotBeReadIsNamed) {
+// A read error is not remembered as corruption, because the file may be intact.
+TEST(WalRead, ReportsReadError) {
     WalRig rig;
     write_multi_segment_log(rig);
     rig.storage.fault_hook = [](uint64_t, const sim::DiskCall& call) {
@@ -234,13 +233,13 @@ TEST(WalRead, APlaceThatCannotBeReadIsNamed) {
     };
     const ReadResult result = rig.read({By::index, 1, 1000, kNoIndexLimit});
     EXPECT_EQ(result.code, ReadCode::corrupt);
-    EXPECT_NE(result.message.find("can't be read: Input/output error"), std::string::npos) << result.message;
+    EXPECT_NE(result.message.find("read failed: Input/output error"), std::string::npos) << result.message;
     rig.storage.fault_hook = nullptr;
     EXPECT_EQ(rig.read({By::index, 1, 1000, kNoIndexLimit}).code, ReadCode::ok);
 }
 
-// Every checksum is right, and yet an entry is missing: in the middle of a segment, or at its end.
-TEST(WalRead, AGroupThatEndsTooEarlyIsDamageAndNoGap) {
+// All checksums are valid, but an entry is missing in the middle or at the end of a segment.
+TEST(WalRead, ReportsMissingEntryAsCorruption) {
     for (const bool last : {false, true}) {
         RunningLog log;
         const GroupLocation& location = last ? log.last_group_of(0) : log.groups[2];
@@ -253,13 +252,13 @@ TEST(WalRead, AGroupThatEndsTooEarlyIsDamageAndNoGap) {
         EXPECT_EQ(result.code, ReadCode::corrupt);
         EXPECT_EQ(result.first, location.last);
         EXPECT_TRUE(
-            result.message.ends_with(last ? "doesn't follow the one before it" : "the group here is damaged"))
+            result.message.ends_with(last ? "does not follow the previous segment" : "the group is corrupt"))
             << result.message;
     }
 }
 
-// A read has at most 16 MiB of memory, and must not write beyond it.
-TEST(WalRead, EndsWhereItsMemoryDoesHoweverMuchIsAskedFor) {
+// A read has a buffer of at most 16 MiB and must not overflow it.
+TEST(WalRead, LimitsResultToBufferSize) {
     WalRig rig;
     rig.init();
     ASSERT_TRUE(rig.start());
@@ -271,7 +270,7 @@ TEST(WalRead, EndsWhereItsMemoryDoesHoweverMuchIsAskedFor) {
     rig.expect_entries(result);
 }
 
-/// What it costs to read a whole log in pieces of 256 KiB, as archiving does.
+/// Measures the disk reads needed to read a complete log in 256 KiB chunks, as archiving does.
 struct ChunkedReadCosts {
     static constexpr uint64_t kReadBytes = 256u << 10;
     uint64_t calls = 0, disk_bytes = 0, returned_bytes = 0;
@@ -296,20 +295,20 @@ struct ChunkedReadCosts {
     }
 };
 
-TEST(WalRead, PiecesCostLittleMoreThanTheirBytes) {
+TEST(WalRead, ChunkedReadsHaveLowAmplification) {
     const ChunkedReadCosts costs(8, 500);
     EXPECT_GT(costs.returned_bytes, 8 * ChunkedReadCosts::kReadBytes);
     EXPECT_GE(costs.disk_bytes, costs.returned_bytes);
     EXPECT_LT(costs.disk_bytes, costs.returned_bytes * 3 / 2);
 }
 
-TEST(WalRead, GroupsOfOneBlockAreReadManyAtATime) {
+TEST(WalRead, ReadsManySmallGroupsPerDiskCall) {
     const ChunkedReadCosts costs(1000, 1);
     EXPECT_GT(costs.disk_bytes / costs.calls, ChunkedReadCosts::kReadBytes * 3 / 4);
 }
 
-// Such an entry takes two reads, and the second one must not forget the cut.
-TEST(WalRead, ALargeEntryThatIsCutOffMeanwhileIsGone) {
+// A large entry takes two disk reads, and the truncation must also apply to the second read.
+TEST(WalRead, TruncationDiscardsLargeEntryReadInFlight) {
     WalRig rig;
     rig.init();
     ASSERT_TRUE(rig.start());
@@ -321,32 +320,32 @@ TEST(WalRead, ALargeEntryThatIsCutOffMeanwhileIsGone) {
     EXPECT_EQ(rig.wal->take_read_result().value().code, ReadCode::discarded);
 }
 
-// Only so many cuts are remembered, and a reader that was away for more of them hears of the lowest.
-TEST(WalRead, NoCutIsForgotten) {
+// The truncation history is bounded. A reader that missed more truncations must still learn the lowest index.
+TEST(WalRead, TruncatedSinceReturnsLowestIndexAfterManyTruncations) {
     WalRig rig;
     rig.init();
     ASSERT_TRUE(rig.start());
     ASSERT_TRUE(rig.run_until_durable(rig.write(0, 10, {Term{1}, NodeId{1}})));
     uint64_t seen = 0;
     EXPECT_FALSE(rig.wal->truncated_since(seen));
-    for (uint64_t term = 2; term <= 40; ++term)  // each a little later than the one before
+    for (uint64_t term = 2; term <= 40; ++term)  // each truncation is at a higher index
         ASSERT_TRUE(rig.run_until_durable(rig.write(rig.model.log().size() - 1, 3, {Term{term}, NodeId{1}})));
     EXPECT_EQ(rig.wal->truncated_since(seen), Index{10});
     EXPECT_FALSE(rig.wal->truncated_since(seen));
 }
 
-TEST(WalMarks, TheCacheKeepsTheNewestWithinItsBytes) {
+TEST(WalSparseIndexCache, EvictsLeastRecentlyUsed) {
     SparseIndexCache cache(3000);
     for (uint64_t id = 1; id <= 10; ++id) {
         cache.insert(id, std::make_shared<SparseIndex>(10));
         EXPECT_LE(cache.bytes(), 3000u);
         EXPECT_NE(cache.find(id), nullptr);
         if (id > 1) {
-            EXPECT_NE(cache.find(2), nullptr) << id;  // used all the time
+            EXPECT_NE(cache.find(2), nullptr) << id;  // the lookup keeps segment 2 recently used
         }
     }
     EXPECT_EQ(cache.find(3), nullptr);
-    cache.insert(11, std::make_shared<SparseIndex>(1000));  // larger than all: alone
+    cache.insert(11, std::make_shared<SparseIndex>(1000));  // exceeds the capacity and evicts all others
     EXPECT_NE(cache.find(11), nullptr);
     EXPECT_EQ(cache.find(2), nullptr);
     cache.erase(11);

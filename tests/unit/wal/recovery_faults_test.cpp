@@ -1,4 +1,4 @@
-// Starts that have something to put in order, and meet trouble themselves while they do.
+// Tests recovery with injected disk faults on logs that need cleanup after a crash.
 #include "sim/world/files.h"
 #include "tests/support/group_locations.h"
 #include "tests/support/wal_repair.h"
@@ -9,7 +9,8 @@
 namespace raftd::wal {
 namespace {
 
-/// Segment 1 is sealed, and the entries of term 2 in it are cut off by segment 2. Segment 3 is the spare.
+/// Writes a log in which segment 1 is sealed, segment 2 truncates the entries of term 2, and segment 3 is the
+/// spare.
 void prepare_truncated_log(WalRig& rig) {
     rig.init();
     ASSERT_TRUE(rig.start()) << rig.failure_message();
@@ -40,7 +41,7 @@ void prepare_torn_spare(WalRig& rig) {
 void prepare_installed_snapshot(WalRig& rig) {
     prepare_truncated_log(rig);
     rig.install(rig.snapshot_point(100, Term{3}));
-    // A removed file, whose blocks may show in a new one after a power cut.
+    // Leave a removed file, whose stale blocks may appear in a new file after a power loss.
     sim::SimFiles files(rig.storage);
     ASSERT_EQ(io::write_file_atomically(files, "d", "old", as_bytes(std::string(8192, 'x'))).error, 0);
     ASSERT_EQ(files.remove("d/old").error, 0);
@@ -49,11 +50,12 @@ void prepare_installed_snapshot(WalRig& rig) {
 
 struct FaultedRecovery {
     std::unique_ptr<WalRig> rig;
-    sim::DiskOp op{};  // of the call that met the trouble
+    sim::DiskOp op{};  // the call that received the fault
     uint64_t offset = 0;
     std::optional<Error> error;
 };
-/// Recovers each of these disks again and again, each time with `verdict` for the next one of its calls.
+/// Runs recovery on each prepared disk once per disk call, injects `verdict` into that call, and passes the
+/// result to `check`.
 void fault_each_recovery_call(sim::DiskFault verdict, const std::function<void(FaultedRecovery&)>& check) {
     const std::pair<const char*, void (*)(WalRig&)> disks[] = {{"roll", prepare_unfinished_roll},
                                                                {"vote", prepare_torn_vote},
@@ -73,7 +75,7 @@ void fault_each_recovery_call(sim::DiskFault verdict, const std::function<void(F
                 return verdict;
             };
             sim::SimFiles files(attempt.rig->storage);
-            files.set_in_job(true);  // so that a failed sync returns
+            files.set_in_job(true);  // makes a failed sync return an error instead of exiting
             RecoveryResult recovered;
             if (auto result = recover(files, pristine.options, recovered); !result)
                 attempt.error = result.error();
@@ -86,7 +88,7 @@ void fault_each_recovery_call(sim::DiskFault verdict, const std::function<void(F
         }
     }
 }
-/// The next start finds all that was promised, and so does the one after more work and a power cut.
+/// Checks that recovery finds all acknowledged writes, both now and after another append and a power loss.
 void expect_usable_log(WalRig& rig) {
     ASSERT_TRUE(rig.start()) << rig.failure_message();
     ASSERT_TRUE(rig.run_until_durable(rig.append(1)));
@@ -94,9 +96,9 @@ void expect_usable_log(WalRig& rig) {
     ASSERT_TRUE(rig.start()) << rig.failure_message();
 }
 
-// A start that overlooked a failure would go on from what isn't on the disk. It can do without the footer
-// only, and may read again.
-TEST(WalStart, SaysWhichCallFailedAndTheNextOneFinishes) {
+// A recovery that ignored a failure would rely on data that is not on disk. Only a failed footer write is
+// tolerated, and failed reads may be retried.
+TEST(WalRecoveryFaults, ReportsFailedCallAndSucceedsOnRetry) {
     fault_each_recovery_call({EIO}, [](FaultedRecovery& attempt) {
         const bool footer = attempt.op == sim::DiskOp::write &&
                             attempt.offset == kFirstGroupOffset + 2 * kBlockBytes &&
@@ -112,7 +114,7 @@ TEST(WalStart, SaysWhichCallFailedAndTheNextOneFinishes) {
     });
 }
 
-TEST(WalStart, AnUnreadableSpareIsDiscarded) {
+TEST(WalRecoveryFaults, DiscardsUnreadableSpare) {
     const std::pair<uint64_t, uint64_t> ranges[] = {{0, 1},
                                                     {kSealOffset, kSealOffset + 1},
                                                     {kFirstGroupOffset, kFirstGroupOffset + 1},
@@ -130,7 +132,7 @@ TEST(WalStart, AnUnreadableSpareIsDiscarded) {
     }
 }
 
-TEST(WalStart, AnUnreadableSegmentWithGroupsIsNeverDiscarded) {
+TEST(WalRecoveryFaults, KeepsUnreadableSegmentWithGroups) {
     for (const bool is_sealed : {true, false}) {
         WalRig rig;
         is_sealed ? prepare_truncated_log(rig) : prepare_unfinished_roll(rig);
@@ -141,7 +143,7 @@ TEST(WalStart, AnUnreadableSegmentWithGroupsIsNeverDiscarded) {
     }
 }
 
-TEST(WalStart, ACorruptSegmentIsDiscardedOnlyIfTheSnapshotReplacesIt) {
+TEST(WalRecoveryFaults, DiscardsCorruptSegmentOnlyIfSnapshotCoversIt) {
     WalRig pristine;
     pristine.init();
     ASSERT_TRUE(pristine.start()) << pristine.failure_message();
@@ -169,8 +171,8 @@ TEST(WalStart, ACorruptSegmentIsDiscardedOnlyIfTheSnapshotReplacesIt) {
     }
 }
 
-// Every step of a start can be repeated: no order of them leaves files that the next one takes for damage.
-TEST(WalStart, APowerCutAtAnyCallLeavesALogThatStarts) {
+// Recovery is idempotent: no intermediate state may look like corruption to the next recovery.
+TEST(WalRecoveryFaults, SurvivesPowerLossAtEveryCall) {
     Random random(1);
     fault_each_recovery_call({0, true}, [&](FaultedRecovery& attempt) {
         for (int remaining = attempt.rig->storage.has_unsynced() ? 100 : 1; remaining > 0; --remaining) {
@@ -181,9 +183,9 @@ TEST(WalStart, APowerCutAtAnyCallLeavesALogThatStarts) {
     });
 }
 
-// Else `raftctl fsck` finds damage on a disk that has none. The footer tells of all entries in the file, also
-// of those that are cut off; and the seal names none of which only a part was written.
-TEST(WalStart, ARollThatItFinishesLeavesASegmentWithoutDamage) {
+// Otherwise `raftctl fsck` would report corruption on a healthy disk. The footer must index all entries in
+// the file, including truncated entries, and the seal must not refer to a partially written footer.
+TEST(WalRecoveryFaults, FinishedRollLeavesValidSegment) {
     for (const bool has_space : {true, false}) {
         WalRig rig;
         prepare_unfinished_roll(rig);
@@ -202,8 +204,9 @@ TEST(WalStart, ARollThatItFinishesLeavesASegmentWithoutDamage) {
     }
 }
 
-// A file without a good header is removed only if it has no groups. What can't be read may be groups.
-TEST(WalStart, KeepsAFileWhoseGroupsCannotBeRead) {
+// A file with an invalid header is removed only if it has no groups, and unreadable blocks may contain
+// groups.
+TEST(WalRecoveryFaults, KeepsFileWithCorruptHeaderAndUnreadableGroups) {
     WalRig rig;
     prepare_unfinished_roll(rig);
     ASSERT_TRUE(rig.storage.flip_bit(segment_path("d/wal", 2), 9, 1));
@@ -211,13 +214,14 @@ TEST(WalStart, KeepsAFileWhoseGroupsCannotBeRead) {
     const std::vector<std::string> before = rig.storage.paths();
     EXPECT_FALSE(rig.start_unchecked());
     EXPECT_EQ(rig.open_error.code, Errc::damaged);
-    EXPECT_NE(rig.open_error.message.find("2.wal at byte 12288: can't be read"), std::string::npos)
+    EXPECT_NE(rig.open_error.message.find("2.wal at byte 12288: read failed"), std::string::npos)
         << rig.failure_message();
     EXPECT_EQ(rig.storage.paths(), before);
 }
 
-// Without a seal before the gap, only the next header shows it. The start must not take it for half a roll.
-TEST(WalStart, RefusesALogThatLacksASegmentInTheMiddle) {
+// Without a seal before the gap, only the next header reveals the gap. Recovery must not mistake this state
+// for an unfinished roll.
+TEST(WalRecoveryFaults, RejectsMissingMiddleSegment) {
     WalRig pristine;
     prepare_truncated_log(pristine);
     ASSERT_TRUE(pristine.start()) << pristine.failure_message();
@@ -229,14 +233,15 @@ TEST(WalStart, RefusesALogThatLacksASegmentInTheMiddle) {
         ASSERT_EQ(sim::SimFiles(rig->storage).remove(segment_path("d/wal", 2)).error, 0);
         EXPECT_FALSE(rig->start_unchecked());
         EXPECT_EQ(rig->open_error.code, Errc::damaged);
-        EXPECT_NE(rig->open_error.message.find("3.wal at byte 0: the segment isn't a successor of"),
+        EXPECT_NE(rig->open_error.message.find("3.wal at byte 0: the segment is not a successor of"),
                   std::string::npos)
             << rig->failure_message();
     }
 }
 
-// H11: the log has an entry where the snapshot ends, but a deposed leader's. What follows it must go too.
-TEST(WalStart, BeginsAgainAfterASnapshotOfAnotherTermThanItsEntry) {
+// H11: the log's entry at the snapshot index is from a deposed leader, so all later entries must be discarded
+// too.
+TEST(WalRecoveryFaults, ResetsLogThatConflictsWithSnapshotTerm) {
     for (const Term term : {Term{2}, Term{4}}) {
         WalRig rig;
         prepare_truncated_log(rig);
@@ -248,8 +253,8 @@ TEST(WalStart, BeginsAgainAfterASnapshotOfAnotherTermThanItsEntry) {
     }
 }
 
-// `raftctl fsck` and the offline readers only look. They must neither write nor show the log that is void.
-TEST(WalStart, OneThatOnlyLooksLeavesAnInstallUnfinished) {
+// `raftctl fsck` and the offline readers must neither write nor expose a log that a snapshot has replaced.
+TEST(WalRecoveryFaults, ReadOnlyModeDoesNotFinishInstall) {
     WalRig rig;
     prepare_installed_snapshot(rig);
     const std::vector<std::string> before = rig.storage.paths();
@@ -262,8 +267,8 @@ TEST(WalStart, OneThatOnlyLooksLeavesAnInstallUnfinished) {
     EXPECT_EQ(rig.storage.paths(), before);
 }
 
-// Neither block holds anything that isn't known from elsewhere, so neither may cost the member.
-TEST(WalStart, DoesWithoutAFooterOrAMarkerThatCannotBeRead) {
+// Both blocks contain only redundant information, so losing either must not prevent startup.
+TEST(WalRecoveryFaults, ToleratesUnreadableFooterOrMarker) {
     WalRig pristine;
     prepare_truncated_log(pristine);
     ASSERT_TRUE(pristine.start()) << pristine.failure_message();
@@ -279,13 +284,14 @@ TEST(WalStart, DoesWithoutAFooterOrAMarkerThatCannotBeRead) {
         EXPECT_EQ(rig->recovered.last, pristine.model.end());
         rig->check_content();
     }
-    // A footer that goes bad later is no damage of entries either.
+    // A footer that becomes unreadable after recovery is not reported as entry corruption either.
     ASSERT_TRUE(pristine.start_unchecked()) << pristine.failure_message();
     make_bad_sectors(pristine.storage, 1, footer, 512);
     EXPECT_EQ(pristine.read({ReadRequest::By::index, 3, 20'000, Index{1}}).code, ReadCode::past_end);
 }
 
-/// Groups of four entries of term 2, and one of a single entry of term 3 after them.
+/// Writes five groups of four entries in term 2 and then a group of one entry in term 3. Returns their
+/// locations.
 std::vector<GroupLocation> prepare_small_groups(WalRig& rig) {
     rig.options.allow_holes = true;
     rig.init();
@@ -298,8 +304,8 @@ std::vector<GroupLocation> prepare_small_groups(WalRig& rig) {
     return group_locations(rig.storage);
 }
 
-// The entries of a deposed leader may have a higher term than those that were committed in their place.
-TEST(WalStart, BeginsAgainAfterASnapshotOfAnOlderTermInAHole) {
+// The entries of a deposed leader may have a higher term than the entries that were committed instead.
+TEST(WalRecoveryFaults, ResetsLogWhenOlderTermSnapshotEndsInHole) {
     WalRig rig;
     const GroupLocation group = prepare_small_groups(rig).at(1);
     ASSERT_TRUE(rig.storage.flip_bit(group.path, group.offset + 9, 1));
@@ -309,8 +315,8 @@ TEST(WalStart, BeginsAgainAfterASnapshotOfAnOlderTermInAHole) {
     EXPECT_EQ(rig.recovered.last, rig.options.base);
 }
 
-// The group after a hole tells the term of its last entry: if that is its only one, nothing is guessed.
-TEST(WalStart, KnowsTheTermOfAHoleOfOneEntry) {
+// The group after a hole records the term of the hole's last entry, which here is the only entry.
+TEST(WalRecoveryFaults, InfersTermOfSingleEntryHole) {
     WalRig rig;
     const GroupLocation group = prepare_small_groups(rig).back();
     ASSERT_TRUE(rig.storage.flip_bit(group.path, group.offset + 9, 1));
@@ -320,8 +326,9 @@ TEST(WalStart, KnowsTheTermOfAHoleOfOneEntry) {
     EXPECT_EQ(rig.recovered.term_runs, (std::vector<TermRun>{{Term{2}, Index{1}}, {Term{3}, Index{21}}}));
 }
 
-// A hole is believed only if the numbers of the groups around it rise, so repairs must keep them rising.
-TEST(WalStart, FindsAHoleBetweenGroupsThatWereRepaired) {
+// Recovery accepts a hole only if the surrounding group numbers increase, so repairs must preserve that
+// order.
+TEST(WalRecoveryFaults, FindsHoleBetweenRepairedGroups) {
     WalRig rig;
     const std::vector<GroupLocation> groups = prepare_small_groups(rig);
     const auto corrupt = [&](size_t i) {

@@ -5,7 +5,7 @@
 namespace raftd::wal {
 namespace {
 
-// If a combination had no rule a start would abort; if it had two, their order would decide unseen.
+// A combination without a rule would abort recovery. With two rules, their order would silently decide.
 TEST(WalRecoveryTable, FileRulesAreExhaustiveAndUnambiguous) {
     for (int seal = 0; seal < kSealStateCount; ++seal)
         for (int next = 0; next < kNextFileStateCount; ++next)
@@ -23,33 +23,34 @@ TEST(WalRecoveryTable, GroupRulesAreExhaustiveAndUnambiguous) {
                     << content << " " << later << " " << end;
 }
 
-// H1 and H2, sentence by sentence.
-TEST(WalRecoveryTable, DecidesTheHardCases) {
-    // Sealed without a valid successor: damage.
+// Checks each case described in H1 and H2.
+TEST(WalRecoveryTable, DistinguishesTornWritesFromCorruption) {
+    // A sealed segment without a valid successor indicates corruption.
     EXPECT_EQ(decide_file(SealState::points_to_next, NextFileState::corrupt, FileBody::no_groups),
               FileOutcome::corrupt);
     EXPECT_EQ(decide_file(SealState::points_to_next, NextFileState::zero, FileBody::no_groups),
               FileOutcome::corrupt);
     EXPECT_EQ(decide_file(SealState::points_to_other, NextFileState::absent, FileBody::no_groups),
               FileOutcome::corrupt);
-    // Unsealed with a valid one: a crash between header and seal.
+    // An unsealed segment with a valid successor indicates a crash between writing the header and the seal.
     EXPECT_EQ(decide_file(SealState::zero, NextFileState::successor, FileBody::no_groups),
               FileOutcome::finish_roll);
     EXPECT_EQ(decide_file(SealState::torn, NextFileState::successor, FileBody::has_groups),
               FileOutcome::finish_roll);
-    // Unsealed with an invalid one: torn creation, unless groups of it are there or a seal was begun.
+    // An unsealed segment with an invalid successor indicates a torn creation, unless the successor has
+    // groups or the seal is partially written.
     EXPECT_EQ(decide_file(SealState::zero, NextFileState::corrupt, FileBody::no_groups), FileOutcome::remove);
     EXPECT_EQ(decide_file(SealState::zero, NextFileState::corrupt, FileBody::has_groups),
               FileOutcome::corrupt);
     EXPECT_EQ(decide_file(SealState::torn, NextFileState::corrupt, FileBody::no_groups),
               FileOutcome::corrupt);
-    // The last group without a witness is torn; with one it is damaged.
+    // An invalid group is torn, unless a later group or a known end proves that the group was synced.
     EXPECT_EQ(decide_group(GroupStatus::bad_header, LaterGroup::none, KnownEnd::none), GroupOutcome::torn);
     EXPECT_EQ(decide_group(GroupStatus::bad_entries, LaterGroup::after_gap, KnownEnd::none),
               GroupOutcome::corrupt);
     EXPECT_EQ(decide_group(GroupStatus::zero, LaterGroup::after_gap, KnownEnd::none), GroupOutcome::corrupt);
     EXPECT_EQ(decide_group(GroupStatus::zero, LaterGroup::none, KnownEnd::further), GroupOutcome::corrupt);
-    // A lost vote-only group with a good later one loses nothing.
+    // A lost vote-only group can be skipped if a valid group follows.
     EXPECT_EQ(decide_group(GroupStatus::bad_header, LaterGroup::contiguous, KnownEnd::none),
               GroupOutcome::skip);
 }
@@ -70,7 +71,7 @@ SegmentHeader segment_header_of(const sim::SimStorage& storage, uint64_t id) {
     EXPECT_EQ(parse_segment_header(ByteView(bytes).first(kBlockBytes), id, header), BlockStatus::valid);
     return header;
 }
-/// The groups of a segment by their own headers, in order.
+/// Returns all valid group headers of the segment, in file order.
 std::vector<GroupHeader> groups_of(const sim::SimStorage& storage, uint64_t id) {
     const SegmentKey key{id, segment_header_of(storage, id).salt};
     std::vector<std::byte> bytes = storage.visible_bytes(test_segment_path(id));
@@ -81,7 +82,7 @@ std::vector<GroupHeader> groups_of(const sim::SimStorage& storage, uint64_t id) 
     }
     return groups;
 }
-/// What a write of `entries` and a crash left: two groups, the last one not witnessed.
+/// Writes two groups and crashes before a closing marker proves that the second group was synced.
 void write_two_groups(WalRig& rig) {
     rig.init();
     ASSERT_TRUE(rig.start()) << rig.failure_message();
@@ -89,7 +90,7 @@ void write_two_groups(WalRig& rig) {
     ASSERT_TRUE(rig.run_until_durable(rig.append(4)));
     rig.crash(sim::CrashPolicy::keep_all());
 }
-/// The write before the last never happened, as far as the model's promises go: a torn last group is allowed.
+/// Marks the last write as unacknowledged in the model, which allows recovery to treat its group as torn.
 void forget_last_ack(WalRig& rig) { rig.model.acked = rig.model.writes[rig.model.writes.size() - 2].id; }
 /// Recovers, appends, loses power and recovers again.
 void expect_two_recoveries(WalRig& rig) {
@@ -100,8 +101,8 @@ void expect_two_recoveries(WalRig& rig) {
     rig.kill();
 }
 
-// Whatever call fails, a start says so or does without it, and the next one finds all that was acknowledged.
-TEST(WalRecovery, ADiskCallThatFailsLosesNothing) {
+// Recovery either reports or tolerates each failed call, and the next recovery finds all acknowledged writes.
+TEST(WalRecovery, FailedDiskCallLosesNoData) {
     uint64_t refused = 0, tolerated = 0;
     for (uint64_t seed = 1; seed <= 12; ++seed) {
         Random random(seed);
@@ -116,7 +117,7 @@ TEST(WalRecovery, ADiskCallThatFailsLosesNothing) {
         while (rig.run_until_durable(rig.append(1 + random.below(4), 8000))) {
         }
         rig.crash();
-        bool fails = true;  // else the start is over before that call
+        bool fails = true;  // false once recovery finishes before the nth call
         for (uint64_t nth = 1; fails; ++nth) {
             SCOPED_TRACE("seed " + std::to_string(seed) + ", call " + std::to_string(nth));
             const auto copy = rig.copy();
@@ -135,11 +136,11 @@ TEST(WalRecovery, ADiskCallThatFailsLosesNothing) {
         }
     }
     EXPECT_GT(refused, 400u);
-    EXPECT_GT(tolerated, 12u);  // the last try of each seed reaches no call that fails
+    EXPECT_GT(tolerated, 12u);  // the last attempt for each seed has no failing call
 }
 
-// A torn last group never stops the start; what came behind it isn't lost at the second one.
-TEST(WalRecovery, CutsATornLastGroupAtEveryByte) {
+// A torn last group never prevents startup, and later appends survive a second recovery.
+TEST(WalRecovery, TruncatesLastGroupTornAtAnyByte) {
     WalRig pristine;
     write_two_groups(pristine);
     const GroupHeader last = groups_of(pristine.storage, 1).back();
@@ -159,11 +160,11 @@ TEST(WalRecovery, CutsATornLastGroupAtEveryByte) {
         cut += rig.model.log().size() < 3 + 4 + 2;
     }
     EXPECT_GT(cut, kGroupHeaderBytes);
-    EXPECT_LT(cut, last.group_bytes);  // some of it is padding
+    EXPECT_LT(cut, last.group_bytes);  // part of the group is padding
 }
 
 enum class FlipOutcome { equal, shorter, refused };
-/// Flips one bit on the disk and starts.
+/// Flips one bit on a copy of the disk, runs recovery and returns the outcome.
 FlipOutcome flip_and_recover(const WalRig& pristine, uint64_t id, uint64_t byte, int bit,
                              bool is_last_write_acked) {
     WalRig rig;
@@ -188,8 +189,9 @@ FlipOutcome flip_and_recover(const WalRig& pristine, uint64_t id, uint64_t byte,
     return outcome;
 }
 
-// Never wrong entries, never silent loss. Each block of a file of two witnessed groups, bit by bit.
-TEST(WalRecovery, EveryFlippedBitIsHarmlessOrRefused) {
+// Flips bits in each block of a segment with two provably synced groups. Recovery must never return wrong
+// entries or silently lose entries.
+TEST(WalRecovery, EveryBitFlipIsHarmlessOrRejected) {
     WalRig pristine;
     pristine.init();
     ASSERT_TRUE(pristine.start());
@@ -209,7 +211,7 @@ TEST(WalRecovery, EveryFlippedBitIsHarmlessOrRefused) {
                [](FlipOutcome outcome, uint64_t byte) { EXPECT_EQ(outcome, FlipOutcome::equal) << byte; });
     flip_range(kSealOffset, sizeof(Seal),
                [](FlipOutcome outcome, uint64_t byte) { EXPECT_EQ(outcome, FlipOutcome::refused) << byte; });
-    // Group headers, entry headers and bodies: both groups have a later witness.
+    // Group headers, entry headers and bodies. A later group proves that each of these groups was synced.
     for (size_t i = 0; i < 2; ++i)
         flip_range(groups[i].file_offset, 400, [](FlipOutcome outcome, uint64_t byte) {
             EXPECT_NE(outcome, FlipOutcome::shorter) << byte;
@@ -217,15 +219,15 @@ TEST(WalRecovery, EveryFlippedBitIsHarmlessOrRefused) {
                 EXPECT_EQ(outcome, FlipOutcome::refused) << byte;
             }
         });
-    // The closing marker itself: without it the group before stands.
+    // Losing the closing marker does not affect the preceding group.
     flip_range(groups[2].file_offset, 200,
                [](FlipOutcome outcome, uint64_t byte) { EXPECT_EQ(outcome, FlipOutcome::equal) << byte; });
     flip_range(groups[2].file_offset + kBlockBytes, 16,
                [](FlipOutcome outcome, uint64_t) { EXPECT_EQ(outcome, FlipOutcome::equal); });
 }
 
-// H2's stated assumption: a last group that nothing witnesses is taken for torn; all before it stays.
-TEST(WalRecovery, AFlippedBitInTheUnwitnessedGroupCutsItOnly) {
+// H2's assumption: an invalid last group is treated as torn if no later group proves that it was synced.
+TEST(WalRecovery, BitFlipInUnconfirmedLastGroupTruncatesOnlyThatGroup) {
     WalRig pristine;
     write_two_groups(pristine);
     const GroupHeader last = groups_of(pristine.storage, 1).back();
@@ -236,7 +238,7 @@ TEST(WalRecovery, AFlippedBitInTheUnwitnessedGroupCutsItOnly) {
         }
 }
 
-/// A log of two segments: the first sealed, the second with a group and a closing marker.
+/// Writes a sealed segment and a second segment with one group and a closing marker.
 void write_two_segments(WalRig& rig) {
     rig.init();
     ASSERT_TRUE(rig.start()) << rig.failure_message();
@@ -246,7 +248,7 @@ void write_two_segments(WalRig& rig) {
     rig.crash(sim::CrashPolicy::keep_all());
 }
 
-TEST(WalRecovery, AFlippedBitInSealFooterOrSuccessor) {
+TEST(WalRecovery, ToleratesCorruptSealOrFooterButNotSuccessorHeader) {
     WalRig pristine;
     write_two_segments(pristine);
     const std::vector<std::byte> first = pristine.storage.visible_bytes(test_segment_path(1));
@@ -254,7 +256,7 @@ TEST(WalRecovery, AFlippedBitInSealFooterOrSuccessor) {
     std::memcpy(&seal, first.data() + kSealOffset, sizeof seal);
     ASSERT_NE(seal.footer_offset, 0u);
     for (uint64_t byte = 0; byte < sizeof(Seal) && !HasFailure(); ++byte)
-        for (int bit = 0; bit < 8; ++bit)  // the successor names the end: the seal is written again
+        for (int bit = 0; bit < 8; ++bit)  // the seal is rebuilt from the successor's header
             EXPECT_EQ(flip_and_recover(pristine, 1, kSealOffset + byte, bit, true), FlipOutcome::equal)
                 << byte;
     for (uint64_t byte = 0; byte < seal.footer_bytes && !HasFailure(); ++byte)
@@ -262,12 +264,12 @@ TEST(WalRecovery, AFlippedBitInSealFooterOrSuccessor) {
             EXPECT_EQ(flip_and_recover(pristine, 1, seal.footer_offset + byte, bit, true), FlipOutcome::equal)
                 << byte;
     for (uint64_t byte = 0; byte < sizeof(SegmentHeader) && !HasFailure(); ++byte)
-        for (int bit = 0; bit < 8;
-             ++bit)  // a seal without its successor: truncated entries must not come back (H1)
+        // Ignoring the corrupt successor of a sealed segment would resurrect truncated entries (H1).
+        for (int bit = 0; bit < 8; ++bit)
             EXPECT_EQ(flip_and_recover(pristine, 2, byte, bit, true), FlipOutcome::refused) << byte;
 }
 
-TEST(WalRecovery, ALostSuccessorIsDamageNeverAnOlderLog) {
+TEST(WalRecovery, RejectsMissingSuccessor) {
     WalRig rig;
     write_two_segments(rig);
     rig.storage.remove(test_segment_path(2));
@@ -276,7 +278,7 @@ TEST(WalRecovery, ALostSuccessorIsDamageNeverAnOlderLog) {
     EXPECT_NE(rig.open_error.message.find("successor"), std::string::npos) << rig.failure_message();
 }
 
-TEST(WalRecovery, ATornCreationIsRemovedAndTheLogGoesOn) {
+TEST(WalRecovery, RemovesSegmentWithTornHeader) {
     for (uint64_t kept = 1; kept < sizeof(SegmentHeader); kept += 7) {
         WalRig rig;
         write_two_groups(rig);
@@ -296,7 +298,7 @@ TEST(WalRecovery, ATornCreationIsRemovedAndTheLogGoesOn) {
     }
 }
 
-TEST(WalRecovery, ASpareIsKeptAndUsed) {
+TEST(WalRecovery, KeepsAndUsesSpare) {
     WalRig rig;
     write_two_groups(rig);
     ASSERT_TRUE(rig.start());
@@ -305,12 +307,12 @@ TEST(WalRecovery, ASpareIsKeptAndUsed) {
     ASSERT_TRUE(rig.start());
     const uint64_t calls = rig.storage.call_count();
     rig.run_until_idle();
-    EXPECT_LE(rig.storage.call_count() - calls, 4u);  // the closing marker, but no creation
+    EXPECT_LE(rig.storage.call_count() - calls, 4u);  // only the closing marker; no segment is created
     ASSERT_TRUE(rig.run_until_durable(rig.write(2, 1, {Term{2}, NodeId{1}})));
     EXPECT_EQ(segment_header_of(rig.storage, 2).base.index, Index{2});
 }
 
-TEST(WalRecovery, RefusesAForeignAndANewerLog) {
+TEST(WalRecovery, RejectsForeignOrNewerLog) {
     WalRig rig;
     write_two_groups(rig);
     rig.options.cluster_id.low ^= 1;
@@ -332,8 +334,8 @@ TEST(WalRecovery, RefusesAForeignAndANewerLog) {
     EXPECT_EQ(rig.open_error.code, Errc::too_new) << rig.failure_message();
 }
 
-// A log that begins elsewhere than its directory says belongs to another one, or has lost its beginning.
-TEST(WalRecovery, RefusesALogThatDoesntBeginWhereItShould) {
+// A log that does not begin at its directory's base belongs to another directory or has lost segments.
+TEST(WalRecovery, RejectsLogWithWrongBase) {
     WalRig rig;
     rig.init();
     ASSERT_TRUE(rig.start());
@@ -353,13 +355,12 @@ TEST(WalRecovery, RefusesALogThatDoesntBeginWhereItShould) {
     rig.kill();
     EXPECT_FALSE(rig.start());
     EXPECT_EQ(rig.open_error.code, Errc::damaged) << rig.failure_message();
-    EXPECT_NE(rig.open_error.message.find("the log begins behind entry"), std::string::npos)
+    EXPECT_NE(rig.open_error.message.find("the log begins after entry"), std::string::npos)
         << rig.failure_message();
     rig.kill();
 }
 
-// A directory without segments is not an empty log.
-TEST(WalRecovery, IdentityWithoutALogIsDamage) {
+TEST(WalRecovery, RejectsDirectoryWithoutSegments) {
     WalRig rig;
     write_two_groups(rig);
     for (const std::string& path : rig.storage.paths()) rig.storage.remove(path);
@@ -367,8 +368,8 @@ TEST(WalRecovery, IdentityWithoutALogIsDamage) {
     EXPECT_EQ(rig.open_error.code, Errc::damaged);
 }
 
-// The promise of a vote survives in a group header whose entries are torn.
-TEST(WalRecovery, ATornGroupsGoodHeaderCountsForTheHardState) {
+// The vote in a valid group header must survive even if the group's entries are torn.
+TEST(WalRecovery, KeepsHardStateFromValidHeaderOfTornGroup) {
     WalRig rig;
     rig.init();
     ASSERT_TRUE(rig.start());
@@ -387,7 +388,7 @@ TEST(WalRecovery, ATornGroupsGoodHeaderCountsForTheHardState) {
     }
 }
 
-TEST(WalRecovery, ALostVoteGroupWithALaterOneLosesNothing) {
+TEST(WalRecovery, SkipsCorruptVoteGroupBeforeValidGroup) {
     WalRig rig;
     rig.init();
     ASSERT_TRUE(rig.start());
@@ -401,8 +402,8 @@ TEST(WalRecovery, ALostVoteGroupWithALaterOneLosesNothing) {
     expect_two_recoveries(rig);
 }
 
-// After a failed sync the cache shows what the disk never got (H1): a start must see the disk.
-TEST(WalRecovery, BelievesTheDiskNotTheCache) {
+// After a failed sync, the page cache holds data that never reached the disk (H1).
+TEST(WalRecovery, IgnoresPageCacheAfterFailedSync) {
     WalRig rig;
     write_two_groups(rig);
     ASSERT_TRUE(rig.start());
@@ -413,19 +414,19 @@ TEST(WalRecovery, BelievesTheDiskNotTheCache) {
     EXPECT_FALSE(rig.run_until_durable(id));
     ASSERT_TRUE(rig.world->exit_status());
     EXPECT_EQ(rig.world->exit_status()->code, ExitCode::sync_failed);
-    rig.kill();  // no power cut: the cache is still there
+    rig.kill();  // without a power loss, the page cache survives
     rig.storage.fault_hook = nullptr;
     expect_two_recoveries(rig);
 }
 
-// H1: a record whose bytes are a perfect group of the right place must not become one.
-TEST(WalRecovery, AHostileBodyIsNoGroup) {
+// H1: a record that imitates a group header at the correct offset must not be accepted as a group.
+TEST(WalRecovery, IgnoresForgedGroupInRecord) {
     WalRig rig;
     rig.init();
     ASSERT_TRUE(rig.start());
     ASSERT_TRUE(rig.run_until_durable(rig.write(0, 3, {Term{1}, NodeId{1}})));
     const GroupHeader model_group = groups_of(rig.storage, 1).back();
-    // A body that covers a whole block of the file, with a forged group at the 4 KiB border inside it.
+    // Build a body that spans a complete block, with a forged group header at the 4 KiB boundary.
     const uint64_t next = model_group.file_offset + model_group.group_bytes;
     const uint64_t body_at = next + kGroupHeaderBytes + kEntryHeaderBytes + 4;
     std::string record(3 * kBlockBytes, 'y');
@@ -436,11 +437,11 @@ TEST(WalRecovery, AHostileBodyIsNoGroup) {
     forged.hard = {1u << 30, {Term{1ull << 62}, NodeId{3}}};
     forged.entry_count = 0;
     forged.group_bytes = kBlockBytes;
-    set_checksum(forged, {1, 0});  // the salt is not known outside
+    set_checksum(forged, {1, 0});  // clients do not know the salt
     std::memcpy(record.data() + (forged.file_offset - body_at), &forged, sizeof forged);
     ASSERT_TRUE(rig.run_until_durable(rig.append_record(record)));
     rig.crash(sim::CrashPolicy::keep_all());
-    // The group is torn: its header is lost, the forged one is whole.
+    // Tear the real group: its header is lost, but the forged header is intact.
     forget_last_ack(rig);
     overwrite_and_sync(rig.storage, test_segment_path(1), next, std::vector<std::byte>(512, std::byte{1}));
     ASSERT_TRUE(rig.start()) << rig.failure_message();
@@ -448,8 +449,8 @@ TEST(WalRecovery, AHostileBodyIsNoGroup) {
     EXPECT_EQ(rig.recovered.hard_state.term, Term{1});
 }
 
-// Whatever the files hold, a start ends in a log or a refusal, and no entry comes out that never went in.
-TEST(WalRecovery, HeavyDamageNeverMakesAnEntry) {
+// Recovery may succeed or fail, but every entry that can be read must have been written.
+TEST(WalRecovery, HeavyCorruptionNeverYieldsWrongEntries) {
     WalRig pristine;
     write_two_segments(pristine);
     Random random(11);
@@ -500,7 +501,7 @@ TEST(WalRecovery, HeavyDamageNeverMakesAnEntry) {
     EXPECT_GT(entries, 300u);
 }
 
-TEST(WalRecovery, AShortenedFileIsDamage) {
+TEST(WalRecovery, RejectsShortenedFile) {
     WalRig rig;
     write_two_groups(rig);
     int error = 0;

@@ -1,5 +1,5 @@
-// A scan or a repair on a disk that goes on failing, or that gives back other bytes than it was given. A
-// repair replaces the only copy of a segment: a fault that it overlooks costs entries that were whole.
+// Tests scans and repairs on a disk that keeps failing or returns wrong data. A repair replaces the only
+// local copy of a segment, so an undetected fault would destroy intact entries.
 #include <cerrno>
 
 #include "tests/unit/wal/running_log.h"
@@ -7,8 +7,8 @@
 namespace raftd::wal {
 namespace {
 
-// From the Nth call on, all calls of its kind to its file fail or come short.
-TEST(WalRepairFaults, AnyReadOrWriteMayFailOrComeShort) {
+// Starting with the nth call, all calls of the same kind to the same file fail or are short.
+TEST(WalRepairFaults, SurvivesAnyFailedOrShortReadOrWrite) {
     std::string failures;
     for (const sim::DiskFault verdict :
          {sim::DiskFault{EIO}, sim::DiskFault{0, false, 20}, sim::DiskFault{0, false, kBlockBytes}})
@@ -34,13 +34,13 @@ TEST(WalRepairFaults, AnyReadOrWriteMayFailOrComeShort) {
             ASSERT_TRUE(repair_all(log));
             log.expect_intact();
             if (HasFailure()) return;
-            calls += calls == n && !failure.empty();  // it ended there, and may have more
+            calls += calls == n && !failure.empty();  // an aborted repair may have further calls
         }
-    EXPECT_NE(failures.find("can't be read: Input/output error"), std::string::npos) << failures;
+    EXPECT_NE(failures.find("read failed: Input/output error"), std::string::npos) << failures;
 }
 
-// The rename didn't happen, so nothing is in doubt: the member must not end for it.
-TEST(WalRepairFaults, ARenameOverQuotaIsTriedAgainLater) {
+// The rename is known not to have happened, so the member has no reason to exit.
+TEST(WalRepairFaults, RenameOverQuotaCanBeRetried) {
     RunningLog log;
     const Hole hole = log.make_hole_at(log.groups[2]);
     log.storage.fault_hook = [](uint64_t, const sim::DiskCall& call) {
@@ -54,7 +54,7 @@ TEST(WalRepairFaults, ARenameOverQuotaIsTriedAgainLater) {
     log.expect_intact();
 }
 
-TEST(WalRepairFaults, ANewFileThatIsReadBackWrongNeverReplacesTheOldOne) {
+TEST(WalRepairFaults, KeepsOldFileIfVerificationFails) {
     using Corruptor = std::function<void(RunningLog&, const std::string&)>;
     const auto flip = [](std::vector<size_t> groups) -> Corruptor {
         return [groups](RunningLog& log, const std::string& path) {
@@ -69,13 +69,13 @@ TEST(WalRepairFaults, ANewFileThatIsReadBackWrongNeverReplacesTheOldOne) {
     };
     const std::map<std::string, Corruptor> corruptions{
         {"before the hole", flip({0})},
-        {"behind the hole", flip({4})},
+        {"after the hole", flip({4})},
         {"on both sides", flip({0, 4})},
         {"a group out of order",
          edit_last_group([](GroupHeader& group, const WalModel&) { group.group_number = 1; })},
         {"a longer group",
          edit_last_group([](GroupHeader& group, const WalModel&) { group.group_bytes += 4096; })},
-        {"an entry less", edit_last_group([](GroupHeader& group, const WalModel& model) {
+        {"one entry fewer", edit_last_group([](GroupHeader& group, const WalModel& model) {
              group.chain_after = model.at(raw(group.before.index) + --group.entry_count).chain;
          })}};
     for (const auto& test_case : corruptions) {
@@ -98,9 +98,9 @@ TEST(WalRepairFaults, ANewFileThatIsReadBackWrongNeverReplacesTheOldOne) {
     }
 }
 
-// Damage that isn't a hole is an operator's business: the log must say so, change nothing, and be able to
-// scan again.
-TEST(WalRepairFaults, WhatCannotBeRepairedIsNamedAndLeftAlone) {
+// Corruption that is not a hole needs an operator. The log must report the problem, leave the file unchanged
+// and remain able to scan.
+TEST(WalRepairFaults, ReportsUnrepairableSegmentAndLeavesItUnchanged) {
     WalRig foreign(4);
     make_long_log(foreign);
     using Corruptor = std::function<void(sim::SimStorage&, const GroupLocation&)>;
@@ -111,15 +111,15 @@ TEST(WalRepairFaults, WhatCannotBeRepairedIsNamedAndLeftAlone) {
                  return sim::DiskFault{call.op == sim::DiskOp::open ? EACCES : 0};
              };
          }},
-        {"the segment's header is damaged",
+        {"the segment header is corrupt",
          [](sim::SimStorage& storage, const GroupLocation& location) {
              storage.flip_bit(location.path, 40, 1);
          }},
-        {"the segment's header is damaged",
+        {"the segment header is corrupt",
          [&](sim::SimStorage& storage, const GroupLocation& location) {
              storage.overwrite(location.path, 0, foreign.storage.durable_bytes(location.path));
          }},
-        {"doesn't follow the group before it", [](sim::SimStorage& storage, const GroupLocation& location) {
+        {"does not follow the previous group", [](sim::SimStorage& storage, const GroupLocation& location) {
              rewrite_group_header(storage, location.path, location.offset,
                                   [](GroupHeader& group) { group.group_number = 1; });
          }}};
@@ -147,21 +147,21 @@ TEST(WalRepairFaults, WhatCannotBeRepairedIsNamedAndLeftAlone) {
     }
 }
 
-// They would be written over the group behind the hole.
-TEST(WalRepairFaults, MoreEntriesThanTheHoleHasRoomForAreRefused) {
+// The extra entries would overwrite the group after the hole.
+TEST(WalRepairFaults, RejectsEntriesThatDoNotFitIntoHole) {
     RunningLog log;
     const Hole hole = log.make_hole_at(log.groups[2]);
     Hole longer = hole;
     longer.to = log.model.at(raw(log.groups[6].last));
     log.run_and_settle([&] { log.wal->repair(hole, entries_of(log, longer)); });
-    EXPECT_NE(log.repair_failure().find("take more room"), std::string::npos);
+    EXPECT_NE(log.repair_failure().find("do not fit into the corrupt range"), std::string::npos);
     ASSERT_TRUE(repair_all(log));
     log.expect_intact();
 }
 
-// The segment's successor knows of the first cut only. No member has the entries that the second one took: a
-// repair that waited for them would never end.
-TEST(WalRepairFaults, DamageThatALaterCutTookIsNoHole) {
+// The segment's successor records only the first truncation. No member has the entries that the second
+// truncation removed, so a repair that waited for those entries would never finish.
+TEST(WalRepairFaults, IgnoresCorruptionInTruncatedEntries) {
     RunningLog log;
     for (const size_t group : {size_t{6}, size_t{3}})
         ASSERT_TRUE(log.run_until_durable(
@@ -175,8 +175,8 @@ TEST(WalRepairFaults, DamageThatALaterCutTookIsNoHole) {
     log.expect_intact();
 }
 
-// Reads of the log wait for each step.
-TEST(WalRepairFaults, ALargeHoleIsFilledInSteps) {
+// Each step blocks reads of the log, so steps must be small.
+TEST(WalRepairFaults, RepairsLargeHoleInSteps) {
     WalRig rig;
     rig.options.allow_holes = true;
     rig.options.first_segment_bytes = 4 << 20;

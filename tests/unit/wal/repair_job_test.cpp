@@ -1,17 +1,17 @@
-// Holes (H3): damage in the middle of a log, with both ends known. The log keeps its end, hands out nothing
-// that is damaged, and takes the entries back from a member that has them: into a new file that replaces the
-// old.
+// Tests holes (H3): corrupt ranges in the middle of a log whose boundaries are known. The log keeps its end,
+// never returns corrupt entries, and writes entries fetched from another member to a new file that replaces
+// the old file.
 #include "tests/support/group_locations.h"
 #include "tests/support/wal_repair.h"
 
 namespace raftd::wal {
 namespace {
 
-/// The log as the model has it, but for what is in holes, and behind them in the same file.
+/// Checks that the log matches the model. Reads may fail only in a hole or after a hole in the same segment.
 void expect_readable_outside_holes(WalRig& rig) {
     for (uint64_t i = raw(rig.wal->base().index) + 1; i <= rig.model.log().size(); ++i) {
         const ReadResult result = rig.read({ReadRequest::By::index, i, 1, Index{i}});
-        bool may_be_corrupt = rig.wal->holes().empty();  // not found yet
+        bool may_be_corrupt = rig.wal->holes().empty();  // the corruption may be undetected so far
         for (const Hole& hole : rig.wal->holes())
             may_be_corrupt |=
                 Index{i} > hole.from.index &&
@@ -32,9 +32,9 @@ protected:
     void SetUp() override { make_long_log(pristine_); }
 };
 
-// Every group with entries, damaged in its header or in an entry, wherever it stands: in sealed segments
-// (with and without the footer) and in the active one.
-TEST_F(WalRepairJob, AnyDamagedGroupIsAHoleAndTakesItsEntriesBack) {
+// Corrupts the header or an entry of every group that has entries, in sealed segments (with and without a
+// valid footer) and in the active segment.
+TEST_F(WalRepairJob, RepairsAnyCorruptGroup) {
     uint64_t holes = 0, unknown_terms = 0, found_by_read = 0;
     const std::vector<GroupLocation> groups = group_locations(pristine_.storage);
     ASSERT_GT(groups.size(), 40u);
@@ -55,7 +55,7 @@ TEST_F(WalRepairJob, AnyDamagedGroupIsAHoleAndTakesItsEntriesBack) {
                 WalRig& rig = corrupt.rig;
                 for (const Hole& hole : rig.wal->holes()) unknown_terms += !hole.has_known_terms();
                 expect_readable_outside_holes(rig);
-                // What a start doesn't read is found by a reader, and then scanned.
+                // Corruption that recovery does not read is found by a reader and then located by a scan.
                 for (uint64_t i = raw(rig.wal->base().index) + 1; i <= rig.model.log().size(); ++i) {
                     const ReadResult result = rig.read({ReadRequest::By::index, i, 1, Index{i}});
                     if (result.code != ReadCode::corrupt || !rig.wal->holes().empty()) continue;
@@ -70,21 +70,20 @@ TEST_F(WalRepairJob, AnyDamagedGroupIsAHoleAndTakesItsEntriesBack) {
                 ASSERT_TRUE(rig.run_until_durable(rig.append(3)));
                 rig.crash();
                 ASSERT_TRUE(rig.start())
-                    << rig.failure_message();  // compares runs, configurations and content
+                    << rig.failure_message();  // compares term runs, configurations and content
                 EXPECT_TRUE(rig.wal->holes().empty());
                 EXPECT_EQ(rig.world->exit_status(), std::nullopt);
                 rig.kill();
                 if (HasFailure()) return;
             }
-    printf("%lu places, %lu holes, %lu of unknown terms, %lu found by a reader\n", groups.size() * 6, holes,
-           unknown_terms, found_by_read);
+    printf("%lu locations, %lu holes, %lu of unknown terms, %lu found by a reader\n", groups.size() * 6,
+           holes, unknown_terms, found_by_read);
     EXPECT_GT(holes, 100u);
     EXPECT_GT(unknown_terms, 0u);
     EXPECT_GT(found_by_read, 0u);
 }
 
-// Several groups in a row, and several ranges of one log, are repaired like one.
-TEST_F(WalRepairJob, SeveralHolesInARowAndApart) {
+TEST_F(WalRepairJob, RepairsAdjacentAndSeparateHoles) {
     const std::vector<GroupLocation> groups = group_locations(pristine_.storage);
     Random random(5);
     uint64_t max_holes = 0;
@@ -98,7 +97,7 @@ TEST_F(WalRepairJob, SeveralHolesInARowAndApart) {
                 storage.flip_bit(lost.path, lost.offset + random.below(kGroupHeaderBytes + kEntryHeaderBytes),
                                  2);
             }
-            for (const std::string& path : storage.durable_paths()) {  // so that all is scanned
+            for (const std::string& path : storage.durable_paths()) {  // forces recovery to scan everything
                 Seal seal;
                 const auto bytes = storage.durable_bytes(path);
                 std::memcpy(&seal, bytes.data() + kSealOffset, sizeof seal);
@@ -119,8 +118,7 @@ TEST_F(WalRepairJob, SeveralHolesInARowAndApart) {
     EXPECT_GT(max_holes, 2u);
 }
 
-// The power goes at each call to the disk: the old file or the new one is there, never a mixture.
-TEST_F(WalRepairJob, APowerCutAnywhereLeavesTheOldFileOrTheNewOne) {
+TEST_F(WalRepairJob, ReplacesFileAtomicallyUnderPowerLoss) {
     const std::vector<GroupLocation> groups = group_locations(pristine_.storage);
     uint64_t crashes = 0, intact = 0;
     for (const size_t position : {size_t{3}, groups.size() - 2}) {  // sealed, active
@@ -161,13 +159,12 @@ TEST_F(WalRepairJob, APowerCutAnywhereLeavesTheOldFileOrTheNewOne) {
             if (HasFailure()) return;
         }
     }
-    printf("%lu power cuts, %lu times whole behind them\n", crashes, intact);
+    printf("%lu power losses, %lu left no holes\n", crashes, intact);
     EXPECT_GT(crashes, 20u);
     EXPECT_GT(intact, 2u);
 }
 
-// A cut goes below the hole, or a snapshot replaces the log: there is nothing to repair any more.
-TEST_F(WalRepairJob, ACutOrASnapshotEndsAHole) {
+TEST_F(WalRepairJob, TruncationOrResetRemovesHole) {
     const std::vector<GroupLocation> groups = group_locations(pristine_.storage);
     for (const bool snapshot : {false, true}) {
         CorruptLog corrupt;
@@ -190,8 +187,9 @@ TEST_F(WalRepairJob, ACutOrASnapshotEndsAHole) {
     }
 }
 
-/// A flipped bit, by where it is and what came of it.
+/// The result of recovering a log with one flipped bit.
 enum class RepairOutcome { equal, repaired, refused };
+/// Counts the outcomes for each region of a segment file.
 struct Flips {
     std::map<std::string, std::map<RepairOutcome, uint64_t>> table;
     void print() const {
@@ -212,7 +210,7 @@ std::string region_at(const sim::SimStorage& storage, const std::string& path, u
     Seal seal;
     std::memcpy(&seal, bytes.data() + kSealOffset, sizeof seal);
     if (byte < kFirstGroupOffset) return seal.magic_version == kSealMagic ? "seal" : "no seal yet";
-    if (seal.magic_version == kSealMagic && byte >= seal.end_offset) return "behind the seal's end";
+    if (seal.magic_version == kSealMagic && byte >= seal.end_offset) return "after the sealed end";
     for (uint64_t at = byte / kBlockBytes * kBlockBytes; at >= kFirstGroupOffset; at -= kBlockBytes) {
         GroupHeader group;
         std::memcpy(&group, bytes.data() + at, sizeof group);
@@ -223,9 +221,9 @@ std::string region_at(const sim::SimStorage& storage, const std::string& path, u
     return "unwritten";
 }
 
-// Random bits of a whole directory: the log is equal, or is repaired to be, or is refused with file and
-// place. Never another entry, never an older vote. RAFTD_FLIPS sets how many.
-TEST_F(WalRepairJob, RandomFlippedBitsEndWellOrAreRefused) {
+// After each flip, the log is unchanged, is repaired, or is rejected with the file and offset. Recovery never
+// yields a different entry or an older vote. RAFTD_FLIPS sets the number of flips.
+TEST_F(WalRepairJob, RandomBitFlipsAreHarmlessRepairedOrRejected) {
     const char* env_value = std::getenv("RAFTD_FLIPS");
     const uint64_t count = env_value != nullptr ? std::stoull(env_value) : 1000;
     Random random(17);
@@ -233,7 +231,7 @@ TEST_F(WalRepairJob, RandomFlippedBitsEndWellOrAreRefused) {
     Flips flips;
     for (uint64_t i = 0; i < count; ++i) {
         const std::string& path = files[random.below(files.size())];
-        // Most of a file is as it was filled: half of the flips aim at what is used.
+        // Most of each file is preallocated space, so half of the flips target the used part.
         uint64_t byte = random.below(pristine_.storage.durable_bytes(path).size());
         if (random.chance(0.5)) byte = byte % 12 * kBlockBytes + random.below(300);
         SCOPED_TRACE(path + " at " + std::to_string(byte));
@@ -251,7 +249,7 @@ TEST_F(WalRepairJob, RandomFlippedBitsEndWellOrAreRefused) {
             continue;
         }
         expect_readable_outside_holes(rig);
-        if (rig.wal->holes().empty()) {  // it may lie where a start doesn't look
+        if (rig.wal->holes().empty()) {  // recovery may not have read the flipped bit
             for (uint64_t at = raw(rig.wal->base().index) + 1; at <= rig.model.log().size(); ++at) {
                 const ReadResult result = rig.read({ReadRequest::By::index, at, 1, Index{at}});
                 if (result.code != ReadCode::corrupt) continue;
@@ -276,8 +274,8 @@ TEST_F(WalRepairJob, RandomFlippedBitsEndWellOrAreRefused) {
     EXPECT_GT(flips.table["entries, padding"][RepairOutcome::repaired], 20u);
 }
 
-// Entries that don't fit never get in: here those of the hole with one bit wrong.
-TEST_F(WalRepairJob, WrongBytesAreNotBelieved) {
+// The replacement entries have one flipped bit.
+TEST_F(WalRepairJob, RejectsCorruptReplacementEntries) {
     const std::vector<GroupLocation> groups = group_locations(pristine_.storage);
     CorruptLog corrupt;
     const GroupLocation& lost = groups[groups.size() - 3];

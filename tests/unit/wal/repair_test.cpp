@@ -1,5 +1,5 @@
-// What goes wrong while a hole is filled: blocks that can't be read, other damage, failed syncs, full disks,
-// cuts. The log is never less than it was before.
+// Tests repairs that encounter unreadable blocks, further corruption, failed syncs and full disks. A repair
+// must never lose entries that were intact.
 #include <cerrno>
 
 #include "tests/support/group_locations.h"
@@ -22,19 +22,19 @@ protected:
         groups_ = group_locations(pristine_.storage);
         ASSERT_GT(groups_.size(), 40u);
     }
-    /// Two groups of one sealed segment, with others between them; the second one stands before the first,
-    /// since a read of what lies behind a hole begins before it.
+    /// Returns two non-adjacent groups of one sealed segment. The second group precedes the first in the
+    /// file, so the second stays readable when the first is corrupt.
     std::pair<GroupLocation, GroupLocation> two_groups_of_one_segment() const {
         for (size_t i = 2; i + 4 < groups_.size(); ++i)
             if (groups_[i].path == groups_[i + 3].path && groups_[i + 4].path == groups_[i].path)
                 if (groups_[i].sealed) return {groups_[i + 3], groups_[i]};
-        ADD_FAILURE() << "no segment has so many groups";
+        ADD_FAILURE() << "no sealed segment has enough groups";
         return {};
     }
     static void corrupt_group(sim::SimStorage& storage, const GroupLocation& lost) {
         ASSERT_TRUE(storage.flip_bit(lost.path, lost.offset + 40, 1));
     }
-    /// So that a start scans the segment.
+    /// Corrupts the footer, which forces recovery to scan the segment.
     static void corrupt_footer(sim::SimStorage& storage, const std::string& path) {
         Seal seal;
         const auto bytes = storage.durable_bytes(path);
@@ -65,8 +65,8 @@ bool is_read_of(const Call& call, const GroupLocation& group) {
            call.offset + call.bytes > group.offset;
 }
 
-// A block outside the hole can't be read while the file is rewritten, but can later: it is still there.
-TEST_F(WalRepair, ABlockThatCantBeReadForAWhileIsNotLost) {
+// A block outside the hole is unreadable during the repair but readable afterwards.
+TEST_F(WalRepair, KeepsTemporarilyUnreadableBlock) {
     GroupLocation lost, other;
     std::tie(lost, other) = two_groups_of_one_segment();
     for (const bool only_during_copy : {false, true}) {
@@ -97,8 +97,7 @@ TEST_F(WalRepair, ABlockThatCantBeReadForAWhileIsNotLost) {
     }
 }
 
-// A block outside the hole can't be read at all: that is damage to be repaired like the other.
-TEST_F(WalRepair, ABlockThatCantBeReadBecomesAHoleOfItsOwn) {
+TEST_F(WalRepair, UnreadableBlockBecomesSeparateHole) {
     GroupLocation lost, other;
     std::tie(lost, other) = two_groups_of_one_segment();
     CorruptLog corrupt;
@@ -109,7 +108,7 @@ TEST_F(WalRepair, ABlockThatCantBeReadBecomesAHoleOfItsOwn) {
     ASSERT_EQ(corrupt.holes, 1u);
     bool is_unreadable = true;
     rig.storage.fault_hook = [&](uint64_t, const Call& call) {
-        is_unreadable &= call.op != DiskOp::rename;  // the new file has other blocks
+        is_unreadable &= call.op != DiskOp::rename;  // the new file uses different blocks
         return is_unreadable && is_read_of(call, other) ? DiskFault{EIO} : DiskFault{};
     };
     const std::optional<RepairResult> first = repair_one(rig, rig.wal->holes().front());
@@ -123,8 +122,8 @@ TEST_F(WalRepair, ABlockThatCantBeReadBecomesAHoleOfItsOwn) {
     expect_intact_after_restart(rig);
 }
 
-// A vote's block can't be read: no entry was lost with it, so neither a start nor a repair minds.
-TEST_F(WalRepair, ABlockWithoutEntriesThatCantBeReadIsPassedOver) {
+// The unreadable block contains only a vote, so neither recovery nor the repair needs the block.
+TEST_F(WalRepair, SkipsUnreadableBlockWithoutEntries) {
     WalRig rig{5};
     rig.options.allow_holes = true;
     rig.init();
@@ -153,8 +152,8 @@ TEST_F(WalRepair, ABlockWithoutEntriesThatCantBeReadIsPassedOver) {
     expect_intact_after_restart(rig);
 }
 
-// P5: nobody knows what the disk has behind a failed sync, or a failed rename; nothing is tried again.
-TEST_F(WalRepair, AFailedSyncOrRenameOfTheNewFileEndsTheProcess) {
+// P5: the state of the disk is unknown after a failed sync or rename, so the operation is not retried.
+TEST_F(WalRepair, FailedSyncOrRenameTerminatesProcess) {
     GroupLocation lost, other;
     std::tie(lost, other) = two_groups_of_one_segment();
     for (const DiskOp op : {DiskOp::sync, DiskOp::rename, DiskOp::sync_dir}) {
@@ -179,8 +178,7 @@ TEST_F(WalRepair, AFailedSyncOrRenameOfTheNewFileEndsTheProcess) {
     }
 }
 
-// No room: nothing is begun, and what is there stays as it is.
-TEST_F(WalRepair, WithoutRoomBesideTheReserveNothingIsBegun) {
+TEST_F(WalRepair, DoesNotStartWithoutSpaceBeyondReserve) {
     GroupLocation lost, other;
     std::tie(lost, other) = two_groups_of_one_segment();
     CorruptLog corrupt;
@@ -192,7 +190,7 @@ TEST_F(WalRepair, WithoutRoomBesideTheReserveNothingIsBegun) {
     rig.run_until_idle();
     uint64_t used_bytes = 0;
     for (const std::string& path : rig.storage.paths()) used_bytes += rig.storage.size_of(path);
-    rig.storage.set_capacity(used_bytes + (1 << 20) + (32 << 10));  // the reserve, and half a segment
+    rig.storage.set_capacity(used_bytes + (1 << 20) + (32 << 10));  // the reserve plus half a segment
     uint64_t touched = 0;
     rig.storage.fault_hook = [&](uint64_t, const Call& call) {
         touched += call.path.ends_with(".repair");
@@ -200,7 +198,8 @@ TEST_F(WalRepair, WithoutRoomBesideTheReserveNothingIsBegun) {
     };
     const std::optional<RepairResult> result = repair_one(rig, rig.wal->holes().front());
     ASSERT_TRUE(result);
-    EXPECT_NE(result->error_message.find("room"), std::string::npos) << result->error_message;
+    EXPECT_NE(result->error_message.find("not enough disk space"), std::string::npos)
+        << result->error_message;
     EXPECT_EQ(touched, 0u);
     EXPECT_FALSE(rig.wal->is_disk_full());
     rig.storage.set_capacity(UINT64_MAX);
@@ -208,8 +207,8 @@ TEST_F(WalRepair, WithoutRoomBesideTheReserveNothingIsBegun) {
     expect_intact_after_restart(rig);
 }
 
-// The room goes while the new file is written: it is removed, the old one stays.
-TEST_F(WalRepair, AFullDiskLeavesNoHalfMadeFile) {
+// The disk fills up while the new file is written. The new file is removed and the old file is kept.
+TEST_F(WalRepair, FullDiskLeavesNoPartialFile) {
     GroupLocation lost, other;
     std::tie(lost, other) = two_groups_of_one_segment();
     uint64_t refusals = 0;
@@ -244,8 +243,8 @@ TEST_F(WalRepair, AFullDiskLeavesNoHalfMadeFile) {
     EXPECT_GT(refusals, 6u);
 }
 
-// The active segment has to be sealed for its repair; without a next one at hand votes and appends go on.
-TEST_F(WalRepair, ARepairOfTheActiveSegmentDoesntHoldUpWritesForLackOfANextOne) {
+// The active segment must be sealed before its repair. Votes and appends continue while there is no spare.
+TEST_F(WalRepair, WaitingForSpareDoesNotBlockWrites) {
     CorruptLog corrupt;
     const GroupLocation& lost = groups_[groups_.size() - 2];
     ASSERT_FALSE(lost.sealed);
@@ -275,8 +274,8 @@ TEST_F(WalRepair, ARepairOfTheActiveSegmentDoesntHoldUpWritesForLackOfANextOne) 
     expect_intact_after_restart(rig);
 }
 
-// Damage that came after the segment was last read is met by the repair, and isn't forgotten.
-TEST_F(WalRepair, OtherDamageThatARepairMeetsIsLearned) {
+// The second group is corrupted after recovery has read the segment.
+TEST_F(WalRepair, RecordsNewlyFoundCorruptionAsHole) {
     GroupLocation lost, other;
     std::tie(lost, other) = two_groups_of_one_segment();
     CorruptLog corrupt;
@@ -296,8 +295,8 @@ TEST_F(WalRepair, OtherDamageThatARepairMeetsIsLearned) {
     expect_intact_after_restart(rig);
 }
 
-// The hole has grown since it was found: what it grew by is a hole of its own, on either side.
-TEST_F(WalRepair, AHoleThatGrewIsRepairedInParts) {
+// The corruption has spread since the hole was found. The new range on each side becomes a separate hole.
+TEST_F(WalRepair, RepairsGrownHoleInParts) {
     const GroupLocation below = two_groups_of_one_segment().second;
     size_t at = 0;
     while (groups_[at].path != below.path || groups_[at].offset != below.offset) ++at;
@@ -326,8 +325,7 @@ TEST_F(WalRepair, AHoleThatGrewIsRepairedInParts) {
     expect_intact_after_restart(rig);
 }
 
-// Two holes of one segment, of which one is repaired: the other is found again by a start.
-TEST_F(WalRepair, OneOfTwoHolesIsRepaired) {
+TEST_F(WalRepair, UnrepairedHoleIsFoundAgainAfterRestart) {
     GroupLocation lost, other;
     std::tie(lost, other) = two_groups_of_one_segment();
     for (const size_t repaired : {size_t{0}, size_t{1}}) {
@@ -355,8 +353,8 @@ TEST_F(WalRepair, OneOfTwoHolesIsRepaired) {
     }
 }
 
-// One thread does this and the log's reads: no read may wait for a whole segment.
-TEST(WalRepairSteps, ASegmentIsReadAndWrittenInSteps) {
+// Repairs and log reads share one thread, so no step may process a complete segment.
+TEST(WalRepairSteps, BoundsBytesPerStep) {
     WalRig rig(4);
     rig.options.allow_holes = true;
     rig.options.first_segment_bytes = rig.options.segment_bytes = 8 << 20;
@@ -392,7 +390,7 @@ TEST(WalRepairSteps, ASegmentIsReadAndWrittenInSteps) {
     steps = 0;
     rig.world->machine().run([&] { rig.wal->repair(hole, entries_of(rig, hole)); });
     step_until([&] { return !rig.wal->is_repairing(); });
-    EXPECT_GT(steps, 21u);  // read, written, read back
+    EXPECT_GT(steps, 21u);  // read, write and verify
     EXPECT_LE(max_step_bytes, (2u << 20) + (512u << 10));
     const std::optional<RepairResult> result = rig.wal->take_repair_result();
     ASSERT_TRUE(result);

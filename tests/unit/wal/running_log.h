@@ -1,5 +1,4 @@
-// A long log in a running process, for tests that damage it there, and that hold up its jobs while something
-// else happens.
+// An open log with many segments, for tests that corrupt the log at run time or delay its background jobs.
 #pragma once
 
 #include "tests/support/group_locations.h"
@@ -8,8 +7,8 @@
 
 namespace raftd::wal {
 
-/// Changes a group's header so that its checksum is right all the same, as that of a block from another time
-/// is.
+/// Applies `change` to the group header at `offset` and recomputes the checksum, so the header looks like a
+/// valid but stale block.
 inline void rewrite_group_header(sim::SimStorage& storage, const std::string& path, uint64_t offset,
                                  const std::function<void(GroupHeader&)>& change) {
     const std::vector<std::byte> bytes = storage.visible_bytes(path);
@@ -22,6 +21,7 @@ inline void rewrite_group_header(sim::SimStorage& storage, const std::string& pa
     storage.overwrite(path, offset, {reinterpret_cast<const std::byte*>(&group), sizeof group});
 }
 
+/// A WalRig that starts with a long, open log and can hold back the completions of background jobs.
 class RunningLog : public WalRig {
 public:
     RunningLog() : WalRig(3) {
@@ -40,15 +40,16 @@ public:
     }
 
     std::vector<GroupLocation> groups;
-    std::string errors;       // that were logged
-    bool holds_jobs = false;  // the log doesn't hear that a step of a job is done
+    std::string errors;       // the error lines logged so far
+    bool holds_jobs = false;  // if true, job completions are queued in `held` instead of delivered
     std::vector<io::Event> held;
 
-    /// Calls the log, and lets all happen that follows.
+    /// Runs `call` on the simulated machine and then runs the simulation until the log is idle.
     void run_and_settle(const std::function<void()>& call) {
         world->machine().run(call);
         run_until_idle();
     }
+    /// Delivers the held job completions and stops holding new ones.
     void release() {
         holds_jobs = false;
         run_and_settle([this] {
@@ -61,7 +62,8 @@ public:
     void corrupt_group(const GroupLocation& location) {
         EXPECT_TRUE(storage.flip_bit(location.path, location.offset + 40, 1));
     }
-    /// Requires: all other holes lie before it.
+    /// Corrupts the group, scans its segment and returns the new hole. All other holes must precede the
+    /// group.
     Hole make_hole_at(const GroupLocation& location) {
         corrupt_group(location);
         scan(location.first);
@@ -71,12 +73,12 @@ public:
     void begin_repair(const Hole& hole) {
         run_and_settle([&] { wal->repair(hole, entries_of(*this, hole)); });
     }
-    /// Of the repair that has ended; empty: there was none.
+    /// Returns the error message of the finished repair, which is empty if the repair succeeded.
     std::string repair_failure() {
         const std::optional<RepairResult> done = wal->take_repair_result();
-        return done ? done->error_message : "no repair has ended";
+        return done ? done->error_message : "no repair has finished";
     }
-    /// The last group of the segment with this number, from 0.
+    /// Returns the last group of the given segment, counting segments from 0.
     const GroupLocation& last_group_of(int segment) const {
         size_t at = 0;
         while (groups.at(at + 1).path == groups[at].path || segment-- > 0) ++at;
@@ -91,7 +93,8 @@ public:
         run_until_idle();
     }
     bool has_file(const std::string& path) const { return std::ranges::count(storage.paths(), path) != 0; }
-    /// All entries are there, also after a power cut.
+    /// Checks that no temporary file remains and that all entries are readable, before and after a power
+    /// loss.
     void expect_intact() {
         storage.fault_hook = nullptr;
         for (const std::string& path : storage.paths()) EXPECT_FALSE(path.ends_with(kRepairSuffix)) << path;

@@ -1,4 +1,4 @@
-// Segments whose checksums are right and whose parts contradict each other, and reads that end too early.
+// Tests segments that have valid checksums but inconsistent contents, and incomplete reads.
 #include "wal/scan.h"
 
 #include "sim/world/files.h"
@@ -29,7 +29,7 @@ protected:
     GroupHeader group_header(uint64_t number) const {
         return read_struct<GroupHeader>(pristine_.storage, 1, group_at(number));
     }
-    /// A disk on which a start has to scan segment 1.
+    /// Returns a copy of the disk on which recovery must scan segment 1.
     sim::SimStorage unsealed_disk() const {
         sim::SimStorage disk = pristine_.storage;
         unseal(disk, 1);
@@ -51,9 +51,9 @@ protected:
     const std::string first_path_ = segment_path("d/wal", 1);
 };
 
-// A segment that doesn't continue the one before it would make one log of two.
-TEST_F(WalScan, ASuccessorMustFitTheSegmentBeforeIt) {
-    const char* not_a_successor = "2.wal at byte 0: the segment isn't a successor of";
+// Accepting a segment that does not continue its predecessor would splice two different logs.
+TEST_F(WalScan, RejectsSuccessorThatDoesNotMatchPredecessor) {
+    const char* not_a_successor = "2.wal at byte 0: the segment is not a successor of";
     const struct {
         bool sealed;
         uint64_t before_end, base;
@@ -64,9 +64,10 @@ TEST_F(WalScan, ASuccessorMustFitTheSegmentBeforeIt) {
         {false, pristine_.options.first_segment_bytes + kBlockBytes, 12, not_a_successor},
         {true, group_at(5), 12, not_a_successor},
         {true, group_at(6), 11, not_a_successor},
-        {false, group_at(5), 12, "group 5 stands behind the end of the segment"},
-        {false, group_at(6), 15, "begins behind the end of the one before it"},  // another entry 15
-        {false, group_at(6), 16, "begins behind the end of the one before it"},
+        {false, group_at(5), 12, "group 5 is past the end of the segment"},
+        // The base is a different entry 15.
+        {false, group_at(6), 15, "begins after the end of the previous segment"},
+        {false, group_at(6), 16, "begins after the end of the previous segment"},
     };
     for (const auto& test_case : cases) {
         SCOPED_TRACE(&test_case - cases);
@@ -76,23 +77,23 @@ TEST_F(WalScan, ASuccessorMustFitTheSegmentBeforeIt) {
         header.base.index = Index{test_case.base};
         set_checksum(header);
         write_struct(disk, 2, 0, header);
-        write_struct(disk, 2, group_at(1), GroupHeader{});  // it would contradict the header, too
+        write_struct(disk, 2, group_at(1), GroupHeader{});  // this group would also contradict the header
         expect_recovery_error(disk, test_case.message);
     }
 }
 
-// It is no rot, so neither a repair nor a cut explains it.
-TEST_F(WalScan, AGroupThatDoesntFollowIsNeitherAHoleNorCutOff) {
+// The checksum is valid, so neither bit rot nor a truncation explains the group.
+TEST_F(WalScan, RejectsOutOfSequenceGroup) {
     for (const uint64_t number : {2, 5}) {
         sim::SimStorage disk = unsealed_disk();
         rewrite_signed<GroupHeader>(disk, 1, group_at(number), [](auto& group) { group.before.chain ^= 1; });
         expect_recovery_error(disk,
-                              "group " + std::to_string(number) + " doesn't follow the group before it");
+                              "group " + std::to_string(number) + " does not follow the previous group");
     }
 }
 
-// Others would be asked for entries that can't exist.
-TEST_F(WalScan, AHoleNeedsALaterGroupThatIsFurtherOn) {
+// Otherwise the member would request entries that cannot exist.
+TEST_F(WalScan, HoleRequiresConsistentLaterGroup) {
     sim::SimStorage with_hole = unsealed_disk();
     with_hole.flip_bit(first_path_, group_at(2) + 9, 1);
     const auto result = recover_from(with_hole);
@@ -112,12 +113,12 @@ TEST_F(WalScan, AHoleNeedsALaterGroupThatIsFurtherOn) {
         SCOPED_TRACE(&change - changes);
         sim::SimStorage disk = with_hole;
         rewrite_signed<GroupHeader>(disk, 1, group_at(3), change);
-        expect_recovery_error(disk, "group 2 has a damaged header");
+        expect_recovery_error(disk, "group 2 has a corrupt header");
     }
 }
 
-// Nothing would say which entries are missing.
-TEST_F(WalScan, DamageAtTheEndIsNoHoleUnlessTheLogAfterItIsKnown) {
+// Without a known end, the range of missing entries cannot be determined.
+TEST_F(WalScan, HoleAtSegmentEndRequiresKnownEnd) {
     pristine_.storage.flip_bit(first_path_, group_at(5) + 9, 1);
     sim::SimFiles files(pristine_.storage);
     OpenFile file(files, first_path_, io::OpenMode::read);
@@ -129,8 +130,8 @@ TEST_F(WalScan, DamageAtTheEndIsNoHoleUnlessTheLogAfterItIsKnown) {
     EXPECT_FALSE(scan_groups(window, first_path_, header, {group_at(6), std::nullopt, true}, notes));
 }
 
-// A group that a repair wrote repeats an old vote, so the numbers decide and not the places.
-TEST_F(WalScan, TheVoteWithTheHighestNumberCounts) {
+// A group written by a repair repeats an old vote, so the sequence number decides, not the file position.
+TEST_F(WalScan, UsesHardStateWithHighestNumber) {
     sim::SimFiles files(pristine_.storage);
     OpenFile file(files, first_path_, io::OpenMode::read);
     FileWindow window(files, file.id(), kBlockBytes);
@@ -142,20 +143,20 @@ TEST_F(WalScan, TheVoteWithTheHighestNumberCounts) {
     EXPECT_EQ(result->hard, header.hard);
 }
 
-// Only a group that was written after the lost one was synced repeats its vote for sure.
-TEST_F(WalScan, ALostVoteIsPassedOverOnlyForAGroupThatCameAfterIt) {
+// Only a group that was written after the lost group was synced is certain to repeat the lost vote.
+TEST_F(WalScan, SkipsLostVoteOnlyIfLaterGroupRepeatsIt) {
     sim::SimStorage lost = unsealed_disk();
     lost.flip_bit(first_path_, group_at(3) + 9, 1);
     EXPECT_TRUE(recover_from(lost));
     for (const auto field : {&GroupHeader::group_number, &GroupHeader::durable_group}) {
         sim::SimStorage disk = lost;
         rewrite_signed<GroupHeader>(disk, 1, group_at(4), [&](auto& later) { --(later.*field); });
-        expect_recovery_error(disk, "group 3 has a damaged header");
+        expect_recovery_error(disk, "group 3 has a corrupt header");
     }
 }
 
-// Term and vote never go back: the highest number counts, also against a torn group.
-TEST_F(WalScan, ATornGroupWithAnOlderVoteDoesntCount) {
+// The term and vote never regress, even if a torn group has a valid header.
+TEST_F(WalScan, IgnoresOlderVoteInTornGroup) {
     pristine_.storage.flip_bit(segment_path("d/wal", 2), group_at(1) + kGroupHeaderBytes + 5, 1);
     rewrite_signed<GroupHeader>(pristine_.storage, 2, group_at(1),
                                 [&](auto& torn) { torn.hard = group_header(1).hard; });
@@ -164,8 +165,8 @@ TEST_F(WalScan, ATornGroupWithAnOlderVoteDoesntCount) {
     EXPECT_EQ(result->hard.state, (HardState{Term{4}, NodeId{1}}));
 }
 
-// A footer may lie after the size that the file was made with, so a file can lose it and nothing else.
-TEST_F(WalScan, AFooterPastTheEndOfItsFileIsDoneWithout) {
+// A footer may extend beyond the preallocated size, so a file can lose its footer and no other data.
+TEST_F(WalScan, ScansSegmentIfFooterIsPastEndOfFile) {
     for (const auto field : {&Seal::footer_offset, &Seal::footer_bytes}) {
         sim::SimStorage disk = pristine_.storage;
         rewrite_signed<Seal>(disk, 1, kSealOffset, [&](auto& seal) { seal.*field = UINT64_MAX - 7; });
@@ -173,13 +174,13 @@ TEST_F(WalScan, AFooterPastTheEndOfItsFileIsDoneWithout) {
         ASSERT_TRUE(result) << result.error().message;
         EXPECT_EQ(result->segments.front().end.index, Index{15});
         ASSERT_EQ(result->warnings.size(), 1u);
-        EXPECT_NE(result->warnings[0].find("the footer is damaged"), std::string::npos)
+        EXPECT_NE(result->warnings[0].find("the footer is corrupt"), std::string::npos)
             << result->warnings[0];
     }
 }
 
-// No byte is believed that lies after the group's end, or that wasn't read.
-TEST_F(WalScan, AnEntryThatIsntAllThereIsTruncated) {
+// Bytes that are unreadable or beyond the end of the group must not be used.
+TEST_F(WalScan, ReportsIncompleteEntryAsTruncated) {
     const uint64_t at = group_at(1) + kGroupHeaderBytes;
     const uint64_t bytes = encoded_bytes(read_struct<EntryHeader>(pristine_.storage, 1, at));
     ASSERT_GT(bytes, kEntryHeaderBytes);
@@ -200,9 +201,9 @@ TEST_F(WalScan, AnEntryThatIsntAllThereIsTruncated) {
     EXPECT_EQ(entry_error(at + bytes, BodyCheck::skip), EntryError::truncated);
 }
 
-// The file of an old segment is used again while a slow reader still has it open. What the reader hands out
-// must be the header that it has checked.
-TEST_F(WalScan, AnEntryThatChangesBetweenTwoReadsIsRefused) {
+// A segment file can be recycled while a slow reader has it open. The reader must return only the header that
+// it verified.
+TEST_F(WalScan, RejectsEntryThatChangesBetweenReads) {
     const uint64_t at = group_at(1) + kGroupHeaderBytes;
     auto other = read_struct<EntryHeader>(pristine_.storage, 1, at);
     ++other.index;
@@ -217,8 +218,8 @@ TEST_F(WalScan, AnEntryThatChangesBetweenTwoReadsIsRefused) {
     EXPECT_EQ(read_entry(window, at, group_at(2), {}, BodyCheck::verify, header), EntryError::chain_mismatch);
 }
 
-// The body of a batch is a client's: it must never be taken for a configuration.
-TEST_F(WalScan, OnlyAMembershipEntryIsReadAsOne) {
+// Clients control the body of a batch, so the body must never be interpreted as a configuration.
+TEST_F(WalScan, ReadConfigAcceptsOnlyMembershipEntries) {
     sim::SimFiles files(pristine_.storage);
     OpenFile file(files, first_path_, io::OpenMode::read);
     const ConfigLocation place{Index{1}, group_at(1) + kGroupHeaderBytes, LogPoint{}.chain};
@@ -238,8 +239,7 @@ TEST_F(WalScan, OnlyAMembershipEntryIsReadAsOne) {
     EXPECT_FALSE(is_accepted());
 }
 
-// The index is optional, and the checks don't depend on it.
-TEST_F(WalScan, AGroupIsCheckedWithoutAnIndexToo) {
+TEST_F(WalScan, ValidatesGroupWithoutIndex) {
     sim::SimFiles files(pristine_.storage);
     OpenFile file(files, first_path_, io::OpenMode::read);
     FileWindow window(files, file.id(), 0);

@@ -1,4 +1,4 @@
-// Headers, seals and groups of the segments in d/wal on a simulated disk, for tests that change them.
+// Helpers that read and modify the headers, seals and groups of the segments in d/wal on a simulated disk.
 #pragma once
 
 #include <cerrno>
@@ -21,8 +21,8 @@ void write_struct(sim::SimStorage& storage, uint64_t id, uint64_t at, const T& v
                       {reinterpret_cast<const std::byte*>(&value), sizeof value});
 }
 
-/// Changes a seal or a group's header as a program with a mistake would have written it: the checksum is
-/// right.
+/// Applies `change` to a seal or group header and recomputes the checksum, as if a buggy writer had produced
+/// the block.
 template <class T, class Change>
 void rewrite_signed(sim::SimStorage& storage, uint64_t id, uint64_t at, Change change) {
     T value = read_struct<T>(storage, id, at);
@@ -31,7 +31,7 @@ void rewrite_signed(sim::SimStorage& storage, uint64_t id, uint64_t at, Change c
     write_struct(storage, id, at, value);
 }
 
-/// As if the power had gone after the successor's header was synced: there is no footer and no seal.
+/// Erases the footer and the seal, as if power had failed right after the successor's header was synced.
 inline void unseal(sim::SimStorage& storage, uint64_t id) {
     const auto seal = read_struct<Seal>(storage, id, kSealOffset);
     storage.overwrite(segment_path("d/wal", id), seal.footer_offset,
@@ -39,7 +39,7 @@ inline void unseal(sim::SimStorage& storage, uint64_t id) {
     write_struct(storage, id, kSealOffset, Seal{});
 }
 
-/// From now on, each read fails that touches these bytes of the segment.
+/// Makes every later read that overlaps the given byte range of the segment fail with EIO.
 inline void make_bad_sectors(sim::SimStorage& storage, uint64_t id, uint64_t from, uint64_t bytes) {
     storage.fault_hook = [=, path = segment_path("d/wal", id)](uint64_t, const sim::DiskCall& call) {
         const bool touches =

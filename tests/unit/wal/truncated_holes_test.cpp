@@ -1,5 +1,5 @@
-// Holes that later segments cut: what of them is still in force, under which terms, and what needs no repair
-// any more.
+// Tests holes that later segments truncate: which entries remain, which terms they have, and which ranges no
+// longer need repair.
 #include "tests/support/group_locations.h"
 #include "tests/support/wal_repair.h"
 
@@ -12,7 +12,7 @@ std::vector<GroupLocation> first_segment_groups(WalRig& rig) {
                   [&](const GroupLocation& group) { return group.path != segment_path(rig.options.dir, 1); });
     return groups;
 }
-/// And the segment's footer, so that a start meets it.
+/// Corrupts the group and the segment's footer, so that recovery scans the segment and finds the corruption.
 void corrupt_group_and_footer(WalRig& rig, const GroupLocation& group) {
     rig.storage.flip_bit(group.path, group.offset + 40, 1);
     Seal seal;
@@ -21,7 +21,7 @@ void corrupt_group_and_footer(WalRig& rig, const GroupLocation& group) {
     rig.storage.flip_bit(group.path, seal.footer_offset + 9, 1);
 }
 
-// A log of one long segment, cut twice by later ones.
+/// A log with one long segment that two later segments truncate.
 struct TwiceTruncatedLog {
     WalRig rig{9};
     std::vector<GroupLocation> groups;  // of the first segment
@@ -42,9 +42,9 @@ struct TwiceTruncatedLog {
     void corrupt(size_t group) { corrupt_group_and_footer(rig, groups[group]); }
 };
 
-// Repaired, the first segment ends where the last one begins: before the one in the middle does, which was
-// cut off whole.
-TEST(WalRepairCut, ASegmentThatTwoLaterOnesCutIsRepairedAndAccepted) {
+// After the repair, the first segment ends at the base of the last segment. That is before the base of the
+// middle segment, which was truncated completely.
+TEST(WalTruncatedHoles, RepairsSegmentTruncatedTwice) {
     TwiceTruncatedLog log;
     log.build(15, 6);
     log.corrupt(1);  // entries 5 to 8
@@ -61,8 +61,8 @@ TEST(WalRepairCut, ASegmentThatTwoLaterOnesCutIsRepairedAndAccepted) {
     }
 }
 
-// What lies behind the successor's base was cut off: its damage costs nothing, wherever it begins.
-TEST(WalRepairCut, DamageBehindTheSuccessorsBaseIsTheEnd) {
+// Entries after the successor's base were truncated, so their corruption is harmless.
+TEST(WalTruncatedHoles, IgnoresCorruptionAfterSuccessorBase) {
     for (const size_t group : {size_t{3}, size_t{4}}) {
         for (const bool unsealed : {false, true}) {
             SCOPED_TRACE(std::to_string(group) + (unsealed ? " unsealed" : ""));
@@ -71,7 +71,7 @@ TEST(WalRepairCut, DamageBehindTheSuccessorsBaseIsTheEnd) {
             WalRig& rig = log.rig;
             log.corrupt(group);
             if (group == 3) log.corrupt(4);
-            if (unsealed) {  // as a power cut before the seal leaves it; the later segment is gone with it
+            if (unsealed) {  // simulates a power loss before the seal was written
                 const std::vector<std::byte> zeros(kBlockBytes);
                 rig.storage.overwrite(segment_path(log.rig.options.dir, 1), kSealOffset, zeros);
             }
@@ -87,9 +87,9 @@ TEST(WalRepairCut, DamageBehindTheSuccessorsBaseIsTheEnd) {
     }
 }
 
-// A cut goes through a hole: what of it is still in force is repaired only once the cut is durable. Before
-// that the log would need all of the segment again.
-TEST(WalRepairCut, AClippedHoleIsRepairedAfterTheRollOfItsCut) {
+// The rest of a truncated hole may be repaired only after the truncation is durable. Until then, recovery
+// would still need the complete segment.
+TEST(WalTruncatedHoles, RepairWaitsUntilTruncationIsDurable) {
     bool reached = true;
     uint64_t crashes = 0;
     for (; reached; ++crashes) {
@@ -124,8 +124,8 @@ TEST(WalRepairCut, AClippedHoleIsRepairedAfterTheRollOfItsCut) {
     EXPECT_GT(crashes, 15u);
 }
 
-// The entry behind a hole had told the term of its last one; a later segment cut between them.
-TEST(WalRepairCut, TheLastEntryOfAClippedHoleKeepsItsTerm) {
+// The term of a hole's last entry normally comes from the next group, but a later segment truncates the hole.
+TEST(WalTruncatedHoles, LastEntryKeepsItsTerm) {
     for (const uint64_t first_of_second_term : {6, 8}) {
         for (uint64_t cut = 9; cut <= 11; ++cut) {
             SCOPED_TRACE(std::to_string(first_of_second_term) + " " + std::to_string(cut));
@@ -151,9 +151,9 @@ TEST(WalRepairCut, TheLastEntryOfAClippedHoleKeepsItsTerm) {
     }
 }
 
-// What rotted may have been the newest vote and its witness, which no entry needs: a start would take both
-// for torn.
-TEST(WalRepairVote, AVoteThatRottedInTheActiveSegmentIsWrittenAgain) {
+// If both the newest vote and the closing marker are corrupt, no entry is lost, but recovery would treat both
+// groups as torn and forget the vote.
+TEST(WalRepairVote, RewritesCorruptVoteInActiveSegment) {
     WalRig rig(3);
     rig.options.allow_holes = true;
     rig.init();

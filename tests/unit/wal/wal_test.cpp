@@ -5,7 +5,7 @@
 namespace raftd::wal {
 namespace {
 
-/// Appends until the log has begun `count` more segments, and is quiet again.
+/// Appends until the log has rolled `count` more times, and then waits until the log is idle.
 void roll_segments(WalRig& rig, uint64_t count) {
     for (const uint64_t until = rig.wal->counters().rolls + count; rig.wal->counters().rolls < until;)
         ASSERT_TRUE(
@@ -13,7 +13,7 @@ void roll_segments(WalRig& rig, uint64_t count) {
     rig.run_until_idle();
 }
 
-TEST(Wal, AppendsAreDurableAndFoundAgain) {
+TEST(Wal, AppendsSurvivePowerLoss) {
     WalRig rig;
     rig.init();
     ASSERT_TRUE(rig.start()) << rig.failure_message();
@@ -43,12 +43,12 @@ TEST(Wal, RollsOverManySegmentsAndReadsAcrossThem) {
     rig.crash();
     ASSERT_TRUE(rig.start()) << rig.failure_message();
     EXPECT_EQ(rig.recovered.last, rig.model.end());
-    EXPECT_LT(rig.recovered.stats.bytes_read, 10u * (64 << 10));  // footers, not bodies, of sealed ones
+    EXPECT_LT(rig.recovered.stats.bytes_read, 10u * (64 << 10));  // sealed segments: footers only
 }
 
-// What a start reads: the rest of the open segment once, since a group there would be a witness; once the one
-// made ahead, since its header may be what was lost; of sealed ones the footers.
-TEST(Wal, AStartReadsTheOpenSegmentOnceAndLittleElse) {
+// Recovery reads the active segment once, because a later group could prove a sync, and the spare once,
+// because its header may have been lost. Only the footers of sealed segments are read.
+TEST(Wal, RecoveryReadsOnlyActiveSegmentSpareAndFooters) {
     for (const uint64_t entries : {1, 2000}) {
         WalRig rig;
         rig.options.first_segment_bytes = rig.options.segment_bytes = 8u << 20;
@@ -65,9 +65,9 @@ TEST(Wal, AStartReadsTheOpenSegmentOnceAndLittleElse) {
     }
 }
 
-// A range as large as a drive's erase block, and the power went before the predecessor's seal was on the
-// disk.
-TEST(Wal, GroupsFarBehindALostBeginningAreNoSpare) {
+// A range as large as a drive's erase block is zeroed, and power failed before the predecessor's seal reached
+// the disk.
+TEST(Wal, SegmentWithZeroedStartIsNotMistakenForSpare) {
     WalRig rig;
     rig.options.first_segment_bytes = rig.options.segment_bytes = 8u << 20;
     rig.init();
@@ -87,8 +87,9 @@ TEST(Wal, GroupsFarBehindALostBeginningAreNoSpare) {
     EXPECT_EQ(rig.open_error.code, Errc::damaged) << rig.failure_message();
 }
 
-// The next one would be taken for gone when only the first is. Two stay for a while, to be used again.
-TEST(Wal, OneSegmentIsRemovedOnceHoweverOftenItIsAsked) {
+// The completion of a duplicate removal would be attributed to the next segment. Two files are kept for
+// recycling.
+TEST(Wal, RepeatedDropsRemoveEachSegmentOnce) {
     WalRig rig;
     rig.init();
     ASSERT_TRUE(rig.start());
@@ -104,7 +105,7 @@ TEST(Wal, OneSegmentIsRemovedOnceHoweverOftenItIsAsked) {
     });
     rig.run_until_idle();
     EXPECT_EQ(removed.size(), 2u);
-    for (const size_t expected_removed : {3, 4}) {  // a disk that is nearly full takes those back, one by one
+    for (const size_t expected_removed : {3, 4}) {  // a nearly full disk releases them one at a time
         rig.world->machine().run([&] { rig.wal->release_recycled(); });
         rig.run_until_idle();
         EXPECT_EQ(removed.size(), expected_removed);
@@ -112,7 +113,7 @@ TEST(Wal, OneSegmentIsRemovedOnceHoweverOftenItIsAsked) {
     for (const auto& [path, times] : removed) EXPECT_EQ(times, 1) << path;
 }
 
-TEST(Wal, AsManyOldFilesStayAsAreSoonNeeded) {
+TEST(Wal, KeepsRequestedBytesForRecycling) {
     WalRig rig;
     rig.init();
     ASSERT_TRUE(rig.start());
@@ -130,8 +131,8 @@ TEST(Wal, AsManyOldFilesStayAsAreSoonNeeded) {
     EXPECT_EQ(rig.wal->live_bytes(), rig.options.segment_bytes);
 }
 
-// What costs a disk most is freeing blocks and zeroing them. A read that goes on keeps its file as it is.
-TEST(Wal, AnOldSegmentBecomesTheNextOne) {
+// Recycling avoids freeing and zeroing blocks, which are the most expensive disk operations.
+TEST(Wal, RecyclesDroppedSegments) {
     WalRig rig;
     rig.init();
     ASSERT_TRUE(rig.start());
@@ -148,15 +149,15 @@ TEST(Wal, AnOldSegmentBecomesTheNextOne) {
     EXPECT_GE(calls[sim::DiskOp::rename], 2 * 18);
     EXPECT_LE(calls[sim::DiskOp::remove], 4);
     rig.check_content();
-    rig.options.base = rig.wal->base();  // of the snapshot for which they went
+    rig.options.base = rig.wal->base();  // the snapshot that allowed the drops
     rig.crash(sim::CrashPolicy::keep_all());
     ASSERT_TRUE(rig.start()) << rig.failure_message();
-    EXPECT_EQ(rig.recovered.stats.torn_bytes, 0u);  // what older segments left isn't even looked at twice
+    EXPECT_EQ(rig.recovered.stats.torn_bytes, 0u);  // stale groups are not counted as torn data
     rig.check_content();
 }
 
-// Its file may be a newer segment's by the time that a read comes to it: that is no damage.
-TEST(Wal, AReadOfASegmentThatIsUsedAgainFindsItGone) {
+// The file may belong to a newer segment by the time the read executes, which is not corruption.
+TEST(Wal, ReadOfRecycledSegmentIsDiscarded) {
     WalRig rig;
     rig.init();
     ASSERT_TRUE(rig.start());
@@ -178,7 +179,7 @@ TEST(Wal, AReadOfASegmentThatIsUsedAgainFindsItGone) {
     EXPECT_EQ(result->code, ReadCode::discarded) << result->message;
 }
 
-TEST(Wal, WhatACrashLeftOfANewSegmentIsRemoved) {
+TEST(Wal, RecoveryRemovesUnfinishedSegmentFile) {
     WalRig rig;
     rig.init();
     const std::string leftover = segment_path("d/wal", 9) + io::kUnfinishedSuffix;
@@ -189,8 +190,8 @@ TEST(Wal, WhatACrashLeftOfANewSegmentIsRemoved) {
     EXPECT_EQ(std::ranges::count(rig.storage.paths(), leftover), 0);
 }
 
-// Any client knows which segment comes next. It must not keep a member from starting.
-TEST(Wal, RecordsThatLookLikeGroupsOfTheNextSegmentAreNone) {
+// The next segment ID is predictable, so a client must not be able to use the ID to prevent startup.
+TEST(Wal, RecoveryIgnoresForgedGroupsInSpare) {
     WalRig rig;
     rig.init();
     ASSERT_TRUE(rig.start());
@@ -206,7 +207,7 @@ TEST(Wal, RecordsThatLookLikeGroupsOfTheNextSegmentAreNone) {
         const GroupHeader header = make_empty_group(fake, {});
         rig.storage.overwrite(spare, at, {reinterpret_cast<const std::byte*>(&header), sizeof header});
     }
-    rig.storage.overwrite(spare, bytes - 1, std::vector<std::byte>(1));  // as long as it was
+    rig.storage.overwrite(spare, bytes - 1, std::vector<std::byte>(1));  // keeps the original file size
     ASSERT_TRUE(rig.start()) << rig.failure_message();
     rig.check_content();
 }
@@ -221,8 +222,8 @@ TEST(Wal, WritesMergeWhileAGroupIsInFlight) {
     EXPECT_EQ(rig.wal->counters().groups, 2u);
 }
 
-// Every write is answered by a completion, also one that asks for nothing new.
-TEST(Wal, AWriteOfNothingNewBecomesDurableToo) {
+// Every write gets a completion, even if the write changes no state.
+TEST(Wal, EmptyWriteCompletes) {
     WalRig rig;
     rig.init();
     ASSERT_TRUE(rig.start()) << rig.failure_message();
@@ -234,9 +235,8 @@ TEST(Wal, AWriteOfNothingNewBecomesDurableToo) {
     EXPECT_GE(rig.model.acked, nonempty_write);
 }
 
-// What the loop thread pays for an entry must not depend on how many wait: one group, one hand-over, few
-// parts.
-TEST(Wal, AThousandEntriesAreOneGroup) {
+// The entries must reach the disk in a single write, so that the event loop's cost per entry stays low.
+TEST(Wal, WritesThousandEntriesAsOneGroup) {
     WalRig rig;
     rig.options.first_segment_bytes = rig.options.segment_bytes = 4 << 20;
     rig.options.group_bytes_max = 1 << 20;
@@ -267,8 +267,8 @@ TEST(Wal, ATruncationRollsAndTheOldSuffixIsNeverRead) {
     EXPECT_EQ(rig.recovered.last, rig.model.end());
 }
 
-// A snapshot replaces the log: what it held is gone at once, its files a little later, oldest first.
-TEST(Wal, AResetBeginsBehindTheSnapshotAndRemovesAllBefore) {
+// A reset discards the old entries immediately and removes their files later, oldest first.
+TEST(Wal, ResetStartsAfterSnapshotAndRemovesOldSegments) {
     WalRig rig;
     rig.init();
     ASSERT_TRUE(rig.start()) << rig.failure_message();
@@ -285,7 +285,7 @@ TEST(Wal, AResetBeginsBehindTheSnapshotAndRemovesAllBefore) {
     rig.check_content();
     rig.run_until_idle();
     EXPECT_EQ(rig.wal->base(), base);
-    EXPECT_EQ(rig.wal->total_bytes(), 2 * rig.options.segment_bytes);  // the active one and the next
+    EXPECT_EQ(rig.wal->total_bytes(), 2 * rig.options.segment_bytes);  // the active segment and the spare
     rig.crash();
     ASSERT_TRUE(rig.start()) << rig.failure_message();
     EXPECT_EQ(rig.recovered.base, base);
@@ -293,9 +293,9 @@ TEST(Wal, AResetBeginsBehindTheSnapshotAndRemovesAllBefore) {
     EXPECT_FALSE(rig.recovered.stats.finished_reset);
 }
 
-// The write that follows a reset vouches for the new beginning, also when it asks for nothing new while a
-// group of the old log is in flight.
-TEST(Wal, AWriteBehindAResetIsNotDurableWithTheOldLog) {
+// The completion of a reset promises that the new base is durable. A group of the old log that is in flight
+// must not complete the reset, even if the hard state is unchanged.
+TEST(Wal, ResetIsNotCompletedByGroupOfOldLog) {
     WalRig rig;
     rig.init();
     ASSERT_TRUE(rig.start()) << rig.failure_message();
@@ -307,8 +307,8 @@ TEST(Wal, AWriteBehindAResetIsNotDurableWithTheOldLog) {
     EXPECT_EQ(rig.wal->counters().rolls, 1u);
 }
 
-// The process ended between the snapshot's commit point and the log's new beginning.
-TEST(Wal, AStartAfterAnInstalledSnapshotBeginsTheLogAgain) {
+// The process exited after the snapshot's commit point but before the log was reset.
+TEST(Wal, RecoveryFinishesInterruptedReset) {
     WalRig rig;
     rig.init();
     ASSERT_TRUE(rig.start()) << rig.failure_message();
@@ -328,8 +328,8 @@ TEST(Wal, AStartAfterAnInstalledSnapshotBeginsTheLogAgain) {
     rig.check_content();
 }
 
-// The snapshot ended among damaged entries, but those were of another leader: that's why it was installed.
-TEST(Wal, AStartAfterASnapshotOfAnotherTermInAHoleBeginsTheLogAgain) {
+// The snapshot ends inside a hole. The log is reset only if the hole's entries are from a different term.
+TEST(Wal, RecoveryResetsLogWhenSnapshotTermConflictsWithHole) {
     for (const uint64_t term : {1, 2}) {
         WalRig rig;
         rig.options.allow_holes = true;
@@ -351,8 +351,7 @@ TEST(Wal, AStartAfterASnapshotOfAnotherTermInAHoleBeginsTheLogAgain) {
     }
 }
 
-// A log that holds the snapshot's last entry is kept, with all that lies behind it.
-TEST(Wal, ALogThatHoldsTheSnapshotsEndIsKept) {
+TEST(Wal, RecoveryKeepsLogThatContainsSnapshotEnd) {
     WalRig rig;
     rig.init();
     ASSERT_TRUE(rig.start()) << rig.failure_message();

@@ -1,5 +1,5 @@
-// Full disks, short writes, slow creations, failed syncs: nothing is acknowledged early, nothing is lost, and
-// the log goes on by itself when there is room again (H19).
+// Tests full disks, short writes, slow preallocation and failed syncs. The log must not acknowledge writes
+// early or lose them, and must resume automatically when space is available (H19).
 #include <cerrno>
 
 #include "tests/support/wal_rig.h"
@@ -20,7 +20,7 @@ void start_small_log(WalRig& rig) {
     rig.run_until_idle();
 }
 
-TEST(WalTrouble, ARefusedGroupIsTriedAgainWithTheSameBytes) {
+TEST(WalWriteFaults, RetriesFailedGroupAtSameOffset) {
     for (uint64_t bytes_max : {uint64_t{0}, uint64_t{1}, uint64_t{700}, uint64_t{5000}}) {
         WalRig rig;
         start_small_log(rig);
@@ -59,14 +59,14 @@ TEST(WalTrouble, ARefusedGroupIsTriedAgainWithTheSameBytes) {
     }
 }
 
-TEST(WalTrouble, WithoutRoomForTheNextSegmentTheLogWaitsAndGoesOn) {
+TEST(WalWriteFaults, WaitsForSpaceForNextSegmentAndResumes) {
     WalRig rig;
     start_small_log(rig);
     bool full = true;
     rig.storage.fault_hook = [&](uint64_t, const Call& call) {
         return call.op == DiskOp::fill && full ? DiskFault{ENOSPC} : DiskFault{};
     };
-    // The spare that is there serves one roll; after it there is none.
+    // The existing spare allows exactly one roll.
     WriteId id;
     while (rig.run_until_durable(id = rig.append(5, 3000), seconds(3)))
         ASSERT_LT(rig.wal->counters().rolls, 3u);
@@ -79,8 +79,8 @@ TEST(WalTrouble, WithoutRoomForTheNextSegmentTheLogWaitsAndGoesOn) {
     rig.check_content();
 }
 
-// Whatever the disk has left: entries are refused in time, and votes go on.
-TEST(WalTrouble, EntriesEndBeforeVotesDo) {
+// Regardless of the free space, the log stops accepting entries early enough that votes can still be written.
+TEST(WalWriteFaults, FullDiskRejectsEntriesButAcceptsVotes) {
     for (uint64_t free_bytes : {0u, 100u << 10, 600u << 10, 900u << 10}) {
         SCOPED_TRACE(free_bytes);
         WalRig rig;
@@ -104,7 +104,7 @@ TEST(WalTrouble, EntriesEndBeforeVotesDo) {
     }
 }
 
-TEST(WalTrouble, ASegmentWithoutAFooterIsScanned) {
+TEST(WalWriteFaults, RecoveryScansSegmentWithoutFooter) {
     WalRig rig;
     start_small_log(rig);
     uint64_t refused = 0;
@@ -123,8 +123,8 @@ TEST(WalTrouble, ASegmentWithoutAFooterIsScanned) {
     ASSERT_TRUE(rig.run_until_durable(rig.append(1)));
 }
 
-// Completions of creations come far before or far after those of groups: a roll waits, nothing else does.
-TEST(WalTrouble, SlowAndFastCreations) {
+// Preallocation completes long before or long after the group writes. Only a roll waits for preallocation.
+TEST(WalWriteFaults, ToleratesSlowAndFastPreallocation) {
     for (Duration time : {microseconds(1), milliseconds(1), milliseconds(40), seconds(1)}) {
         WalRig rig;
         rig.create_time = time;
@@ -147,7 +147,7 @@ TEST(WalTrouble, SlowAndFastCreations) {
     }
 }
 
-TEST(WalTrouble, ARemovalThatFailsIsTriedAgain) {
+TEST(WalWriteFaults, RetriesFailedRemoval) {
     WalRig rig;
     start_small_log(rig);
     while (rig.wal->counters().rolls < 8) ASSERT_TRUE(rig.run_until_durable(rig.append(5, 3000)));
@@ -163,8 +163,8 @@ TEST(WalTrouble, ARemovalThatFailsIsTriedAgain) {
     EXPECT_LE(rig.storage.paths().size(), before - 4);
 }
 
-// A start would take it for the segment that follows.
-TEST(WalTrouble, ASegmentThatIsTooSmallGoesBeforeAnotherIsMade) {
+// Otherwise recovery would mistake the undersized file for the next segment.
+TEST(WalWriteFaults, RemovesUndersizedSpareBeforeCreatingAnother) {
     WalRig rig;
     start_small_log(rig);
     const std::vector<std::string> before = rig.storage.paths();
@@ -182,8 +182,8 @@ TEST(WalTrouble, ASegmentThatIsTooSmallGoesBeforeAnotherIsMade) {
     rig.check_content();
 }
 
-// P5: a failed sync ends the process, whichever it is, and nothing is acknowledged afterwards.
-TEST(WalTrouble, AFailedSyncEndsTheProcessAndLosesNothing) {
+// P5: any failed sync terminates the process, and no write is acknowledged afterwards.
+TEST(WalWriteFaults, FailedSyncTerminatesProcessWithoutDataLoss) {
     for (uint64_t n = 1; n <= 60; ++n) {
         WalRig rig(n);
         start_small_log(rig);
@@ -210,7 +210,7 @@ TEST(WalTrouble, AFailedSyncEndsTheProcessAndLosesNothing) {
     }
 }
 
-TEST(WalTrouble, AStopWritesTheClosingMarkerAtOnce) {
+TEST(WalWriteFaults, CloseWritesMarkerImmediately) {
     WalRig rig;
     start_small_log(rig);
     rig.append(2);
@@ -221,14 +221,14 @@ TEST(WalTrouble, AStopWritesTheClosingMarkerAtOnce) {
     EXPECT_EQ(rig.wal->counters().marker_groups, 2u);
 }
 
-// No write is in flight and the last group has its witness, and yet the log isn't done.
-TEST(WalTrouble, AStopWaitsForARollThatHasNoSegmentYet) {
+// No group is in flight and the closing marker is written, but a roll is still pending.
+TEST(WalWriteFaults, CloseWaitsForPendingRoll) {
     WalRig rig;
     start_small_log(rig);
     rig.storage.fault_hook = [](uint64_t, const Call& call) {
         return DiskFault{call.op == DiskOp::fill ? ENOSPC : 0};
     };
-    ASSERT_TRUE(rig.run_until_durable(rig.write(2, 0, {Term{2}, NodeId{1}})));  // this cut takes the spare
+    ASSERT_TRUE(rig.run_until_durable(rig.write(2, 0, {Term{2}, NodeId{1}})));  // this roll uses the spare
     ASSERT_TRUE(rig.wal->is_closed());
     const WriteId id = rig.write(1, 1, {Term{3}, NodeId{1}});
     rig.wal->begin_close();
@@ -239,8 +239,7 @@ TEST(WalTrouble, AStopWaitsForARollThatHasNoSegmentYet) {
     EXPECT_EQ(rig.model.acked, id);
 }
 
-// A promise once made is never taken back by a later write.
-TEST(WalTrouble, TermAndVoteNeverGoBack) {
+TEST(WalWriteFaults, RegressingTermOrVoteFailsCheck) {
     for (HardState regressed :
          {HardState{Term{4}, NodeId{1}}, HardState{Term{5}, NodeId{2}}, HardState{Term{5}, NodeId{}}}) {
         WalRig rig;
@@ -252,8 +251,8 @@ TEST(WalTrouble, TermAndVoteNeverGoBack) {
     }
 }
 
-// Places behind 4 GiB, indexes and LSNs above 2^63.
-TEST(WalIndex, LargeNumbersStayWhole) {
+// Uses file offsets beyond 4 GiB, and indexes and LSNs above 2^63.
+TEST(WalIndex, HandlesLargeOffsetsIndexesAndLsns) {
     sim::SimStorage storage;
     sim::SimWorld world(storage);
     io::Files& files = world.machine().files();
