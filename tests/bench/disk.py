@@ -1,4 +1,4 @@
-"""What the disk does by itself, for `scripts/bench` to compare with."""
+"""Measures raw disk performance, which `scripts/bench` uses as a baseline."""
 
 import contextlib
 import mmap
@@ -12,7 +12,7 @@ CALM_SECONDS = 2.5
 
 
 def sync_us(folder, count=300):
-    """One process, one file written before, 4 KiB and a sync at a time: (quickest tenth, median)."""
+    """Returns the p10 and p50 latency in microseconds of an fdatasync after overwriting 4 KiB of an existing file."""
     path = folder / "sync"
     with open(path, "wb", buffering=0) as file:
         file.write(bytes(4 << 20))
@@ -29,15 +29,16 @@ def sync_us(folder, count=300):
 
 
 def wait_for_calm(folder):
-    """Until no sync has been held up for a while. A virtual machine gives the memory that a run has freed back to its
-    host, some every two seconds, and its disk stands still meanwhile: the next run would pay for the one before. False:
-    it doesn't get calm."""
+    """Waits until no sync has stalled for CALM_SECONDS. Returns False on timeout.
+
+    A virtual machine returns freed memory to its host in batches, every two seconds, and its disk stalls meanwhile.
+    Without this wait, one run would slow down the next."""
     held_up = max(10 * sync_us(folder, 20)[1] / 1e6, 0.010)
     begin = calm_since = time.monotonic()
     with tempfile.TemporaryFile(dir=folder, buffering=0) as file:
         while (now := time.monotonic()) < calm_since + CALM_SECONDS:
             if now > begin + 8 * CALM_SECONDS:
-                print("bench: the disk doesn't get calm, so the next figure may be too bad", file=sys.stderr)
+                print("bench: the disk keeps stalling, so the next result may be pessimistic", file=sys.stderr)
                 return False
             os.pwrite(file.fileno(), os.urandom(4096), 0)
             os.fdatasync(file.fileno())
@@ -48,14 +49,16 @@ def wait_for_calm(folder):
 
 
 def sequential_mb_per_s(folder, size):
-    """What the disk writes in a row into a new file, with a sync at the end. Past the page cache: to fill that can take
-    longer than the disk does, and would flatter whatever is compared. So would small pages of memory."""
+    """Returns the throughput in MB/s of writing `size` bytes sequentially to a new file, including a final sync.
+
+    Uses direct I/O and huge pages. The page cache or small pages could be slower than the disk, which would understate
+    the baseline."""
     wait_for_calm(folder)
     path, memory = folder / "sequential", mmap.mmap(-1, 8 * MIB, flags=mmap.MAP_PRIVATE)
-    with contextlib.suppress(OSError):  # a kernel without huge pages
+    with contextlib.suppress(OSError):  # The kernel may not support huge pages.
         memory.madvise(mmap.MADV_HUGEPAGE)
     memory.write(os.urandom(len(memory)))
-    block = memoryview(memory)[2 * MIB:6 * MIB]  # the ends may lie in small pages
+    block = memoryview(memory)[2 * MIB:6 * MIB]  # The ends of the mapping may use small pages.
     blocks = max(size // len(block), 1)
     begin = time.monotonic()
     with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_DIRECT), "wb", buffering=0) as file:

@@ -1,5 +1,5 @@
-"""What `scripts/bench --what snapshots` measures: how fast the log is archived, what that takes from appends, how fast
-a member catches up by a snapshot and what is sent again when it is killed, tails from archives, `snapshot take`."""
+"""Implements `scripts/bench --what snapshots`. Measures archiving and its effect on appends, catch-up from a snapshot
+(also with kills), reads from archives, and `snapshot take`."""
 
 import contextlib
 import json
@@ -20,7 +20,7 @@ from disk import sequential_mb_per_s, wait_for_calm
 
 MIB = 1 << 20
 TICKS = os.sysconf("SC_CLK_TCK")
-WINDOW = 8 * MIB  # what a kill may have sent again
+WINDOW = 8 * MIB  # the most data that may be resent after a kill
 WAL_KEEP = 256 * MIB
 ARCHIVE = 64 * MIB
 
@@ -46,7 +46,7 @@ def rows_as_markdown(rows):
 
 
 class Members(clusters.Cluster):
-    """Clusters that can run side by side, and numbers of their members."""
+    """A cluster on its own ports, so that several can run at once, with access to its members' statistics."""
 
     made = 0
 
@@ -73,12 +73,12 @@ class Members(clusters.Cluster):
         return {key: int(value) for key, value in re.findall(r"^(\w+)=(\d+)$", text, re.M)}
 
     def pool_seconds(self, name):
-        """CPU time of the thread that archives; it also serves files."""
+        """Returns the CPU seconds of the member's archiving thread, which also serves files."""
         for task in pathlib.Path(f"/proc/{self.pid(name)}/task").iterdir():
             if (task / "comm").read_text().strip() == "raftd-pool":
                 fields = (task / "stat").read_text().rsplit(")", 1)[1].split()
                 return (int(fields[11]) + int(fields[12])) / TICKS
-        raise AssertionError(f"{name} has no thread that archives")
+        raise AssertionError(f"{name} has no archiving thread")
 
     def wal_bytes(self, name):
         return bounded.disk_usage(self.dir / name / "data" / "wal")
@@ -95,12 +95,12 @@ class Members(clusters.Cluster):
         return json.loads(done.stdout)
 
     def log(self, name, event):
-        """Each line of that event, as a dictionary."""
+        """Returns the fields of each occurrence of `event` in the member's log."""
         text = (self.dir / name / "raftd.log").read_text(errors="replace")
         return [dict(re.findall(r"(\w+)=(\S+)", line)) for line in re.findall(rf" {event} (.*)", text)]
 
 
-# ---- archiving alone ----
+# ---- Archiving in isolation ----
 
 def archiving(options, programs, work):
     done = subprocess.run([programs / "bench_archive", work, "--rounds", str(4 * options.rounds)], check=True,
@@ -110,22 +110,22 @@ def archiving(options, programs, work):
     yield row("archiving on one core, incompressible", f"{rate:,.0f} MB per CPU second", "", "300",
               f"{rate / hashing:.2f} x SHA-256 alone ({hashing:,.0f})", rate >= 300)
     read = found["read_mb_per_cpu_s"]
-    yield row("reading an archive, every check", f"{read:,.0f} MB per CPU second", "", "300",
+    yield row("reading and verifying an archive", f"{read:,.0f} MB per CPU second", "", "300",
               f"{read / hashing:.2f} x SHA-256 alone", read >= 300)
 
 
-# ---- beside appends: one cluster archives, the other can't ----
+# ---- Archiving during appends ----
 
 class Beside:
-    """The same load on both in turns."""
+    """Runs the same load alternately on a cluster that archives and on a cluster that cannot archive."""
 
     def __init__(self, options, archiving_one, other):
         self.options, self.pair = options, (archiving_one, other)
-        for name in other.names:  # a folder in the place of the file that an archive begins as
+        for name in other.names:  # A directory in place of the temporary archive file prevents archiving.
             (other.dir / name / "data" / "snapshot" / "archive.tmp").mkdir()
 
     def rounds(self, *flags):
-        """[(of the one that archives, of the other)]; the order turns round."""
+        """Returns one (with archiving, without archiving) pair of results per round. The order of runs alternates."""
         found = []
         for number in range(self.options.rounds):
             results = {}
@@ -140,7 +140,7 @@ class Beside:
         process = subprocess.Popen(
             ["raftctl", "bench", "append", "--duration", f"{self.options.seconds:g}s", "-o", "json", *flags],
             cwd=cluster.dir, env=clusters.ENVIRONMENT, stdout=subprocess.PIPE)
-        begin, low = time.monotonic(), {}  # low: as long as the log is below twice its target
+        begin, low = time.monotonic(), {}  # low: each member's last sample with the log below twice its target size
         while process.poll() is None:
             time.sleep(0.1)
             for name in names:
@@ -157,7 +157,7 @@ class Beside:
         return result
 
     def settle(self, cluster):
-        """Until the log isn't archived any more: the next round begins alike."""
+        """Waits until archiving stops, so that each round starts in the same state."""
         def stands():
             before = [cluster.counters(name)["archived_bytes"] for name in cluster.names]
             time.sleep(0.5)
@@ -173,33 +173,33 @@ def beside_appends(options):
         ratios = [on["bytes_per_s"] / off["bytes_per_s"] for on, off in steady]
         archived = sum(on["archived"] for on, _ in steady)
         if archived < ARCHIVE:
-            raise AssertionError(f"only {archived} bytes were archived meanwhile")
+            raise AssertionError(f"only {archived} bytes were archived during the run")
         p50, p99 = ([median(each[key] for each in side) for side in zip(*steady)] for key in ("p50_ms", "p99_ms"))
-        yield row("appends at 25 MB/s while archives are made",
+        yield row("appends at 25 MB/s during archiving",
                   f"{median(on['bytes_per_s'] for on, _ in steady) / 1e6:.1f} MB/s, p50 {p50[0]:.2f}, "
                   f"p99 {p99[0]:.0f} ms, without {p50[1]:.2f}, {p99[1]:.0f} ms",
-                  span([on["bytes_per_s"] / 1e6 for on, _ in steady], 1), "at most 10 % off",
+                  span([on["bytes_per_s"] / 1e6 for on, _ in steady], 1), "at most 10% slower",
                   f"{median(ratios):.3f} ({span(ratios, 3)})", median(ratios) >= 0.9)
         full = beside.rounds("--size", "4096", "--in-flight", "256")
         ratios = [on["bytes_per_s"] / off["bytes_per_s"] for on, off in full]
-        yield row("appends, saturated, while archives are made",
+        yield row("appends, saturated, during archiving",
                   f"{median(on['bytes_per_s'] for on, _ in full) / 1e6:,.0f} MB/s, without "
                   f"{median(off['bytes_per_s'] for _, off in full) / 1e6:,.0f} MB/s",
                   span([on["bytes_per_s"] / 1e6 for on, _ in full]), "(no goal)",
                   f"{median(ratios):.2f} ({span(ratios, 2)})", True)
         shares = [on["pool_share"] for on, _ in full if on["pool_share"] is not None]
         if not shares:
-            raise AssertionError("the log had twice its target from the beginning: there is nothing to measure")
+            raise AssertionError("cannot measure archiving: the log was already twice its target size")
         yield row("the archiving thread, saturated, until the log is twice its target",
                   f"{median(shares):.2f} of a core", span(shares, 2), "at most 0.25 of a core",
                   f"archived {median(on['archived'] for on, _ in full) / options.seconds / 1e6:.0f} MB/s",
                   median(shares) <= 0.25)
 
 
-# ---- a member that was away ----
+# ---- Catch-up after downtime ----
 
 def away(cluster, count_bytes):
-    """A follower that is down while so much is appended and archived; returns its name."""
+    """Kills a follower, and then appends and archives `count_bytes`. Returns the follower's name."""
     leader = cluster.wait_leader()
     name = [each for each in cluster.names if each != leader][-1]
     cluster.kill(name)
@@ -222,15 +222,15 @@ def catch_up(options, cluster, work):
         done = clusters.until(lambda: cluster.log(name, "snapshot_installed")[before:], f"{name} caught up")[0]
         rates.append(int(done["bytes"]) / 1e3 / int(done["ms"]))
         floors.append(sequential_mb_per_s(work, options.away))
-        ratios.append(rates[-1] / median(floors[-2:]))  # the disk has slow and fast moments
+        ratios.append(rates[-1] / median(floors[-2:]))  # Disk throughput varies over time.
         cluster.run("wait", "healthy")
-    yield row(f"catch-up by a snapshot, {options.away // MIB} MiB each", f"{median(rates):,.0f} MB/s", span(rates),
-              f"half of what the disk writes in a row, {span(floors)} MB/s just before and after",
+    yield row(f"catch-up from a snapshot, {options.away // MIB} MiB each", f"{median(rates):,.0f} MB/s", span(rates),
+              f"half of the sequential write rate, {span(floors)} MB/s just before and after",
               f"{median(ratios):.2f} ({span(ratios, 2)})", median(ratios) >= 0.5)
 
 
 def catch_up_beside_appends(options, programs, cluster, work):
-    """The appends last no longer than the files come, or their p99 would be that of the time afterwards."""
+    """Measures appends during a catch-up. The load must not outlast the transfer, which would dilute its p99."""
     def p99_ms(seconds):
         address = cluster.addresses()[cluster.wait_leader()]
         flags = ["--address", address, "--bytes", 4096, "--rate", 25_000_000 // 4096, "--in-flight", 4096,
@@ -255,15 +255,15 @@ def catch_up_beside_appends(options, programs, cluster, work):
         clusters.until(lambda: cluster.log(name, "snapshot_installed")[installed:], f"{name} caught up")
         cluster.run("wait", "healthy")
     ratios = [on / off for on, off in zip(beside, usual)]
-    yield row("catch-up beside appends at 25 MB/s", f"{median(rates):,.0f} MB/s", span(rates),
-              "half of what the disk writes in a row", f"{median(shares):.2f} ({span(shares, 2)})",
+    yield row("catch-up during appends at 25 MB/s", f"{median(rates):,.0f} MB/s", span(rates),
+              "half of the sequential write rate", f"{median(shares):.2f} ({span(shares, 2)})",
               median(shares) >= 0.5)
-    yield row("p99 of those appends", f"{median(beside):.1f} ms, else {median(usual):.1f} ms", span(beside, 1),
-              "twice the usual one", f"{median(ratios):.2f} ({span(ratios, 2)})", median(ratios) <= 2)
+    yield row("p99 of those appends", f"{median(beside):.1f} ms, normally {median(usual):.1f} ms", span(beside, 1),
+              "at most twice the normal p99", f"{median(ratios):.2f} ({span(ratios, 2)})", median(ratios) <= 2)
 
 
 def killed_thrice(options, cluster):
-    """What its sources send of the snapshot's files while it is killed three times, against what it lacks."""
+    """Kills a member three times during catch-up, and measures how much snapshot data is sent more than once."""
     name = away(cluster, options.away)
     folder = cluster.dir / name / "data" / "snapshot"
     here = {file.name for file in folder.iterdir()}
@@ -279,18 +279,18 @@ def killed_thrice(options, cluster):
     installed = len(cluster.log(name, "snapshot_installed"))
     cluster.run("start", name, "--wait", "none")
     for kill in range(1, 4):
-        # In the midst of an archive: at its end nothing is under way.
-        clusters.until(lambda kill=kill: fetched() >= (2 * kill - 1) * options.away // 8, "a quarter more of it")
+        # Kill the member in the middle of an archive, because no data is in flight between archives.
+        clusters.until(lambda kill=kill: fetched() >= (2 * kill - 1) * options.away // 8, "another quarter of the snapshot")
         cluster.kill(name)
         cluster.run("start", name, "--wait", "none")
     if len(cluster.log(name, "snapshot_installed")) != installed:
-        raise AssertionError("it was installed before the last kill")
+        raise AssertionError("the snapshot was installed before the last kill")
     clusters.until(lambda: len(cluster.log(name, "snapshot_installed")) > installed, f"{name} caught up")
     lacked = sum(file.stat().st_size for file in folder.iterdir()
                  if file.name not in here and (file.suffix == ".zst" or file.name.startswith("state-")))
     again = (sent(cluster, name) - before - lacked) / 3
     cluster.run("wait", "healthy")
-    yield row(f"sent again for each of three kills of {lacked / MIB:,.0f} MiB", f"{again / MIB:.2f} MiB", "",
+    yield row(f"resent per kill (3 kills during a {lacked / MIB:,.0f} MiB transfer)", f"{again / MIB:.2f} MiB", "",
               "at most 8 MiB", f"{again / WINDOW:.2f} of the window", again <= WINDOW)
 
 
@@ -302,7 +302,7 @@ def tails(options, programs, cluster, expected):
                                   stdout=subprocess.PIPE, text=True)
             found = json.loads(done.stdout)
             if found["bytes"] < expected:
-                raise AssertionError(f"{name} gave {found['bytes']} bytes of {expected}")
+                raise AssertionError(f"{name} returned {found['bytes']} bytes, expected at least {expected}")
             rates.append(found["megabytes_per_second"])
     yield row("tail of a log in archives", f"{median(rates):,.0f} MB/s", span(rates), "300",
               f"{median(rates) / 300:.2f}", median(rates) >= 300)
@@ -311,7 +311,7 @@ def tails(options, programs, cluster, expected):
 # ---- snapshot take ----
 
 def take(options):
-    """One member, as each would be on a machine of its own; all that is retained lies in its archives."""
+    """Measures `snapshot take` with all retained data in archives. Uses one member, to model one member per machine."""
     found = {}
     with Members(1, snapshot={"wal_keep_bytes": "0"}) as cluster:
         retained = 0
@@ -344,14 +344,14 @@ def measure(options, programs, work):
     if "beside" in parts:
         show(beside_appends(options))
     if "away" in parts:
-        # No log is kept, so that each time a snapshot is needed.
+        # Keep no log, so that every catch-up requires a snapshot.
         settings = {"log": {"segment_bytes": "16MiB", "scrub_rate": "0"},
                     "snapshot": {"wal_keep_bytes": "0", "transfer_keep_bytes": "0"}}
         with Members(3, **settings) as cluster:
             show(catch_up(options, cluster, work))
             show(killed_thrice(options, cluster))
             show(tails(options, programs, cluster, options.away * (options.rounds + 1)))
-        # With the log that members keep by default: without it archiving never pauses, and the usual p99 is poor.
+        # Keep the default amount of log. Otherwise, archiving never pauses, which inflates the normal p99.
         with Members(3, log={"scrub_rate": "0"}, snapshot={"transfer_keep_bytes": "0"}) as cluster:
             show(catch_up_beside_appends(options, programs, cluster, work))
     if "take" in parts:

@@ -1,55 +1,37 @@
-#!/usr/bin/env python3
-"""Measures one member with a very long log against the same member with an empty one.
+"""Compares a member that has a very long log with a member that has an empty log.
 
-usage: scripts/bench-scale [--records N] [--record-bytes N] [--archived-fraction F] [--rounds N] [--seconds S]
-                           [--dir DIR] [--build DIR] [--json FILE]
-  --records            in the long log, one an entry (default 1,000,000; the goal is set for 100,000,000)
-  --record-bytes       of each (default 100; with its entry that is 200 bytes of log)
-  --archived-fraction  of them that only archives have, rounded up to whole archives (default 0: all in segments, until
-                       the member has archived them)
-  --rounds             of appends to both in turns, the order turned round each time (default 5)
-  --seconds            of each (default 3, behind 0.5 s of warm-up)
-  --dir                where the logs are written (default: the temporary folder); nothing stays there
-  --build              a folder with the programs (default: builds the release preset)
-  --json               also writes everything measured to FILE
-
-Wants the machine for itself; asserts nothing but that every record read is the one that was asked for. Prints Markdown.
-Refuses when the disk has less room than the log may take and 4 GiB.
+Prints a Markdown table. The only check is that each read returns the requested record. Requires enough free disk space
+for the log plus 4 GiB. The performance goals apply to 100,000,000 records (20 GB, about five minutes).
 """
-import argparse
-import json
-import os
+
 import re
 import shutil
 import signal
 import statistics
 import subprocess
 import sys
-import tempfile
 import time
 from datetime import datetime
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parent.parent
-ENTRY_BYTES = 100  # header and a record's length
-FIRST_MS = 1_700_000_000_000
+from common import fail, run, run_json
+
+ENTRY_BYTES = 100  # overhead of an entry: its header and the record's length
 PROGRAMS = ["raftd", "raftctl", "bench_long_log", "bench_reads", "bench_load"]
 
 
-def fail(what):
-    sys.exit(f"bench-scale: {what}")
-
-
-def run(*command, cwd=None):
-    done = subprocess.run([str(each) for each in command], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True,
-                          cwd=cwd, check=False)
-    if done.returncode != 0:
-        fail(f"{' '.join(str(each) for each in command)}: {done.stdout.strip()} {done.stderr.strip()}")
-    return done.stdout
+def add_arguments(add):
+    add("--records", type=int, default=1_000_000, help="records in the long log, one per entry (default: %(default)s)")
+    add("--record-bytes", type=int, default=100, help="record size (default: %(default)s)")
+    add("--archived-fraction", type=float, default=0,
+        help="fraction of the records that start out only in archives, rounded up to whole archives (default: 0)")
+    add("--rounds", type=int, default=5, help="number of alternating append runs on the two members (default: 5)")
+    add("--seconds", type=float, default=3, help="duration of each append run after a 0.5 s warm-up (default: 3)")
+    add("--port", type=int, default=18750, help="base port (default: %(default)s)")
 
 
 def read_log(path):
-    """Event -> (seconds since the epoch, fields), the last of each kind."""
+    """Returns a map from each event name to the (Unix time, fields) of its last occurrence in the log file."""
     events = {}
     for line in path.read_text(errors="replace").splitlines() if path.exists() else []:
         stamp, _, event, *rest = line.split(" ", 3)
@@ -61,29 +43,30 @@ def read_log(path):
 
 
 class Member:
-    """The only member of a cluster, run by hand."""
+    """A single-member cluster whose raftd runs as a child process."""
 
     def __init__(self, programs, folder, port):
         self.programs, self.folder, self.port = programs, folder / "n1", port
         self.process, self.log = None, self.folder / "bench.log"
         run(programs / "raftctl", "init", folder, "--nodes", 1, "--base-port", port)
 
-    def fill(self, records, options):
-        return json.loads(run(self.programs / "bench_long_log", self.folder / "data", "--records", records,
-                              "--record-bytes", options.record_bytes, "--archived-fraction", options.archived_fraction))
+    def fill(self, records, options, *flags):
+        return run_json(self.programs / "bench_long_log", self.folder / "data", "--records", records,
+                        "--record-bytes", options.record_bytes, *flags)
 
-    def start(self):
-        """Seconds since the process was begun, by what it says of itself."""
+    def start(self, until="became_leader"):
+        """Starts raftd and waits for the event `until`. Returns the seconds to each startup event, and the number of
+        bytes that recovery read."""
         self.log.unlink(missing_ok=True)
         begin = time.time()
         self.process = subprocess.Popen([self.programs / "raftd", "--config", "raftd.toml", "--log-file", self.log],
                                         cwd=self.folder)
-        while "became_leader" not in read_log(self.log):
+        while until not in read_log(self.log):
             if self.process.poll() is not None:
-                fail(f"raftd ended: {self.log.read_text()}")
+                fail(f"raftd exited: {self.log.read_text()}")
             time.sleep(0.002)
         events = read_log(self.log)
-        parts = {event: events[event][0] - begin for event in ("wal_recovered", "recovered", "became_leader")}
+        parts = {event: events[event][0] - begin for event in ("wal_recovered", "recovered", until)}
         return parts, int(events["wal_recovered"][1]["bytes_read"])
 
     def stop(self):
@@ -104,7 +87,7 @@ class Member:
         return {name: int(re.search(rf"{name}:\s+(\d+)", text)[1]) / 1024 for name in ("VmRSS", "VmHWM")}
 
     def cpu_us(self):
-        """Of all its threads; those that ended meanwhile would be missing, and none does."""
+        """Returns the CPU time of all live threads. No thread exits during a measurement."""
         tasks = Path(f"/proc/{self.process.pid}/task").iterdir()
         return sum(int((task / "schedstat").read_text().split()[0]) for task in tasks) / 1000
 
@@ -113,22 +96,21 @@ class Member:
         return f"127.0.0.1:{self.port + 100}"
 
     def reads(self, kind, first, last, options):
-        return json.loads(run(self.programs / "bench_reads", self.address, "--kind", kind,
-                              "--first", first, "--last", last, "--count", 2000, "--warm-up", 500,
-                              "--record-bytes", options.record_bytes))
+        return run_json(self.programs / "bench_reads", self.address, "--kind", kind, "--first", first, "--last", last,
+                        "--count", 2000, "--warm-up", 500, "--record-bytes", options.record_bytes)
 
     def append(self, in_flight, options):
         cpu, begin = self.cpu_us(), time.monotonic()
-        done = json.loads(run(self.programs / "bench_load", "append", "--address", self.address,
-                              "--in-flight", in_flight, "--connections", min(in_flight, 4),
-                              "--bytes", options.record_bytes, "--seconds", options.seconds, "--warm-up", 0.5))
+        done = run_json(self.programs / "bench_load", "append", "--address", self.address,
+                        "--in-flight", in_flight, "--connections", min(in_flight, 4),
+                        "--bytes", options.record_bytes, "--seconds", options.seconds, "--warm-up", 0.5)
         count = done["acknowledged"]
         return {"count": count, "cpu_us": (self.cpu_us() - cpu) / count,
                 "wall_us": (time.monotonic() - begin) * 1e6 / count, "p50_us": done["p50_us"], "p99_us": done["p99_us"]}
 
 
 def compare_appends(full, empty, in_flight, options):
-    """Appends to both in turns, each from a start of its own on."""
+    """Starts both members and appends to them alternately. Returns the medians and the system calls per append."""
     members = {"empty": empty, "full": full}
     rounds = []
     for member in members.values():
@@ -159,17 +141,20 @@ def raftctl_ms(full, arguments, times=20):
     return statistics.median(took)
 
 
-def measure(programs, work, options):
+def measure(options, programs, work):
+    needed = options.records * (ENTRY_BYTES + options.record_bytes) * 1.1 + 4 * 2**30
+    if (free := shutil.disk_usage(work).free) < needed:
+        fail(f"not enough space in {work}: {free / 2**30:.1f} GiB free, up to {needed / 2**30:.1f} GiB needed")
     full, empty = Member(programs, work / "full", options.port), Member(programs, work / "empty", options.port + 10)
     try:
         result = {"options": vars(options).copy()}
         begin = time.monotonic()
-        result["made"] = made = full.fill(options.records, options)
+        result["made"] = made = full.fill(options.records, options, "--archived-fraction", options.archived_fraction)
         result["made_seconds"] = time.monotonic() - begin
         empty.fill(0, options)
         usage = run("du", "-sk", full.folder / "data").split()[0]
         result["disk_mib"] = int(usage) / 1024
-        print(f"bench-scale: {made['entries']} entries, {result['disk_mib']:.0f} MiB in {result['made_seconds']:.0f} s",
+        print(f"bench: {made['entries']} entries, {result['disk_mib']:.0f} MiB in {result['made_seconds']:.0f} s",
               file=sys.stderr)
         for name, member in (("full", full), ("empty", empty)):
             starts = []
@@ -195,72 +180,30 @@ def measure(programs, work, options):
         empty.kill()
 
 
-def show(result):
+def report(result):
     made = result["made"]
     print(f"{made['entries']:,} entries of {result['options']['record_bytes']}-byte records, "
           f"{made['archived_records']:,} of them in {made['archives']:,} archives; {result['disk_mib']:,.0f} MiB, "
-          f"made in {result['made_seconds']:.0f} s\n")
+          f"generated in {result['made_seconds']:.0f} s\n")
     print("| | long log | empty log |\n|---|---|---|")
-    for label, event in (("start: log recovered", "wal_recovered"), ("start: state there, listening", "recovered"),
+    for label, event in (("start: log recovered", "wal_recovered"), ("start: state loaded, listening", "recovered"),
                          ("start: leader", "became_leader")):
         cells = [statistics.median(start[event] for start in result[f"start_{name}"]) for name in ("full", "empty")]
         print(f"| {label} | {cells[0]:.3f} s | {cells[1]:.3f} s |")
     cells = [result[f"start_{name}"][-1]["bytes_read"] / 2**20 for name in ("full", "empty")]
-    print(f"| start: read of the log's files | {cells[0]:.1f} MiB | {cells[1]:.1f} MiB |")
-    print(f"| memory (RSS) at start, at most | {result['memory_at_start']['VmRSS']:.0f}, "
+    print(f"| start: log bytes read | {cells[0]:.1f} MiB | {cells[1]:.1f} MiB |")
+    print(f"| memory (RSS) at start, peak | {result['memory_at_start']['VmRSS']:.0f}, "
           f"{result['memory_after_reads']['VmHWM']:.0f} MiB | |")
     for kind, label, command in (("get", "`get` of a random LSN", "raftctl_get_ms"),
-                                 ("time", "first record from a random time on", "raftctl_tail_ms")):
+                                 ("time", "seek to a random time", "raftctl_tail_ms")):
         one = result[kind]
         print(f"| {label}: p50, p99, max | {one['p50_us'] / 1000:.2f}, {one['p99_us'] / 1000:.2f}, "
-              f"{one['max_us'] / 1000:.2f} ms; with a process of its own {result[command]:.1f} ms | |")
+              f"{one['max_us'] / 1000:.2f} ms; through raftctl {result[command]:.1f} ms | |")
     for one in result["appends"]:
-        for what, label in (("cpu_us", "CPU an append"), ("wall_us", "wall time an append"), ("p50_us", "p50")):
+        for what, label in (("cpu_us", "CPU per append"), ("wall_us", "wall time per append"), ("p50_us", "p50")):
             each = one[what]
             print(f"| {one['in_flight']} in flight: {label} | {each['full']:.2f} us, {each['ratio']:.3f} x "
                   f"({each['spread'][0]:.2f} to {each['spread'][1]:.2f}) | {each['empty']:.2f} us |")
         calls = one["calls"]
-        print(f"| {one['in_flight']} in flight: system calls an append (receive, send, write, sync) | "
+        print(f"| {one['in_flight']} in flight: system calls per append (receive, send, write, sync) | "
               + " | ".join(f"{calls[name]['all']:.3f}" for name in ("full", "empty")) + " |")
-
-
-def parse_arguments():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--records", type=int, default=1_000_000)
-    parser.add_argument("--record-bytes", type=int, default=100)
-    parser.add_argument("--archived-fraction", type=float, default=0)
-    parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--seconds", type=float, default=3)
-    parser.add_argument("--port", type=int, default=18750)
-    parser.add_argument("--dir", type=Path, default=None)
-    parser.add_argument("--build", type=Path, default=None)
-    parser.add_argument("--json", type=Path, default=None)
-    return parser.parse_args()
-
-
-def main():
-    options = parse_arguments()
-    programs = options.build
-    if programs is None:
-        subprocess.run([ROOT / "scripts/build", "release", *PROGRAMS], check=True, stdout=subprocess.DEVNULL)
-        programs = ROOT / "build-release"
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
-    needed = options.records * (ENTRY_BYTES + options.record_bytes) * 1.1 + 4 * 2**30
-    work = Path(tempfile.mkdtemp(prefix="raftd-scale-", dir=options.dir))
-    try:
-        free = shutil.disk_usage(work).free
-        if free < needed:
-            fail(f"{work} has {free / 2**30:.1f} GiB free, {needed / 2**30:.1f} GiB may be needed")
-        result = measure(programs.resolve(), work, options)
-    finally:
-        shutil.rmtree(work, ignore_errors=True)
-    show(result)
-    if options.json:
-        options.json.write_text(json.dumps(result, indent=1, default=str))
-
-
-if __name__ == "__main__":
-    try:
-        main()
-    except KeyboardInterrupt:
-        sys.exit(130)
