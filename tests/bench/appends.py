@@ -121,7 +121,7 @@ class Cluster:
         self.ctl("stop")
 
     def leader_events(self):
-        """Returns log lines that may explain a failed run: a leader whose disk stalls steps down and rejects appends."""
+        """Returns log lines that may explain a failed run, such as a leader stepping down after a disk stall."""
         found = [f"  {name}: {line}" for name in self.names
                  for line in (self.folder / name / "raftd.log").read_text().splitlines()
                  if " disk_stalled " in line or " became_leader " in line]
@@ -237,7 +237,8 @@ def spread(results, name):
 
 
 def rows(measured):
-    yield "| load | | appends/s | (range) | p50 us | p99 us | p99.9 us | CPU us/append | write amplification | switches |"
+    yield ("| load | | appends/s | (range) | p50 us | p99 us | p99.9 us | CPU us/append | write amplification "
+           "| switches |")
     yield "|---|---|---|---|---|---|---|---|---|---|"
     for each in measured:
         load = f"{each['rate']:,.0f}/s open" if each["rate"] else f"{each['in_flight']:,} in flight"

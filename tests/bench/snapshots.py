@@ -280,7 +280,7 @@ def killed_thrice(options, cluster):
     cluster.run("start", name, "--wait", "none")
     for kill in range(1, 4):
         # Kill the member in the middle of an archive, because no data is in flight between archives.
-        clusters.until(lambda kill=kill: fetched() >= (2 * kill - 1) * options.away // 8, "another quarter of the snapshot")
+        clusters.until(lambda kill=kill: fetched() >= (2 * kill - 1) * options.away // 8, "the next kill point")
         cluster.kill(name)
         cluster.run("start", name, "--wait", "none")
     if len(cluster.log(name, "snapshot_installed")) != installed:

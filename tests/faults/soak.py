@@ -118,7 +118,7 @@ def soak_bounded(options):
         reader.end()
         watch.stop()
         show(watch, pour.given, began, restarts)
-        until(lambda: bounded.retained(cluster)["kept_bytes"] <= settings.kept_max(), "the retention policy to be applied")
+        until(lambda: bounded.retained(cluster)["kept_bytes"] <= settings.kept_max(), "the retention trim")
         kept = bounded.retained(cluster)
     print(f"retained at the end: {kept['kept_bytes'] / MIB:.0f} MiB from LSN {kept['first_lsn']} on")
     over = [what for what, is_over in (
