@@ -2,7 +2,7 @@
 
 Five members, each on a host of its own (namespaces.py), with certificates. They are killed, paused and cut off, their
 links and disks fail, their clocks jump, they come and go, while eight producers append, five readers follow the log,
-and a key-value server answers. chaos_test.py has a minute of it, scripts/chaos as many as you like."""
+and a key-value server answers. chaos_test.py has a minute of it, scripts/soak chaos as many as you like."""
 
 import collections
 import contextlib

@@ -1,5 +1,5 @@
 """Watches a cluster that keeps a bounded part of what is written to it: disk, memory and descriptors of each member,
-and what a start after kill -9 reads and replays. For e2e.bounded and `scripts/soak-cluster bounded`."""
+and what a start after kill -9 reads and replays. For e2e.bounded and `scripts/soak cluster bounded`."""
 
 import dataclasses
 import json

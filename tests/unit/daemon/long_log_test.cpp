@@ -1,4 +1,4 @@
-// The long logs that scripts/bench-scale measures are what a member writes: real recovery takes one, and
+// The long logs that scripts/bench scale measures are what a member writes: real recovery takes one, and
 // every record of it is there, in archives and segments, once.
 #include <gtest/gtest.h>
 #include <stdlib.h>
