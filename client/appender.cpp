@@ -14,12 +14,12 @@ using proto::AppendCode;
 const char* describe_deferral(AppendCode code, NodeId leader) {
     switch (code) {
         case AppendCode::not_leader:
-            return leader != NodeId{} ? "doesn't lead" : "doesn't lead, and knows of no leader";
-        case AppendCode::busy: return "is busy: too much waits to be committed or archived";
+            return leader != NodeId{} ? "is not the leader" : "is not the leader and knows of no leader";
+        case AppendCode::busy: return "is busy: too much data is waiting to be committed or archived";
         case AppendCode::disk_full:
-            return "takes no appends: too little disk space is left there, or on most members";
+            return "is rejecting appends: disk space is low on the leader or on a majority of the members";
         case AppendCode::unknown: return "stepped down before the append was committed";
-        default: return "takes no appends for the moment";
+        default: return "is temporarily rejecting appends";
     }
 }
 
@@ -27,18 +27,19 @@ std::shared_ptr<const Error> make_refusal_error(const proto::AppendResponseItem&
     const Errc errc = classify_append_code(item.code).errc;
     switch (item.code) {
         case AppendCode::too_large:
-            return make_shared_error(errc, "the batch is larger than the member allows");
+            return make_shared_error(errc, "the batch exceeds the member's size limit");
         case AppendCode::condition_failed:
             return make_shared_error(errc, "the next LSN is " + std::to_string(item.lsn_first) + ", not " +
                                                std::to_string(raw(expected)));
         case AppendCode::sequence_reused:
-            return make_shared_error(errc, "the producer has appended something else under this sequence");
+            return make_shared_error(errc,
+                                     "the producer already used this sequence number for different data");
         case AppendCode::denied:
-            return make_shared_error(errc, "this client may not append: its certificate lacks that right",
-                                     "show a certificate with the right append");
+            return make_shared_error(errc, "the client certificate does not have the append permission",
+                                     "use a certificate with the append permission");
         case AppendCode::refused:
-            return make_shared_error(errc, "the leader stepped down, and another entry took its place");
-        default: return make_shared_error(errc, "the member found the batch malformed");
+            return make_shared_error(errc, "the leader stepped down and the append was overwritten");
+        default: return make_shared_error(errc, "the member rejected the batch as malformed");
     }
 }
 
@@ -55,7 +56,8 @@ uint64_t Appender::submit(Batch&& batch, Instant now) {
     pending.batch = std::move(batch);
     if (pending.batch.count == 0) {
         refuse(pending,
-               make_shared_error(Errc::bad_input, "a batch has at least one record, and less than 4 GiB"),
+               make_shared_error(Errc::bad_input,
+                                 "a batch must have at least one record and be smaller than 4 GiB"),
                now);
         skip_done();
     }
@@ -68,7 +70,7 @@ bool Appender::take_result(AppendResult& into) {
     into = std::move(window_.front().result);
     window_.pop_front();
     ++first_ticket_;
-    if (next_unsent_ > 0) --next_unsent_;  // 0: a batch refused for good among others that were put off
+    if (next_unsent_ > 0) --next_unsent_;  // 0 if a refused batch was among deferred ones
     return true;
 }
 
@@ -115,7 +117,7 @@ void Appender::finish(Pending& pending, Outcome outcome, Instant now) {
     if (outcome != Outcome::committed && options_.stop_on_failure && !halted_) {
         halted_ = true;
         halt_error_ = make_shared_error(pending.result.error->code,
-                                        "not sent, since an append before it wasn't committed");
+                                        "not sent because an earlier append was not committed");
     }
 }
 
@@ -129,15 +131,15 @@ void Appender::skip_done() {
     while (next_unsent_ < window_.size() && window_[next_unsent_].state == State::done) ++next_unsent_;
 }
 
-/// What may be in a log isn't refused by this: its fate is still asked for.
+/// Skips batches that may be in a log, because their outcome must still be determined.
 void Appender::refuse_unsent(const std::shared_ptr<const Error>& cause, Instant now) {
     for (size_t i = next_unsent_; i < window_.size(); ++i)
         if (window_[i].state != State::done && !window_[i].is_in_doubt) refuse(window_[i], cause, now);
     skip_done();
 }
 
-/// The connection is gone. What was on it may have reached the log, but not what was sent after a refusal
-/// that ended the run.
+/// Handles the in-flight batches of a lost connection. They may have reached the log, unless they were sent
+/// after a rejection that ended the run.
 void Appender::on_connection_lost(std::shared_ptr<const Error> cause, Instant now) {
     for (size_t i = 0; i < next_unsent_ && in_flight_ > 0; ++i) {
         Pending& pending = window_[i];
@@ -163,10 +165,10 @@ void Appender::on_append_done(io::ConnId conn, ByteView payload, Instant now) {
     AppendResponseView response;
     if (!response.decode(payload)) {
         if (ConnectionPool::Link* link = pool_.find_ready(conn))
-            pool_.fail(*link, now, Errc::failed, "sent a malformed answer");
+            pool_.fail(*link, now, Errc::failed, "sent a malformed response");
         return;
     }
-    if (conn != conn_) return;  // given up already
+    if (conn != conn_) return;  // the connection was already abandoned
     for (uint32_t i = 0; i < response.header.count; ++i) {
         const proto::AppendResponseItem item = response.item(i);
         Pending* pending = find_pending(item.stream);
@@ -199,7 +201,7 @@ void Appender::on_result(Pending& pending, const proto::AppendResponseItem& item
     }
     if (!is_sequenced) {
         pending.result.error =
-            make_shared_error(Errc::unknown, "the leader stepped down before it was committed");
+            make_shared_error(Errc::unknown, "the leader stepped down before the append was committed");
         return finish(pending, Outcome::unknown, now);
     }
     // The batch may be in a log, but its sequence number makes it safe to send again.
@@ -226,8 +228,8 @@ void Appender::on_refusal(Pending& pending, const proto::AppendResponseItem& ite
 void Appender::on_committed(Pending& pending, const proto::AppendResponseItem& item, Instant now) {
     bool forgotten = item.code == AppendCode::repeated_forgotten;
     if (forgotten && producer_.is_contested()) {
-        pending.result.error =
-            make_shared_error(Errc::unknown, "the cluster no longer remembers whose append has its number");
+        pending.result.error = make_shared_error(
+            Errc::unknown, "the cluster no longer remembers which append used this sequence number");
         return finish(pending, Outcome::unknown, now);
     }
     pending.result.first_lsn = Lsn{forgotten ? 0 : item.lsn_first};
@@ -240,8 +242,8 @@ void Appender::on_committed(Pending& pending, const proto::AppendResponseItem& i
     redirects_ = 0;
 }
 
-/// This attempt did nothing, and no later one will. The number goes to the next batch, unless an earlier
-/// frame could still bring this one under it: then the producer is opened again first.
+/// Handles a rejection that retrying cannot fix. The next batch reuses the sequence number. If an earlier
+/// attempt could still commit this batch under that number, the producer is reopened first.
 void Appender::refuse_permanently(Pending& pending, const proto::AppendResponseItem& item, Instant now) {
     auto cause = make_refusal_error(item, pending.batch.expected_lsn);
     uint64_t sequence = pending.sequence();
@@ -251,7 +253,8 @@ void Appender::refuse_permanently(Pending& pending, const proto::AppendResponseI
         pending.result.observed = Lsn{item.lsn_first};
     }
     if (sequence == 0) return refuse(pending, std::move(cause), now);
-    bool is_reused = item.code == AppendCode::sequence_reused;  // by other bytes, so that this one can't come
+    // If other data has taken the sequence number, no earlier attempt of this batch can be committed.
+    bool is_reused = item.code == AppendCode::sequence_reused;
     if (!is_reused && (pending.is_in_doubt || producer_.is_in_doubt(sequence))) {
         pending.deferred_error = std::move(cause);
         producer_.require_reopen();
@@ -263,7 +266,7 @@ void Appender::refuse_permanently(Pending& pending, const proto::AppendResponseI
     stalled_ = true;
 }
 
-/// Nothing more is sent until the run is answered to its end.
+/// Defers `pending` and pauses sending until all in-flight batches have a response.
 void Appender::stall(Pending& pending) {
     --in_flight_;
     pending.state = State::deferred;
@@ -271,10 +274,9 @@ void Appender::stall(Pending& pending) {
     leader_confirmed_ = false;  // one batch at a time until one is committed
 }
 
-/// Nothing happened by this attempt: it is sent again, with all after it, once the run is answered to its
-/// end.
+/// Handles a temporary rejection. The batch and its successors are resent once no batch is in flight.
 void Appender::defer(Pending& pending, AppendCode code, NodeId leader, Instant now) {
-    bool is_first = !stalled_;  // those after the first one of the run are refused only because of it
+    bool is_first = !stalled_;  // the rest of the run is rejected only because of the first batch
     stall(pending);
     if (!is_first) return;
     ConnectionPool::Link* link = pool_.find_ready(conn_);
@@ -287,7 +289,7 @@ void Appender::defer(Pending& pending, AppendCode code, NodeId leader, Instant n
         return back_off(now, code == AppendCode::disk_full ? milliseconds(100) : Duration{});
     bool is_redirect = leader != NodeId{} && (link == nullptr || leader != link->id);
     pool_.suggest_leader(is_redirect ? leader : NodeId{});
-    // The first redirect is followed at once; hints that lead in circles are not.
+    // Follow the first redirect immediately, but back off on later ones in case they form a loop.
     if (!is_redirect || redirects_++ > 0) back_off(now, {});
 }
 
@@ -296,9 +298,9 @@ void Appender::back_off(Instant now, Duration min_delay) {
     retry_at_ = now + backoff_;
 }
 
-/// Back to the first batch that was put off; all decided ones in between stay so.
+/// Requeues the deferred batches and starts a new run. Finished batches keep their outcome.
 void Appender::rewind(Instant now) {
-    size_t rewind_limit = 0;  // after the last one without number that is, or may be, in the log
+    size_t rewind_limit = 0;  // just past the last unsequenced batch that may be in the log
     for (size_t i = 0; i < next_unsent_; ++i)
         if (window_[i].state == State::done && window_[i].sequence() == 0 &&
             window_[i].result.outcome != Outcome::refused)
@@ -307,7 +309,9 @@ void Appender::rewind(Instant now) {
         if (window_[i].state != State::deferred) continue;
         if (i < rewind_limit && window_[i].sequence() == 0) {
             refuse(window_[i],
-                   make_shared_error(Errc::unavailable, "refused, while an append behind it was taken"), now);
+                   make_shared_error(Errc::unavailable,
+                                     "rejected, and cannot be resent because a later append was accepted"),
+                   now);
         } else {
             window_[i].state = State::queued;
             ++resent_count_;
@@ -323,17 +327,17 @@ void Appender::rewind(Instant now) {
     if (std::exchange(producer_expired_, false)) on_producer_expired(now);
 }
 
-/// The batch with this number is refused, and no log has a later one: only the exactly next one is taken.
+/// Reassigns the sequence numbers from that of a refused batch on. No log contains a later number, because
+/// the leader accepts only consecutive numbers.
 void Appender::renumber() {
     uint64_t from = std::exchange(renumber_from_, 0);
-    if (producer_.is_in_doubt(from))
-        return producer_.require_reopen();  // but a frame may still be on its way
+    if (producer_.is_in_doubt(from)) return producer_.require_reopen();  // a delayed frame may still arrive
     for (Pending& pending : window_)
         if (pending.state != State::done && pending.sequence() >= from) pending.result.sequence = 0;
     producer_.release_sequences(from);
 }
 
-// Once a turn: what the producer's state asks for, time-outs, and the sending.
+// Producer state changes, timeouts and sending.
 
 bool Appender::on_response(const io::Frame& frame, Instant now) {
     if (producer_.on_frame(frame, now)) {
@@ -353,9 +357,9 @@ bool Appender::on_response(const io::Frame& frame, Instant now) {
     return true;
 }
 
-/// The producer was opened (again). Nothing sent under earlier epochs can land any more, so batches above its
-/// last number will never be in the log, and get new numbers. Those at or below it are sent once more, for
-/// their answer.
+/// Settles the pending batches after the producer was opened. Attempts from earlier epochs can no longer be
+/// committed, so batches above the last committed sequence number get new numbers. The others are resent to
+/// obtain their results.
 void Appender::on_producer_opened(Instant now) {
     for (auto& [ticket, entry] : in_doubt_) {
         const bool is_used = entry.sequence <= producer_.info().last_sequence;
@@ -371,10 +375,10 @@ void Appender::on_producer_opened(Instant now) {
     skip_done();
 }
 
-/// The fate of its batches is no longer known; those that no log can have are sent under a new producer.
+/// Reports the batches that may be in a log as unknown. The others can be sent under a new producer.
 void Appender::on_producer_expired(Instant now) {
-    auto cause = make_shared_error(Errc::unknown,
-                                   "the cluster has forgotten the producer, and what became of the append");
+    auto cause = make_shared_error(
+        Errc::unknown, "the producer has expired, so the cluster no longer knows the outcome of the append");
     for (Pending& pending : window_) {
         if (pending.state != State::queued || pending.sequence() == 0) continue;
         if (pending.is_in_doubt) {
@@ -388,8 +392,8 @@ void Appender::on_producer_expired(Instant now) {
     producer_.expire();
 }
 
-/// Another session holds the producer now: what may be in the log is asked for, one by one; the rest is
-/// refused.
+/// Handles a fenced producer: queries the outcome of each batch that may be in the log, one at a time, and
+/// then refuses the rest if the producer is named.
 void Appender::resolve_fenced(Instant now) {
     auto in_doubt = std::find_if(window_.begin(), window_.end(), [](const Pending& pending) {
         return pending.state != State::done && pending.is_in_doubt;
@@ -397,7 +401,7 @@ void Appender::resolve_fenced(Instant now) {
     if (in_doubt == window_.end() && producer_.is_named())
         return refuse_unsent(producer_.terminal_error(), now);
     if (in_doubt == window_.end())
-        return on_producer_expired(now);  // none is in doubt: the rest by another producer
+        return on_producer_expired(now);  // send the rest under a new anonymous producer
     if (!query_.is_active()) query_.start(query_producer_request({}, producer_.id(), in_doubt->sequence()));
     query_.run(now);
 }
@@ -415,11 +419,12 @@ void Appender::on_resolution(Pending& pending, const LeaderResponse& response, I
                       (response.batch || pending.sequence() > response.producer.last_sequence);
     if (is_aborted) return refuse(pending, producer_.terminal_error(), now);
     pending.result.error =
-        make_shared_error(Errc::unknown, "the cluster no longer remembers what became of it");
+        make_shared_error(Errc::unknown, "the cluster no longer remembers the outcome of the append");
     finish(pending, Outcome::unknown, now);
 }
 
-/// Whether what is sent now may be: with a number, when it is to have one. Asks for the producer if not.
+/// Returns true if batches can be sent, because the producer is open or none is needed. Otherwise starts
+/// opening the producer if possible.
 bool Appender::ensure_producer(Instant now) {
     if (!options_.exactly_once) return true;
     switch (producer_.state()) {
@@ -448,23 +453,23 @@ void Appender::on_timeout(Instant now) {
     else if (defer_error_)
         cause = defer_error_;
     else
-        cause = make_shared_error(Errc::unavailable, "no leader answered");
+        cause = make_shared_error(Errc::unavailable, "no leader responded");
     if (ConnectionPool::Link* link = pool_.find_ready(conn_); link != nullptr && in_flight_ > 0)
-        pool_.fail(*link, now, Errc::unavailable, "did not answer appends in time");
-    auto unknown_error = make_shared_error(Errc::unknown, "no answer in time");
+        pool_.fail(*link, now, Errc::unavailable, "did not respond to appends in time");
+    auto unknown_error = make_shared_error(Errc::unknown, "timed out waiting for a response");
     on_connection_lost(unknown_error, now);
     rewind(now);
     for (Pending& pending : window_) {
         if (pending.state == State::done || !pending.is_in_doubt) continue;
         pending.result.error = unknown_error;
         finish(pending, Outcome::unknown, now);
-        producer_.require_reopen();  // later batches need to know which number is next
+        producer_.require_reopen();  // to learn the next sequence number
     }
     query_.cancel();
     refuse_unsent(cause, now);
 }
 
-/// Picks the connection to send on; false when there is none to try now.
+/// Selects the connection to send on. Returns false if none is usable yet.
 bool Appender::select_connection() {
     if (pool_.find_ready(conn_) != nullptr) return true;
     ConnectionPool::Link* link = pool_.ready_leader();
@@ -480,17 +485,17 @@ bool Appender::select_connection() {
     return true;
 }
 
-/// Whether the member takes a batch of this size; refuses it if not.
+/// Returns true if the batch is within the cluster's size limits. Otherwise refuses the batch.
 bool Appender::check_size_limits(Pending& pending, Instant now) {
     const Limits& limits = pool_.limits();
     const Batch& batch = pending.batch;
-    if (pending.is_in_doubt) return true;  // it did before
+    if (pending.is_in_doubt) return true;  // checked before the first attempt
     std::string message;
     if (batch.record_bytes_max > limits.record_bytes_max)
-        message = "a record of " + std::to_string(batch.record_bytes_max) + " bytes is over the limit of " +
+        message = "a record of " + std::to_string(batch.record_bytes_max) + " bytes exceeds the limit of " +
                   std::to_string(limits.record_bytes_max);
     else if (batch.count > 1 && batch.body_bytes() > limits.batch_bytes_max)
-        message = "a batch of " + std::to_string(batch.body_bytes()) + " bytes is over the limit of " +
+        message = "a batch of " + std::to_string(batch.body_bytes()) + " bytes exceeds the limit of " +
                   std::to_string(limits.batch_bytes_max);
     else
         return true;
@@ -502,9 +507,11 @@ bool Appender::check_size_limits(Pending& pending, Instant now) {
 void Appender::add_frame(Pending& pending) {
     SendParams params{static_cast<uint32_t>(pending.result.ticket) & 0x7fffffff,
                       std::exchange(new_run_, false) ? proto::kAppendResume : 0};
-    if (pending.sequence() != 0)
-        params.producer = producer_.id(), params.epoch = producer_.epoch(),
+    if (pending.sequence() != 0) {
+        params.producer = producer_.id();
+        params.epoch = producer_.epoch();
         params.sequence = pending.sequence();
+    }
     pending.batch.append_frame(send_buffers_, params);
 }
 
@@ -528,7 +535,10 @@ void Appender::send(ConnectionPool::Link& link, Instant now) {
         }
         if (is_sequenced && pending.sequence() == 0) {
             if (producer_.would_reuse_sequence()) {
-                if (in_flight_ == 0) producer_.expire(), ensure_producer(now);
+                if (in_flight_ == 0) {
+                    producer_.expire();
+                    ensure_producer(now);
+                }
                 break;
             }
             pending.result.sequence = producer_.assign_sequence();
@@ -544,7 +554,7 @@ void Appender::send(ConnectionPool::Link& link, Instant now) {
     send_buffers_.clear();
 }
 
-/// Another leader was elected: leaves a member that is silent since then, and retries without further delay.
+/// Reacts to the election of a new leader: resets the backoff and abandons the old leader if it is silent.
 void Appender::follow_leader(Instant now) {
     if (pool_.leader_term() > seen_term_) {
         seen_term_ = pool_.leader_term();
@@ -557,13 +567,14 @@ void Appender::follow_leader(Instant now) {
     if (link->id == pool_.leader())
         conn_term_ = pool_.leader_term();
     else if (is_leader_suspect(*link))
-        pool_.fail(*link, now, Errc::unavailable, "was silent while another was elected");
+        pool_.fail(*link, now, Errc::unavailable, "stopped responding, and another leader was elected");
 }
 
 void Appender::run(Instant now) {
     follow_leader(now);
     if (conn_ != io::kNoConn && pool_.find_ready(conn_) == nullptr) {
-        on_connection_lost(make_shared_error(Errc::unknown, "the connection ended before the answer"), now);
+        on_connection_lost(
+            make_shared_error(Errc::unknown, "the connection closed before the response arrived"), now);
         leader_confirmed_ = false;
         stalled_ = true;
         must_switch_conn_ = true;
@@ -586,14 +597,14 @@ void Appender::run(Instant now) {
     if (has_work && !stalled_ && retry_at_ <= now && select_connection() && ensure_producer(now) &&
         has_unsent())
         send(*pool_.find_ready(conn_), now);
-    // One that can be sent again needn't wait for a silent member as long as for an answer.
+    // Idempotent batches are safe to resend, so a silent member can be abandoned before the full timeout.
     if (in_flight_ > 0)
         pool_.watch(*pool_.find_ready(conn_),
                     options_.exactly_once ? pool_.silence_timeout() : ConnectionPool::kNoTimeout);
 }
 
 void Appender::add_demand(ConnectionDemand& demand) const {
-    // A leader that gives no answer may have been replaced: another member would know.
+    // A silent leader may have been replaced. Connect to another member to find out.
     if (const ConnectionPool::Link* link = pool_.find_ready(conn_);
         link != nullptr && is_leader_suspect(*link)) {
         demand.any = true;

@@ -1,9 +1,15 @@
-// The append half of a session: a window of batches, sent in order to the leader. Promises (H8, H10):
-// `committed` only when a leader said so; `refused` only when no leader can have the batch in its log, now or
-// later; all else is `unknown`. With a producer (client/producer.h) a batch that a leader may have is sent
-// again under the same number until its fate is known or the time-out ends, and lands once; without, it is
-// never sent again. No batch is committed after one that was submitted later.
-// Single-threaded, sans-io. Read next: lib/proto/client.h (Append, kAppendResume).
+// The append half of a session: a window of batches that are sent to the leader in order.
+//
+// Guarantees (H8, H10): a batch is reported as `committed` only if a leader acknowledged it, and as `refused`
+// only if it cannot be in any leader's log, now or later. Every other batch is `unknown`. No batch is
+// committed after a batch that was submitted later.
+//
+// With an idempotent producer (client/producer.h), a batch that may have reached a leader is resent under the
+// same sequence number until its outcome is known or the timeout expires, and is committed at most once.
+// Without a producer, such a batch is never resent.
+//
+// A run is a series of appends on one connection. Once the member rejects one of them, it rejects the rest of
+// the run as well; see kAppendResume in lib/proto/client.h.
 #pragma once
 
 #include <deque>
@@ -15,6 +21,7 @@
 
 namespace raftd::client {
 
+/// Pipelines batches to the leader and reports their outcomes in order. Single-threaded and sans-I/O.
 class Appender {
 public:
     Appender(io::Network& network, ConnectionPool& pool, const ClientOptions& options, uint32_t& last_stream)
@@ -24,42 +31,50 @@ public:
           producer_(network, pool, options, last_stream),
           query_(network, pool, options, last_stream) {}
 
-    /// Takes a batch for the next turn; its ticket, or 0 when the window is full (nothing was taken then).
+    /// Queues `batch` for the next turn and returns its ticket. Returns 0 and queues nothing if the window is
+    /// full.
     uint64_t submit(Batch&& batch, Instant now);
-    /// The next outcome, in the order of the tickets; false when the oldest batch isn't decided yet.
+    /// Moves the outcome of the oldest batch to `into`. Returns false if that batch has no outcome yet.
     bool take_result(AppendResult& into);
-    /// Refuses what was never sent.
+    /// Refuses, with `cause`, all queued batches that cannot be in a leader's log.
     void cancel_unsent(const Error& cause);
-    /// Registers although nothing is to be sent yet.
+    /// Makes the appender open its producer even if there is no batch to send.
     void require_producer() { producer_required_ = true; }
     const Producer& producer() const { return producer_; }
-    /// The frame that closes the producer, when it has no name and nothing of it is in doubt; else empty.
+    /// Returns the request frame that closes the producer. Returns an empty slice unless the producer is open
+    /// and anonymous and has no pending or unknown batches.
     Slice make_close_frame() const;
 
+    /// Handles the payload of an append_response frame that arrived on `conn`.
     void on_append_done(io::ConnId conn, ByteView payload, Instant now);
-    bool on_response(const io::Frame& frame, Instant now);  // false: not for this part
-    /// Once a turn: notices lost connections and time-outs, sends what may be sent.
+    /// Handles a control response. Returns false if `frame` does not belong to a request of this appender.
+    bool on_response(const io::Frame& frame, Instant now);
+    /// Handles lost connections and timeouts, and sends queued batches. Call once per turn.
     void run(Instant now);
+    /// Adds the connections that the appender currently needs to `demand`.
     void add_demand(ConnectionDemand& demand) const;
+    /// Returns the time at which run() must be called even if no event arrives.
     Instant deadline() const;
 
     bool empty() const { return window_.empty(); }
     size_t size() const { return window_.size(); }
     uint64_t bytes() const { return bytes_; }
+    /// Returns a summary of the batches that may have reached a leader but have no outcome yet.
     UnresolvedAppends unresolved() const;
-    /// A named producer gives the number of a batch that didn't land to the next one. So the number alone
-    /// doesn't tell what became of a batch that ended as unknown; this does.
+    /// Identifies a named producer's batch whose outcome was unknown. The sequence number alone is not
+    /// enough, because a named producer reuses the number of a batch that was not committed.
     struct InDoubtBatch {
         uint64_t sequence, body_checksum;
-        std::optional<bool> is_committed{};  // known once this session has opened the producer again
+        std::optional<bool> is_committed{};  // set once this session has reopened the producer
     };
-    /// nullptr: the producer has no name, or the batch with this ticket didn't end as unknown.
+    /// Returns the record of the batch with `ticket`, or nullptr unless its outcome was unknown and the
+    /// producer is named.
     const InDoubtBatch* find_in_doubt(uint64_t ticket) const {
         const auto it = in_doubt_.find(ticket);
         return it == in_doubt_.end() ? nullptr : &it->second;
     }
     uint32_t in_flight() const { return in_flight_; }
-    /// Batches that were put off by a member and went back into the queue.
+    /// Returns how many times a batch was requeued to be sent again.
     uint64_t resent_count() const { return resent_count_; }
 
 private:
@@ -67,9 +82,9 @@ private:
     struct Pending {
         Batch batch;
         State state = State::queued;
-        bool is_in_doubt = false;  // an attempt before may be in a log
-        std::shared_ptr<const Error>
-            deferred_error;  // numbered: why it is refused, should it not be in the log
+        bool is_in_doubt = false;  // an earlier attempt may be in a log
+        // The error to refuse the batch with if reopening the producer shows that it was not committed.
+        std::shared_ptr<const Error> deferred_error;
         AppendResult result;
         uint64_t sequence() const { return result.sequence; }
     };
@@ -82,7 +97,7 @@ private:
     void refuse_unsent(const std::shared_ptr<const Error>& cause, Instant now);
     void skip_done();
 
-    // Answers
+    // Responses
     void on_result(Pending& pending, const proto::AppendResponseItem& item, NodeId leader, Instant now);
     void on_unsequenced_result(Pending& pending, const proto::AppendResponseItem& item, NodeId leader,
                                Instant now);
@@ -116,31 +131,31 @@ private:
     ConnectionPool& pool_;
     const ClientOptions& options_;
     Producer producer_;
-    LeaderCall query_;  // of a fenced producer, batch by batch
+    LeaderCall query_;  // resolves the batches of a fenced producer, one at a time
     bool producer_required_ = false;
     bool had_unknown_ = false;
     std::map<uint64_t, InDoubtBatch> in_doubt_;  // by ticket
     std::deque<Pending> window_;                 // window_[i] has ticket first_ticket_ + i
     uint64_t first_ticket_ = 1;
-    size_t next_unsent_ = 0;  // Invariant: all before are sent, put off or done; from here on queued or done
+    size_t next_unsent_ = 0;  // earlier batches are sent, deferred or done; the rest are queued or done
     uint64_t bytes_ = 0;
-    uint32_t in_flight_ = 0;  // sent on conn_ and not answered
+    uint32_t in_flight_ = 0;  // batches sent on conn_ that await a response
     io::ConnId conn_ = io::kNoConn;
-    uint64_t conn_term_ = 0;         // the newest that was known when conn_ was chosen
-    uint64_t seen_term_ = 0;         // of a leader
-    bool leader_confirmed_ = false;  // conn_ leads as far as known: more than one batch may go at once
+    uint64_t conn_term_ = 0;         // latest known term when conn_ was selected
+    uint64_t seen_term_ = 0;         // latest term with a known leader
+    bool leader_confirmed_ = false;  // conn_ is believed to be the leader, so pipelining is allowed
     bool new_run_ = true;            // the next append on conn_ carries kAppendResume
-    uint64_t first_refused_ticket_ =
-        UINT64_MAX;         // the first ticket whose refusal ended the run: no later one was taken
-    bool stalled_ = false;  // put off: nothing is sent before the run is answered to its end
+    // The first ticket whose rejection ended the run. The member accepted no later batch.
+    uint64_t first_refused_ticket_ = UINT64_MAX;
+    bool stalled_ = false;  // sending is paused until all in-flight batches have a response
     bool must_switch_conn_ = false;
-    bool producer_expired_ = false;  // the producer is; as soon as the run is answered its batches end
-    bool halted_ = false;            // stop_on_failure
-    uint64_t renumber_from_ = 0;     // this number is free again; 0: none is
-    Instant progress_at_{};          // since when nothing was decided
+    bool producer_expired_ = false;  // handled by rewind() once no batch is in flight
+    bool halted_ = false;            // stop_on_failure was triggered
+    uint64_t renumber_from_ = 0;     // first sequence number to reuse; 0 if none
+    Instant progress_at_{};          // start of the current timeout period
     Instant retry_at_ = kDistantPast;
     Duration backoff_{};
-    uint32_t redirects_ = 0;  // in a row
+    uint32_t redirects_ = 0;  // consecutive redirects
     uint64_t resent_count_ = 0;
     std::shared_ptr<const Error> defer_error_, halt_error_;
     Refusal defer_refusal_ = Refusal::other;

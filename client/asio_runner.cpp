@@ -39,9 +39,10 @@ Result<Client> Client::open(ClientOptions options) {
     if (options.endpoints.empty()) return error(Errc::bad_input, "no endpoint given");
     for (const std::string& endpoint : options.endpoints)
         if (io::asio::Address to; !io::asio::parse_address(endpoint, to) || to.service == "0")
-            return error(Errc::bad_input, "`" + endpoint + "` is not HOST:PORT or unix:PATH");
+            return error(Errc::bad_input,
+                         "invalid endpoint `" + endpoint + "`: expected HOST:PORT or unix:PATH");
     if (options.window_batches == 0 || options.window_bytes == 0)
-        return error(Errc::bad_input, "with an empty window nothing could be appended");
+        return error(Errc::bad_input, "window_batches and window_bytes must be greater than 0");
     std::shared_ptr<const io::asio::TlsKeys> tls;
     if (!options.tls_dir.empty()) {
         TRY(loaded, io::asio::TlsKeys::load(io::asio::client_tls_files(options.tls_dir)));

@@ -1,5 +1,4 @@
-// Runs a session over the real network on the caller's thread. The one place of the client that knows
-// lib/io/asio.
+// The Runner for the real network. This is the only part of the client that depends on lib/io/asio.
 #pragma once
 
 #include <memory>
@@ -9,8 +8,8 @@
 
 namespace raftd::client {
 
-/// `tls`: the certificate that this client shows; none: in the clear. `connect_timeout`: of TCP and TLS
-/// together.
+/// Creates a Runner that uses real sockets on the caller's thread. `tls` holds the client's certificate; if
+/// it is null, connections are not encrypted. `connect_timeout` covers the TCP and TLS handshakes together.
 std::unique_ptr<Runner> make_asio_runner(std::shared_ptr<const io::asio::TlsKeys> tls = nullptr,
                                          Duration connect_timeout = seconds(3));
 

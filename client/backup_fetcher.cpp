@@ -11,7 +11,7 @@ Result<void> BackupFetcher::start() {
     return sink_.write(as_bytes(info_.current()));
 }
 
-/// There may be tens of thousands of files: they are named as the backup goes on.
+/// A backup may have tens of thousands of files, so they are listed incrementally.
 std::optional<pb::Request> BackupFetcher::next_request() {
     if (in_flight_.size() >= kInFlightMax || next_file_ == info_.files()) return std::nullopt;
     pb::Request request;
@@ -31,16 +31,19 @@ std::optional<pb::Request> BackupFetcher::next_request() {
     read.set_bytes_max(bytes);
     in_flight_.push_back({next_offset_, bytes});
     next_offset_ += bytes;
-    if (next_offset_ == size) ++next_file_, next_offset_ = 0;
+    if (next_offset_ == size) {
+        ++next_file_;
+        next_offset_ = 0;
+    }
     return request;
 }
 
 Result<void> BackupFetcher::on_file_list(const pb::Response& response) {
     const auto count = static_cast<uint32_t>(response.backup_files().files_size());
     if (count == 0 || count > info_.files() - listed_files_)
-        return error(Errc::damaged, "the member names other files than it said there are");
+        return error(Errc::damaged, "the member's file list does not match the announced number of files");
     for (const pb::BackupFileInfo& file : response.backup_files().files()) {
-        if (file.bytes() == 0) return error(Errc::damaged, "the member offers an empty file");
+        if (file.bytes() == 0) return error(Errc::damaged, "the member listed an empty backup file");
         files_.push_back(file);
     }
     listed_files_ += count;
@@ -50,7 +53,7 @@ Result<void> BackupFetcher::on_file_list(const pb::Response& response) {
 Result<void> BackupFetcher::on_response(const pb::Response& response) {
     if (response.has_error()) return raftd::decode_error(response.error());
     if (in_flight_.empty() || response.backup_chunk().data().size() != in_flight_.front().bytes)
-        return error(Errc::damaged, "the member sent another part of the backup than it was asked for");
+        return error(Errc::damaged, "the member sent a backup chunk that does not match the request");
     const ChunkRequest chunk = in_flight_.front();
     in_flight_.pop_front();
     if (chunk.bytes == 0) return on_file_list(response);

@@ -1,6 +1,5 @@
-// Fetches a backup from one member: says what to ask next, and gives what came to a sink, in the order of the
-// files. Sans-io and single-threaded; the caller sends each request and hands in each answer, in that order.
-// Memory: a window of parts that are under way.
+// Downloads a backup from one member and passes its files to a sink, in order. Memory use is bounded by the
+// window of in-flight chunks.
 #pragma once
 
 #include <deque>
@@ -12,28 +11,33 @@
 
 namespace raftd::client {
 
-/// Takes the files as they come: CURRENT first, then what it leads to.
+/// Receives the files of a backup: first CURRENT, then the files that it refers to.
 class BackupSink {
 public:
     virtual ~BackupSink() = default;
-    /// The next file. The name comes from the member: check it before you use it as a path.
+    /// Starts the next file, which has the size `bytes`. The member supplies `name`, so validate it before
+    /// using it as a path.
     virtual Result<void> begin_file(std::string_view name, uint64_t bytes) = 0;
+    /// Appends `bytes` to the current file.
     virtual Result<void> write(ByteView bytes) = 0;
 };
 
+/// Generates the requests for a backup and processes the responses. Single-threaded and sans-I/O: the caller
+/// sends the requests and passes in the responses in the same order.
 class BackupFetcher {
 public:
     static constexpr uint32_t kChunkBytes = 512u << 10;
-    static constexpr size_t kInFlightMax = 8;  // parts under way
+    static constexpr size_t kInFlightMax = 8;  // requests
 
     BackupFetcher(pb::BackupStarted info, BackupSink& sink) : info_(std::move(info)), sink_(sink) {}
 
-    /// Gives CURRENT to the sink. Call it once, before the rest.
+    /// Writes CURRENT to the sink. Call once, before next_request().
     Result<void> start();
-    /// The next request to be sent; nothing: enough is under way, or all was asked for.
+    /// Returns the next request to send, or std::nullopt if a response must arrive first or everything has
+    /// been requested.
     std::optional<pb::Request> next_request();
-    /// The answer to the oldest request without one. Errors: the member's, damaged (not what was asked for),
-    /// and the sink's.
+    /// Handles the response to the oldest in-flight request. Fails with the member's or the sink's error, or
+    /// with `damaged` if the response does not match the request.
     Result<void> on_response(const pb::Response& response);
     bool is_done() const { return next_file_ == info_.files() && in_flight_.empty(); }
     uint64_t bytes_received() const { return bytes_received_; }
@@ -42,16 +46,16 @@ public:
 private:
     struct ChunkRequest {
         uint64_t offset;
-        uint32_t bytes;  // 0: not a part, but the names of the next files
+        uint32_t bytes;  // 0 for a request that lists the next files
     };
     Result<void> on_file_list(const pb::Response& response);
 
     pb::BackupStarted info_;
     BackupSink& sink_;
     std::deque<ChunkRequest> in_flight_;
-    std::deque<pb::BackupFileInfo> files_;  // named, and not yet here whole
-    uint32_t listed_files_ = 0;             // so many were
-    uint32_t next_file_ = 0;                // the next one to ask a part of
+    std::deque<pb::BackupFileInfo> files_;  // listed but not yet completely received
+    uint32_t listed_files_ = 0;             // number of files listed so far
+    uint32_t next_file_ = 0;                // index of the file to request the next chunk from
     uint64_t next_offset_ = 0, bytes_received_ = 0;
 };
 

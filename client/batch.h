@@ -1,4 +1,4 @@
-// A batch of records in its final encoding, made once, when it is submitted.
+// A batch of records in wire format. A batch is encoded only once, when it is submitted.
 #pragma once
 
 #include <memory>
@@ -12,7 +12,7 @@
 
 namespace raftd::client {
 
-/// How a batch is sent this time; the last three are 0 without a producer.
+/// The header fields of one attempt to send a batch. The last three are 0 if there is no producer.
 struct SendParams {
     uint32_t stream = 0, flags = 0;
     uint64_t producer = 0;
@@ -26,22 +26,22 @@ struct BatchSeries {
     bool has_failed = false;
 };
 
-/// The rest of its head is filled in when it is sent.
+/// An encoded append request. append_frame() completes its header for each attempt.
 struct Batch {
-    Slice frame;  // room for the head, then the body
+    Slice frame;  // space for the headers, followed by the body
     uint32_t count = 0;
-    uint64_t record_bytes_max = 0;  // of its largest record
-    Lsn expected_lsn{};             // the LSN that its first record must get, or it is refused; 0: any
+    uint64_t record_bytes_max = 0;             // size of the largest record
+    Lsn expected_lsn{};                        // the LSN that the first record must get; 0 for any
     std::shared_ptr<BatchSeries> series = {};  // null for an independent batch
 
     static constexpr uint32_t kHeaderBytes = proto::kFrameHeaderBytes + sizeof(proto::AppendRequest);
     uint64_t body_bytes() const { return frame.size() - kHeaderBytes; }
     uint64_t body_checksum() const;
-    /// Adds its frame, finished for this attempt. The head of a second one is new: the network may still hold
-    /// the first.
+    /// Completes the header with `params` and adds the frame to `buffers`. A resend uses a copy of the
+    /// header, because the network may still reference the previous attempt.
     void append_frame(std::vector<Slice>& buffers, const SendParams& params) const;
-    /// Encodes the records, once. No record, or 4 GiB of them, can't be encoded: then `count` is 0, and the
-    /// appender refuses the batch.
+    /// Encodes `records` as a batch. If there are no records or they need 4 GiB or more, the result has a
+    /// `count` of 0 and the appender refuses it.
     static Batch encode(std::span<const ByteView> records);
     static Batch encode(ByteView record) { return encode({&record, 1}); }
 };

@@ -38,7 +38,7 @@ std::string cursor_change_request(pb::CursorChange::Op op, std::string_view name
 }
 
 constexpr uint64_t kPartBytesMax = 256u << 10;
-constexpr uint64_t kPartOverheadBytes = 128;  // what stands beside the data, at most
+constexpr uint64_t kPartOverheadBytes = 128;  // upper bound on the encoding overhead of a part
 
 Checkpoint decode_checkpoint(const pb::CheckpointInfo& info) {
     Checkpoint checkpoint;
@@ -53,10 +53,10 @@ Checkpoint decode_checkpoint(const pb::CheckpointInfo& info) {
     return checkpoint;
 }
 
-/// The one that an answer is about.
+/// Returns the single checkpoint in the response to an upload request.
 Result<Checkpoint> extract_checkpoint(const LeaderResponse& response) {
     if (!response.retention || response.retention->checkpoints_size() != 1)
-        return error(Errc::failed, "a member gave another answer than asked for",
+        return error(Errc::failed, "a member sent an unexpected response",
                      "compare the versions: raftctl version");
     return decode_checkpoint(response.retention->checkpoints(0));
 }
@@ -77,7 +77,7 @@ Result<void> download(Client& client, const Checkpoint& checkpoint, uint64_t len
             pb::Command command;
             if (!command.ParseFromArray(records[i].data.data(), static_cast<int>(records[i].data.size())))
                 continue;
-            // Other commands lie between. The parts are taken as the members took them.
+            // Skip unrelated commands, and accept parts by the same rules as the members.
             const pb::CheckpointChunk& part = command.request().put_checkpoint();
             const uint64_t end = part.offset() + part.data().size();
             if (part.upto() != raw(checkpoint.upto) || part.size() != checkpoint.size ||
@@ -90,7 +90,7 @@ Result<void> download(Client& client, const Checkpoint& checkpoint, uint64_t len
         }
         if (count != 0 || !stream.has_ended()) continue;
         if (auto cause = stream.failure()) return *cause;
-        return error(Errc::damaged, "the log ends before the checkpoint does");
+        return error(Errc::damaged, "the log ends before the last part of the checkpoint");
     }
     return {};
 }
@@ -168,7 +168,7 @@ AppendResult Client::append(std::span<const std::string_view> records, Lsn expec
         }
         return result.has_value();
     };
-    // A full window empties: each batch before has an end within the time-out.
+    // A full window eventually drains, because every earlier batch finishes or times out.
     const Appender& appender = impl_->session.appender();
     while ((ticket = impl_->session.submit(make_batch(records, expected_lsn))) == 0)
         impl_->pump_until(seconds(1),
@@ -214,7 +214,7 @@ bool Client::has_fatal_error() const {
 
 void Client::cancel_unsent() {
     const auto scope = impl_->use_check.enter();
-    impl_->session.cancel_unsent(error(Errc::unavailable, "given up before it was sent"));
+    impl_->session.cancel_unsent(error(Errc::unavailable, "canceled before it was sent"));
 }
 
 Result<ProducerInfo> Client::open_producer(Duration wait) {
@@ -231,10 +231,10 @@ Result<ProducerInfo> Client::open_producer(Duration wait) {
     if (is_settled()) return *producer.terminal_error();
     if (auto fatal = session.pool().fatal_error()) return *fatal;
     if (!session.pool().has_ready()) return session.pool().make_connect_error(Errc::unreachable);
-    // Not final, whatever it is: the producer is still being opened, and doing that twice is harmless.
+    // Report any error as temporary: the producer is still being opened, and opening it twice is harmless.
     const auto& last_error = producer.last_error();
     return last_error ? wrap_error(*last_error, Errc::unavailable, last_error->message, last_error->hint)
-                      : error(Errc::unavailable, "no leader answered");
+                      : error(Errc::unavailable, "no leader responded");
 }
 
 Result<std::vector<BatchInfo>> Client::last_batches(const std::function<bool()>& should_cancel) {
@@ -253,7 +253,7 @@ Result<std::vector<BatchInfo>> Client::last_batches(const std::function<bool()>&
 
 namespace {
 
-/// An id in digits; 0: it isn't one.
+/// Returns the decimal number in `text`, or 0 if `text` is not a number.
 uint64_t parse_producer_id(std::string_view text) {
     uint64_t id = 0;
     auto [end, parse_error] = std::from_chars(text.data(), text.data() + text.size(), id);
@@ -280,7 +280,7 @@ Result<Resolution> Client::resolve(const AppendResult& unknown, const std::funct
     if (in_doubt->is_committed == false || has_other_body) return with_status(Resolution::Status::aborted);
     if (response.batch) return resolve_sequence(response, unknown.sequence);
     if (in_doubt->is_committed == true) return with_status(Resolution::Status::committed);
-    // If the number is taken, it may have been by another process, and nothing is left to compare.
+    // Another process may have used the sequence number, and there is no checksum left to compare.
     const Resolution resolution = resolve_sequence(response, unknown.sequence);
     return resolution.status == Resolution::Status::committed ? with_status(Resolution::Status::forgotten)
                                                               : resolution;
@@ -296,16 +296,16 @@ Result<Resolution> Client::resolve(std::string_view producer, uint64_t sequence,
         TRY(named, call(query_producer_request(name, 0, 0)));
         if (named.producer.id != 0)
             return error(Errc::bad_input,
-                         "no producer has the id " + name + "; the one with that name has the id " +
+                         "no producer has ID " + name + "; the producer with that name has ID " +
                              std::to_string(named.producer.id),
                          "raftctl append --resolve " + std::to_string(named.producer.id) + ":" +
                              std::to_string(sequence));
     } else if (response.producer.id == 0 && response.producer.records == 0 &&
                !response.producer.is_uncertain) {
-        return error(Errc::not_found, "there was never a producer " + name + " that appended anything");
+        return error(Errc::not_found, "no producer named " + name + " has ever appended a record");
     }
     Resolution resolution = resolve_sequence(response, sequence);
-    // A named one may be in use by another process, which a mere question must not fence.
+    // Another process may be using a named producer, and a query must not fence that process.
     if (resolution.status != Resolution::Status::pending || !resolution.producer.name.empty())
         return resolution;
     TRY(opened, call(open_producer_request({}, resolution.producer.id, 0)));
@@ -437,7 +437,7 @@ Result<LeaderResponse> Client::Impl::call_leader(std::string request,
                                         (cause ? cause->message : std::string("the leader did not respond")));
     if (auto fatal = session.pool().fatal_error()) return *fatal;
     if (!session.pool().has_ready()) return session.pool().make_connect_error(Errc::unreachable);
-    return cause ? *cause : error(Errc::unavailable, "no leader answered");
+    return cause ? *cause : error(Errc::unavailable, "no leader responded");
 }
 
 Result<pb::Response> Client::call_leader(const pb::Request& request,
@@ -497,7 +497,7 @@ std::vector<Reply> Client::call_each(const pb::Request& request, const std::func
 Result<std::shared_ptr<const pb::RetentionInfo>> Client::Impl::call_retention(std::string request) {
     TRY(response, call_leader(std::move(request), {}));
     if (response.retention) return response.retention;
-    return error(Errc::failed, "a member gave another answer than asked for",
+    return error(Errc::failed, "a member sent an unexpected response",
                  "compare the versions: raftctl version");
 }
 
@@ -569,14 +569,14 @@ Result<void> Client::advance_cursor(std::string_view name, Lsn lsn) {
 Result<void> Client::delete_cursor(std::string_view name) {
     auto result = change_cursor(cursor_change_request(pb::CursorChange::REMOVE, name, Lsn{}));
     const auto scope = impl_->use_check.enter();
-    // An attempt whose answer was lost may have removed it.
+    // An attempt whose response was lost may have deleted the cursor.
     const bool lost = impl_->session.leader_call().take_lost_attempts() != 0;
     if (!result && result.error().code == Errc::not_found && lost) return {};
     return result;
 }
 
-// Client: checkpoints up and down. An upload is one part at a time, each acknowledged when it is committed,
-// so appends of others find their place between; what was lost with an answer is sent again.
+// Client: checkpoints. An upload sends one part at a time and waits until it is committed, so that other
+// clients' appends can interleave. A part is resent if its response is lost.
 
 Result<Checkpoint> Client::put_checkpoint(Lsn upto, uint64_t size, const std::array<std::byte, 32>& sha256,
                                           const std::function<Result<void>(MutableBytes)>& read) {

@@ -1,7 +1,11 @@
-// The client library's interface: append records, read them, follow them. Everything runs on the caller's
-// thread inside these calls; there are no other threads and nothing happens between calls. Use one Client per
-// thread. The process aborts if two calls on a Client or its tails overlap, or if a forked child uses them.
-// Guarantees: client/appender.h (outcomes), client/tail_stream.h (no gap, no repeat, no other history).
+// The public interface of the client library: append records to the log, read them and follow new ones. A
+// record's position in the log is its log sequence number (LSN).
+//
+// The library does its work on the caller's thread, inside these calls, and makes no progress between calls.
+// Use one Client per thread. The process aborts if two calls on a Client or its tails overlap, or if a forked
+// child uses them.
+//
+// See client/appender.h for the guarantees about appends, and client/tail_stream.h for those about reads.
 #pragma once
 
 #include <functional>
@@ -28,102 +32,138 @@ using proto::Reply;
 class Runner;
 class Tail;
 
-/// What is known of the cluster from the members that shook hands.
+/// What the client has learned about the cluster from its handshakes with members.
 struct ClusterInfo {
     struct Member {
         NodeId id{};
         std::string name, address;
         bool connected = false;
-        std::string last_attempt;  // what became of the last attempt to connect
+        std::string last_attempt;  // result of the last connection attempt, as text
     };
-    std::optional<ClusterId> id;
+    std::optional<ClusterId> id;  // empty if neither configured nor learned yet
     std::string name;
-    NodeId leader{};  // 0: not known
+    NodeId leader{};  // 0 if unknown
     Limits limits;
     std::vector<Member> members;
 };
 
+/// A client of one cluster. Follows leader changes and reconnects automatically. Not thread-safe: calls on a
+/// Client and its tails must not overlap, so callbacks must not use the Client either.
+///
+/// Functions that send a request to the leader block for at most ClientOptions::timeout per request. They
+/// fail with `unreachable` if no member can be reached, and with `unavailable` if no leader responds. A
+/// change that may have taken effect although it was not acknowledged fails with `unknown`.
 class Client {
 public:
-    /// Names the cluster; connects with the first call that needs it. Errors: bad_input (no endpoint, or one
-    /// that is no address), and what is wrong with the files in `tls`.
+    /// Creates a client for the cluster at `options.endpoints`. The client connects on first use. Fails with
+    /// `bad_input` if there is no endpoint, an endpoint is not a valid address or the send window is zero.
+    /// Also fails if the files in `options.tls_dir` cannot be loaded.
     static Result<Client> open(ClientOptions options);
-    /// The same over another world, for tests.
+    /// Creates a client that performs its I/O through `runner`. Intended for tests.
     Client(std::unique_ptr<Runner> runner, ClientOptions options);
+    /// Closes the connections without waiting. Batches that have no outcome yet may or may not be committed.
     ~Client();
     Client(Client&&) noexcept;
     Client& operator=(Client&&) noexcept;
 
-    /// Appends one batch, all or nothing, and waits for its outcome. Outcomes of earlier submits stay for
-    /// poll(). With `expect` it is refused (conflict, AppendResult::observed) unless the first record gets
-    /// that LSN.
+    /// Appends `records` as one atomic batch and blocks until the outcome is committed, refused or unknown.
+    /// The outcomes of batches from earlier calls to submit() remain available to poll().
+    ///
+    /// If `expected_lsn` is not 0, the batch is committed only if its first record gets that LSN. Otherwise
+    /// the batch is refused with `conflict`, and AppendResult::observed holds the next LSN of the log.
     AppendResult append(std::span<const std::string_view> records, Lsn expected_lsn = {});
-    /// append({"one", "two"}): without this, they would be taken for the ends of one record.
+    /// Appends a braced list of records as one atomic batch and blocks until it has an outcome. Without this
+    /// overload, append({"one", "two"}) would treat the strings as the begin and end of a single record.
     AppendResult append(std::initializer_list<std::string_view> records, Lsn expected_lsn = {}) {
         return append({records.begin(), records.size()}, expected_lsn);
     }
+    /// Appends a single record and blocks until it has an outcome. If `expected_lsn` is not 0, the record is
+    /// refused unless it gets that LSN.
     AppendResult append(std::string_view record, Lsn expected_lsn = {}) {
         return append({&record, 1}, expected_lsn);
     }
 
-    /// Queues one batch; its ticket, or 0 when the window is full: poll() and try again. A batch without
-    /// records is refused, as its outcome says. The next poll() sends it: a loop of one's own calls that
-    /// before it waits for wait_fd(). What has no outcome when the client ends may have landed or not.
+    /// Queues a copy of `records` as one atomic batch and returns immediately. The next call to poll() sends
+    /// the batch, so an event loop must call poll() before it waits on wait_fd(). poll() later reports the
+    /// outcome. The batch is refused if it is empty, or if `expected_lsn` is neither 0 nor the LSN that its
+    /// first record would get.
+    ///
+    /// Returns a ticket that identifies the batch in the results of poll(). Returns 0 if the send window
+    /// (ClientOptions::window_bytes and window_batches) is full. In that case nothing was queued: call poll()
+    /// and try again.
     uint64_t submit(std::span<const std::string_view> records, Lsn expected_lsn = {});
+    /// Queues a braced list of records as one atomic batch. Returns its ticket, or 0 if the send window is
+    /// full.
     uint64_t submit(std::initializer_list<std::string_view> records, Lsn expected_lsn = {}) {
         return submit({records.begin(), records.size()}, expected_lsn);
     }
+    /// Queues a batch with a single record. Returns its ticket, or 0 if the send window is full.
     uint64_t submit(std::string_view record) { return submit({&record, 1}); }
-    /// Sends what is queued, takes what has come, and gives outcomes in the order of the tickets; waits at
-    /// most `wait` for the first one.
+    /// Sends queued batches, processes responses and stores the outcomes of finished batches in `out`, in
+    /// ticket order. Blocks for at most `wait` until the first outcome is available, and does not block if no
+    /// batch is pending. Returns the number of outcomes stored.
     size_t poll(std::span<AppendResult> out, Duration wait);
-    /// Batches without an outcome that poll() gave.
+    /// Returns the number of submitted batches whose outcome poll() has not reported yet.
     uint64_t pending_appends() const;
-    /// Batches that a leader may have and that have no outcome yet.
+    /// Returns a summary of the batches that may have reached a leader but have no outcome yet.
     UnresolvedAppends unresolved() const;
-    /// Refuses the batches that were never sent.
+    /// Refuses all queued batches that cannot have reached a leader's log. poll() reports them as refused.
     void cancel_unsent();
 
-    /// Opens the session's producer now, instead of with the first append: says where it stands. Waits at
-    /// most `wait`; with unavailable and unreachable it goes on with the next call. Errors besides: bad_input
-    /// (the name).
+    /// Opens the client's producer without waiting for the first append, and returns its state. Blocks for at
+    /// most `wait`. Fails with `bad_input` if ClientOptions::producer is not a valid name. After
+    /// `unavailable` or `unreachable`, the client keeps trying during later calls.
     Result<ProducerInfo> open_producer(Duration wait);
-    /// The last batches of the session's open producer, newest first, as far as the cluster remembers them.
-    /// Waits at most the time-out, or until `give_up` says so. Errors: unavailable, unreachable.
+    /// Returns the latest batches that the cluster remembers for the client's producer, newest first, as of
+    /// the time when the producer was opened. The producer must be open. Fails with `unavailable` or
+    /// `unreachable` after ClientOptions::timeout, or once `should_cancel` returns true.
     Result<std::vector<BatchInfo>> last_batches(const std::function<bool()>& should_cancel = {});
-    /// What became of an append of this client whose outcome is unknown. Ask before or after further appends.
-    /// One of a named producer that hasn't landed is `open` until the next append or open_producer().
-    /// Waits at most the time-out, or until `give_up` says so. Errors: unavailable, unreachable, bad_input
-    /// (it isn't unknown, or was sent without a producer).
+    /// Determines whether an append of this client with Outcome::unknown was committed. Can be called before
+    /// or after further appends. An uncommitted batch of a named producer stays `pending` until the next
+    /// append or open_producer().
+    ///
+    /// Fails with `bad_input` if the outcome is not unknown or the batch was sent without a producer. Fails
+    /// with `unavailable` or `unreachable` after ClientOptions::timeout, or once `should_cancel` returns
+    /// true.
     Result<Resolution> resolve(const AppendResult& unknown, const std::function<bool()>& should_cancel = {});
-    /// The same for another process, by producer and sequence. A named producer that went on appending may
-    /// have given that sequence to a later batch; the answer is about that one then. Digits are an id,
-    /// whatever names there are; all else is a name. An unnamed producer is opened again for that if need be,
-    /// so that the answer is final: nothing of its process lands afterwards. Waits at most the time-out, or
-    /// until `give_up` says so. Errors: unavailable, unreachable, not_found (there was never a producer of
-    /// that name), bad_input (digits that are a name, and no id).
+    /// Determines whether the batch that `producer` sent under `sequence` was committed, typically on behalf
+    /// of another process. `producer` is treated as an ID if it is a number, and otherwise as a name.
+    ///
+    /// If a named producer has continued to append, it may have reused the sequence number, and the result
+    /// then describes the later batch. An anonymous producer is fenced if necessary to make the result final,
+    /// so none of its outstanding batches can be committed afterwards.
+    ///
+    /// Fails with `not_found` if no producer with that name has ever appended, and with `bad_input` if the
+    /// number is the name of a producer but not an ID. Fails with `unavailable` or `unreachable` after
+    /// ClientOptions::timeout, or once `should_cancel` returns true.
     Result<Resolution> resolve(std::string_view producer, uint64_t sequence,
                                const std::function<bool()>& should_cancel = {});
 
-    // What stays of the log. Each waits at most the time-out. Errors of all:
-    // unavailable, unreachable. A change fails with unknown if it may have taken effect.
-    /// Removes records below `before`, as far as holds let it. Errors besides: not_found (beyond the end).
+    // Retention and cursors. The class comment lists the timeout and the errors common to these functions.
+
+    /// Removes the records with an LSN below `before`, stopping at the first cursor that has a hold. Returns
+    /// the new start of the log. Fails with `not_found` if `before` is beyond the end of the log.
     Result<TrimResult> trim(Lsn before);
-    /// The present state; also estimates what a trim to `before`, or a bound of `keep_bytes`, would do.
+    /// Returns the retention policy and the extent of the log. Also estimates how many bytes trim(before)
+    /// would free, and where the log would start if only `keep_bytes` were kept.
     Result<RetentionInfo> retention(Lsn before = {}, uint64_t keep_bytes = 0);
+    /// Changes the retention limits that are set in `change`, and returns the resulting state.
     Result<RetentionInfo> set_retention(const RetentionChange& change);
-    /// Linearizable. Errors besides: not_found.
+    /// Returns the cursor called `name`, using a linearizable read. Fails with `not_found` if there is none.
     Result<Cursor> cursor(std::string_view name);
+    /// Returns all cursors, using a linearizable read.
     Result<std::vector<Cursor>> cursors();
-    /// To `cursor.lsn`, with its hold. Errors besides: not_found (trimmed, beyond the end), unavailable
-    /// (full).
+    /// Creates the cursor or moves it to `cursor.lsn`, and sets its hold. Fails with `not_found` if the LSN
+    /// was trimmed or is beyond the end of the log, and with `unavailable` if the cursor limit is reached.
     Result<void> set_cursor(const Cursor& cursor);
-    /// As set_cursor, but never back, and the hold stays as it is: for a reader that has come so far.
+    /// Creates the cursor or moves it forward to `lsn`, to record a consumer's progress. Never moves the
+    /// cursor back and does not change its hold. Fails with `not_found` if `lsn` is outside the log.
     Result<void> advance_cursor(std::string_view name, Lsn lsn);
-    /// Errors besides: not_found.
+    /// Deletes the cursor and releases its hold. Fails with `not_found` if there is no such cursor.
     Result<void> delete_cursor(std::string_view name);
 
     // Checkpoints.
+
     /// Uploads a checkpoint of `size` bytes, which becomes visible when it is complete. Each call to `read`
     /// must fill its argument with the next bytes of the data that has the given SHA-256.
     ///
@@ -135,44 +175,57 @@ public:
     /// `upto` or a later LSN exists, with damaged if the earlier upload differs, or with the error of `read`.
     Result<Checkpoint> put_checkpoint(Lsn upto, uint64_t size, const std::array<std::byte, 32>& sha256,
                                       const std::function<Result<void>(MutableBytes)>& read);
-    /// Oldest first; uploads too.
+    /// Returns all checkpoints, oldest first, including incomplete uploads.
     Result<std::vector<Checkpoint>> checkpoints();
-    /// Gives the bytes of a complete one to `write`, in order. The caller compares the SHA-256. Errors
-    /// besides: not_found (it was dropped meanwhile), damaged, and those of `write`.
+    /// Downloads a complete checkpoint and passes its bytes to `write`, in order. The caller must verify the
+    /// SHA-256. Fails with `not_found` if the checkpoint has been dropped, with `damaged` if its data is
+    /// corrupt, or with the error of `write`.
     Result<void> get_checkpoint(const Checkpoint& checkpoint,
                                 const std::function<Result<void>(ByteView)>& write);
 
-    // Any control request (lib/proto/control.proto). Each ends early when `give_up` says
-    // so, which is asked every 50 ms. What members answer them is in client/member_call.h.
-    /// Asks the leader, for at most the time-out: its answer, which may be an error. Errors: unavailable,
-    /// unreachable.
+    // Raw control requests (lib/proto/control.proto). Each function calls `should_cancel` every 50 ms and
+    // returns early if the result is true. To use Reply and MemberCall, include client/member_call.h.
+
+    /// Sends `request` to the leader and returns the response, which may itself contain an error. Retries for
+    /// at most ClientOptions::timeout, and then fails with `unavailable` or `unreachable`, or with `unknown`
+    /// if a change may have taken effect.
     Result<pb::Response> call_leader(const pb::Request& request,
                                      const std::function<bool()>& should_cancel = {});
-    /// Asks each endpoint by itself, all at the same time: one answer each, in their order. Each member has
-    /// the whole time-out.
+    /// Sends `request` to all endpoints concurrently and returns one reply for each, in the order of
+    /// ClientOptions::endpoints. Each member gets the full timeout. Failures are reported in the replies.
     std::vector<Reply> call_each(const pb::Request& request, const std::function<bool()>& should_cancel = {});
-    /// A connection to one member, for several requests; it ends with the client.
+    /// Opens a dedicated connection to the member at `endpoint`, for a series of requests. Does not block.
+    /// The result is valid until the client is destroyed.
     MemberCall& open_call(const std::string& endpoint);
-    /// Until the next answer, or the end of the connection, or nothing came for the time-out.
+    /// Blocks until the next response arrives on `call` and returns it. The reply reports a failure if the
+    /// connection closes, ClientOptions::timeout expires or `should_cancel` returns true.
     Reply wait(MemberCall& call, const std::function<bool()>& should_cancel = {});
 
-    /// Readable when poll() or Tail::next() has something to do: for a loop of one's own. Time-outs need a
-    /// call at least every 100 ms besides, while something is open.
+    /// Returns a file descriptor for an external event loop. The descriptor becomes readable when poll() or
+    /// Tail::next() has work to do. While appends are pending or a tail is open, also call those functions at
+    /// least every 100 ms so that timeouts are handled. The client owns the descriptor.
     int wait_fd();
 
-    /// The clocks of these calls: monotonic, and milliseconds since 1970.
+    /// Returns the current time of the monotonic clock that the client uses for timeouts.
     Instant now() const;
+    /// Returns the wall-clock time in milliseconds since the Unix epoch.
     int64_t wall_ms() const;
 
-    /// The tail must not outlive the client.
+    /// Starts reading the log as described by `options`, without blocking. Errors are reported by
+    /// Tail::failure(). The tail must not outlive the client.
     Tail tail(const TailOptions& options);
 
-    /// Waits until some member has shaken hands. Errors: unreachable, conflict (another cluster), too_new.
+    /// Blocks for at most `wait` until a handshake with any member has completed. Fails with `unreachable`,
+    /// with `conflict` if the endpoints belong to another cluster, with `denied` if TLS authentication fails,
+    /// or with `too_new` if the protocol versions are incompatible.
     Result<void> connect(Duration wait);
-    /// The same with the member that is believed to lead. False: none is, or it isn't there.
+    /// Blocks for at most `wait` until the client is connected to the presumed leader. Returns false if no
+    /// leader is known or the leader cannot be reached.
     bool connect_leader(Duration wait);
-    /// Waiting won't help: another cluster, or (fail_fast) no member is there.
+    /// Returns true if retrying cannot help: every endpoint has rejected the handshake or, with
+    /// ClientOptions::fail_fast, has repeatedly refused the connection.
     bool has_fatal_error() const;
+    /// Returns what the client currently knows about the cluster, without contacting a member.
     ClusterInfo cluster() const;
 
 private:
@@ -182,23 +235,31 @@ private:
     std::unique_ptr<Impl> impl_;
 };
 
+/// A stream of records in LSN order, without gaps or duplicates, that survives reconnects. Created by
+/// Client::tail(). Calls on a Tail must not overlap with other calls on its Client.
 class Tail {
 public:
     ~Tail();
     Tail(Tail&& other) noexcept;
     Tail& operator=(Tail&&) = delete;
 
-    /// Fills `out` with the next records, waiting at most `wait` for the first; 0: none came, or ended(). The
-    /// views are valid until the next call.
+    /// Stores the next records in `out` and returns their number. Blocks for at most `wait` until the first
+    /// record arrives. Returns 0 on timeout or if has_ended() is true. The data of the records is valid until
+    /// the next call to next().
     size_t next(std::span<Record> out, Duration wait);
+    /// Returns true if next() will return no more records. failure() tells whether the cause was an error.
     bool has_ended() const;
-    /// Why it ended early; empty while it goes on, and when all requested records have come.
+    /// Returns the error that ended the tail. Returns std::nullopt if the tail is still running or has
+    /// received all requested records.
     std::optional<Error> failure() const;
-    Lsn nearest_lsn() const;  // with not_found: the first LSN there is, or the last
-    /// The member that it reads from had nothing newer when it last sent something; false while there is
-    /// none.
+    /// After a `not_found` failure, returns the first LSN of the log if the requested record was trimmed, or
+    /// the last LSN if the request was beyond the end.
+    Lsn nearest_lsn() const;
+    /// Returns true if all received records were consumed and the member had no newer ones when it last sent
+    /// data. Returns false while the tail is reconnecting.
     bool is_caught_up() const;
-    uint64_t commit_lsn() const;  // as of the last bytes that came
+    /// Returns the last committed LSN that the member reported with its most recent data.
+    uint64_t commit_lsn() const;
 
 private:
     friend class Client;

@@ -1,4 +1,4 @@
-// What a Client is made of; for client/*.cpp only.
+// The private state of a Client. Only client/*.cpp may include this file.
 #pragma once
 
 #include <deque>
@@ -18,27 +18,30 @@ struct Client::Impl {
         : runner(std::move(the_runner)), session(runner->network(), runner->clock(), std::move(options)) {}
 
     Instant now() { return runner->clock().now(); }
-    /// Sends what is queued and handles what has arrived. After a long pause, that comes before any time-out
-    /// is checked.
+    /// Sends queued data and handles pending events without blocking. After a long pause, handles the events
+    /// before it checks any timeout.
     void pump();
-    /// Turns until `done`, but not beyond `wait`.
+    /// Runs the event loop until `done` returns true or `wait` has elapsed.
     template <class Done>
     void pump_until(Duration wait, Done done) {
         pump();
         Instant deadline = now() + wait;
         while (!done() && now() < deadline) runner->turn(session, deadline);
     }
-    /// Asks the leader, for at most the session's time-out. `any`: see LeaderCall::start(). Enters `use`.
+    /// Sends a serialized request to the leader and waits for the response, for at most the session's
+    /// timeout. See LeaderCall::start() for `accept_any`. Enters `use_check`, so the caller must not have
+    /// entered it.
     Result<LeaderResponse> call_leader(std::string request, const std::function<bool()>& should_cancel,
                                        bool accept_any = false);
-    /// The same of requests about what stays of the log. Errors besides: failed (another answer).
+    /// Sends a retention or cursor request with call_leader(). Fails with `failed` if the response has
+    /// another type.
     Result<std::shared_ptr<const pb::RetentionInfo>> call_retention(std::string request);
 
     UseCheck use_check;
-    std::unique_ptr<Runner> runner;  // before the session: its network outlives it
+    std::unique_ptr<Runner> runner;  // declared first because the session uses its network
     Session session;
     Instant pumped_at{};
-    std::deque<AppendResult> finished_appends;  // taken from the session by append(), for poll()
+    std::deque<AppendResult> finished_appends;  // collected by append() and kept for poll()
 };
 
 }  // namespace raftd::client

@@ -13,8 +13,8 @@ namespace {
 constexpr uint32_t kMagic = 0x52414654;
 constexpr uint32_t kVersion = 1;
 constexpr uint32_t kPingStream = UINT32_MAX;
-constexpr Duration kSilenceTimeoutMin = milliseconds(250);  // a machine may be busy
-constexpr uint32_t kFailFastRefusals = 3;                   // of every endpoint, for fail_fast
+constexpr Duration kSilenceTimeoutMin = milliseconds(250);  // tolerates a busy machine
+constexpr uint32_t kFailFastRefusals = 3;                   // per endpoint, before fail_fast gives up
 
 ClusterId decode_cluster_id(const pb::Id128& id) { return {id.high(), id.low()}; }
 
@@ -41,7 +41,7 @@ ConnectionPool::Link* ConnectionPool::find(io::ConnId conn) {
 }
 
 ConnectionPool::Link* ConnectionPool::find_by_id(NodeId id) {
-    Link* match = nullptr;  // the one that is up, when an address was given twice in different words
+    Link* match = nullptr;  // prefer the ready link if a member has several addresses
     for (Link& link : links_)
         if (link.id == id && (match == nullptr || link.state == State::ready)) match = &link;
     return match;
@@ -91,10 +91,10 @@ bool ConnectionPool::has_ready(io::ConnId exclude) const {
 ConnectionPool::Link* ConnectionPool::next_idle(Instant now) {
     for (size_t i = 0; i < links_.size(); ++i) {
         Link& link = links_[next_idle_index_++ % links_.size()];
-        // Who is let in may change, as when this program gets a certificate.
+        // Retry after access was denied, because the TLS configuration may have changed.
         const bool can_retry = link.state == State::rejected && link.error == Errc::denied;
         if ((link.state != State::idle && !can_retry) || link.deadline > now) continue;
-        // A second address of a member that is up already would only be a second connection to it.
+        // Skip other addresses of a member that is already connected.
         if (link.id != NodeId{} && find_by_id(link.id)->state == State::ready) continue;
         return &link;
     }
@@ -118,7 +118,7 @@ void ConnectionPool::fail(Link& link, Instant now, Errc code, std::string_view d
     link.reason = reason;
     link.last_attempt = description;
     link.backoff = std::clamp(link.backoff * 2, options_.backoff_min * 2, options_.backoff_max);
-    // Half of it is random, so that clients that lost the same member don't come back all at once.
+    // Add jitter so that clients that lost the same member do not all reconnect at once.
     auto half = static_cast<uint64_t>(link.backoff.ns / 2);
     link.deadline = now + Duration{static_cast<int64_t>(half + random_.below(half + 1))};
 }
@@ -161,7 +161,7 @@ void ConnectionPool::on_hello_accept(Link& link, Instant now, ByteView payload) 
     ByteView message = proto::extract_message(payload);
     if (!accept.ParseFromArray(message.data(), static_cast<int>(message.size())) ||
         accept.version() != kVersion)
-        return fail(link, now, Errc::failed, "answered the handshake in a form unknown here");
+        return fail(link, now, Errc::failed, "sent an invalid handshake response");
     ClusterId cluster_id = decode_cluster_id(accept.cluster_id());
     if (cluster_ && cluster_id != *cluster_)
         return mark_rejected(link, Errc::conflict,
@@ -186,12 +186,12 @@ void ConnectionPool::on_hello_accept(Link& link, Instant now, ByteView payload) 
     }
     election_timeout_ =
         milliseconds(static_cast<int64_t>(std::min<uint64_t>(accept.election_timeout_ms(), 60'000)));
-    if (accept.config_index() < config_index_) return;  // of a member that is behind
+    if (accept.config_index() < config_index_) return;  // the member's view is out of date
     config_index_ = accept.config_index();
     update_members(link.id, accept);
 }
 
-/// Members to connect to when it comes to that. Any Link is void afterwards.
+/// Updates the links from the membership in `accept`. Invalidates all pointers and references to links.
 void ConnectionPool::update_members(NodeId self, const pb::HelloAccept& accept) {
     for (const pb::MemberInfo& member : accept.members()) {
         NodeId id{member.id()};
@@ -200,7 +200,7 @@ void ConnectionPool::update_members(NodeId self, const pb::HelloAccept& accept) 
             if (other.id != id && !(other.id == NodeId{} && other.address == member.client())) continue;
             other.id = id;
             other.name = member.name();
-            // A member that moved: its new address counts from the next attempt on.
+            // If the member has moved, the next attempt uses its new address.
             if (!other.is_seed && other.state == State::idle && !member.client().empty())
                 other.address = member.client();
             known = true;
@@ -214,7 +214,7 @@ void ConnectionPool::update_members(NodeId self, const pb::HelloAccept& accept) 
     drop_removed(accept);
 }
 
-/// Forgets members that are no longer in the cluster; what the user named stays.
+/// Drops the idle links of removed members, except for configured endpoints.
 void ConnectionPool::drop_removed(const pb::HelloAccept& accept) {
     std::erase_if(links_, [&](const Link& link) {
         if (link.is_seed || link.state != State::idle) return false;
@@ -235,17 +235,19 @@ void ConnectionPool::on_hello_reject(Link& link, Instant now, ByteView payload) 
     pb::HelloReject reject;
     ByteView message = proto::extract_message(payload);
     if (!reject.ParseFromArray(message.data(), static_cast<int>(message.size())))
-        return fail(link, now, Errc::failed, "answered the handshake in a form unknown here");
+        return fail(link, now, Errc::failed, "sent an invalid handshake response");
     switch (reject.code()) {
         case pb::HelloReject::WRONG_CLUSTER:
-            return mark_rejected(link, Errc::conflict,
-                                 reject.message().empty() ? "doesn't say which" : reject.message());
+            return mark_rejected(
+                link, Errc::conflict,
+                reject.message().empty() ? "did not report its cluster ID" : reject.message());
         case pb::HelloReject::TLS_REQUIRED: return mark_rejected(link, Errc::denied, reject.message());
         case pb::HelloReject::VERSION:
-            return mark_rejected(link, Errc::too_new, "speaks another version: " + reject.message());
+            return mark_rejected(link, Errc::too_new,
+                                 "uses an incompatible protocol version: " + reject.message());
         case pb::HelloReject::WRONG_NODE:
             link.id = NodeId{};
-            break;  // the address changed hands: ask without a name
+            break;  // another member now has this address, so retry without an expected ID
         default: break;
     }
     fail(link, now, Errc::unavailable, reject.message().empty() ? "refused the handshake" : reject.message());
@@ -258,10 +260,10 @@ void ConnectionPool::on_frame(Link& link, io::Frame& frame, Instant now, bool& s
     if (link.state == State::handshaking) {
         if (type == proto::FrameType::hello_accept) return on_hello_accept(link, now, frame.bytes.view());
         if (type == proto::FrameType::hello_reject) return on_hello_reject(link, now, frame.bytes.view());
-        return fail(link, now, Errc::failed, "spoke before the handshake");
+        return fail(link, now, Errc::failed, "sent data before the handshake");
     }
     if (type == proto::FrameType::hello_accept)
-        return on_hello_accept(link, now, frame.bytes.view());  // other members
+        return on_hello_accept(link, now, frame.bytes.view());  // membership update
     bool pong = type == proto::FrameType::response && frame.stream == kPingStream;
     if (pong) on_pong(link, frame.bytes.view());
     should_forward = !pong;
@@ -304,16 +306,16 @@ void ConnectionPool::expire(Instant now) {
         if (is_connecting && now >= link.deadline) fail(link, now, Errc::unreachable, "timed out");
         if (link.state != State::ready || !link.watched) continue;
         if (!is_silent(link, now)) continue;
-        // Nothing was sent since the last turn's end, so fewer bytes mean that the other machine took some.
+        // Nothing was sent since the last turn, so a lower count means that the member acknowledged data.
         if (network_.unacknowledged_bytes(link.conn) < link.unacked_bytes) link.last_active_at = now;
         if (now >= link.last_active_at + link.silence_timeout)
-            fail(link, now, Errc::unreachable, "has gone silent");
+            fail(link, now, Errc::unreachable, "stopped responding");
         else if (!link.pinged)
             send_ping(link);
     }
 }
 
-/// When `link` needs the next look.
+/// Applies this turn's watch() calls to `link` and returns the time at which it must be checked next.
 Instant ConnectionPool::update_deadline(Link& link, Instant now, bool is_satisfied) {
     switch (link.state) {
         case State::dialing:
@@ -326,7 +328,7 @@ Instant ConnectionPool::update_deadline(Link& link, Instant now, bool is_satisfi
         case State::ready: break;
     }
     if (link.watch_requested && !link.watched)
-        link.last_active_at = std::max(link.last_active_at, now);  // its silence counts from here
+        link.last_active_at = std::max(link.last_active_at, now);  // silence is measured from now
     link.watched = std::exchange(link.watch_requested, false);
     link.silence_timeout = std::exchange(link.requested_timeout, kNoTimeout);
     if (!link.watched) return kNever;
@@ -360,7 +362,7 @@ void ConnectionPool::dial(Instant now, const ConnectionDemand& demand) {
 std::optional<Error> ConnectionPool::fatal_error() const {
     const bool denied = std::any_of(links_.begin(), links_.end(),
                                     [](const Link& link) { return link.error == Errc::denied; });
-    // Members that were there may come back. What they have against a certificate stays.
+    // Members that were reachable before may come back, but a certificate rejection is permanent.
     bool all_rejected = true, is_unreachable = options_.fail_fast && (!has_connected_ || denied);
     for (const Link& link : links_) {
         if (link.state != State::rejected) all_rejected = false;
@@ -390,8 +392,8 @@ std::string ConnectionPool::summary() const {
         if (!text.empty()) text += "; ";
         text += link.name.empty() ? link.address : link.name + " (" + link.address + ")";
         if (link.state == State::rejected && link.error == Errc::conflict)
-            text += " is of another cluster: it";
-        text += link.last_attempt.empty() ? " no answer" : " " + link.last_attempt;
+            text += " is in another cluster: it";
+        text += link.last_attempt.empty() ? " no response" : " " + link.last_attempt;
     }
     return text;
 }

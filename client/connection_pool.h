@@ -1,7 +1,9 @@
-// Connections to the members of one cluster: dials the endpoints (staggered, with back-off), shakes hands,
-// learns members, limits and who is believed to lead, and notices when a connection in use has gone silent.
-// Promises: never talks to another cluster than the one asked for or first found; each attempt ends within
-// dial_timeout. Single-threaded, sans-io. Read next: client/appender.h, client/tail_stream.h.
+// Manages the connections to the members of one cluster. The pool dials the endpoints (staggered, with
+// backoff), performs the handshake, learns the members, limits and presumed leader, and detects unresponsive
+// connections.
+//
+// The pool only uses members of the configured cluster, or else of the first cluster that it reaches. Each
+// connection attempt ends within ClientOptions::dial_timeout.
 #pragma once
 
 #include <string>
@@ -18,46 +20,48 @@ class HelloAccept;
 
 namespace raftd::client {
 
-/// What the parts of a session need at the moment.
+/// The connections that the components of a session currently need.
 struct ConnectionDemand {
-    bool any = false;  // some member
+    bool any = false;  // a connection to any member
     bool leader = false;
-    bool all = false;                  // all that can be reached
-    std::string_view member;           // this one
-    io::ConnId exclude = io::kNoConn;  // some member other than the one on this connection
+    bool all = false;                  // connections to all reachable members
+    std::string_view member;           // a connection to the member with this name
+    io::ConnId exclude = io::kNoConn;  // this connection does not satisfy `any`
 };
 
+/// Opens and monitors connections to members on demand. Single-threaded and sans-I/O.
 class ConnectionPool {
 public:
     enum class State : uint8_t {
-        idle,         // may be dialed from `until` on
-        dialing,      // must be up by `until`
-        handshaking,  // Hello sent; must be answered by `until`
+        idle,         // may be dialed once `deadline` has passed
+        dialing,      // must be connected by `deadline`
+        handshaking,  // Hello was sent; the response is due by `deadline`
         ready,
-        rejected,  // another cluster or version: never dialed again; or not let in: once in a while
+        rejected,  // wrong cluster or version (never retried), or access denied (retried occasionally)
     };
     static constexpr Duration kNoTimeout{INT64_MAX};
+    /// The state of the connection to one address.
     struct Link {
         std::string address;
-        NodeId id{};  // 0: not known yet
+        NodeId id{};  // 0 if not known yet
         std::string name;
         State state = State::idle;
         io::ConnId conn = io::kNoConn;
         Instant deadline = kDistantPast;
-        Instant last_active_at{};      // ready: when the last frame came, or bytes were seen to go over
-        uint64_t unacked_bytes = 0;    // silent: bytes on their way at the end of the last turn
-        bool watch_requested = false;  // needed this turn: a part waits for an answer
-        bool watched = false;          // and the turn before
+        Instant last_active_at{};      // when a frame last arrived or the member acknowledged bytes
+        uint64_t unacked_bytes = 0;    // while silent, the unacknowledged bytes after the last turn
+        bool watch_requested = false;  // watch() was called in this turn
+        bool watched = false;          // watch() was called in the previous turn
         bool pinged = false;
-        Duration requested_timeout = kNoTimeout,
-                 silence_timeout = kNoTimeout;  // silence that it is allowed, this turn and before
-        uint32_t leaderless_pongs = 0;          // answers to pings in a row that knew of no leader
-        bool is_seed = false;                   // by the user; others come from the members' list
-        uint32_t refused_connects = 0;          // connects in a row that were refused
+        Duration requested_timeout = kNoTimeout;  // shortest timeout passed to watch() in this turn
+        Duration silence_timeout = kNoTimeout;    // the same value from the previous turn
+        uint32_t leaderless_pongs = 0;            // consecutive ping responses that named no leader
+        bool is_seed = false;                     // configured by the user rather than discovered
+        uint32_t refused_connects = 0;            // consecutive refused connection attempts
         Duration backoff{};
         Errc error = Errc::unreachable;
         Reason reason = Reason::none;  // why the last attempt failed
-        std::string last_attempt;      // what became of the last attempt
+        std::string last_attempt;      // result of the last attempt, as text
     };
 
     ConnectionPool(io::Network& network, const ClientOptions& options);
@@ -65,55 +69,63 @@ public:
     ConnectionPool(const ConnectionPool&) = delete;
     ConnectionPool& operator=(const ConnectionPool&) = delete;
 
-    /// Takes the events of connections and handshakes; true for a frame that another part has to take.
+    /// Handles connection events and handshakes. Returns true if `event` is a frame that the caller must
+    /// dispatch.
     bool handle(io::Event& event);
-    /// Ends attempts that took too long and watched connections that went silent.
+    /// Fails overdue connection attempts, and pings or closes watched connections that are silent.
     void expire(Instant now);
-    /// Silence after which a member that is asked something is given up, where that does no harm: two
-    /// election timeouts of the cluster, and a quarter of the time-out at most.
+    /// Returns how long to wait for a silent member before retrying elsewhere, for requests that are safe to
+    /// retry. This is two election timeouts (at least 250 ms), but at most a quarter of
+    /// ClientOptions::timeout.
     Duration silence_timeout() const;
-    /// Called each turn by the part that waits for frames of this connection: it is pinged when silent, and
-    /// ended when it stays so for `patience` (at most the time-out). It isn't silent while bytes that were
-    /// sent still go over: a large batch may take longer than that. If the bytes after it stand still, the
-    /// connection ends all the same.
+    /// Monitors `link` while the caller awaits frames on it. Call in every turn of the wait. A silent
+    /// connection is pinged, and is closed after `timeout` (at most ClientOptions::timeout). A connection
+    /// does not count as silent while the member keeps acknowledging bytes, because sending a large batch may
+    /// take longer than the timeout.
     void watch(Link& link, Duration timeout = kNoTimeout) {
         link.watch_requested = true;
         link.requested_timeout = std::min(link.requested_timeout, std::min(timeout, options_.timeout));
     }
-    /// Once a turn, at its end: dials what is wanted and may be dialed now.
+    /// Starts the connection attempts that `demand` requires and the backoff allows. Call at the end of each
+    /// turn.
     void dial(Instant now, const ConnectionDemand& demand);
-    Instant deadline() const { return deadline_; }  // as of dial()
+    /// Returns the time at which the pool needs its next turn, as computed by the last call to dial().
+    Instant deadline() const { return deadline_; }
 
-    /// The link of a connection that is up, else nullptr. A ConnId is never reused, so an old one is safe to
-    /// ask for.
+    /// Returns the link of `conn` if it is ready, and otherwise nullptr. A stale `conn` is safe because IDs
+    /// are never reused.
     Link* find_ready(io::ConnId conn);
+    /// Returns the link to the presumed leader if it is ready, and otherwise nullptr.
     Link* ready_leader();
     Link* find_ready_by_name(std::string_view name);
-    /// The next one that is up, in turn; nullptr when there is none.
+    /// Returns the next ready link in round-robin order, or nullptr if there is none.
     Link* next_ready();
+    /// Returns true if any connection other than `exclude` is ready.
     bool has_ready(io::ConnId exclude = io::kNoConn) const;
     bool has_member(std::string_view name) const;
 
     NodeId leader() const { return leader_; }
-    /// The newest term that a member named a leader of; 0: none did.
+    /// Returns the latest term for which a member has reported a leader, or 0 if there is none.
     uint64_t leader_term() const { return leader_term_; }
-    /// A leader is known by name, and its link isn't up, but may be soon.
+    /// Returns true if the leader is known and its link is not ready yet but may become ready.
     bool is_leader_pending();
-    /// From an answer; 0: not known.
+    /// Sets the presumed leader from a hint in a response. An `id` of 0 means that the leader is unknown.
     void suggest_leader(NodeId id) { leader_ = id; }
-    /// The other end broke the protocol, or is of no use: ends the connection and backs off.
+    /// Closes the connection of `link`, records the error and schedules the next attempt with backoff.
     void fail(Link& link, Instant now, Errc code, std::string_view description, Reason reason = Reason::none);
 
     const Limits& limits() const { return limits_; }
-    bool has_connected() const { return has_connected_; }  // some member has shaken hands
+    bool has_connected() const { return has_connected_; }  // true once any handshake has succeeded
     const std::optional<ClusterId>& cluster() const { return cluster_; }
-    /// Returns the cluster's genesis hash, which is the same on all members. Valid once met() is true.
+    /// Returns the cluster's genesis hash, which is the same on all members. Valid once has_connected() is
+    /// true.
     uint64_t genesis() const { return genesis_; }
     const std::string& cluster_name() const { return cluster_name_; }
     const std::vector<Link>& links() const { return links_; }
-    /// All endpoints are barred, or (fail_fast) no member is there: no waiting helps.
+    /// Returns an error if retrying cannot help: all endpoints have rejected the handshake or, with
+    /// fail_fast, keep refusing connections.
     std::optional<Error> fatal_error() const;
-    /// What became of each endpoint, as one clause.
+    /// Returns the result of the last connection attempt for each endpoint, on one line.
     std::string summary() const;
     /// Returns an error with `code` and the message summary(). If the endpoints failed for different reasons,
     /// the error has the reason that the user can most likely correct.
@@ -146,10 +158,10 @@ private:
     std::string cluster_name_;
     uint64_t genesis_ = 0;
     Limits limits_;
-    uint64_t config_index_ = 0;  // of the newest list of members seen
+    uint64_t config_index_ = 0;  // Raft index of the newest membership seen
     NodeId leader_{};
     uint64_t leader_term_ = 0;
-    Duration election_timeout_{};  // as told; 0: not told
+    Duration election_timeout_{};  // from the handshake; 0 if not reported
     bool has_connected_ = false;
     size_t next_ready_index_ = 0, next_idle_index_ = 0;
     Instant next_dial_at_ = kDistantPast;

@@ -65,7 +65,7 @@ Slice make_request_frame(uint32_t stream, std::string_view request) {
     return proto::make_message_frame(proto::FrameType::request, stream, as_bytes(request));
 }
 
-// The name of a forgotten one may be known: then nothing of it lands any more.
+// The cluster may remember the totals of an expired named producer, which cannot commit any more batches.
 Resolution resolve_sequence(const LeaderResponse& response, uint64_t sequence) {
     const bool exists = response.producer.id != 0, remembered = response.producer.records != 0;
     Resolution resolution;
@@ -76,8 +76,10 @@ Resolution resolve_sequence(const LeaderResponse& response, uint64_t sequence) {
         resolution.status = Resolution::Status::aborted;
     } else if (sequence <= response.producer.last_sequence) {
         resolution.status = Resolution::Status::committed;
-        if (response.batch)
-            resolution.first_lsn = response.batch->first_lsn, resolution.count = response.batch->count;
+        if (response.batch) {
+            resolution.first_lsn = response.batch->first_lsn;
+            resolution.count = response.batch->count;
+        }
     }
     return resolution;
 }
@@ -152,8 +154,9 @@ void LeaderCall::on_response(ConnectionPool::Link& link, ByteView payload, Insta
         (accept_any_ || response.has_error() || response.has_producer() || response.has_retained());
     if (!is_valid) {
         record_lost_attempt();
-        last_error_ = std::make_shared<const Error>(error(Errc::failed, "a member sent a malformed answer"));
-        pool_.fail(link, now, Errc::failed, "sent a malformed answer");
+        last_error_ =
+            std::make_shared<const Error>(error(Errc::failed, "a member sent a malformed response"));
+        pool_.fail(link, now, Errc::failed, "sent a malformed response");
         return back_off(now);
     }
     if (response.error().has_precondition() && !precondition_.empty())
@@ -162,15 +165,15 @@ void LeaderCall::on_response(ConnectionPool::Link& link, ByteView payload, Insta
     if (response.has_error()) {
         const pb::Error& wire_error = response.error();
         failure = raftd::decode_error(wire_error);
-        // It may still be carried out: the leader that had it in its log stepped down.
+        // The leader stepped down with the request in its log, so the request may still take effect.
         if (failure->code == Errc::unknown) record_lost_attempt();
         if (failure->code == Errc::unavailable || failure->code == Errc::unknown)
             return redirect(link, NodeId{wire_error.leader()}, std::move(*failure), now);
     }
-    // Any member lists the members it knows of; only the leader's word counts.
+    // Every member can list the membership, but only the leader's list is authoritative.
     if (response.has_member_list() && NodeId{response.member_list().leader()} != link.id)
         return redirect(link, NodeId{response.member_list().leader()},
-                        error(Errc::unavailable, "no leader answered"), now);
+                        error(Errc::unavailable, "no leader responded"), now);
     response_.emplace().error = std::move(failure);
     response_->message = parsed_response;
     response_->responder = link.id;
@@ -185,11 +188,11 @@ void LeaderCall::on_response(ConnectionPool::Link& link, ByteView payload, Insta
         response_->earlier_batches.push_back(decode_batch_info(before));
 }
 
-/// `leader`: as `link` has it; 0: it knows of none.
+/// Schedules a retry. `leader` is the hint from the member on `link`, or 0 if that member knows of no leader.
 void LeaderCall::redirect(const ConnectionPool::Link& link, NodeId leader, Error cause, Instant now) {
     last_error_ = std::make_shared<const Error>(std::move(cause));
     pool_.suggest_leader(leader);
-    // The first redirect is followed at once; hints that lead in circles are not.
+    // Follow the first redirect immediately, but back off on later ones in case they form a loop.
     if (leader == NodeId{} || leader == link.id || redirects_++ > 0) back_off(now);
 }
 
@@ -198,12 +201,12 @@ void LeaderCall::run(Instant now) {
     if (conn_ != io::kNoConn && pool_.find_ready(conn_) == nullptr) {
         conn_ = io::kNoConn;
         record_lost_attempt();
-        last_error_ =
-            std::make_shared<const Error>(error(Errc::unavailable, "the connection ended before the answer"));
+        last_error_ = std::make_shared<const Error>(
+            error(Errc::unavailable, "the connection closed before the response arrived"));
     }
     if (conn_ != io::kNoConn && now >= sent_at_ + options_.timeout / 2) {
-        last_error_ = std::make_shared<const Error>(error(Errc::unavailable, "the member gave no answer"));
-        pool_.fail(*pool_.find_ready(conn_), now, Errc::unavailable, "gave no answer");
+        last_error_ = std::make_shared<const Error>(error(Errc::unavailable, "the member did not respond"));
+        pool_.fail(*pool_.find_ready(conn_), now, Errc::unavailable, "did not respond");
         conn_ = io::kNoConn;
         record_lost_attempt();
     }

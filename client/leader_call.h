@@ -1,6 +1,6 @@
-// One control request to the leader, sent again until it is answered: follows redirects, and goes elsewhere
-// when the connection is lost. A change that would be harmful if it arrived late is sent with a precondition
-// (lib/proto/control.proto), which the call obtains and renews. Single-threaded, sans-io.
+// Sends a control request to the leader and retries until there is a response, following redirects and
+// switching members when a connection is lost. A change that would be harmful if it arrived late is sent with
+// a precondition (lib/proto/control.proto), which the call obtains and renews.
 #pragma once
 
 #include <memory>
@@ -17,55 +17,64 @@ class RetentionInfo;
 
 namespace raftd::client {
 
-/// A leader's answer: an error that no retry changes, or what was asked for.
+/// The leader's final response: either the requested data or an error that retrying cannot fix.
 struct LeaderResponse {
-    ProducerInfo producer;  // id 0: there is none
+    ProducerInfo producer;  // the ID is 0 if there is no such producer
     std::optional<Error> error;
-    std::optional<BatchInfo> batch;          // of a query, when it is remembered
-    std::vector<BatchInfo> earlier_batches;  // of a query for more than one: those before it, newest first
-    bool fenced = false;                     // of an opening: not done, its epoch is another one
-    std::shared_ptr<const pb::RetentionInfo> retention;  // of requests about what stays of the log
-    std::shared_ptr<const pb::Response> message;
-    NodeId responder{};  // the member that gave it
+    std::optional<BatchInfo> batch;          // the queried batch, if the cluster remembers it
+    std::vector<BatchInfo> earlier_batches;  // preceding batches, if requested; newest first
+    bool fenced = false;                     // the producer was not opened because its epoch differs
+    std::shared_ptr<const pb::RetentionInfo> retention;  // for retention, cursor and checkpoint requests
+    std::shared_ptr<const pb::Response> message;         // the complete response
+    NodeId responder{};                                  // the member that responded
 };
 
-/// What the answer to a query means for the batch that it asked for.
+/// Returns the status of the batch with `sequence`, given the response to a producer query.
 Resolution resolve_sequence(const LeaderResponse& response, uint64_t sequence);
 
-/// Serialized requests (lib/proto/control.proto).
+/// Returns a serialized request that opens the producer called `name`, or reopens producer `id` at `epoch`.
 std::string open_producer_request(std::string_view name, uint64_t id, uint32_t epoch);
+/// Returns a serialized request that closes producer `id` at `epoch`.
 std::string close_producer_request(uint64_t id, uint32_t epoch);
+/// Returns a serialized request for the state of a producer, its batch `sequence` and up to `before` earlier
+/// batches.
 std::string query_producer_request(std::string_view name, uint64_t id, uint64_t sequence,
                                    uint32_t before = 0);
+/// Wraps a serialized request in a frame for `stream`.
 Slice make_request_frame(uint32_t stream, std::string_view request);
 
+/// Runs one request to the leader at a time, with retries. Single-threaded and sans-I/O.
 class LeaderCall {
 public:
     LeaderCall(io::Network& network, ConnectionPool& pool, const ClientOptions& options,
                uint32_t& last_stream)
         : network_(network), pool_(pool), options_(options), last_stream_(last_stream) {}
 
-    /// Asks from the next turn on; what was asked before is dropped. Only an answer about producers or what
-    /// stays of the log is taken, unless `any` is: then the caller looks at `whole`. If `request` already has
-    /// a precondition, the call does not renew it and reports the leader's refusal.
+    /// Cancels the current request and schedules the serialized `request` for the next turn. Only errors and
+    /// producer or retention responses are accepted unless `accept_any` is true, in which case the caller
+    /// reads LeaderResponse::message. If `request` already has a precondition, the call does not renew it and
+    /// reports the leader's refusal.
     void start(std::string request, bool accept_any = false);
+    /// Abandons the current request. An attempt that is in flight counts as lost.
     void cancel();
     bool is_active() const { return !request_.empty(); }
     bool has_response() const { return response_.has_value(); }
-    /// The answer, once it is there; it is then no longer asking.
+    /// Returns the response and ends the request, or returns std::nullopt if no response has arrived.
     std::optional<LeaderResponse> take_response();
-    /// Attempts since the last call of this that were sent and not answered: each may have been carried out,
-    /// or may still be.
+    /// Returns and resets the number of attempts that were sent without a definite response. Each of them may
+    /// have taken effect or may still do so.
     uint32_t take_lost_attempts() { return std::exchange(lost_attempts_, 0); }
     /// Returns true if an attempt with a precondition that this call obtained may have taken effect.
     bool is_in_doubt() const { return is_in_doubt_; }
-    /// Why the last attempt failed; nullptr: it is under way, or the first one.
+    /// Returns the error of the latest failed attempt, or nullptr if no attempt has failed.
     const std::shared_ptr<const Error>& last_error() const { return last_error_; }
 
-    /// False when the frame isn't its answer.
+    /// Handles a response frame. Returns false if `frame` does not belong to this call.
     bool on_frame(const io::Frame& frame, Instant now);
+    /// Sends or resends the request when it is due. Call once per turn.
     void run(Instant now);
     void add_demand(ConnectionDemand& demand) const { demand.leader |= is_active() && !response_; }
+    /// Returns the time at which run() must be called even if no event arrives.
     Instant deadline() const;
 
 private:
@@ -86,7 +95,7 @@ private:
     bool is_in_doubt_ = false;
     bool accept_any_ = false;
     std::optional<LeaderResponse> response_;
-    io::ConnId conn_ = io::kNoConn;  // where an attempt is under way
+    io::ConnId conn_ = io::kNoConn;  // connection of the in-flight attempt
     uint32_t stream_ = 0, lost_attempts_ = 0;
     Instant sent_at_{};
     Instant retry_at_ = kDistantPast;

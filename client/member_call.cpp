@@ -7,7 +7,7 @@ namespace {
 
 ClientOptions single_endpoint_options(ClientOptions options, const std::string& endpoint) {
     options.endpoints = {endpoint};
-    options.dial_timeout = options.timeout * 2;  // the caller's time-out ends it before
+    options.dial_timeout = options.timeout * 2;  // so that the caller's timeout expires first
     return options;
 }
 
@@ -41,7 +41,7 @@ Reply MemberCall::take_reply() {
     reply.code = has_ended() && is_permanent ? link().error : Errc::unavailable;
     reply.timed_out = !has_ended();
     reply.reason = reply.timed_out ? Reason::response_timeout : link().reason;
-    reply.failure = link().state == ConnectionPool::State::dialing ? "no connection" : "no answer";
+    reply.failure = link().state == ConnectionPool::State::dialing ? "no connection" : "no response";
     if (has_ended()) reply.failure = link().last_attempt;
     return reply;
 }
@@ -54,7 +54,7 @@ void MemberCall::handle(io::Event& event) {
     rtt_ = event.now - sent_at_;
     if (responses_.emplace_back().ParseFromArray(message.data(), static_cast<int>(message.size()))) return;
     responses_.pop_back();
-    pool_.fail(*pool_.find_ready(frame.conn), event.now, Errc::failed, "sent a malformed answer");
+    pool_.fail(*pool_.find_ready(frame.conn), event.now, Errc::failed, "sent a malformed response");
 }
 
 Instant MemberCall::run(Instant now) {

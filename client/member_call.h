@@ -1,5 +1,5 @@
-// Requests to one member, leader or not, over a connection of its own: what it answers, or why it doesn't.
-// Nothing is tried again. Single-threaded, sans-io. Read next: Client::call_each(), which asks many at once.
+// Sends requests to one specific member over a dedicated connection. Client::call_each() uses this to query
+// many members at once.
 #pragma once
 
 #include <deque>
@@ -12,24 +12,27 @@ namespace raftd::client {
 
 using proto::Reply;
 
+/// A connection to one member, which need not be the leader. Never retries. Single-threaded and sans-I/O.
 class MemberCall {
 public:
     MemberCall(io::Network& network, const ClientOptions& options, const std::string& endpoint);
 
-    /// Sent once the handshake is done, after those before it.
+    /// Queues `request`. Requests are sent in order once the handshake has completed.
     void send(const pb::Request& request);
-    /// The next answer, or why no more will come; neither is there: what it waits for, and `late`. Answers
-    /// come in the order of the requests.
+    /// Returns the next response, in request order. If there is none, the reply holds the error that ended
+    /// the connection or, if the connection has not ended, has `timed_out` set.
     Reply take_reply();
-    /// take() has an answer or a failure.
+    /// Returns true if a response is available or the connection has ended.
     bool has_reply() const { return !responses_.empty() || has_ended(); }
     bool is_connected() const { return link().state == ConnectionPool::State::ready; }
+    /// Returns true if the connection failed or was rejected, so that no more responses will arrive.
     bool has_ended() const;
     const std::string& endpoint() const { return options_.endpoints.front(); }
     Duration timeout() const { return options_.timeout; }
 
     void handle(io::Event& event);
-    /// Once a turn; returns when it needs the next one.
+    /// Connects and sends queued requests. Call once per turn. Returns the time at which the next turn is
+    /// due.
     Instant run(Instant now);
 
 private:

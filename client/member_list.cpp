@@ -25,8 +25,12 @@ bool has_same_members(const pb::MemberList& list, const TargetMembers& target) {
 }
 
 bool has_reached_target(const pb::MemberList& list, TargetMembers target) {
-    for (pb::MemberInfo& member : target)
-        if (member.promote()) member.set_voter(true), member.set_promote(false);
+    for (pb::MemberInfo& member : target) {
+        if (member.promote()) {
+            member.set_voter(true);
+            member.set_promote(false);
+        }
+    }
     return list.settled() && has_same_members(list, target);
 }
 

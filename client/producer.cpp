@@ -33,20 +33,19 @@ void Producer::on_fenced(uint64_t current_epoch, Instant now) {
     state_ = State::fenced;
     std::string label = is_named() ? "producer " + options_.producer : "producer " + std::to_string(info_.id);
     terminal_error_ =
-        make_shared_error(Errc::conflict, label + " was opened by somebody else meanwhile (epoch " +
-                                              std::to_string(current_epoch) + ", here " +
-                                              std::to_string(info_.epoch) + "), so this one is fenced");
+        make_shared_error(Errc::conflict, label + " was opened by another client (epoch " +
+                                              std::to_string(current_epoch) + "; this client has epoch " +
+                                              std::to_string(info_.epoch) + "), so this client is fenced");
 }
 
 void Producer::expire() {
     if (is_named()) {
         state_ = State::expired;
-        terminal_error_ = make_shared_error(Errc::conflict,
-                                            "producer " + options_.producer +
-                                                " was forgotten by the cluster meanwhile: closed, or idle "
-                                                "while others needed room",
-                                            "raftctl append --producer " + options_.producer +
-                                                " --resume, with the same input, goes on after what landed");
+        terminal_error_ = make_shared_error(
+            Errc::conflict,
+            "producer " + options_.producer + " has expired: it was closed, or was evicted while idle",
+            "raftctl append --producer " + options_.producer +
+                " --resume, with the same input, continues after the last committed record");
         return;
     }
     state_ = State::unopened;
@@ -63,7 +62,7 @@ bool Producer::on_frame(const io::Frame& frame, Instant now) {
 
 void Producer::on_open_response(const LeaderResponse& response, Instant now) {
     if (state_ != State::opening) return;
-    // A lost opening of an unnamed one that had no id yet made another producer, which no session uses.
+    // A lost first open of an anonymous producer only creates another, unused producer, so it does not count.
     uint32_t lost = call_.take_lost_attempts();
     bool is_reopen = info_.id != 0;
     if (lost != 0 && (is_reopen || is_named())) {

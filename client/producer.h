@@ -1,26 +1,29 @@
-// The producer of a session: registers it with the cluster, numbers its batches, and opens it again when the
-// numbers are in doubt: the answer to that says which of them are in the log, for good. Numbers are given in
-// the order of the batches, and one goes to another batch only when no frame or log can still bring the
-// first one back under the present epoch. Single-threaded, sans-io. Read next: client/appender.h.
+// A session's idempotent producer. It registers with the cluster and assigns sequence numbers in batch order.
+// If it is unclear which numbers were committed, the producer is reopened, and the response settles that
+// permanently.
+//
+// A sequence number is reused only if no delayed frame or log can still commit the original batch under the
+// current epoch. See client/appender.h for the caller.
 #pragma once
 
 #include "client/leader_call.h"
 
 namespace raftd::client {
 
-/// One error for all appends of a group that end the same way.
+/// Creates an error that the results of several appends can share.
 std::shared_ptr<const Error> make_shared_error(Errc code, std::string message, std::string hint = {});
 
+/// Tracks the ID, epoch and sequence numbers of an idempotent producer. Single-threaded and sans-I/O.
 class Producer {
 public:
     enum class State : uint8_t {
-        unopened,  // not registered, or in doubt: must be opened (again) before the next batch
-        opening,   // asked for
+        unopened,  // must be opened or reopened before the next batch
+        opening,   // the open request is in flight
         open,
-        fenced,     // another session opened it: this one can't send anything more
-        not_found,  // not found when it was to be opened again: expire() decides
-        expired,    // forgotten by the cluster, and it had a name
-        refused,    // a name that the cluster doesn't take
+        fenced,     // another session has opened the producer, so this session cannot send
+        not_found,  // reopening failed with not_found; the caller must call expire()
+        expired,    // the cluster has dropped this named producer
+        refused,    // the cluster refused the open request, for example for an invalid name
     };
 
     Producer(io::Network& network, ConnectionPool& pool, const ClientOptions& options, uint32_t& last_stream)
@@ -28,53 +31,60 @@ public:
 
     State state() const { return state_; }
     bool is_open() const { return state_ == State::open; }
-    const ProducerInfo& info() const { return info_; }  // as of the last time that it was opened
+    const ProducerInfo& info() const { return info_; }  // as of the last successful open
     uint64_t id() const { return info_.id; }
     uint32_t epoch() const { return info_.epoch; }
-    /// Another session may have held it between two epochs of this one: an answer which says only that a
-    /// number is in the log may be about the other's batch.
+    /// Returns true if another session may have used the producer between two epochs of this session. A
+    /// response that only confirms a sequence number may then refer to the other session's batch.
     bool is_contested() const { return is_contested_; }
     bool is_named() const { return !options_.producer.empty(); }
-    const std::shared_ptr<const Error>& terminal_error() const {
-        return terminal_error_;
-    }  // fenced, expired, refused; or not opened yet
+    /// Returns the error that caused the state fenced, not_found, expired or refused.
+    const std::shared_ptr<const Error>& terminal_error() const { return terminal_error_; }
 
-    /// Asks for it unless that was done; state() is open in a later turn.
+    /// Starts opening the producer if it is unopened and not backing off. The state changes to open in a
+    /// later turn.
     void request_open(Instant now);
-    /// The next number.
+    /// Returns the next sequence number and advances it.
     uint64_t assign_sequence() { return next_sequence_++; }
-    /// The number of a batch that isn't in the log, and those after it, are free again.
+    /// Makes `sequence` and all later numbers available again. Their batches must not be in any log.
     void release_sequences(uint64_t sequence) { next_sequence_ = std::min(next_sequence_, sequence); }
-    /// The program was told that the batch of this number is in doubt, and may ask about it at any time.
+    /// Records that the batch with `sequence` was reported as unknown, so the application may resolve it at
+    /// any time.
     void mark_reported_unknown(uint64_t sequence) {
         reported_unknown_max_ = std::max(reported_unknown_max_, sequence);
     }
-    /// The next number is that of such a batch: what was told of it would then be said of another one. A name
-    /// can't help it; without one, expire() leads to other numbers.
+    /// Returns true if the next sequence number was already reported as unknown. Reusing it would make
+    /// Client::resolve() describe a different batch, so the caller switches to a new producer with expire().
+    /// Always returns false for a named producer, which cannot switch.
     bool would_reuse_sequence() const { return !is_named() && next_sequence_ <= reported_unknown_max_; }
-    /// A frame or a log may still hold this number.
+    /// Records that a delayed frame or a log may still contain `sequence`.
     void mark_in_doubt(uint64_t sequence) { in_doubt_max_ = std::max(in_doubt_max_, sequence); }
     bool is_in_doubt(uint64_t sequence) const { return in_doubt_max_ >= sequence; }
-    /// Which numbers are in the log isn't known any more.
+    /// Requires the producer to be reopened, because it is no longer known which sequence numbers were
+    /// committed.
     void require_reopen();
-    /// A member says that the epoch is now `epoch_now`. It may have been this session itself, by an attempt
-    /// whose answer was lost: then it is opened once more; else it is fenced.
+    /// Handles a report that the producer's epoch is now `current_epoch`. If this session's own
+    /// unacknowledged open requests can explain that epoch, the producer must be reopened. Otherwise it is
+    /// fenced.
     void on_fenced(uint64_t current_epoch, Instant now);
-    /// The cluster has forgotten it. One without a name is registered again.
+    /// Abandons the current producer ID. A named producer becomes expired, and an anonymous producer
+    /// registers again under a new ID.
     void expire();
 
-    /// True once each time it was opened: what was numbered before is to be judged by facts().last.
+    /// Returns true once after each successful open. The caller must then compare the sequence numbers of its
+    /// pending batches with info().last_sequence.
     bool take_opened() { return std::exchange(just_opened_, false); }
+    /// Handles a response frame. Returns false if `frame` does not belong to the open request.
     bool on_frame(const io::Frame& frame, Instant now);
     void run(Instant now) { call_.run(now); }
     void add_demand(ConnectionDemand& demand) const { call_.add_demand(demand); }
     Instant deadline() const { return call_.deadline(); }
-    /// want() does nothing before that; kNever: it may at any time.
+    /// Returns the time until which request_open() is backing off, or kNever if it is not.
     Instant next_open_at() const {
         bool is_backing_off = state_ == State::unopened && retry_at_ != kDistantPast;
         return is_backing_off ? retry_at_ : kNever;
     }
-    /// Why it isn't open yet; nullptr when no attempt has failed.
+    /// Returns the error of the latest failed attempt to open the producer, or nullptr if none has failed.
     const std::shared_ptr<const Error>& last_error() const { return call_.last_error(); }
 
 private:
@@ -85,13 +95,13 @@ private:
     State state_ = State::unopened;
     ProducerInfo info_;
     uint64_t next_sequence_ = 1;
-    uint64_t in_doubt_max_ = 0;          // under the present epoch
-    uint64_t reported_unknown_max_ = 0;  // of this producer's batches
-    uint64_t unacknowledged_opens_ = 0;  // openings of ours that may still happen, or have happened unseen
-    Instant unacknowledged_until_{};     // from then on they are somebody else's
+    uint64_t in_doubt_max_ = 0;          // in the current epoch
+    uint64_t reported_unknown_max_ = 0;  // for the current producer ID
+    uint64_t unacknowledged_opens_ = 0;  // our open requests that may take effect without a response
+    Instant unacknowledged_until_{};     // after this, a new epoch is attributed to another session
     bool is_contested_ = false;
     bool just_opened_ = false;
-    Instant retry_at_ = kDistantPast;  // after an answer that makes no sense
+    Instant retry_at_ = kDistantPast;  // backoff after an invalid response
     std::shared_ptr<const Error> terminal_error_;
 };
 

@@ -1,5 +1,4 @@
-// Runs a session on the caller's thread: what client.cpp needs of the real world, so that it can be tested
-// without.
+// The event loop interface that Client depends on, so that tests can replace the real network and clock.
 #pragma once
 
 #include <memory>
@@ -8,15 +7,16 @@
 
 namespace raftd::client {
 
+/// Provides a session with a network and a clock, and runs its event loop on the caller's thread.
 class Runner {
 public:
     virtual ~Runner() = default;
     virtual io::Network& network() = 0;
     virtual io::Clock& clock() = 0;
-    /// One turn: sends what is queued, waits for events, but not beyond `until`, and handles them. True when
-    /// any came.
+    /// Runs one turn: sends queued data, waits for events until `deadline` at the latest and passes them to
+    /// `handler`. Returns true if there were any events.
     virtual bool turn(io::Handler& handler, Instant deadline) = 0;
-    /// A descriptor for poll(): readable when turn() has something to handle.
+    /// Returns a file descriptor that becomes readable when turn() has events to handle.
     virtual int wait_fd() = 0;
 };
 

@@ -16,18 +16,19 @@ constexpr uint32_t kStreamMask = 0x7fffffff;
 std::string describe_response(const proto::AppendResponseItem& item, uint64_t producer) {
     const std::string label = "producer " + std::to_string(producer), value = std::to_string(item.lsn_first);
     switch (item.code) {
-        case AppendCode::not_leader: return "no leader took it";
+        case AppendCode::not_leader: return "no leader accepted the append";
         case AppendCode::busy: return "the leader is busy";
-        case AppendCode::disk_full: return "too little disk space is left at the leader, or on most members";
-        case AppendCode::bad_batch: return "the member found the batch malformed";
-        case AppendCode::too_large: return "it is larger than the cluster allows";
-        case AppendCode::denied: return "this program may not append";
+        case AppendCode::disk_full: return "disk space is low on the leader or on a majority of the members";
+        case AppendCode::bad_batch: return "the member rejected the batch as malformed";
+        case AppendCode::too_large: return "the batch exceeds the cluster's size limit";
+        case AppendCode::denied: return "this program does not have the append permission";
         case AppendCode::condition_failed: return "the next LSN is " + value;
-        case AppendCode::fenced: return label + " was opened again: its epoch is " + value;
-        case AppendCode::expired: return "there is no " + label + ", or not any more";
+        case AppendCode::fenced: return label + " was reopened: its epoch is now " + value;
+        case AppendCode::expired: return label + " does not exist or has expired";
         case AppendCode::out_of_order: return "the last sequence of " + label + " is " + value;
-        case AppendCode::sequence_reused: return label + " has appended something else under this sequence";
-        default: return "the leader took no appends for the moment";
+        case AppendCode::sequence_reused:
+            return label + " already used this sequence number for different data";
+        default: return "the leader is temporarily rejecting appends";
     }
 }
 
@@ -67,8 +68,8 @@ void SequencedAppender::finish(PendingIterator it, Outcome outcome) {
     pending_.erase(it);
 }
 
-/// What an earlier attempt left in doubt, a later refusal doesn't settle: the network may still hold its
-/// frame.
+/// Finishes a rejected batch. The outcome is unknown if an earlier attempt is in doubt, because that
+/// attempt's frame may still be in the network.
 void SequencedAppender::refuse(PendingIterator it, Refusal refusal, Errc code, std::string message) {
     Pending& pending = it->second;
     pending.result.refusal = refusal;
@@ -82,7 +83,7 @@ void SequencedAppender::defer(Pending& pending, std::string message, Instant now
     pending.last_error = make_shared_error(Errc::unavailable, std::move(message));
 }
 
-/// A batch with a lower number of the same producer is still on its way.
+/// Returns true if a batch with the same producer and epoch and a lower sequence number is pending.
 bool SequencedAppender::has_pending_predecessor(const Pending& pending) const {
     return std::any_of(pending_.begin(), pending_.end(), [&](const auto& entry) {
         const BatchId& other = entry.second.id;
@@ -111,15 +112,16 @@ void SequencedAppender::on_result(const proto::AppendResponseItem& item, NodeId 
             return defer(pending, describe_response(item, pending.id.producer), now);
         case AttemptOutcome::unknown:
             pending.is_in_doubt = true;
-            return defer(pending, "the leader stepped down before it was committed", now);
+            return defer(pending, "the leader stepped down before the append was committed", now);
         case AttemptOutcome::refused: break;
     }
     result.observed = Lsn{item.lsn_first};
     if (item.code == AppendCode::out_of_order) {
-        // A refusal may come late, and speak of when the one before hadn't landed: the next one counts.
+        // The rejection may predate the commit of the preceding batch. It is final only if no predecessor was
+        // pending at two rejections in a row.
         if (!std::exchange(pending.had_no_predecessor, !has_pending_predecessor(pending)) ||
             !pending.had_no_predecessor)
-            return defer(pending, "the batch before it didn't land", now);
+            return defer(pending, "the preceding batch was not committed", now);
     }
     // The sequence number belongs to other bytes, so no earlier attempt can have been committed.
     if (item.code == AppendCode::sequence_reused) pending.is_in_doubt = false;
@@ -133,20 +135,21 @@ void SequencedAppender::handle(io::Event& event) {
         return;
     AppendResponseView response;
     if (!response.decode(frame.bytes.view())) {
-        pool_.fail(*pool_.find_ready(conn_), event.now, Errc::failed, "sent a malformed answer");
+        pool_.fail(*pool_.find_ready(conn_), event.now, Errc::failed, "sent a malformed response");
         return;
     }
     for (uint32_t i = 0; i < response.header.count; ++i)
         on_result(response.item(i), NodeId{response.header.leader}, event.now);
 }
 
-/// The connection is gone; what was on it may have reached the log.
+/// Marks the in-flight batches as in doubt, because they may have reached the log, and schedules their
+/// resend.
 void SequencedAppender::on_connection_lost(Instant now) {
     conn_ = io::kNoConn;
     for (auto& [ticket, pending] : pending_) {
         if (!pending.sent) continue;
         pending.is_in_doubt = true;
-        defer(pending, "the connection ended before the answer", now);
+        defer(pending, "the connection closed before the response arrived", now);
         pending.retry_at = now;
     }
 }
@@ -160,18 +163,18 @@ void SequencedAppender::expire_overdue(Instant now) {
         if (!pending.last_error || !pool_.has_ready())
             pending.last_error =
                 pool_.has_ready()
-                    ? make_shared_error(Errc::unavailable, "no leader answered")
+                    ? make_shared_error(Errc::unavailable, "no leader responded")
                     : std::make_shared<const Error>(pool_.make_connect_error(Errc::unreachable));
-        pending.result.error =
-            pending.is_in_doubt
-                ? make_shared_error(Errc::unknown, "no answer in time: " + pending.last_error->message)
-                : pending.last_error;
+        pending.result.error = pending.is_in_doubt
+                                   ? make_shared_error(Errc::unknown, "timed out waiting for a response: " +
+                                                                          pending.last_error->message)
+                                   : pending.last_error;
         finish(current, pending.is_in_doubt ? Outcome::unknown : Outcome::refused);
     }
 }
 
-/// Each begins a run of its own (lib/proto/client.h, kAppendResume): what order they must have, their numbers
-/// say.
+/// Sends each batch as a separate run (kAppendResume in lib/proto/client.h). The sequence numbers alone
+/// enforce the order.
 void SequencedAppender::send(ConnectionPool::Link& link, Instant now) {
     send_buffers_.clear();
     uint64_t queued = network_.queued_bytes(link.conn);
@@ -200,12 +203,12 @@ Instant SequencedAppender::run(Instant now) {
         ConnectionPool::Link* const leader = pool_.ready_leader();
         ConnectionPool::Link* link = leader;
         if (link == nullptr && !pool_.is_leader_pending()) link = pool_.next_ready();
-        // Those on the old connection are answered there, or lost with it.
+        // Keep the old connection until its in-flight batches have a response or are lost.
         const bool has_in_flight = std::any_of(pending_.begin(), pending_.end(),
                                                [](const auto& entry) { return entry.second.sent; });
         if (link != nullptr && !has_in_flight) conn_ = link->conn;
         if (ConnectionPool::Link* chosen = pool_.find_ready(conn_)) {
-            if (leader == nullptr || leader == chosen) send(*chosen, now);  // else none is added there
+            if (leader == nullptr || leader == chosen) send(*chosen, now);  // otherwise let it drain
             pool_.watch(*chosen, pool_.silence_timeout());
         }
         for (const auto& [ticket, pending] : pending_) {

@@ -1,8 +1,6 @@
-// Appends under a producer, epoch and sequence that somebody else keeps: for a program that appends for
-// others and may end at any moment, while its clients go on with the same numbers elsewhere. Each batch is
-// sent again until its fate is known or the time-out ends, and lands once. It never opens a producer, and so
-// never fences one. Single-threaded, sans-io. Read next: client/appender.h, where a session keeps the numbers
-// itself.
+// Appends batches whose producer, epoch and sequence number are managed by the caller. This suits a proxy
+// such as the gateway, which may exit at any time while its clients continue with the same numbers elsewhere.
+// In client/appender.h, the session manages the numbers instead.
 #pragma once
 
 #include <map>
@@ -12,33 +10,40 @@
 
 namespace raftd::client {
 
+/// Resends each batch until its outcome is known or the timeout expires. A batch is committed at most once.
+/// Never opens a producer and therefore never fences one. Single-threaded and sans-I/O.
 class SequencedAppender {
 public:
+    /// The identity by which the cluster deduplicates a batch.
     struct BatchId {
         uint64_t producer = 0;
         uint32_t epoch = 0;
         uint64_t sequence = 0;
     };
-    /// Has connections of its own: a refusal would hold up what a session sends on the same one.
+    /// Creates an appender with its own connections, because a rejection would stall a session's appends on a
+    /// shared connection.
     SequencedAppender(io::Network& network, const ClientOptions& options)
         : network_(network), options_(options), pool_(network, options_) {}
 
-    /// Its ticket; 0: the window is full, and nothing was taken.
+    /// Queues `batch` under `batch_id` and returns its ticket. Returns 0 and queues nothing if the window is
+    /// full.
     uint64_t submit(Batch batch, const BatchId& batch_id, Instant now);
-    /// An outcome, in no order. Refused with conflict: `observed` is the epoch now (fenced), the last
-    /// sequence (out of order) or the next LSN (condition), see `refusal`. `repeated` is false if the
-    /// batch may have been committed by an earlier attempt of this object.
+    /// Moves the outcome of any finished batch to `into`, or returns false if there is none. After a
+    /// conflict, `observed` depends on `refusal`: it is the current epoch (fenced), the last sequence number
+    /// (out_of_order) or the next LSN (condition). `is_duplicate` is false if an earlier attempt of this
+    /// object may have committed the batch.
     bool take_result(AppendResult& into);
-    /// Stops retrying the batch and frees its share of the window. take() will not report the batch, which
-    /// may still be committed. Requires: take() has been called until it returned false, and has not reported
-    /// `ticket`.
+    /// Stops retrying the batch and frees its share of the window. take_result() will not report the batch,
+    /// which may still be committed. Requires: take_result() has been called until it returned false, and has
+    /// not reported `ticket`.
     void cancel(uint64_t ticket);
     /// Returns the size of the batches in the window.
     uint64_t bytes() const { return bytes_; }
     size_t size() const { return pending_.size(); }
 
     void handle(io::Event& event);
-    /// Once a turn; returns when it needs the next one.
+    /// Handles timeouts and sends the batches that are due. Call once per turn. Returns the time at which the
+    /// next turn is due.
     Instant run(Instant now);
 
 private:
@@ -46,10 +51,10 @@ private:
         Batch batch;
         BatchId id;
         AppendResult result;
-        Instant deadline{};               // it is given up
-        bool sent = false;                // on conn_
-        bool had_no_predecessor = false;  // sent with none before it on its way, since a refusal
-        bool is_in_doubt = false;         // an attempt may be in a log, or come into one
+        Instant deadline{};               // when the batch times out
+        bool sent = false;                // in flight on conn_
+        bool had_no_predecessor = false;  // no lower sequence was pending at the last out_of_order
+        bool is_in_doubt = false;         // an attempt may be in a log or may still reach one
         Instant retry_at = kDistantPast;
         std::shared_ptr<const Error> last_error;
     };
@@ -67,8 +72,7 @@ private:
     io::Network& network_;
     const ClientOptions options_;
     ConnectionPool pool_;
-    std::map<uint64_t, Pending>
-        pending_;  // by ticket: those of a producer are sent in the order in which they came
+    std::map<uint64_t, Pending> pending_;  // by ticket, so batches are sent in submission order
     std::vector<AppendResult> finished_;
     uint64_t last_ticket_ = 0, bytes_ = 0;
     io::ConnId conn_ = io::kNoConn;

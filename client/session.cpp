@@ -26,12 +26,12 @@ void Session::handle(io::Event& event) {
             if (appender_.on_response(frame, event.now)) return;
             for (LeaderCall& leader_call : leader_calls_)
                 if (leader_call.on_frame(frame, event.now)) return;
-            return;  // of one given up
+            return;  // response to an abandoned request
         case proto::FrameType::tail_data:
         case proto::FrameType::tail_end:
             for (auto& [id, tail] : tails_)
                 if (tail->owns_stream(frame.stream)) return tail->on_frame(frame.conn, frame, event.now);
-            return;  // of a tail closed meanwhile
+            return;  // the tail was closed
         default:
             if (ConnectionPool::Link* link = pool_.find_ready(frame.conn))
                 pool_.fail(*link, event.now, Errc::failed, "sent a frame of an unknown type");

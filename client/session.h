@@ -1,8 +1,5 @@
-// A client of one cluster: appends by the leader, tails from any member, over reconnects and leader changes.
-// Sans-io: runs on io::Network and io::Clock alone, so the simulator runs this very code. Events go in by
-// handle() and end_turn(); outcomes and records are taken out by the caller, between turns. What is submitted
-// or opened between turns leaves with the next end_turn(). Single-threaded. Read next: client/appender.h,
-// tail_stream.h.
+// The sans-I/O core of the client. It depends only on io::Network and io::Clock, so the simulator runs the
+// same code. See client/appender.h and client/tail_stream.h for the main components.
 #pragma once
 
 #include <list>
@@ -15,8 +12,12 @@
 
 namespace raftd::client {
 
+/// Identifies an open tail within a Session.
 enum class TailId : uint64_t {};
 
+/// Appends through the leader and reads from any member of one cluster, across reconnects and leader changes.
+/// Events arrive through handle() and end_turn(). Between turns, the caller collects outcomes and records and
+/// submits new work, which the next end_turn() sends. Single-threaded.
 class Session : public io::Handler {
 public:
     Session(io::Network& network, io::Clock& clock, ClientOptions options);
@@ -24,42 +25,48 @@ public:
     void handle(io::Event& event) override;
     void end_turn(Instant now) override;
 
-    /// A ticket, or 0 when the window is full: nothing was taken then; take outcomes and try again.
+    /// Queues `batch` and returns its ticket. Returns 0 if the window is full; call take_result() and try
+    /// again.
     uint64_t submit(Batch batch) { return appender_.submit(std::move(batch), clock_.now()); }
+    /// Moves the outcome of the oldest batch to `into`. Returns false if that batch has no outcome yet.
     bool take_result(AppendResult& into) { return appender_.take_result(into); }
-    /// Refuses the batches that were never sent, e.g. before giving up.
+    /// Refuses, with `cause`, all queued batches that cannot be in a leader's log.
     void cancel_unsent(const Error& cause) { appender_.cancel_unsent(cause); }
     const Appender& appender() const { return appender_; }
-    /// Registers the producer although nothing is to be sent yet: to see where it stands.
+    /// Makes the session open its producer even if there is no batch to send.
     void require_producer() { appender_.require_producer(); }
 
     TailId open_tail(TailOptions options);
-    /// Requires: open. The reference holds until close_tail.
+    /// Returns the open tail with `id`. The reference is valid until close_tail().
     TailStream& tail(TailId id) { return *tails_.at(id); }
     void close_tail(TailId id);
 
-    /// Asks the leader something else (client/leader_call.h); one question at a time.
+    /// Returns the session's default LeaderCall, which runs one control request at a time.
     LeaderCall& leader_call() { return leader_calls_.front(); }
-    /// One more that can be under way beside it. The reference holds until close().
+    /// Creates an additional LeaderCall for concurrent requests. The reference is valid until close().
     LeaderCall& open_leader_call() {
         return leader_calls_.emplace_back(network_, pool_, options_, last_request_stream_);
     }
     void close(const LeaderCall& leader_call) {
         leader_calls_.remove_if([&](const LeaderCall& entry) { return &entry == &leader_call; });
     }
-    /// Connects to this member, to ask it by itself. The reference holds until close().
+    /// Opens a dedicated connection to the member at `endpoint`. The reference is valid until close().
     MemberCall& open_member_call(const std::string& endpoint) {
         return member_calls_.emplace_back(network_, options_, endpoint);
     }
     void close(const MemberCall& call) {
         member_calls_.remove_if([&](const MemberCall& entry) { return &entry == &call; });
     }
-    /// Tells the leader that the producer is no longer needed, without waiting for the answer. For a clean
-    /// end.
+    /// Tells the leader that an idle anonymous producer is no longer needed, without waiting for the
+    /// response. Call before a clean shutdown.
     void close_producer();
 
-    /// Connects although nothing is asked for yet: to learn limits and members.
-    void require_connection(bool any, bool leader = false) { needs_member_ = any, needs_leader_ = leader; }
+    /// Sets whether the session connects to any member, and to the leader, even when it has no requests. This
+    /// lets the caller learn the limits and the membership.
+    void require_connection(bool any, bool leader = false) {
+        needs_member_ = any;
+        needs_leader_ = leader;
+    }
     const ConnectionPool& pool() const { return pool_; }
     const ClientOptions& options() const { return options_; }
 
@@ -68,13 +75,13 @@ private:
     io::Clock& clock_;
     ClientOptions options_;
     ConnectionPool pool_;
-    uint32_t last_request_stream_ = 0;  // streams of control requests
+    uint32_t last_request_stream_ = 0;  // last stream ID of a control request
     Appender appender_;
     std::list<LeaderCall> leader_calls_;
     std::list<MemberCall> member_calls_;
     std::map<TailId, std::unique_ptr<TailStream>> tails_;
     uint64_t last_tail_id_ = 0;
-    uint32_t last_tail_stream_ = 0x80000000u;  // of tails; those of appends have this bit clear
+    uint32_t last_tail_stream_ = 0x80000000u;  // stream IDs of appends have the top bit clear
     bool needs_member_ = false, needs_leader_ = false;
 };
 

@@ -10,8 +10,8 @@ namespace {
 
 using proto::TailCode;
 
-constexpr uint32_t kLeaderlessPongsMax = 2;  // signs of life without a leader, before another member is tried
-constexpr uint32_t kInvalidFramesMax = 3;    // in a row, from any members
+constexpr uint32_t kLeaderlessPongsMax = 2;  // ping responses without a leader before switching members
+constexpr uint32_t kInvalidFramesMax = 3;    // consecutive, from any members
 
 proto::TailFrom encode_start(StartPosition from) {
     switch (from) {
@@ -55,7 +55,7 @@ void TailStream::add_demand(ConnectionDemand& demand) const {
     demand.any = true;
     demand.exclude = avoid_conn_;
     demand.leader |= needs_leader_;
-    demand.all |= backoff_ > options_.backoff_min;  // two in a row didn't do: a third one may
+    demand.all |= backoff_ > options_.backoff_min;  // after two failures, connect to all members
     if (!tail_options_.member.empty()) demand.member = tail_options_.member;
 }
 
@@ -71,7 +71,7 @@ ConnectionPool::Link* TailStream::select_link() {
     }
     if (ConnectionPool::Link* link = pool_.find_ready_by_name(tail_options_.member)) return link;
     if (pool_.has_connected() && !pool_.has_member(tail_options_.member))
-        finish(error(Errc::not_found, Reason::unknown_member, "no member is called " + tail_options_.member,
+        finish(error(Errc::not_found, Reason::unknown_member, "no member named " + tail_options_.member,
                      "raftctl member list"));
     return nullptr;
 }
@@ -117,27 +117,28 @@ void TailStream::finish(std::optional<Error> failure) {
     failure_ = std::move(failure);
 }
 
-/// Records that are gone are missed only where they were asked for. Of what a tail gets by index the entries
-/// count, too.
+/// Handles a report that the requested position was trimmed. This is an error only if requested records are
+/// missing or, for a tail by index, requested entries.
 void TailStream::on_trimmed(Lsn first, Instant now) {
     const bool by_index = tail_options_.from == StartPosition::command_index;
     if (!by_index && position_ && first <= position_->lsn_next && resume_lsn_ == Lsn{}) {
         resume_lsn_ = position_->lsn_next;
         return;
     }
-    // What was the first record when it was looked for isn't there any more.
+    // The first record was trimmed while the member was locating it.
     if (!by_index && !position_ && tail_options_.from != StartPosition::lsn)
-        return retry(now, Errc::unavailable, "records were trimmed while they were looked for");
+        return retry(now, Errc::unavailable,
+                     "records were trimmed while the start position was being located");
     fail_trimmed(first);
 }
 
 void TailStream::fail_trimmed(Lsn first) {
     nearest_lsn_ = first;
-    finish(error(Errc::not_found, Reason::trimmed,
-                 "the first record there is has LSN " + std::to_string(raw(first))));
+    finish(
+        error(Errc::not_found, Reason::trimmed, "the oldest available LSN is " + std::to_string(raw(first))));
 }
 
-/// Goes on at another member, after a while.
+/// Reopens the tail after a backoff, preferably on another member.
 void TailStream::retry(Instant now, Errc code, std::string message) {
     avoid_conn_ = conn_;
     close();
@@ -148,8 +149,7 @@ void TailStream::retry(Instant now, Errc code, std::string message) {
 }
 
 void TailStream::on_invalid_data(const char* violation, Instant now) {
-    std::string message =
-        display_name(pool_.find_ready(conn_)) + " sent entries that can't be right: " + violation;
+    std::string message = display_name(pool_.find_ready(conn_)) + " sent invalid entries: " + violation;
     if (++invalid_frames_ >= kInvalidFramesMax) return finish(error(Errc::damaged, message));
     retry(now, Errc::damaged, message);
 }
@@ -164,16 +164,16 @@ void TailStream::on_frame(io::ConnId conn, io::Frame& frame, Instant now) {
 
 const char* TailStream::check_position(const proto::TailData& data) {
     if (resume_lsn_ != Lsn{})
-        return data.prev_lsn_next > raw(resume_lsn_) ? "they begin behind the LSN asked for" : nullptr;
+        return data.prev_lsn_next > raw(resume_lsn_) ? "they start after the requested LSN" : nullptr;
     if (position_) {
         if (data.prev_index != raw(position_->index) || data.prev_lsn_next != raw(position_->lsn_next))
-            return "they don't follow on what came before";
+            return "they do not continue from the previous entries";
         if (data.prev_term != raw(position_->term) || data.prev_chain != position_->chain)
-            return "the log before them is another one";
+            return "they belong to a different log history";
         return nullptr;
     }
     if (tail_options_.from == StartPosition::lsn && data.prev_lsn_next > raw(next_lsn_))
-        return "they begin behind the LSN asked for";
+        return "they start after the requested LSN";
     return nullptr;
 }
 
@@ -192,7 +192,7 @@ const char* TailStream::check_entries(ByteView entries) {
     return nullptr;
 }
 
-/// The first frame tells what `first`, `end` and `last_n` mean in numbers.
+/// Uses the first frame to convert the start position `first`, `end` or `last_n` to an LSN.
 void TailStream::resolve_start(const proto::TailData& data) {
     first_lsn_ = Lsn{data.first_lsn};
     if (next_lsn_ != Lsn{}) return;
@@ -245,7 +245,7 @@ void TailStream::on_data(Slice payload, Instant now) {
     invalid_frames_ = 0;
     backoff_ = {};
     needs_leader_ = false;
-    progress_at_ = now;  // entries alone are progress: refusals that come again and again must end too
+    progress_at_ = now;  // only entries count as progress, so repeated refusals time out
     queued_bytes_ += entries.size();
     queue_.push_back({std::move(payload), entries, entries.size()});
 }
@@ -258,7 +258,7 @@ void TailStream::on_end(ByteView payload, Instant now) {
     is_open_ = false;
     switch (tail_end.code) {
         case TailCode::end:
-            // All there is to learn when nothing was sent before: how far the log is committed.
+            // If no entries were sent, this is the only report of the commit position.
             commit_lsn_ = std::max(commit_lsn_, tail_end.lsn);
             if (tail_options_.follow && !tail_options_.to)
                 return retry(now, Errc::unavailable, name + " ended the tail");
@@ -266,32 +266,33 @@ void TailStream::on_end(ByteView payload, Instant now) {
         case TailCode::trimmed: return on_trimmed(Lsn{tail_end.lsn}, now);
         case TailCode::beyond_end:
             nearest_lsn_ = Lsn{tail_end.lsn};
-            if (position_) return finish({});  // resumed after the last record: all was sent before
-            if (tail_end.lsn == 0) return finish(error(Errc::not_found, "there is no record yet"));
+            if (position_) return finish({});  // resumed after the last record
+            if (tail_end.lsn == 0) return finish(error(Errc::not_found, "the log has no records yet"));
             return finish(error(Errc::not_found, "the last record is LSN " + lsn));
         case TailCode::unavailable:
             needs_leader_ = true;
-            return retry(now, Errc::unavailable, name + ": no leader confirms the read");
+            return retry(now, Errc::unavailable, name + ": no leader confirmed the read");
         case TailCode::lagging:
             if (tail_options_.follow || tail_options_.max_lag_ms == 0) {
-                needs_leader_ = true;  // which has all that is committed
+                needs_leader_ = true;  // the leader has all committed entries
                 return retry(now, Errc::unavailable,
-                             name + " is behind the others for long: it may lack room");
+                             name + " has been lagging for a long time: it may be low on disk space");
             }
             return retry(now, Errc::unavailable,
-                         name + " can't show that it is at most " + std::to_string(tail_options_.max_lag_ms) +
-                             " ms behind: no leader confirms it in time, or it lags");
+                         name + " cannot prove that it is at most " +
+                             std::to_string(tail_options_.max_lag_ms) +
+                             " ms behind: it is lagging, or no leader responded in time");
         case TailCode::busy: return retry(now, Errc::unavailable, name + " is busy: too many tails");
         case TailCode::bad_request: return finish(error(Errc::bad_input, name + " refused the request"));
         case TailCode::denied:
-            return finish(error(Errc::denied, "this client may not read: its certificate lacks that right",
-                                "show a certificate with the right read"));
+            return finish(error(Errc::denied, "the client certificate does not have the read permission",
+                                "use a certificate with the read permission"));
         case TailCode::damaged:
-            // It repairs that from the others. One of them may have it now.
+            // The member repairs its log from the others. Meanwhile, another member may have the entries.
             if (corrupt_since_ == kDistantPast) corrupt_since_ = now;
-            return retry(now, Errc::damaged, name + " found its own log damaged there");
+            return retry(now, Errc::damaged, name + " found corruption in its log at that position");
     }
-    on_invalid_data("it ended the tail for no known reason", now);
+    on_invalid_data("the tail ended with an unknown status code", now);
 }
 
 void TailStream::grant_credit(ConnectionPool::Link& link) {
@@ -301,13 +302,13 @@ void TailStream::grant_credit(ConnectionPool::Link& link) {
     send_fixed_frame(network_, link.conn, proto::FrameType::tail_credit, stream_, credit);
 }
 
-/// A follower waits for what may come, but not for what no member has.
+/// Returns when the tail times out. Following waits indefinitely, unless every member reports corruption.
 Instant TailStream::timeout_at() const {
     if (corrupt_since_ != kDistantPast) return corrupt_since_ + options_.timeout;
     return tail_options_.follow && was_open_ ? kNever : progress_at_ + options_.timeout;
 }
 
-/// Ends what waited too long, or waits for members that will never answer.
+/// Ends the tail if it has timed out or if retrying cannot help.
 bool TailStream::check_timeout(Instant now) {
     if (auto cause = pool_.fatal_error(); cause && !is_open_) {
         finish(*cause);
@@ -317,7 +318,7 @@ bool TailStream::check_timeout(Instant now) {
     if (!pool_.has_ready())
         finish(pool_.make_connect_error(Errc::unreachable));
     else
-        finish(last_error_ ? *last_error_ : error(Errc::unavailable, "no answer in time"));
+        finish(last_error_ ? *last_error_ : error(Errc::unavailable, "timed out waiting for a response"));
     return true;
 }
 
@@ -337,7 +338,7 @@ void TailStream::run(Instant now) {
     }
     if (!is_open_) return;
     ConnectionPool::Link& link = *pool_.find_ready(conn_);
-    // Alive, but cut off from the others: it would never have anything new.
+    // A member that responds but is partitioned from the leader would never send new records.
     if (tail_options_.follow && tail_options_.member.empty() &&
         link.leaderless_pongs >= kLeaderlessPongsMax) {
         link.leaderless_pongs = 0;
@@ -360,11 +361,11 @@ Instant TailStream::deadline() const {
 bool TailStream::is_requested(const EntryHeader& header) const {
     if (tail_options_.from == StartPosition::command_index) return header.kind == EntryKind::command;
     if (header.kind != EntryKind::batch) return false;
-    if (next_lsn_ == Lsn{}) return header.timestamp_ms >= tail_options_.value;  // time_ms, not begun
+    if (next_lsn_ == Lsn{}) return header.timestamp_ms >= tail_options_.value;  // time_ms, before the start
     return header.lsn_first + header.record_count > raw(next_lsn_);
 }
 
-/// Steps to the next entry that holds a wanted record; false when none has arrived.
+/// Advances to the next entry with a requested record. Returns false if none has arrived.
 bool TailStream::next_entry() {
     while (!queue_.empty()) {
         QueuedFrame& queued = queue_.front();
@@ -407,7 +408,7 @@ size_t TailStream::next(std::span<Record> out) {
         if (tail_options_.to && lsn > *tail_options_.to) {
             finish({});
             for (QueuedFrame& queued : queue_)
-                pinned_frames_.push_back(std::move(queued.frame));  // records before it are in `out`
+                pinned_frames_.push_back(std::move(queued.frame));  // `out` refers to this frame
             queue_.clear();
             queued_bytes_ = 0;
             reader_.reset();

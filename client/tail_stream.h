@@ -1,7 +1,8 @@
-// One tail: entries from any member, checked, turned into records.
-// Promises: records come in order of LSN, without gap or repeat, over any number of members and reconnects;
-// each entry's body, place and chain are checked here, whatever the member checked (H24: another history is
-// an error and never goes on silently). Unconsumed bytes are bounded by the window. Single-threaded, sans-io.
+// Reads log entries from any member, verifies them and decodes them into records.
+//
+// Records are delivered in LSN order, without gaps or duplicates, across members and reconnects. The client
+// verifies the body, position and hash chain of every entry itself, so a diverging history is always reported
+// as an error (H24). TailOptions::window_bytes bounds the unconsumed data.
 #pragma once
 
 #include <deque>
@@ -14,29 +15,34 @@
 
 namespace raftd::client {
 
+/// The state of one tail. Single-threaded and sans-I/O.
 class TailStream {
 public:
-    /// `streams`: the session's counter of stream numbers.
+    /// Creates a tail that starts in the next turn. `last_stream` is the session's counter for stream IDs.
     TailStream(io::Network& network, ConnectionPool& pool, const ClientOptions& options, TailOptions tail,
                uint32_t& last_stream);
 
-    /// Fills `out` with what has arrived; the views are valid until the next call. 0: nothing yet, or
-    /// ended().
+    /// Stores received records in `out` and returns their number, which is 0 if none is available. The data
+    /// of the records is valid until the next call.
     size_t next(std::span<Record> out);
-    /// No more records will come (all that arrived have been taken).
+    /// Returns true if no more records will arrive and all received records were consumed.
     bool has_ended() const { return finished_ && queue_.empty(); }
-    /// Why it ended early; codes: not_found (trimmed, beyond), unreachable, unavailable, damaged, bad_input.
+    /// Returns the error that ended the tail early, if any: not_found (trimmed or beyond the end),
+    /// unreachable, unavailable, damaged or bad_input.
     const std::optional<Error>& failure() const { return failure_; }
-    /// With not_found: the first LSN there is, or the last one.
+    /// After a not_found failure, returns the first LSN of the log (trimmed) or the last LSN (beyond the
+    /// end).
     Lsn nearest_lsn() const { return nearest_lsn_; }
-    Lsn next_lsn() const { return next_lsn_; }  // of the record that next() returns next; 0: not known
+    Lsn next_lsn() const { return next_lsn_; }           // of the next record to return; 0 if unknown
     uint64_t commit_lsn() const { return commit_lsn_; }  // as of the last frame
+    /// Returns true if all received records were consumed and the member last reported no newer ones.
     bool is_caught_up() const { return (is_open_ || finished_) && caught_up_ && queue_.empty(); }
 
     bool owns_stream(uint32_t stream) const { return stream == stream_ && is_open_; }
     void on_frame(io::ConnId conn, io::Frame& frame, Instant now);
+    /// Handles timeouts, opens or reopens the stream and grants flow control credit. Call once per turn.
     void run(Instant now);
-    /// Tells the member that no more is wanted.
+    /// Tells the member to stop sending.
     void close();
     uint64_t queued_bytes() const { return queued_bytes_; }
     void add_demand(ConnectionDemand& demand) const;
@@ -44,15 +50,16 @@ public:
 
 private:
     struct QueuedFrame {
-        Slice frame;       // keeps the bytes
-        ByteView entries;  // not yet turned into records
+        Slice frame;       // keeps `entries` alive
+        ByteView entries;  // not yet decoded
         uint64_t bytes;
     };
 
     void open(ConnectionPool::Link& link);
     void on_data(Slice payload, Instant now);
     void on_end(ByteView payload, Instant now);
-    /// Place of the first entry against what is known; the fault as a text, nullptr if there is none.
+    /// Checks that `data` continues at the expected position. Returns a description of the violation, or
+    /// nullptr.
     const char* check_position(const proto::TailData& data);
     const char* check_entries(ByteView entries);
     void resolve_start(const proto::TailData& data);
@@ -73,34 +80,33 @@ private:
     const ClientOptions& options_;
     TailOptions tail_options_;
     io::ConnId conn_ = io::kNoConn;
-    io::ConnId avoid_conn_ = io::kNoConn;  // what didn't work last time
-    bool needs_leader_ = false;            // one that is cut off from the leader won't do either
+    io::ConnId avoid_conn_ = io::kNoConn;  // the connection that failed last
+    bool needs_leader_ = false;            // a follower may be partitioned, so use the leader
     uint32_t& last_stream_;
     uint32_t stream_ = 0;
-    bool is_open_ = false;        // asked for on conn_
+    bool is_open_ = false;        // the request was sent on conn_
     bool was_open_ = false;       // at least once
-    bool has_delivered_ = false;  // next() gave something since the last turn
+    bool has_delivered_ = false;  // next() returned records since the last turn
     bool finished_ = false;
     bool caught_up_ = false;
-    std::optional<LogPoint> position_;  // after the last entry that arrived; empty: nothing arrived yet
-    Lsn resume_lsn_{};  // the entry after it was trimmed, but no record: ask for this one; 0: no
+    std::optional<LogPoint> position_;  // after the last received entry; empty before the first
+    Lsn resume_lsn_{};  // if not 0, reopen at this LSN: the next entry was trimmed, but no record was
     std::deque<QueuedFrame> queue_;
     uint64_t queued_bytes_ = 0;
-    std::vector<Slice> pinned_frames_;  // of the views handed out last
-    uint64_t consumed_bytes_ = 0;       // bytes turned into records and not yet granted again
-    Lsn first_lsn_{};                   // that there was when it began; 0: not said
-    Lsn next_lsn_{};                    // records before this one are passed over; 0: not known
+    std::vector<Slice> pinned_frames_;  // back the records that next() returned last
+    uint64_t consumed_bytes_ = 0;       // consumed but not yet returned as credit
+    Lsn first_lsn_{};                   // first LSN of the log when the tail started; 0 if not reported
+    Lsn next_lsn_{};                    // earlier records are skipped; 0 if unknown
     uint64_t commit_lsn_ = 0;
     Lsn nearest_lsn_{};
     std::optional<Error> failure_, last_error_;
     uint32_t invalid_frames_ = 0;
     Instant progress_at_ = kDistantPast;
     Instant retry_at_ = kDistantPast;
-    Instant avoid_until_ =
-        kDistantPast;  // from here on the member of avoid_conn_ will do, if there is no other
-    Instant corrupt_since_ = kDistantPast;  // each member that was asked since then has found damage there
+    Instant avoid_until_ = kDistantPast;    // after this, avoid_conn_ is used if there is no alternative
+    Instant corrupt_since_ = kDistantPast;  // every member tried since then has reported corruption
     Duration backoff_{};
-    // Walk over the records of the entry that next() is in.
+    // Iteration state for the entry that next() is decoding.
     EntryHeader header_{};
     ByteView body_;  // in the frame at the front of queue_
     std::optional<RecordReader> reader_;

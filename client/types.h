@@ -1,5 +1,5 @@
-// Plain values of the client library: options in, outcomes and records out. No promise of their own; usable
-// on any thread. Read next: client/client.h (the interface), client/session.h (what runs below it).
+// Value types of the client library: options, outcomes and records. They contain no synchronization and are
+// not tied to a thread. See client/client.h for the functions that use them.
 #pragma once
 
 #include <array>
@@ -17,95 +17,104 @@
 
 namespace raftd::client {
 
+/// Settings for Client::open(). Only `endpoints` is required.
 struct ClientOptions {
-    std::vector<std::string> endpoints = {};  // `host:port` or `unix:PATH`; any member answers
-    /// Folder with client.pem, client.key and members-ca.pem, as `raftctl tls client` makes it; empty: in the
-    /// clear.
+    /// Addresses of one or more members, as `host:port` or `unix:PATH`. The other members are discovered.
+    std::vector<std::string> endpoints = {};
+    /// The directory with client.pem, client.key and members-ca.pem, as created by `raftctl tls client`. If
+    /// empty, connections are not encrypted.
     std::string tls_dir = {};
-    std::optional<ClusterId> cluster = {};  // another cluster is refused; empty: the first found is kept to
-    Duration timeout = seconds(10);         // without progress; then an append ends, see Outcome
-    uint64_t window_bytes = 16u << 20;      // appends not yet answered, waiting ones included
-    uint32_t window_batches = 4096;
-    Duration dial_stagger = milliseconds(100);  // between attempts at one member and at the next
-    Duration dial_timeout = seconds(3);         // connect and handshake together
-    Duration backoff_min = milliseconds(10);
-    Duration backoff_max = milliseconds(200);  // bounds what it adds to a change of leader
-    /// Give up before `timeout` when each endpoint has refused the connection several times: no member is
-    /// there, or, also later on, none takes this client's certificate.
+    /// The expected cluster ID. Members of other clusters are rejected. If empty, the client stays with the
+    /// first cluster that it reaches.
+    std::optional<ClusterId> cluster = {};
+    /// How long an operation may make no progress before it fails. An append then ends as refused or unknown.
+    Duration timeout = seconds(10);
+    uint64_t window_bytes = 16u << 20;          // maximum total size of queued and in-flight batches
+    uint32_t window_batches = 4096;             // maximum number of pending batches
+    Duration dial_stagger = milliseconds(100);  // delay before also trying to connect to the next member
+    Duration dial_timeout = seconds(3);         // limit for connecting plus the handshake
+    Duration backoff_min = milliseconds(10);    // initial delay between retries
+    Duration backoff_max = milliseconds(200);   // maximum delay between retries; can add to a failover
+    /// If true, fails before `timeout` once every endpoint has refused several connections in a row. After
+    /// the first successful connection, this applies only if a TLS certificate is rejected.
     bool fail_fast = false;
-    /// After an append that wasn't committed, refuse the later ones that were never sent: for a stream that
-    /// must not have a hole in it.
+    /// If true, an append that is not committed causes all later unsent appends to be refused. Use this for a
+    /// stream of records that must not have gaps.
     bool stop_on_failure = false;
-    /// Registers as a producer before the first append, so that what a lost connection leaves in doubt is
-    /// sent again and lands once. Without it, Client::resolve() can't tell what became of an append.
+    /// If true, the client registers as an idempotent producer before the first append. A batch whose
+    /// response is lost is then resent and committed at most once. Client::resolve() requires this option.
     bool exactly_once = true;
-    /// The producer's name. A session that opens it again continues after its last batch, and fences this
-    /// one. Empty: a producer of this session alone.
+    /// The producer name. A later client with the same name continues after the last committed batch and
+    /// fences this client. If empty, the client uses an anonymous producer.
     std::string producer = {};
-    uint64_t seed = 1;  // of the jitter
-    /// Ends each question to the leader early when it says so; asked every 50 ms.
+    uint64_t seed = 1;  // random seed for the backoff jitter
+    /// If set, is called every 50 ms during a control request to the leader. Returning true cancels the
+    /// request.
     std::function<bool()> should_cancel = {};
 };
 
-/// What a member allows; learned in the handshake.
+/// The cluster's size limits, as reported in the handshake.
 struct Limits {
     uint64_t record_bytes_max = 1u << 20;
-    uint64_t batch_bytes_max = 1u << 20;  // of a batch's body; a batch of one record may be larger
+    uint64_t batch_bytes_max = 1u << 20;  // applies to the encoded body; a single record may exceed it
 };
 
+/// The final outcome of an append.
 enum class Outcome : uint8_t {
-    committed,  // durable on a majority, at the LSNs given
-    refused,    // nothing happened and nothing will
-    unknown,  // was handed to a leader that didn't answer: may land once, or not; Client::resolve() finds out
+    committed,  // the batch is durable on a majority of the members
+    refused,    // the batch was not committed and never will be
+    unknown,    // the batch may be committed, at most once; Client::resolve() finds out
 };
 
-/// Why nothing happened, where a program may act on it.
+/// The reason why an append was not committed, for programs that handle some reasons specially.
 enum class Refusal : uint8_t {
     other,
-    busy,             // too much waits to be committed or archived
-    disk_full,        // at the leader, or on most members
-    too_large,        // than the cluster allows
-    condition,        // expect_lsn isn't the next LSN
-    fenced,           // the producer was opened again
-    expired,          // the cluster doesn't know the producer
-    out_of_order,     // the sequence isn't the next one
-    sequence_reused,  // the sequence stands for other bytes
+    busy,             // backpressure: too much data is waiting to be committed or archived
+    disk_full,        // the leader or a majority of the members is low on disk space
+    too_large,        // the batch or a record exceeds the cluster's Limits
+    condition,        // the expected LSN is not the next LSN
+    fenced,           // another client has opened the producer
+    expired,          // the cluster no longer knows the producer
+    out_of_order,     // the sequence number is not the next one
+    sequence_reused,  // the sequence number was already used for different data
 };
 
+/// The result of appending one batch.
 struct AppendResult {
-    uint64_t ticket = 0;
+    uint64_t ticket = 0;  // as returned by Client::submit()
     Outcome outcome = Outcome::refused;
-    uint32_t count = 0;  // records of the batch
-    /// committed: LSN of the first record, the others follow; 0 in the rare case that a retry came when the
-    /// cluster remembered only that it is committed.
+    uint32_t count = 0;  // number of records in the batch
+    /// If committed, the LSN of the first record; the other records follow consecutively. Is 0 in the rare
+    /// case that the batch was resent after the cluster had forgotten its position.
     Lsn first_lsn{};
-    Term term{};
-    uint64_t timestamp_ms = 0;
-    /// committed: how long the leader had it. That is told only for the first of the batches that are
-    /// answered together; 0 for the others.
+    Term term{};                // if committed, the Raft term of the batch
+    uint64_t timestamp_ms = 0;  // if committed, the batch's time in milliseconds since the Unix epoch
+    /// If committed, the time that the leader took to commit the batch. When one response acknowledges
+    /// several batches, only the first has this value and the others have 0.
     Duration leader_latency{};
-    bool is_duplicate = false;  // committed: an attempt before had landed already
-    uint64_t producer = 0;      // by which it was sent; 0: without
-    uint64_t sequence = 0;
-    Refusal refusal = Refusal::other;    // not committed: what kept it from that
-    Lsn observed{};                      // refused since its condition failed: the LSN that it would have got
-    std::shared_ptr<const Error> error;  // not committed: the reason; shared by batches that met the same end
+    bool is_duplicate = false;           // an earlier attempt had already committed the batch
+    uint64_t producer = 0;               // ID of the producer that sent the batch; 0 if none
+    uint64_t sequence = 0;               // the batch's sequence number within the producer
+    Refusal refusal = Refusal::other;    // if not committed, the category of the reason
+    Lsn observed{};                      // for Refusal::condition, the next LSN of the log
+    std::shared_ptr<const Error> error;  // set if not committed; may be shared between batches
+    /// Returns the LSN of the last record. Meaningful only if `first_lsn` is not 0.
     Lsn last_lsn() const { return first_lsn + (count == 0 ? 0 : count - 1); }
 };
 
-/// A producer as the cluster has it.
+/// The cluster's state of an idempotent producer.
 struct ProducerInfo {
     uint64_t id = 0;
-    uint32_t epoch = 0;
-    uint64_t last_sequence = 0;  // committed up to this sequence
-    uint64_t records = 0;        // appended by it in all: where a resumed input continues
-    std::string name;
-    /// Nothing is known of the name, and the cluster no longer remembers all names that it had: `records` may
-    /// be 0 of one that has appended before.
+    uint32_t epoch = 0;          // increases each time the producer is opened
+    uint64_t last_sequence = 0;  // sequence number of the last committed batch
+    uint64_t records = 0;        // total committed records; the offset at which to resume an input
+    std::string name;            // empty for an anonymous producer
+    /// True if the cluster has no history for this name but has discarded the history of some names.
+    /// `records` may then be 0 even though the producer has appended before.
     bool is_uncertain = false;
 };
 
-/// What the cluster remembers of one batch.
+/// The metadata that the cluster remembers about a committed batch.
 struct BatchInfo {
     Lsn first_lsn{};
     uint32_t count = 0;
@@ -113,13 +122,13 @@ struct BatchInfo {
     uint64_t timestamp_ms = 0, body_checksum = 0;
 };
 
-/// What became of one batch.
+/// The result of Client::resolve(): whether a batch with an unknown outcome was committed.
 struct Resolution {
     enum class Status : uint8_t {
-        committed,  // `first` and `count`, unless forgotten (both 0)
-        aborted,    // isn't in the log and never will be
-        pending,    // isn't in the log; may come as long as its sender is there
-        forgotten,  // it can't land any more, and the cluster has forgotten whether it did
+        committed,  // `first_lsn` and `count` locate the batch, or are 0 if no longer remembered
+        aborted,    // the batch is not in the log and never will be
+        pending,    // the batch is not in the log, but its sender may still commit it
+        forgotten,  // the cluster no longer knows whether the batch was committed; it cannot be now
     };
     Status status = Status::pending;
     Lsn first_lsn{};
@@ -127,7 +136,7 @@ struct Resolution {
     ProducerInfo producer;
 };
 
-/// As programs are told it.
+/// Returns the stable name of `status` that is used in machine-readable output.
 constexpr const char* status_name(Resolution::Status status) {
     switch (status) {
         case Resolution::Status::committed: return "committed";
@@ -138,87 +147,91 @@ constexpr const char* status_name(Resolution::Status status) {
     return "?";
 }
 
-/// Appends that were sent and have no outcome: which sequences of a producer are in doubt.
+/// A summary of the appends that were sent but have no outcome yet, with their range of sequence numbers.
 struct UnresolvedAppends {
     uint64_t records = 0;
-    uint64_t producer = 0;  // 0: sent without
+    uint64_t producer = 0;  // 0 if the appends were sent without a producer
     uint64_t first_sequence = 0, last_sequence = 0;
 };
 
-/// Where a tail begins.
+/// Where a tail starts. `value` refers to TailOptions::value.
 enum class StartPosition : uint8_t {
-    lsn,            // `value`; one beyond the end is waited for when following
-    first,          // the first record there is
-    end,            // the record after the last
+    lsn,            // at LSN `value`; with `follow`, waits if that LSN is beyond the end
+    first,          // at the oldest available record
+    end,            // after the last record
     last_n,         // `value` records before the end
-    time_ms,        // the first record stamped at `value` (milliseconds since 1970) or later
-    command_index,  // no records, but commands as they stand in the log, from entry `value` on; LSNs are 0
+    time_ms,        // at the first record with a timestamp (Unix milliseconds) of at least `value`
+    command_index,  // returns raw commands instead of records, from Raft index `value`; LSNs are 0
 };
 
+/// Settings for Client::tail(). By default, the tail reads the entire log and then ends.
 struct TailOptions {
     StartPosition from = StartPosition::first;
-    uint64_t value = 0;
-    std::optional<Lsn> to = {};  // the last LSN wanted
-    bool follow = false;         // wait for more at the end
-    bool linearizable = true;    // see all that was acknowledged before; void when following
-    /// Not linearizable: only from a member that can show that it lacks nothing that was acknowledged longer
-    /// ago than this; refused otherwise (unavailable). 0: whatever it has.
-    /// Following: how long records may wait at the member, so that they come together. 0: they don't.
+    uint64_t value = 0;          // the argument of `from`
+    std::optional<Lsn> to = {};  // the last LSN to read, inclusive
+    bool follow = false;         // wait for new records at the end of the log
+    bool linearizable = true;    // include all previously acknowledged appends; ignored with `follow`
+    /// For a read that is not linearizable, the maximum staleness in milliseconds. The read fails with
+    /// `unavailable` unless the member can prove that it has every append acknowledged longer ago than this.
+    /// 0 accepts any staleness.
+    ///
+    /// With `follow`, how long the member may delay records in order to batch them. 0 sends them immediately.
     uint32_t max_lag_ms = 0;
-    uint64_t window_bytes = 8u << 20;  // sent and not yet consumed
-    std::string member = {};           // ask only the member of this name
+    uint64_t window_bytes = 8u << 20;  // flow control: maximum bytes sent but not yet consumed
+    std::string member = {};           // if not empty, read only from the member with this name
 };
 
-/// What the cluster keeps of the log by itself; 0: no bound of that kind.
+/// The limits beyond which the cluster trims the log automatically. A value of 0 means no limit.
 struct RetentionPolicy {
     uint64_t bytes = 0, age_ms = 0, records = 0;
 };
-/// Those parts of it that are to change.
+/// An update to the RetentionPolicy. Limits that are not set keep their current values.
 struct RetentionChange {
     std::optional<uint64_t> bytes{}, age_ms{}, records{};
 };
+/// The retention policy and the current extent of the log, as returned by Client::retention().
 struct RetentionInfo {
     RetentionPolicy policy;
-    Lsn first_lsn{}, last_lsn{};   // records there are: first > last when there is none
-    uint64_t kept_bytes = 0;       // about the size of them all, encoded
-    uint64_t trimmable_bytes = 0;  // about the size of those below the LSN that was asked for
-    Lsn keep_from{};               // about where the newest ones of the size that was asked for begin
-    uint64_t time_ms = 0;          // the log's time, by which records have an age
+    Lsn first_lsn{}, last_lsn{};   // available records; first_lsn > last_lsn if the log is empty
+    uint64_t kept_bytes = 0;       // approximate encoded size of the available records
+    uint64_t trimmable_bytes = 0;  // approximate size of the records below the requested `before`
+    Lsn keep_from{};               // approximate start of the newest `keep_bytes` of the log
+    uint64_t time_ms = 0;          // the log's clock (Unix milliseconds), which determines record ages
 };
-/// What a trim came to.
+/// The result of Client::trim().
 struct TrimResult {
-    Lsn first_lsn{};               // the first record from now on
-    std::optional<Lsn> held_at{};  // it was to come further, and this kept it
-    std::string held_by;           // a cursor's name
+    Lsn first_lsn{};               // the oldest available record after the trim
+    std::optional<Lsn> held_at{};  // set if a hold at this LSN stopped the trim early
+    std::string held_by;           // name of the cursor with that hold
 };
 
-/// A named position that the cluster keeps.
+/// A named position in the log, stored by the cluster for a consumer.
 struct Cursor {
     std::string name;
-    Lsn lsn{};                    // next one to be read
-    bool hold = false;            // nothing at or above it is trimmed
-    uint64_t hold_bytes_max = 0;  // the hold ends where it keeps more; 0: never
-    uint64_t updated_ms = 0;      // when, by the log's time; given by the cluster
-    bool hold_expired = false;    // its hold has ended so; given by the cluster
+    Lsn lsn{};                    // the next record to read
+    bool hold = false;            // if true, records at or above `lsn` are not trimmed
+    uint64_t hold_bytes_max = 0;  // the hold expires if it retains more bytes; 0 means no limit
+    uint64_t updated_ms = 0;      // output only: time of the last update, by the log's clock
+    bool hold_expired = false;    // output only: the hold expired because of `hold_bytes_max`
 };
 
-/// The application's own state, kept by the cluster, for all records up to `upto`.
+/// Describes a snapshot of application state that the cluster stores. It covers all records through `upto`.
 struct Checkpoint {
     Lsn upto{};
     uint64_t size = 0;                   // bytes
-    std::array<std::byte, 32> sha256{};  // of them, as given by the uploader: check what you read
-    uint64_t id = 0;                     // given by the cluster
-    uint64_t received_bytes = 0;         // less than `size`: an upload goes on
+    std::array<std::byte, 32> sha256{};  // supplied by the uploader; the cluster does not verify it
+    uint64_t id = 0;                     // assigned by the cluster
+    uint64_t received_bytes = 0;         // less than `size` while the upload is incomplete
     bool is_complete = false;
-    uint64_t time_ms = 0;
+    uint64_t time_ms = 0;  // by the log's clock, in Unix milliseconds
 };
 
-/// One record; `data` is valid until the next call of next().
+/// A record read from the log. `data` is valid until the next call to Tail::next().
 struct Record {
     Lsn lsn{};
     ByteView data;
-    Term term{};
-    uint64_t timestamp_ms = 0;
+    Term term{};                // the Raft term in which the record was appended
+    uint64_t timestamp_ms = 0;  // append time in milliseconds since the Unix epoch
 };
 
 }  // namespace raftd::client

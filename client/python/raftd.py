@@ -56,8 +56,10 @@ _COMPARED_BATCHES = 1024  # The cluster remembers at most this many batches of a
 
 @dataclasses.dataclass(frozen=True)
 class Record:
+    """A record read from the log: its log sequence number (LSN), append time and payload."""
+
     lsn: int
-    timestamp_ms: int  # since 1970, by the cluster's time
+    timestamp_ms: int  # since the Unix epoch, by the cluster's clock
     data: bytes
 
 
@@ -70,7 +72,12 @@ class Committed:
 
 
 class Error(Exception):
-    """`code` is a stable name (docs/http.md). `details` has the other fields of the response, such as `next_lsn`."""
+    """Base class for the errors that this module reports.
+
+    Attributes:
+        code: A stable name for the error (docs/http.md).
+        details: The other fields of the error response, such as `next_lsn`.
+    """
 
     def __init__(self, code: str, message: str, hint: str | None = None, details: dict | None = None):
         super().__init__(message + (f" ({hint})" if hint else ""))
@@ -103,7 +110,7 @@ class _NoResponse(Exception):
     def raise_if_permanent(self):
         """Raises Refused if retrying cannot help."""
         if isinstance(self.why, ssl.SSLCertVerificationError):
-            raise Refused("untrusted", f"the gateway isn't trusted: {self}", "pass the cluster's clients-ca.pem as ca")
+            raise Refused("untrusted", f"the gateway is not trusted: {self}", "pass the cluster's clients-ca.pem as ca")
         if getattr(self.why, "reason", None) == "WRONG_VERSION_NUMBER":
             raise Refused("bad_input", "the gateway speaks plain HTTP", "use http:// instead of https://")
 
@@ -486,18 +493,23 @@ class _Producer:
 
 
 class Log:
-    """A client for one cluster. `urls` are one or more of its gateways; `user:password@` in a URL is sent to a proxy.
-
-    `producer` is a name under which a program can resume after a crash. The name belongs to the Log that opened it
-    last, and an older Log gets Refused with the code `fenced`. `timeout` limits each call, in seconds, over all
-    attempts. `headers` are added to each request. `token` comes from `raftctl tls token`. `certificate` is the pair of
-    files client.pem and client.key, as an alternative to a token. `ca` is the file with the gateways' certificate
-    authority. `cluster` is the expected cluster ID; by default, the Log stays with the first cluster that it finds.
+    """A client for one cluster.
 
     Threads can share a Log, and their appends are sent one at a time. A forked child gets its own connections and its
     own anonymous producer. Appending raises RuntimeError in a child whose parent has used the named producer, and in a
     signal handler that interrupted an append. An append that is interrupted, for example by KeyboardInterrupt, is
     committed before the next append or not at all.
+
+    Args:
+        *urls: One or more gateways of the cluster. `user:password@` in a URL is sent as Basic auth, for a proxy.
+        producer: A name under which a program can resume after a crash. The Log that opened the name last owns it,
+            and an older Log gets Refused with the code `fenced`.
+        timeout: The limit for each call in seconds, including retries.
+        headers: Extra headers for every request.
+        token: An access token from `raftctl tls token`.
+        ca: The path of the certificate authority file that is used to verify the gateways.
+        certificate: The paths of client.pem and client.key, as an alternative to a token.
+        cluster: The expected cluster ID. By default, the Log stays with the first cluster that it reaches.
     """
 
     def __init__(self, *urls: str, producer: str | None = None, timeout: float = 30, headers: dict | None = None,
@@ -563,38 +575,52 @@ class Log:
     # Appending
 
     def append(self, *records: bytes | str | list | tuple, expect_lsn: int | None = None) -> Committed:
-        """Appends the records, or a single list or tuple of records, atomically and exactly once. Text is encoded as
-        UTF-8. Raises Refused or Unknown.
+        """Appends records atomically and exactly once, and returns their position in the log.
 
-        With `expect_lsn`, raises Refused with the code `condition_failed` unless the first record gets that LSN.
+        Args:
+            *records: The records, or a single list or tuple of records. Text is encoded as UTF-8.
+            expect_lsn: If set, the append succeeds only if the first record gets this LSN.
+
+        Raises:
+            Refused: Nothing was appended. The code is `condition_failed` if `expect_lsn` did not match.
+            Unknown: The records may have been committed. Call resolve() to find out.
         """
         if len(records) == 1 and isinstance(records[0], list | tuple):
             records = records[0]
         if not records:
-            raise ValueError("there is no record to append")
+            raise ValueError("no records to append")
         body = _encode(records)
         return self._with_producer(lambda producer, end: producer.append(body, expect_lsn, end))
 
     def resolve(self, unknown: Unknown) -> Committed:
-        """Returns Committed if the append that raised `unknown` was committed, and raises Refused if it never will be.
+        """Returns Committed if the append that raised `unknown` was committed.
+
         Can be called before or after further appends.
 
-        Raises `unknown` again while no gateway responds, if the cluster has dropped the producer, or if another Log has
-        appended under the same name since. An `unknown` that reports a repeated request is always raised again; read
-        the log to find out whether that append was committed.
+        Raises:
+            Refused: The append was not committed and never will be.
+            Unknown: No gateway responds, the cluster has dropped the producer, or another Log has since appended
+                under the same name. An `unknown` that reports a repeated request is always raised again; read the
+                log to find out whether that append was committed.
         """
         return self._with_producer(lambda producer, end: producer.resolve(unknown, end))
 
     def landed(self) -> int:
-        """Returns the number of records that were committed under the producer's name, and fences its other users.
-        Raises Refused with the code `unsure` if the cluster no longer knows. To continue an input, use resume()."""
+        """Returns the number of records committed under the producer's name, and fences other users of the name.
+
+        To continue an input, use resume() instead.
+
+        Raises:
+            Refused: With the code `unsure` if the cluster no longer knows the number.
+        """
         return self._with_producer(_Producer.take_over)["records"]
 
     def resume(self, records: Iterable[bytes | str]) -> Iterator[bytes | str]:
         """Skips the records that were committed under the producer's name, and returns an iterator over the rest.
 
-        Raises Refused with the code `different_input` if `records` is too short or differs from the latest batches,
-        which the cluster remembers. Raises Refused with the code `unsure` as landed() does.
+        Raises:
+            Refused: With the code `different_input` if `records` is too short or differs from the latest committed
+                batches, or `unsure` if the cluster no longer knows how many records were committed.
         """
         def take_over(producer, end):
             state = producer.take_over(end)
@@ -625,11 +651,18 @@ class Log:
     # Reading
 
     def tail(self, start: int | str = "end", follow: bool = True) -> Iterator[Record]:
-        """Yields records in order, without gaps or duplicates, from `start`: an LSN, `first`, `end`, `@TIME` or `-2h`.
+        """Yields records in order, without gaps or duplicates.
 
-        Once the start is known, an outage of any length only pauses the tail, and close() ends it. With `follow=False`,
-        the tail ends after the record that was last at its start, and raises ValueError if close() cuts it short.
-        Raises Refused if the next record was trimmed or the cluster was restored from a backup.
+        Once the start is known, an outage of any length only pauses the tail. close() ends it.
+
+        Args:
+            start: An LSN, `first`, `end`, `@TIME` or a relative time such as `-2h`.
+            follow: Whether to wait for new records. If False, the tail ends with the record that was last when the
+                tail started.
+
+        Raises:
+            Refused: The next record was trimmed, or the cluster was restored from a backup.
+            ValueError: close() interrupted a tail with `follow=False`.
         """
         try:
             yield from self._tail(start, follow)
@@ -676,16 +709,24 @@ class Log:
     # Cursors: positions that the cluster keeps for consumers
 
     def cursors(self) -> dict[str, int]:
-        return {one["name"]: one["lsn"] for one in self._get("/v1/cursors")["cursors"]}
+        """Returns the LSN of each cursor, by name."""
+        return {cursor["name"]: cursor["lsn"] for cursor in self._get("/v1/cursors")["cursors"]}
 
     def cursor(self, name: str) -> int | None:
         """Returns the LSN of the next record for the cursor's consumer, or None if there is no such cursor."""
         return self.cursors().get(name)
 
     def set_cursor(self, name: str, lsn: int, advance: bool = False, hold: bool = False):
-        """Creates or moves a cursor. With `hold`, the cluster keeps all records from `lsn` on; otherwise an existing
-        hold is removed. With `advance`, the cursor never moves back and keeps its current hold. Raises Refused, or
-        Error with the code `unknown_outcome`."""
+        """Creates the cursor `name` or moves it to `lsn`, the next record to read.
+
+        Args:
+            advance: If True, the cursor never moves back and keeps its current hold.
+            hold: If True, the cluster keeps all records from `lsn` on. Otherwise an existing hold is removed.
+
+        Raises:
+            Refused: The cursor was not changed.
+            Error: With the code `unknown_outcome` if the change may have taken effect.
+        """
         flags = {flag: "true" for flag, is_set in (("advance", advance), ("hold", hold)) if is_set}
         self._change_cursor("PUT", name, {"lsn": lsn, **flags})
 

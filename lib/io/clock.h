@@ -1,18 +1,18 @@
-// The node's time: monotonic for all logic, wall time only to be stamped into entries, one timer for the
-// whole node.
+// A node's time source. All logic uses monotonic time; wall-clock time is only for timestamps.
 #pragma once
 
 #include "base/instant.h"
 
 namespace raftd::io {
 
+/// Provides the current time and a single timer for the node. Use it only on the loop thread.
 class Clock {
 public:
     virtual ~Clock() = default;
     virtual Instant now() = 0;      // monotonic
-    virtual int64_t wall_ms() = 0;  // milliseconds since 1970; may jump
-    /// One timer for the whole node: an Event{Woken} comes at or after the earliest instant asked for since
-    /// the last one came. Asking for a later one than armed changes nothing; a spurious Woken is harmless.
+    virtual int64_t wall_ms() = 0;  // milliseconds since the Unix epoch; may jump
+    /// Requests a Wakeup event at or after `at`. There is only one timer, so the earliest time requested
+    /// since the last Wakeup applies. Handlers must tolerate spurious wakeups.
     virtual void wake_at(Instant at) = 0;
 };
 

@@ -1,8 +1,9 @@
-// The node's asynchronous disk: requests go out, completions come back as io::Completed events. Nothing here
-// calls back into the caller. One FIFO lane for write and rename; create, remove and read go beside it.
-// Errors as values: ENOSPC and short write (write, create), EIO (read), ENOENT of a synced write to a file
-// that was removed meanwhile: its content is lost when the process ends. A failed sync is fatal (exit 20) and
-// never reported as a value.
+// A node's asynchronous disk interface. Results arrive as io::Completed events, never as callbacks. Writes
+// run in FIFO order; files are created and removed concurrently with them.
+//
+// Completed::error is an errno value, such as ENOSPC for a full disk or a short write. ENOENT after a write
+// means that the file was unlinked, so its content will be lost when the process exits. A failed sync is
+// never reported as an error: it terminates the process with exit code 20.
 #pragma once
 
 #include <span>
@@ -13,37 +14,44 @@
 
 namespace raftd::io {
 
+/// A caller-chosen value that matches a Completed event to its request.
 enum class Token : uint64_t {};
 inline constexpr const char* kUnfinishedSuffix = ".unfinished";
 
+/// Asynchronous, durable file operations for the write-ahead log. Use it only on the loop thread.
 class Disk {
 public:
     virtual ~Disk() = default;
-    /// Opens a file for the calls below; at start-up (blocking) only.
+    /// Opens an existing file for write(). Blocks, so use it only during startup. On failure, returns kNoFile
+    /// and sets `error` to an errno value.
     virtual FileId open(std::string_view path, int& error) = 0;
-    /// Writes the parts end to end at `offset`, then syncs (fdatasync). The parts are held until completion.
-    /// In order with all writes before it.
+    /// Writes `parts` contiguously at `offset` and calls fdatasync(), after all earlier writes. Keeps a
+    /// reference to the parts until the Completed event with `token`.
     virtual void write(FileId file, uint64_t offset, std::span<const Slice> parts, Token token) = 0;
-    /// Makes a new file of `bytes` zeros and syncs it and its directory; Completed::file names it, open. The
-    /// zeros are written, so that later syncs commit no metadata. Runs in the background beside the writes.
-    /// On failure nothing is left behind, or else no other file is made until it could be removed.
+    /// Creates a file of `bytes` zeros in the background and syncs it and its directory. Completed::file is
+    /// the open file. The zeros are written rather than just allocated, so that later syncs need not update
+    /// metadata. On failure the partial file is removed; if that also fails, no other file is created until
+    /// it is gone.
     virtual void create(std::string_view path, uint64_t bytes, Token token) = 0;
-    /// The same out of a file that nobody needs any more, which is gone then: no block is freed, and none but
-    /// the first `cleared` bytes written; the others are what they were. Where it doesn't fit (another size,
-    /// or a second name), it is removed, and a fresh one made. Until it is whole it is called `path` +
-    /// kUnfinishedSuffix.
+    /// Like create(), but recycles the obsolete file `old_path` by renaming it, so that no blocks are freed.
+    /// Only the first `zeroed_bytes` are zeroed; the rest keeps its old content. If the old file has another
+    /// size or a second hard link, it is removed and a new file is created. Until it is complete, the file is
+    /// named `path` + kUnfinishedSuffix.
     virtual void recycle(std::string_view old_path, std::string_view path, uint64_t bytes,
                          uint64_t zeroed_bytes, Token token) = 0;
-    /// The caller is waiting for the last file that it asked create() for. The part that isn't filled yet may
-    /// be merely allocated. A hint.
+    /// Hints that the caller is blocked on its latest create(). The rest of that file may then be allocated
+    /// without being written.
     virtual void expedite() = 0;
-    virtual void remove(std::string_view path, Token token) = 0;  // dir synced
-    /// Closes once all earlier requests are done.
+    /// Removes the file and syncs its directory. Reports the result in a Completed event with `token`.
+    virtual void remove(std::string_view path, Token token) = 0;
+    /// Closes `file` once all earlier requests have completed.
     virtual void close(FileId file) = 0;
-    virtual uint64_t free_bytes() = 0;  // cached; refreshed by the lane
-    /// False: the file system takes no new file, however much space it has.
+    /// Returns the free space of the data directory's file system. The value is cached and refreshed in the
+    /// background.
+    virtual uint64_t free_bytes() = 0;
+    /// Returns false if the file system has run out of inodes, so that no file can be created.
     virtual bool has_free_inodes() { return true; }
-    /// False: the data directory isn't where it was; somebody moved or removed it.
+    /// Returns false if the data directory has been moved or removed.
     virtual bool directory_exists() { return true; }
 };
 

@@ -30,8 +30,8 @@ FileResult read_file(Files& files, std::string_view path, uint64_t bytes_max, st
 }
 
 int write_with_periodic_sync(Files& files, FileId file, uint64_t offset, ByteView bytes, CacheMode cache) {
-    // What is written stays in the disk's own cache, and the next sync of any file waits for all of it. For a
-    // whole archive that took 200 ms.
+    // Written data stays in the drive's cache, and the next sync of any file waits for all of it. For a
+    // complete archive, that wait was measured at 200 ms.
     constexpr uint64_t kSyncIntervalBytes = 4u << 20;
     const FileResult result = files.write_through(file, offset, bytes, cache);
     if (result.error != 0) return result.error;
@@ -53,7 +53,7 @@ FileResult write_file_atomically(Files& files, std::string_view dir, std::string
     files.close(file);
     if (result.error == 0) result = files.rename(temporary, path);
     if (result.error != 0) {
-        (void)files.remove(temporary);  // a full disk needs its room
+        (void)files.remove(temporary);  // free the space in case the disk is full
         return result;
     }
     return files.sync_dir(dir);

@@ -1,4 +1,5 @@
-// Blocking files, for start-up (recovery) and for Job::run on a worker lane only; never on the loop thread.
+// Blocking file I/O, for startup (recovery) and for Job::run() on a worker thread. Never use it on the
+// running event loop.
 #pragma once
 
 #include <string>
@@ -9,12 +10,13 @@
 
 namespace raftd::io {
 
+/// A handle for an open file.
 enum class FileId : uint32_t {};
 inline constexpr FileId kNoFile{0};
-inline constexpr uint64_t kDirectAlign = 4096;  // of what is written past the page cache
+inline constexpr uint64_t kDirectAlign = 4096;  // alignment for direct I/O, in bytes
 
-/// error: an errno value, 0 = done. bytes: how many were read or written; a short read is the end of the
-/// file.
+/// The result of a file operation. `error` is an errno value, or 0 on success. `bytes` is the number of bytes
+/// read or written. A short read indicates the end of the file.
 struct FileResult {
     int error = 0;
     uint64_t bytes = 0;
@@ -24,51 +26,56 @@ enum class OpenMode : uint8_t {
     read,        // must exist
     read_write,  // must exist
     create_new,  // must not exist; mode 0600
-    truncate,    // made, or emptied
+    truncate,    // created if missing, and otherwise emptied
 };
 
-/// Whether what is written will be read soon.
+/// Whether written data should stay in the page cache because it will be read soon.
 enum class CacheMode : uint8_t { bypass, keep };
 
+/// Blocking file operations, implemented by POSIX calls and by the simulator. A failed sync(), sync_dir() or
+/// rename() of a synced file terminates the process with exit code 20.
 class Files {
 public:
     virtual ~Files() = default;
-    /// kNoFile and `error` on failure. Symbolic links are not followed for the last part.
+    /// Opens `path`, which must not itself be a symbolic link. On failure, returns kNoFile and sets `error`
+    /// to an errno value.
     virtual FileId open(std::string_view path, OpenMode mode, int& error) = 0;
     virtual void close(FileId file) = 0;
     virtual FileResult read(FileId file, uint64_t offset, MutableBytes into) = 0;
     virtual FileResult write(FileId file, uint64_t offset, ByteView bytes) = 0;
-    /// For large files. Sends the bytes to the disk at once, so that a later sync, and the log's, have less
-    /// to wait for. With CacheMode::bypass they don't enter the page cache, if offset and size are multiples
-    /// of kDirectAlign. Default: write().
+    /// Writes part of a large file and starts writeback immediately, so that later syncs, including the
+    /// log's, have less to wait for. CacheMode::bypass uses direct I/O if the offset and size are multiples
+    /// of kDirectAlign. The default implementation calls write().
     virtual FileResult write_through(FileId file, uint64_t offset, ByteView bytes, CacheMode) {
         return write(file, offset, bytes);
     }
-    /// A failed sync, sync_dir or rename of a synced file is fatal (exit 20) in the world itself: it never
-    /// returns.
+    /// Makes the file's content durable. A failure terminates the process with exit code 20.
     virtual FileResult sync(FileId file) = 0;
     virtual FileResult sync_dir(std::string_view path) = 0;
     virtual FileResult rename(std::string_view from, std::string_view to) = 0;
-    /// The same, but EEXIST when `to` exists, which then stays as it is. Default: for worlds in which nothing
-    /// else makes files.
+    /// Renames a file, but fails with EEXIST if `to` exists. The default implementation is not atomic, so it
+    /// is only correct if no other process creates files.
     virtual FileResult rename_no_replace(std::string_view from, std::string_view to);
     virtual FileResult remove(std::string_view path) = 0;
-    virtual FileResult create_dir(std::string_view path) = 0;  // mode 0700; EEXIST when there
+    virtual FileResult create_dir(std::string_view path) = 0;  // mode 0700; EEXIST if it exists
     virtual FileResult size(FileId file) = 0;                  // in bytes
-    /// Forgets cached pages, so that the next read is of the disk (after a failed sync the cache lies).
+    /// Evicts the file from the page cache, so that the next read comes from the disk. After a failed sync,
+    /// the cache may hold data that the disk does not.
     virtual FileResult drop_cache(FileId file) = 0;
-    virtual FileResult fill_zeros(FileId file, uint64_t from, uint64_t to) = 0;   // written, not allocated
-    virtual std::vector<std::string> list(std::string_view dir, int& error) = 0;  // names, sorted
+    /// Writes zeros to the byte range [from, to), rather than only allocating it.
+    virtual FileResult fill_zeros(FileId file, uint64_t from, uint64_t to) = 0;
+    /// Returns the sorted names of the entries of `dir`. On failure, sets `error` to an errno value.
+    virtual std::vector<std::string> list(std::string_view dir, int& error) = 0;
 };
 
-/// Reads a whole file of at most `bytes_max`; error EFBIG beyond.
+/// Reads the entire file into `into`. Fails with EFBIG if the file is larger than `bytes_max`.
 FileResult read_file(Files& files, std::string_view path, uint64_t bytes_max, std::string& into);
-/// Writes a piece of a large file with write_now(), and syncs the file at each multiple of 4 MiB, so
-/// that a sync of the log never waits for much of it. Returns an errno value or 0; a short write is ENOSPC.
-/// The caller still syncs at the end.
+/// Writes part of a large file with write_through() and syncs the file at each multiple of 4 MiB, so that a
+/// sync of the log never waits for much data. Returns 0 or an errno value (ENOSPC for a short write). The
+/// caller must still sync after the last part.
 int write_with_periodic_sync(Files& files, FileId file, uint64_t offset, ByteView bytes, CacheMode cache);
-/// Replaces a file so that after a crash there is the old or the new content: PATH.tmp, sync, rename, sync of
-/// `dir`.
+/// Replaces the file `name` in `dir` so that a crash leaves either the old or the new content. Writes and
+/// syncs NAME.tmp, renames it and syncs `dir`.
 FileResult write_file_atomically(Files& files, std::string_view dir, std::string_view name, ByteView content);
 
 }  // namespace raftd::io

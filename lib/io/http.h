@@ -1,7 +1,7 @@
-// HTTP as the program sees it that answers: whole heads, bodies piece by piece, and no sockets.
-// lib/io/asio/http_server.h is the real one; a test plays another. Nothing calls back: events are taken
-// between turns. A piece of a body comes only when it is asked for, and what an answer has queued can be
-// seen: both ends push back.
+// The HTTP server interface that the gateway uses, implemented by lib/io/asio/http_server.h and by tests.
+// There are no callbacks: the application polls for events between turns. Backpressure works in both
+// directions, because request bodies are read only on demand and the queued size of a response can be
+// queried.
 #pragma once
 
 #include <cstdint>
@@ -16,29 +16,30 @@
 
 namespace raftd::io {
 
-/// One request and its answer; never used again.
+/// Identifies one request and its response. IDs are never reused.
 enum class HttpId : uint64_t {};
 
-/// What is wrong with how a request arrives. Once it is answered, its connection ends.
+/// A protocol-level problem with a request. The connection is closed after the response.
 enum class HttpParseError : uint8_t {
     none,
     headers_too_large,
     timed_out,
-    malformed,  // what comes next on the connection can't be known
+    malformed,  // the start of the next request cannot be determined
 };
 
 using HttpHeaders = std::vector<std::pair<std::string, std::string>>;
 
+/// The request line and headers of a request, with the client's identity.
 struct HttpRequest {
-    std::string method;                  // GET for HEAD, too: the world leaves out the body of its answer
-    std::string target;                  // path and query as they came, still encoded
+    std::string method;                  // HEAD appears as GET; the server omits the response body
+    std::string target;                  // path and query, still percent-encoded
     HttpHeaders headers;                 // names in lower case
-    std::optional<uint64_t> body_bytes;  // nothing: chunked, the length shows at the end
-    HttpParseError parse_error = HttpParseError::none;  // not none: the rest may be missing
-    std::optional<Principal> principal = {};            // whose certificate was shown, with TLS
+    std::optional<uint64_t> body_bytes;  // empty if the body is chunked
+    HttpParseError parse_error = HttpParseError::none;  // if set, other fields may be missing
+    std::optional<Principal> principal = {};            // from the TLS client certificate, if any
     std::string peer = {};  // the client's IP address, or the /64 network of an IPv6 address
 
-    /// Empty: there is none. The first one, if there are several.
+    /// Returns the value of the first header called `name` (lowercase), or an empty string if there is none.
     std::string_view header(std::string_view name) const {
         for (const auto& [header_name, value] : headers)
             if (header_name == name) return value;
@@ -46,22 +47,24 @@ struct HttpRequest {
     }
 };
 
+/// Reports that the headers of a new request have arrived.
 struct HttpRequestEvent {
     HttpId id;
     HttpRequest request;
 };
-/// The piece of a body that was asked for.
+/// The next part of a request body, delivered after a call to Http::read_body().
 struct HttpBodyChunk {
     HttpId id;
     std::string bytes;
     bool is_last = false;
-    HttpParseError parse_error = HttpParseError::none;  // no more will come
+    HttpParseError parse_error = HttpParseError::none;  // if set, no more chunks follow
 };
-/// What a stream had to queue has left.
+/// Reports that a streamed response's send buffer has drained, so more data can be written.
 struct HttpWritable {
     HttpId id;
 };
-/// The connection ended before the answer did: the id is void. What the request began goes on.
+/// Reports that the connection closed before the response was complete. `id` is no longer valid. Work that
+/// the request started is not canceled.
 struct HttpClosed {
     HttpId id;
 };
@@ -76,31 +79,36 @@ using HttpEvent = std::variant<HttpRequestEvent, HttpBodyChunk, HttpWritable, Ht
 /// A read or write of at most this size is part of a connection's fixed memory cost.
 inline constexpr size_t kSmallReadBytes = 8u << 10, kSmallWriteBytes = 16u << 10;
 
+/// The status and headers of a response.
 struct HttpResponse {
     int status = 200;
-    HttpHeaders headers = {};  // lengths and connections are the world's
+    HttpHeaders headers = {};  // the server adds the framing and Connection headers
 };
 
+/// A non-blocking HTTP server. Calls with an ID that is no longer valid are ignored. Not thread-safe.
 class Http {
 public:
     virtual ~Http() = default;
-    /// The next event; false: there is none. Calls below with an id that is void do nothing.
+    /// Moves the next event to `into`. Returns false if there is none.
     virtual bool take_event(HttpEvent& into) = 0;
-    /// Asks for the next piece of the body; HttpBodyChunk or HttpClosed follows. One at a time.
+    /// Requests the next part of the request body. An HttpBodyChunk or HttpClosed event follows. Only one
+    /// read per request may be outstanding.
     virtual void read_body(HttpId id) = 0;
     /// Requests a piece of the body that has at most kSmallReadBytes, for use when memory is scarce.
     virtual void read_body_small(HttpId id) { read_body(id); }
     /// Marks the request's connection as authenticated. Unauthenticated connections are evicted first.
     virtual void mark_authenticated(HttpId /*id*/, const std::string& /*caller*/) {}
-    /// The whole answer; the id is void then. If the body wasn't read to its end, the connection ends.
+    /// Sends a complete response and invalidates `id`. If the request body was not fully read, the connection
+    /// is closed afterwards.
     virtual void respond(HttpId id, const HttpResponse& response, std::string body) = 0;
-    /// An answer in pieces: begin, any number of send, end. `head` may have a Content-Length.
+    /// Starts a streamed response, to be followed by any number of send_body() calls and end_response().
+    /// `response` may include a Content-Length header.
     virtual void begin_response(HttpId id, const HttpResponse& response) = 0;
     virtual void send_body(HttpId id, std::string_view bytes) = 0;
     virtual void end_response(HttpId id) = 0;
-    /// Breaks an answer off, so that the other end sees that it isn't whole.
+    /// Aborts a streamed response so that the client can tell that it is incomplete.
     virtual void abort_response(HttpId id) = 0;
-    /// Of a stream: bytes that the kernel hasn't taken yet.
+    /// Returns the number of bytes of a streamed response that have not been written to the socket yet.
     virtual uint64_t queued_bytes(HttpId id) = 0;
 };
 

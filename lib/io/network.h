@@ -1,5 +1,6 @@
-// Whole frames in both directions. A frame is a 16-byte header (lib/proto/frame.h) and its payload; splitting
-// and the header's checksum are done inside the world, so a node only ever sees whole, undamaged frames.
+// A node's network interface, which carries frames: a 16-byte header (lib/proto/frame.h) and a payload. The
+// implementation splits the byte stream and verifies header checksums, so a node receives only complete,
+// valid frames.
 #pragma once
 
 #include <span>
@@ -10,42 +11,46 @@
 
 namespace raftd::io {
 
+/// Identifies a connection. IDs are never reused.
 enum class ConnId : uint64_t {};
 inline constexpr ConnId kNoConn{0};
 
+/// The purpose of a connection, which determines its priority and resource limits.
 enum class ConnClass : uint8_t { peer_control, peer_bulk, client, admin };
+/// Why a connection was closed or could not be established.
 enum class CloseReason : uint8_t {
     local,
     remote,
     reset,
     refused,
     unreachable,
-    unresolved,  // its name leads to no address
+    unresolved,  // the host name did not resolve
     timed_out,
     protocol,
     no_tls,                // only this end has TLS
-    peer_untrusted,        // of the certificate that the other end showed
-    certificate_rejected,  // the other end doesn't take the certificate shown here
+    peer_untrusted,        // the peer's certificate failed verification
+    certificate_rejected,  // the peer rejected the local certificate
 };
 
+/// Returns a description of `reason` for error messages.
 constexpr std::string_view text_of(CloseReason reason) {
     switch (reason) {
         case CloseReason::local: return "closed";
-        case CloseReason::remote: return "the other end closed the connection";
+        case CloseReason::remote: return "connection closed by peer";
         case CloseReason::reset: return "connection reset";
         case CloseReason::refused: return "connection refused";
         case CloseReason::unreachable: return "no route";
-        case CloseReason::unresolved: return "its name can't be resolved";
+        case CloseReason::unresolved: return "cannot resolve the host name";
         case CloseReason::timed_out: return "timed out";
-        case CloseReason::protocol: return "doesn't speak this protocol";
-        case CloseReason::no_tls: return "doesn't speak TLS";
-        case CloseReason::peer_untrusted: return "its certificate isn't trusted here";
-        case CloseReason::certificate_rejected: return "doesn't take the certificate of this end";
+        case CloseReason::protocol: return "does not use the raftd protocol";
+        case CloseReason::no_tls: return "does not use TLS";
+        case CloseReason::peer_untrusted: return "its certificate is not trusted";
+        case CloseReason::certificate_rejected: return "rejected our certificate";
     }
     return "closed";
 }
 
-/// Returns the Reason that corresponds to `why`, or Reason::none if there is none.
+/// Returns the Reason that corresponds to `reason`, or Reason::none if there is none.
 constexpr Reason error_reason(CloseReason reason) {
     switch (reason) {
         case CloseReason::refused: return Reason::connection_refused;
@@ -57,31 +62,38 @@ constexpr Reason error_reason(CloseReason reason) {
     }
 }
 
+/// Non-blocking, framed connections. Results arrive as events (lib/io/world.h). Use it only on the loop
+/// thread.
 class Network {
 public:
     virtual ~Network() = default;
-    /// Begins to connect; Event{Opened} or Event{Closed} follows. Address: `host:port`, or `unix:PATH`.
+    /// Starts connecting to `address` (`host:port` or `unix:PATH`). An Opened or Closed event with the
+    /// returned ID follows.
     virtual ConnId connect(ConnClass kind, std::string_view address) = 0;
-    /// Accepts from now on; Event{Opened} for each connection. Returns an errno value, 0 = listening.
+    /// Starts accepting connections on `address` and reports each with an Opened event. Returns 0 or an errno
+    /// value.
     virtual int listen(ConnClass kind, std::string_view address) = 0;
-    /// Queues parts of one or more whole frames, header included; the parts are held until sent. Leaves at
-    /// the end of the turn, one sendmsg a connection. On a connection that has ended: dropped.
+    /// Queues `parts`, which must form complete frames including their headers, and references them until
+    /// they are sent. The data is sent at the end of the turn, with one sendmsg() per connection. Data for a
+    /// closed connection is dropped.
     virtual void send(ConnId conn, std::span<const Slice> parts) = 0;
-    /// Bytes queued and not yet taken by the kernel. When it was above high water and falls below,
-    /// Event{Writable}. Until then a client that was accepted isn't read from either.
+    /// Returns the number of queued bytes that have not been written to the socket. When the queue falls back
+    /// below the high-water mark, a Writable event follows. An accepted client is not read from while its
+    /// queue is above the mark.
     virtual uint64_t queued_bytes(ConnId conn) = 0;
-    /// Bytes that may still be queued before it is above high water. Fewer where many clients are slow to
-    /// read: all of them share some memory.
+    /// Returns how many more bytes can be queued before the high-water mark is reached. Clients share a
+    /// memory budget, so the mark is lower when many of them read slowly.
     virtual uint64_t send_capacity(ConnId conn) {
         const uint64_t queued = queued_bytes(conn);
         return queued < kHighWaterBytes ? kHighWaterBytes - queued : 0;
     }
-    /// Bytes sent that the other machine hasn't acknowledged, those queued included; 0: not known, or none.
-    /// Falling, they show that the other end is there, however long a frame takes. May be a system call.
+    /// Returns the number of queued or sent bytes that the peer has not acknowledged, or 0 if that is
+    /// unknown. A falling value shows that the peer is alive during a long transfer. May make a system call.
     virtual uint64_t unacknowledged_bytes(ConnId conn) = 0;
-    /// Stops or resumes reading: back-pressure to the sender.
+    /// Pauses or resumes reading from `conn`, to apply backpressure to the sender.
     virtual void pause_reading(ConnId conn, bool paused) = 0;
-    /// What is queued still goes out where possible; no event for this connection follows.
+    /// Closes `conn` after a best-effort attempt to send its queued data. No further events are delivered for
+    /// `conn`.
     virtual void close(ConnId conn) = 0;
 
     static constexpr uint64_t kHighWaterBytes = 4u << 20;

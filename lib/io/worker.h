@@ -1,4 +1,4 @@
-// Work off the loop thread. A job sees only what it owns and Files: no clock, no randomness, no network.
+// Background jobs. A job may use only its own data and Files, and no clock, random numbers or network.
 #pragma once
 
 #include <memory>
@@ -8,27 +8,32 @@
 
 namespace raftd::io {
 
-/// Jobs of the first three take turns; each of the others has a thread of its own. read: somebody waits for
-/// it, and a sync of an archive may take a tenth of a second. parts: writes the parts that arrive of other
-/// members' files, and mostly waits for the disk. check: checks every second such file, and syncs each.
+/// The queue that a job runs on. `state`, `compact` and `transfer` share one thread in round-robin order.
+/// Each of the others has its own thread: `read` because a caller is waiting and an archive sync can take 100
+/// ms, `download` to write chunks received from other members, and `verify` to check every second downloaded
+/// file and sync each one.
 enum class WorkQueue : uint8_t { state, compact, transfer, read, download, verify };
 inline constexpr size_t kWorkQueueCount = 6;
 
+/// A unit of blocking work. run() is called on a worker thread.
 class Job {
 public:
     virtual ~Job() = default;
     virtual void run(Files& files) noexcept = 0;
-    /// It has run: called once, on the loop thread, where the job is then destroyed.
+    /// Called once on the loop thread after run() has returned. The job is then destroyed on that thread.
     virtual void on_done() = 0;
 };
 
+/// Runs jobs on background threads. Call its functions only on the loop thread.
 class Worker {
 public:
     virtual ~Worker() = default;
-    /// FIFO within a lane. The job comes back in Completed::job.
+    /// Queues `job`. Jobs on the same queue run in FIFO order. The finished job is returned in
+    /// Completed::job.
     virtual void enqueue(WorkQueue work_queue, std::unique_ptr<Job> job) = 0;
 
-    /// Runs `work->run(files)`, which must be noexcept; `then` gets it back on the loop thread.
+    /// Runs `work->run(files)`, which must not throw, on a worker thread. Then calls
+    /// `callback(std::move(work))` on the loop thread.
     template <class Work, class Then>
     void submit(WorkQueue work_queue, std::unique_ptr<Work> work, Then callback) {
         struct CallbackJob final : Job {

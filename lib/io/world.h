@@ -1,5 +1,6 @@
-// The world as a node sees it: requests out by these interfaces, everything in by Handler::handle.
-// lib/io/asio is the real one, sim the other; the same object code of daemon/ and client/ runs in both.
+// A node's interface to its environment. The node makes requests through World and receives all input through
+// Handler::handle(). lib/io/asio and sim/ implement it, and the same object code of daemon/ and client/ runs
+// on both.
 #pragma once
 
 #include <optional>
@@ -15,57 +16,61 @@
 
 namespace raftd::io {
 
-/// One whole frame; `bytes` is the payload after the 16-byte header, contiguous, 8-byte aligned in its chunk.
+/// A received frame. `bytes` is the payload after the 16-byte header, and is contiguous and 8-byte aligned.
 struct Frame {
     ConnId conn;
     uint16_t type, flags;
     uint32_t stream;
     Slice bytes;
 };
-/// An answer to the request that carried `token`; of a job, that it has run.
+/// Reports that the disk request with `token` has completed, or that `job` has run.
 struct Completed {
     Token token;
-    int error = 0;
-    FileId file = kNoFile;  // of create
+    int error = 0;          // an errno value, or 0
+    FileId file = kNoFile;  // the result of create() or recycle()
     std::unique_ptr<Job> job;
 };
-/// A connection is up: accepted, or the one asked for. `peer`: address of the other end.
+/// Reports that an incoming (`accepted`) or outgoing connection is established. `peer` is the remote address.
 struct Opened {
     ConnId conn;
     ConnClass kind;
     bool accepted;
     std::string peer;
-    /// Who the other end is by its certificate; nothing without TLS.
+    /// The identity in the peer's certificate. Empty without TLS.
     std::optional<Principal> principal{};
-    int64_t certificate_expiry_s = 0;  // since 1970; 0: it has shown none
+    int64_t certificate_expiry_s = 0;  // Unix time; 0 without a certificate
 };
-/// A connection ended (or never came up). Not sent after Network::close.
+/// Reports that a connection was lost or could not be established. Not delivered after Network::close().
 struct Closed {
     ConnId conn;
     CloseReason close_reason;
-    std::string detail{};         // in words, where more is known than `why` says
-    Reason cause = Reason::none;  // set if the cause is more specific than `why`
+    std::string detail{};         // a more specific description than `close_reason`, if any
+    Reason cause = Reason::none;  // set if the cause is more specific than `close_reason`
 
     /// Returns the reason for an Error that reports this event.
     Reason reason() const { return cause != Reason::none ? cause : error_reason(close_reason); }
     std::string text() const { return detail.empty() ? std::string(text_of(close_reason)) : detail; }
 };
+/// Reports that the connection's send queue has fallen below the high-water mark.
 struct Writable {
     ConnId conn;
 };
+/// Reports that the time requested with Clock::wake_at() has been reached.
 struct Wakeup {};
-/// Asked to stop: gracefully the first time, at once the second.
+/// Requests a shutdown. The first Stop asks for a graceful shutdown, and the second for an immediate one.
 struct Stop {};
-/// Asked to read the settings again and reopen the log (SIGHUP).
+/// Requests that the process reload its settings and reopen its log file (SIGHUP).
 struct Reload {};
 
+/// One input to a Handler, with the time of its delivery.
 struct Event {
     Instant now;
     std::variant<Frame, Completed, Opened, Closed, Writable, Wakeup, Stop, Reload> payload;
 };
 
-/// A turn: handle() for each event that is ready (at most 1 MiB of frames or 4,096 events, completions first,
-/// then peers, then clients), then end_turn() once.
+/// Receives a node's events. In each turn, the loop calls handle() for the ready events (disk completions
+/// first, then peers, then clients) and then calls end_turn() once. A turn is limited to 1 MiB of frames or
+/// 4,096 events.
 class Handler {
 public:
     virtual ~Handler() = default;
@@ -76,12 +81,13 @@ public:
 inline constexpr uint64_t kTurnBytesMax = 1u << 20;
 inline constexpr uint32_t kTurnEventsMax = 4096;
 
+/// The I/O interfaces and the random seed that a node runs on.
 struct World {
     Clock& clock;
     Disk& disk;
     Network& network;
     Worker& worker;
-    Files& files;  // at start-up only
+    Files& files;  // blocking; for startup only
     LogSink& log;
     uint64_t seed;
 };

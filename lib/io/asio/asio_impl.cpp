@@ -1,3 +1,3 @@
-// The one place where Asio itself is compiled; all other files include declarations
+// Compiles Asio's implementation once. Other files include only declarations
 // (BOOST_ASIO_SEPARATE_COMPILATION).
 #include <boost/asio/impl/src.hpp>

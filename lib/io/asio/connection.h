@@ -1,5 +1,4 @@
-// One connection of RealNetwork: its socket, what it receives, what it still has to send, and which waits are
-// under way. Plain data; the rules are in network.cpp. Loop thread.
+// The state of one RealNetwork connection. The logic is in network*.cpp.
 #pragma once
 
 #include <boost/asio/posix/stream_descriptor.hpp>
@@ -15,59 +14,61 @@
 
 namespace raftd::io::asio {
 
+/// A connection's socket, buffers and outstanding waits. Used only on the loop thread.
 struct Connection {
     Connection(boost::asio::io_context& context, BlockPool& pool, ConnId id_in, ConnClass kind_in,
                FrameReader::Options options)
         : id(id_in), kind(kind_in), socket(context), timer(context), reader(pool, options), queue(pool) {}
 
     enum class State : uint8_t {
-        connecting,   // queues what is sent
-        handshaking,  // likewise, while both ends show their certificates
+        connecting,   // outgoing data is queued
+        handshaking,  // TLS handshake in progress; outgoing data is queued
         open,
-        disconnected,  // Closed is on its way to the node
-        draining,      // the node closed it: its queue still goes out
-        half_closed,   // all sent, and said so: waits for the other end to close
+        disconnected,  // a Closed event is pending
+        draining,      // closed by the node; queued data is still being sent
+        half_closed,   // sending is shut down; waiting for the peer to close
         destroyed,     // destroyed at the end of the turn
     };
     bool can_send() const { return state == State::open || state == State::draining; }
     bool is_client() const { return accepted && (kind == ConnClass::client || kind == ConnClass::admin); }
-    /// It was accepted, and hasn't shown a certificate yet, or sent anything.
+    /// Returns true for an accepted connection that has not finished the TLS handshake or sent its first
+    /// frame.
     bool is_unidentified() const {
         return accepted &&
                (state == State::handshaking || (state == State::open && !reader.has_first_frame()));
     }
-    /// A client that doesn't read its answers can't send more requests.
+    /// Returns true if reading is suspended because the client is not reading its responses.
     bool is_backpressured() const { return above_high_water && is_client(); }
     bool can_read() const { return !paused && !is_waiting_for_quota && !is_backpressured(); }
 
     const ConnId id;
     const ConnClass kind;
     bool accepted = false;
-    std::string address;  // of the other end, once connected
+    std::string address;  // remote address, once connected
     State state = State::connecting;
     boost::asio::posix::stream_descriptor socket;
-    boost::asio::steady_timer timer;  // of connecting, then of draining
-    std::unique_ptr<TlsSession> tls;  // none: in the clear
-    bool is_socket_drained = false;   // with TLS: the last receive took all there was
+    boost::asio::steady_timer timer;  // timeout for connecting or draining
+    std::unique_ptr<TlsSession> tls;  // null without TLS
+    bool is_socket_drained = false;   // with TLS, the last recv() emptied the socket
     FrameReader reader;
     SendQueue queue;
-    bool is_waiting_readable = false, is_waiting_writable = false;  // under way in the reactor
+    bool is_waiting_readable = false, is_waiting_writable = false;  // a wait is registered with Asio
     bool ready = false;                                             // in a ready list
-    bool needs_flush = false;                                       // has something to flush
+    bool needs_flush = false;                                       // in the flush list
     bool paused = false;
     bool above_high_water = false;
-    uint64_t accounted_bytes = 0;       // of what is queued for clients
-    Instant sent_at{};                  // of that: when the kernel last took some, or the queue began
-    uint32_t reserved_bytes = 0;        // of what clients may send: for the large frame that is on its way
-    bool is_waiting_for_quota = false;  // to reserve it
-    bool has_partial_frame = false;     // in the list of those whose frame isn't whole
-    Instant last_received_at{};         // of that frame: when some of it came last
-    uint32_t stalled_checks = 0, reserved_checks = 0;  // at halves: since it grew, and since it has room
-    Instant started_at{};                              // when it was accepted, or its handshake was done
-    int send_error = 0;                            // the sending half is dead; the receiving half will tell
-    std::optional<Address> resolving;              // set while the connection waits for a lookup
-    std::vector<SocketAddress> untried_addresses;  // addresses left to connect to
-    int connect_error = 0;                         // of the last one tried
+    uint64_t accounted_bytes = 0;       // this connection's share of the bytes queued for clients
+    Instant sent_at{};                  // when the queue last made progress or became non-empty
+    uint32_t reserved_bytes = 0;        // receive quota held for the current large frame
+    bool is_waiting_for_quota = false;  // reading is suspended until quota is free
+    bool has_partial_frame = false;     // in the list of connections with an incomplete frame
+    Instant last_received_at{};         // when that frame last grew
+    uint32_t stalled_checks = 0, reserved_checks = 0;  // checks since the frame grew, and since it got quota
+    Instant started_at{};                              // when accepted, or when the handshake finished
+    int send_error = 0;                                // sending failed; the receive path reports the close
+    std::optional<Address> resolving;                  // set while the connection waits for a lookup
+    std::vector<SocketAddress> untried_addresses;      // addresses left to connect to
+    int connect_error = 0;                             // errno of the last attempt
 };
 
 }  // namespace raftd::io::asio

@@ -1,6 +1,6 @@
-// Writes past the page cache (O_DIRECT), out of memory of its own. That costs a copy, as the page cache does,
-// but the caller's bytes may lie anywhere, and the disk gets them in one piece instead of page by page
-// (docs/decisions/0022-past-the-page-cache.md). For one thread at a time.
+// Direct I/O (O_DIRECT) through an aligned bounce buffer. This costs one copy, as the page cache does, but
+// the caller's data needs no alignment and the disk receives it in one request instead of page by page
+// (docs/decisions/0022-past-the-page-cache.md).
 #pragma once
 
 #include <span>
@@ -10,13 +10,14 @@
 
 namespace raftd::io::asio {
 
+/// Writes unaligned memory to a file with direct I/O. Not thread-safe.
 class DirectWriter {
 public:
-    /// It writes at most `bytes` with one call of the system: a multiple of kDirectAlign.
+    /// Allocates a buffer of `bytes`, which must be a multiple of kDirectAlign and limits each system call.
     explicit DirectWriter(size_t bytes) : buffer_(bytes) {}
 
-    /// Writes the parts end to end. Returns what OpenFile::write_direct() does; EINVAL also if they aren't
-    /// whole blocks.
+    /// Writes `parts` contiguously at `offset`. Returns 0 or an errno value. EINVAL means that the data is
+    /// not a whole number of blocks or that the file system does not support direct I/O.
     int write(OpenFile& file, uint64_t offset, std::span<const iovec> parts);
 
 private:

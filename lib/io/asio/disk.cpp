@@ -15,7 +15,8 @@ RealDisk::RealDisk(std::string data_dir) : data_dir_(std::move(data_dir)) {
 }
 
 RealDisk::~RealDisk() {
-    // The threads end first; what they had is then dropped here, on the thread that owns its slices and jobs.
+    // Stop the threads first, so that their requests are destroyed on the thread that owns the slices and
+    // jobs.
     disk_thread_.reset();
     file_thread_.reset();
     for (std::unique_ptr<PoolThread>& thread : pool_threads_) thread.reset();
@@ -58,7 +59,7 @@ void RealDisk::release_request(DiskRequestPtr request) {
     std::vector<Slice> parts = std::move(request->parts);
     parts.clear();
     *request = DiskRequest{};
-    request->parts = std::move(parts);  // keeps its room
+    request->parts = std::move(parts);  // keep the vector's capacity
     free_requests_.push_back(std::move(request));
 }
 

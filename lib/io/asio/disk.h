@@ -1,5 +1,4 @@
-// The loop thread's side of the threads beside it: io::Disk and io::Worker. Makes requests, hands them over,
-// and turns what comes back into io::Completed. Request objects are reused.
+// The real implementation of io::Disk and io::Worker.
 #pragma once
 
 #include <array>
@@ -9,6 +8,8 @@
 
 namespace raftd::io::asio {
 
+/// Passes requests from the loop thread to the background threads and converts their results to Completed
+/// events. Request objects are pooled. Use it only on the loop thread.
 class RealDisk final : public Disk, public Worker {
 public:
     explicit RealDisk(std::string data_dir);
@@ -28,11 +29,11 @@ public:
     void enqueue(WorkQueue work_queue, std::unique_ptr<Job> job) override;
 
     Files& files() { return files_; }
-    /// Once a turn: has the free space looked up again when what is known is old.
+    /// Starts a background refresh of free_bytes() if the cached value is stale. Call once per turn.
     void refresh_free_bytes(Instant now);
-    /// Becomes readable when take() has something.
+    /// Returns a descriptor that becomes readable when take_completions() has results.
     int descriptor() const { return completions_.descriptor(); }
-    /// Appends all that has come back.
+    /// Appends an event to `into` for each request that has completed.
     void take_completions(std::deque<Completed>& into);
     const ThreadStats& stats() const { return stats_; }
     uint64_t wakeups() { return completions_.wakeups(); }
@@ -51,9 +52,9 @@ private:
     PosixFiles files_{table_, &remover_};
     CompletionQueue completions_;
     std::vector<DiskRequestPtr> completed_, free_requests_;
-    // Started when first used: a client has none.
-    std::array<std::unique_ptr<PoolThread>, kWorkQueueCount>
-        pool_threads_;  // by lane; the first: of all that share one
+    // The threads start on first use, so a client has none. Pool threads are indexed by WorkQueue, and the
+    // queues that share a thread use index 0.
+    std::array<std::unique_ptr<PoolThread>, kWorkQueueCount> pool_threads_;
     std::unique_ptr<FileThread> file_thread_;
     std::unique_ptr<DiskThread> disk_thread_;
     bool is_refresh_in_flight_ = false;

@@ -23,12 +23,12 @@ void CompletionQueue::push(DiskRequestPtr request) {
     }
     if (!was_empty) return;
     uint64_t one = 1;
-    // Can't block or fail: the counter never comes near its limit.
+    // This cannot block or fail, because the counter never approaches its limit.
     [[maybe_unused]] ssize_t written = ::write(descriptor_, &one, sizeof one);
 }
 
 void CompletionQueue::take_all(std::vector<DiskRequestPtr>& into) {
-    // Cleared before the swap: what is put after the swap makes it readable again.
+    // Reset the eventfd before the swap, so that a later push makes it readable again.
     uint64_t count = 0;
     [[maybe_unused]] ssize_t got = ::read(descriptor_, &count, sizeof count);
     std::lock_guard lock(mutex_);

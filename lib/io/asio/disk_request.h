@@ -1,6 +1,4 @@
-// What goes from the loop thread to another thread and comes back. A request is made and destroyed
-// on the loop thread, so it may hold counted slices; the other thread reads and writes bytes through it, and
-// never copies or drops a slice. CompletionQueue is the way back.
+// The requests that the loop thread passes to background threads, and the queue that returns them.
 #pragma once
 
 #include <memory>
@@ -13,6 +11,9 @@
 
 namespace raftd::io::asio {
 
+/// A disk operation or job with its result. A request is created and destroyed on the loop thread, so it may
+/// hold reference-counted slices. The background thread may access their bytes but must never copy or destroy
+/// a slice.
 struct DiskRequest {
     enum class Kind : uint8_t { write, create, remove, job, close, free_bytes };
 
@@ -20,13 +21,13 @@ struct DiskRequest {
     WorkQueue work_queue = WorkQueue::read;
     Token token{};
     uint64_t offset = 0;
-    uint64_t bytes = 0;              // of create
-    uint64_t zeroed_bytes = 0;       // of those, at the beginning, where `old` is made into it
-    std::shared_ptr<OpenFile> file;  // dropped by the thread that did the work
-    std::vector<Slice> parts;        // of write
+    uint64_t bytes = 0;              // create: the file size
+    uint64_t zeroed_bytes = 0;       // create: the prefix to zero when recycling `old_path`
+    std::shared_ptr<OpenFile> file;  // released by the background thread
+    std::vector<Slice> parts;        // write: the data
     std::string path, old_path;
     std::unique_ptr<Job> job;
-    // the answer
+    // The result.
     int error = 0;
     uint64_t bytes_done = 0;
     FileId created_file = kNoFile;
@@ -35,8 +36,8 @@ struct DiskRequest {
 };
 using DiskRequestPtr = std::unique_ptr<DiskRequest>;
 
-/// Many threads put, the loop takes all at once. The descriptor becomes readable on the edge from empty to
-/// non-empty only: a busy loop pays no system call for a completion.
+/// Returns finished requests from any thread to the loop thread. The descriptor is signaled only when the
+/// queue becomes non-empty, so most completions cost no system call under load.
 class CompletionQueue {
 public:
     CompletionQueue();
@@ -45,7 +46,7 @@ public:
     CompletionQueue& operator=(const CompletionQueue&) = delete;
 
     void push(DiskRequestPtr request);
-    /// Loop thread. Swaps everything out into `into`, which must be empty.
+    /// Moves all finished requests to `into`, which must be empty. Call only on the loop thread.
     void take_all(std::vector<DiskRequestPtr>& into);
     int descriptor() const { return descriptor_; }
     uint64_t wakeups();

@@ -12,12 +12,12 @@ namespace raftd::io::asio {
 namespace {
 
 constexpr int64_t kLogIdleNs = 100'000'000;
-// The log has the disk three times as long as a piece had it. A file system with a journal discards later, so
-// there a piece seems to take no time.
+// After each step, pause three times as long as the step took, to leave the disk to the log. The minimum is
+// for journaling file systems, which discard blocks later, so that a step appears to take no time.
 constexpr int64_t kShrinkPauseFactor = 3, kShrinkPauseMinNs = 2'000'000;
 
-/// Only the sole user of a file is granted a write lease. An open while the lease is held would raise a
-/// signal here, so that is one that does nothing.
+/// Tests for other users by taking a write lease, which only a file's sole user can get. A concurrent open()
+/// signals the lease holder, so the lease uses a signal that is ignored.
 bool is_open_elsewhere(int descriptor) {
     if (::fcntl(descriptor, F_SETSIG, SIGURG) != 0 || ::fcntl(descriptor, F_SETLEASE, F_WRLCK) != 0)
         return true;
@@ -46,11 +46,11 @@ int FileRemover::remove(const std::string& path) {
         unlinked.bytes = posix::size_of(descriptor).bytes;
     }
     if (::unlink(path.c_str()) != 0) return errno;
-    // All that are held together take at most a quarter of what is free.
+    // The files awaiting truncation may hold at most a quarter of the free space in total.
     if (unlinked.bytes <= kTruncateStepBytes || unlinked.bytes > stats_.free_space.bytes / (4 * kFilesMax))
         return 0;
     if (!posix::is_unlinked(unlinked.file->descriptor)) return 0;
-    // Without the sync, a power cut could bring the name back with a part of the file.
+    // Without the sync, a power loss could bring the name back with a truncated file.
     if (posix::sync_dir(posix::parent_of(path)) == 0) enqueue(unlinked);
     return 0;
 }
@@ -66,7 +66,7 @@ bool FileRemover::has_capacity() {
 
 void FileRemover::enqueue(UnlinkedFile& unlinked) {
     std::lock_guard lock(mutex_);
-    if (files_.size() == kFilesMax) return;  // another thread was quicker
+    if (files_.size() == kFilesMax) return;  // another thread took the last slot
     files_.push_back(std::move(unlinked));
     if (!thread_.joinable()) thread_ = start_thread("raftd-remove", [this] { run(); });
     work_available_.notify_one();
@@ -78,7 +78,7 @@ void FileRemover::run() {
         work_available_.wait(lock, [this] { return stopping_ || !files_.empty(); });
         const std::chrono::nanoseconds pause(std::max(kShrinkPauseMinNs, kShrinkPauseFactor * elapsed_ns));
         if (work_available_.wait_for(lock, pause, [this] { return stopping_; })) return;
-        UnlinkedFile& oldest = files_.front();  // stays where it is when others are added
+        UnlinkedFile& oldest = files_.front();  // push_back() keeps deque references valid
         lock.unlock();
         const int64_t start_ns = monotonic_ns();
         const bool more = truncate_step(oldest);
@@ -89,7 +89,8 @@ void FileRemover::run() {
     }
 }
 
-/// False: closing it does the rest. A program that has it open, to make a backup perhaps, keeps it whole.
+/// Truncates the file by one step. Returns false if the caller should close the file instead. A file that
+/// another program has open, for example for a backup, is left intact.
 bool FileRemover::truncate_step(UnlinkedFile& unlinked) const {
     if (unlinked.bytes <= kTruncateStepBytes || !is_log_active()) return false;
     if (is_open_elsewhere(unlinked.file->descriptor)) return false;

@@ -1,24 +1,25 @@
-// Gives the blocks of removed files back to the file system a few at a time. Many file systems discard them
-// on the disk right then, and a sync of the log waits behind that: 40 ms for an archive. The name goes at
-// once, so only the free space shows a difference. Has a thread of its own from the first large file on.
+// Frees the blocks of removed files gradually. Many file systems discard freed blocks immediately, which
+// stalls a sync of the log (about 40 ms for an archive).
 #pragma once
 
 #include "io/asio/threads.h"
 
 namespace raftd::io::asio {
 
+/// Unlinks files immediately but truncates large ones in steps, on a thread that starts on first use.
 class FileRemover {
 public:
     static constexpr uint64_t kTruncateStepBytes = 1u << 20;
-    /// Each takes a descriptor. If files are removed faster than they shrink, further ones go at once.
+    /// The maximum number of files being truncated, each of which holds a descriptor. Further files are freed
+    /// at once.
     static constexpr size_t kFilesMax = 8;
 
     explicit FileRemover(ThreadStats& stats) : stats_(stats) {}
-    /// What is left goes at once.
+    /// Frees all remaining files at once.
     ~FileRemover();
 
-    /// As unlink(2); returns errno, or 0. The blocks go at once too if the log isn't being written, the disk
-    /// is short of room, or the file is open or has a name elsewhere. Any thread.
+    /// Unlinks `path` and returns 0 or an errno value. Skips the gradual truncation if the log is idle, disk
+    /// space is low, or the file is open elsewhere or has another hard link. Thread-safe.
     int remove(const std::string& path);
 
 private:

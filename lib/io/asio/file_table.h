@@ -1,5 +1,5 @@
-// Open descriptors by FileId, shared by Files (start-up and jobs) and Disk. A file closes when the table and
-// the last request have let go of it, so a close never overtakes a write. Any thread.
+// The table of open files that Files and Disk share. A file is closed only when both the table and the last
+// request have released it, so a close never overtakes a write.
 #pragma once
 
 #include <memory>
@@ -12,7 +12,7 @@
 
 namespace raftd::io::asio {
 
-/// One thread writes to it at a time.
+/// Owns a file descriptor. Only one thread may write to the file at a time.
 class OpenFile {
 public:
     OpenFile(int fd, std::string_view file_path) : descriptor(fd), path(file_path) {}
@@ -20,28 +20,31 @@ public:
     OpenFile(const OpenFile&) = delete;
     OpenFile& operator=(const OpenFile&) = delete;
 
-    /// Writes past the page cache. Offset, size and address are multiples of kDirectAlign. Returns an errno
-    /// value or 0. EINVAL: the file system can't do that, and the caller writes the bytes through the cache.
+    /// Writes `bytes` with direct I/O. The offset, size and address must be multiples of kDirectAlign.
+    /// Returns 0 or an errno value. After EINVAL (direct I/O is unsupported), the caller must use a buffered
+    /// write.
     int write_direct(uint64_t offset, ByteView bytes);
-    /// Call it after write_direct(), before the descriptor is used in any other way.
+    /// Switches the descriptor back to buffered I/O. Call after write_direct(), before any other use of the
+    /// descriptor.
     void disable_direct_io();
 
     const int descriptor;
-    const std::string path;  // for error texts only
-    /// The end of a file that was made in a hurry: its blocks are allocated, and were never written.
+    const std::string path;  // only for error messages
+    /// The byte range at the end of an expedited file that is allocated but was never written.
     struct {
         uint64_t from = 0, to = 0;
     } unwritten;
 
 private:
-    bool is_direct_ = false;  // as the descriptor is set
+    bool is_direct_ = false;  // O_DIRECT is currently set
     bool is_direct_unsupported_ = false;
 };
 
+/// Maps FileIds to open files. Thread-safe.
 class FileTable {
 public:
     FileId add(std::shared_ptr<OpenFile> file);
-    /// Null when there is no such file.
+    /// Returns the open file with this ID, or nullptr if there is none.
     std::shared_ptr<OpenFile> find(FileId file);
     std::shared_ptr<OpenFile> remove(FileId file);
 

@@ -15,8 +15,8 @@
 namespace raftd::io::asio {
 namespace {
 
-// Pieces delay a sync of the log only a little. They come four times as fast as the log grows, or as fast as
-// the disk can while nothing else is written to it: then a full log may be waiting for this very file.
+// Small chunks delay a sync of the log only slightly. They are written at four times the log's growth rate,
+// or at full speed while the log is idle, because a full log may be waiting for this file.
 constexpr uint64_t kFillStepBytes = 256u << 10;
 constexpr uint64_t kFillRateMin = 32u << 20;
 constexpr uint64_t kFillFactor = 4;
@@ -47,7 +47,8 @@ FileThread::~FileThread() {
 void FileThread::enqueue(DiskRequestPtr request) {
     {
         std::lock_guard lock(mutex_);
-        if (request->kind == DiskRequest::Kind::create) is_expedited_ = false;  // that was for the one before
+        if (request->kind == DiskRequest::Kind::create)
+            is_expedited_ = false;  // applied to the previous file
         queue_.push_back(std::move(request));
     }
     work_available_.notify_one();
@@ -83,25 +84,25 @@ void FileThread::execute(DiskRequest& request) {
         case DiskRequest::Kind::create: create(request); break;
         case DiskRequest::Kind::remove:
             request.error = remover_.remove(request.path);
-            // One that isn't there may have been removed by a try whose sync failed.
+            // A missing file may have been removed by an earlier attempt whose sync failed.
             if (request.error == 0 || request.error == ENOENT)
                 if (const int error_number = posix::sync_dir(posix::parent_of(request.path));
                     error_number != 0)
                     request.error = error_number;
             break;
         case DiskRequest::Kind::free_bytes: break;
-        case DiskRequest::Kind::close: return;  // dropping the descriptor is the work
+        case DiskRequest::Kind::close: return;  // releasing the request's file closes it
         case DiskRequest::Kind::write:
         case DiskRequest::Kind::job: UNREACHABLE();
     }
-    // Also after each file made: a fast log takes a segment many times a second, and admission depends on
-    // this.
+    // Refresh after every file, because a fast log uses many segments per second and admission control
+    // depends on this value.
     stats_.free_space.refresh(data_dir_);
     stats_.free_bytes_at_ns = monotonic_ns();
 }
 
-/// Each step is synced before the next: after a crash there is the old file, the new one, or one whose name
-/// says that it is unfinished. False: the old one doesn't fit, and is gone.
+/// Recycles the old file. Each step is synced before the next, so a crash leaves the old file, the new file,
+/// or a file that is named as unfinished. Returns false if the old file was unsuitable and has been removed.
 bool FileThread::recycle(DiskRequest& request) {
     const std::string unfinished = request.path + kUnfinishedSuffix, dir = posix::parent_of(request.path);
     int error_number = 0;
@@ -137,7 +138,7 @@ int FileThread::remove_leftover() {
 }
 
 void FileThread::create(DiskRequest& request) {
-    // A start can do with a half-made segment at the end of the log, but not with one in its middle.
+    // Recovery tolerates a partially created segment at the end of the log, but not in the middle.
     request.error = remove_leftover();
     if (request.error != 0) return;
     if (!request.old_path.empty() && recycle(request)) return;
@@ -165,18 +166,17 @@ void FileThread::preallocate(DiskRequest& request) {
         due_ns = next_due(due_ns, piece);
         if (request.bytes_done < request.bytes) wait_until(due_ns);
     }
-    request.file
-        ->disable_direct_io();  // where a file system can't allocate, the C library writes single bytes
+    request.file->disable_direct_io();  // glibc may emulate fallocate with single-byte writes
     if (request.bytes_done >= request.bytes || request.error != 0) return;
-    // Syncs of what is merely allocated are slower, but every append waits for this file.
+    // Only allocate the rest. That makes later syncs slower, but all appends are waiting for this file.
     request.file->unwritten = {request.bytes_done, request.bytes};
     request.error = stopping_ ? ECANCELED
                               : ::posix_fallocate(descriptor, static_cast<off_t>(request.bytes_done),
                                                   static_cast<off_t>(request.bytes - request.bytes_done));
 }
 
-/// Past the page cache where possible: through it, a piece took twice as long on busy processors, the next
-/// segment wasn't ready when the log came to its end, and every append waited.
+/// Uses direct I/O if possible. Buffered writes took twice as long under CPU load, so the next segment was
+/// not ready in time and appends stalled.
 int FileThread::write_zeros(DiskRequest& request, uint64_t bytes) {
     int descriptor = request.file->descriptor;
     ByteView piece = posix::zeros().first(bytes);
@@ -185,8 +185,8 @@ int FileThread::write_zeros(DiskRequest& request, uint64_t bytes) {
     if (error_number != EINVAL) return error_number;
     request.file->disable_direct_io();
     if (int error = posix::write_at(descriptor, request.bytes_done, piece).error; error != 0) return error;
-    // Sends each piece to the disk before the next is made: a sync of the log never waits behind a whole
-    // segment of dirty zeros. If that fails, the fsync at the end won't say so again.
+    // Write back each chunk before the next, so that a sync of the log never waits for a whole segment of
+    // dirty zeros. Check the result here, because the final fsync() will not report the error again.
     const int sync_result =
         ::sync_file_range(descriptor, static_cast<off_t>(request.bytes_done), static_cast<off_t>(bytes),
                           SYNC_FILE_RANGE_WAIT_BEFORE | SYNC_FILE_RANGE_WRITE | SYNC_FILE_RANGE_WAIT_AFTER);
@@ -204,7 +204,7 @@ int64_t FileThread::next_due(int64_t due_ns, uint64_t piece_bytes) {
     }
     if (!stats_.writing && now - stats_.written_at_ns.load() > kDiskIdleNs) return now;
     const uint64_t rate = std::max(kFillRateMin, kFillFactor * bytes_per_second_);
-    // From when it was due, not from now: what was late is made up for.
+    // Schedule from the due time rather than from now, to catch up after delays.
     return due_ns + static_cast<int64_t>(piece_bytes * kSecondNs / rate);
 }
 

@@ -1,7 +1,6 @@
-// Makes, removes and closes files, one after the other. Apart from the pool, since the log may be waiting for
-// a segment that is made here: queued after reads and archives, that took more than a second on busy
-// processors, and every append waited with it. A file's zeros are written in pieces, paced by the log's
-// growth.
+// The thread that creates, removes and closes files. It is separate from the worker pool because appends may
+// be waiting for a new segment, which took more than a second under CPU load when it was queued behind reads
+// and archiving.
 #pragma once
 
 #include "io/asio/file_remover.h"
@@ -9,15 +8,16 @@
 
 namespace raftd::io::asio {
 
+/// Runs create, remove and close requests in order. Preallocates files in chunks, paced by the log's growth.
 class FileThread {
 public:
     FileThread(CompletionQueue& completions, FileTable& table, FileRemover& remover, ThreadStats& stats,
                std::string data_dir);
-    /// Ends after the piece at hand; what is queued is dropped, a half-made file removed.
+    /// Stops after the current chunk, drops queued requests and removes a partially created file.
     ~FileThread();
 
     void enqueue(DiskRequestPtr request);
-    /// The caller is waiting for the last file that was requested.
+    /// Stops pacing the latest create request, because the caller is waiting for that file.
     void expedite();
 
 private:
@@ -25,13 +25,13 @@ private:
     void execute(DiskRequest& request);
     void create(DiskRequest& request);
     bool recycle(DiskRequest& request);
-    /// Removes `left_`. Returns errno; 0 if there is no such file any more.
+    /// Removes `leftover_path_`. Returns 0 if the file no longer exists, and otherwise an errno value.
     int remove_leftover();
     void preallocate(DiskRequest& request);
     int write_zeros(DiskRequest& request, uint64_t bytes);
-    /// When the next piece is due if one of `piece_bytes` was due at `due_ns`.
+    /// Returns when the next chunk is due, given that a chunk of `piece_bytes` was due at `due_ns`.
     int64_t next_due(int64_t due_ns, uint64_t piece_bytes);
-    /// Returns earlier after expedite(), or when the thread has to end.
+    /// Sleeps until `due_ns`, but returns early after expedite() or on shutdown.
     void wait_until(int64_t due_ns);
 
     CompletionQueue& completions_;
@@ -42,11 +42,11 @@ private:
     std::mutex mutex_;
     std::condition_variable work_available_;
     std::deque<DiskRequestPtr> queue_;
-    std::string leftover_path_;         // what a creation that failed couldn't remove
-    int64_t rate_window_start_ns_ = 0;  // what the disk thread writes a second, as last seen
+    std::string leftover_path_;         // a file that a failed create could not remove
+    int64_t rate_window_start_ns_ = 0;  // for measuring the disk thread's write rate
     uint64_t rate_window_start_bytes_ = 0, bytes_per_second_ = 0;
     std::atomic<bool> stopping_ = false, is_expedited_ = false;
-    std::thread thread_;  // last
+    std::thread thread_;  // declared last because it uses the other members
 };
 
 }  // namespace raftd::io::asio

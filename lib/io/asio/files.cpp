@@ -22,7 +22,7 @@ int OpenFile::write_direct(uint64_t offset, ByteView bytes) {
     if (!is_direct_) is_direct_ = posix::set_direct(descriptor, true);
     const int error_number = is_direct_ ? posix::write_at(descriptor, offset, bytes).error : EINVAL;
     is_direct_unsupported_ =
-        error_number == EINVAL;  // some file systems accept the flag, and then refuse such writes
+        error_number == EINVAL;  // some file systems accept O_DIRECT but reject the writes
     return error_number;
 }
 
@@ -95,7 +95,8 @@ FileResult PosixFiles::write_through(FileId file, uint64_t offset, ByteView byte
         if (error_number != EINVAL) return {error_number, error_number == 0 ? bytes.size() : 0};
     }
     const FileResult result = posix::write_at(open_file->descriptor, offset, bytes);
-    // Waits for nothing, and takes no error from the sync that comes: with other flags it would.
+    // Only start writeback. With other flags, the call would block and consume errors meant for the next
+    // sync.
     if (result.error == 0)
         (void)::sync_file_range(open_file->descriptor, static_cast<off_t>(offset),
                                 static_cast<off_t>(bytes.size()), SYNC_FILE_RANGE_WRITE);
@@ -160,7 +161,7 @@ std::vector<std::string> PosixFiles::list(std::string_view dir, int& error) {
         return names;
     }
     errno = 0;
-    while (const dirent* entry = ::readdir(dir_stream)) {  // one thread, one stream: safe
+    while (const dirent* entry = ::readdir(dir_stream)) {  // safe: the stream is not shared
         std::string_view name = entry->d_name;
         if (name != "." && name != "..") names.emplace_back(name);
     }

@@ -1,5 +1,4 @@
-// Blocking files (lib/io/files.h) over POSIX calls: for recovery, before the loop runs, and for jobs on the
-// pool thread.
+// The POSIX implementation of io::Files.
 #pragma once
 
 #include "io/asio/file_table.h"
@@ -8,10 +7,12 @@ namespace raftd::io::asio {
 
 class FileRemover;
 
+/// Blocking file operations, for recovery before the loop starts and for jobs on worker threads.
 class PosixFiles : public Files {
 public:
     PosixFiles() : table_(own_table_) {}
-    /// For open files that other code uses, too. With a remover, removals make way for a log's syncs.
+    /// Uses the `shared` table of open files. If `remover` is set, large files are freed gradually so that
+    /// they do not delay syncs of the log.
     explicit PosixFiles(FileTable& shared, FileRemover* remover = nullptr)
         : table_(shared), remover_(remover) {}
 

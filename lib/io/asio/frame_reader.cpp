@@ -8,12 +8,12 @@ namespace raftd::io::asio {
 namespace {
 
 constexpr size_t kFreeBlocksMax = 32;
-/// What a receive may take in beyond the frame at hand. A larger frame than this is received by itself, so
-/// that little of it has to be moved when it turns out to need a chunk of its own.
+/// How far a receive may read beyond the current frame. Larger frames are received separately, so that little
+/// data has to move if a frame needs its own chunk.
 constexpr uint32_t kReadAheadBytes = 64u << 10;
 constexpr uint32_t kFreeBytesMin = 4u << 10;
 constexpr uint32_t kGrowthFactorMax = 32;
-/// At most this much of a frame is moved into memory of its own size when nothing follows it for now.
+/// An idle connection's partial frame of up to this size is moved to an exactly sized buffer.
 constexpr uint32_t kShrinkBytesMax = 4u << 10;
 constexpr uint32_t kAlign = 8;
 
@@ -57,7 +57,7 @@ void FrameReader::move_to(Slice block) {
 }
 
 uint32_t FrameReader::default_block_bytes() const {
-    // A group of entries of one chunk's size, and what its frame has beside them.
+    // Leave room for one chunk of entries plus the frame overhead.
     return options_.is_peer_link && has_first_frame_ ? kChunkBytes + proto::kFrameSlackBytes
                                                      : BlockPool::kBlockBytes;
 }
@@ -66,8 +66,8 @@ Slice FrameReader::new_block(uint32_t bytes) {
     return bytes == BlockPool::kBlockBytes ? pool_->acquire() : Chunk::allocate(bytes);
 }
 
-/// Moves a frame that has begun to come up by less than 8 bytes, so that it needn't be copied when it is
-/// whole. Its chunk belongs to this reader alone from begin_ on.
+/// Shifts a partial frame by less than 8 bytes to align it, which avoids copying the complete frame later.
+/// The chunk is not shared from begin_ on.
 void FrameReader::align_partial() {
     uint32_t to = align_up(begin_);
     if (frame_bytes_ == 0 || to == begin_ || to + pending_bytes() > block_.size()) return;
@@ -79,7 +79,7 @@ void FrameReader::align_partial() {
 MutableBytes FrameReader::prepare() {
     if (block_.empty()) move_to(new_block(default_block_bytes()));
     align_partial();
-    uint32_t needed = frame_bytes_ != 0 ? frame_bytes_ : kFreeBytesMin;  // of the block, from begin_ on
+    uint32_t needed = frame_bytes_ != 0 ? frame_bytes_ : kFreeBytesMin;  // counted from begin_
     if (uint64_t{begin_} + needed > block_.size()) {
         uint64_t allowed = std::min<uint64_t>(needed, uint64_t{pending_bytes()} * kGrowthFactorMax);
         uint32_t bytes = std::max(default_block_bytes(), static_cast<uint32_t>(allowed));

@@ -8,6 +8,7 @@
 
 namespace raftd::io::asio {
 
+/// One health check of a gateway, driven by calls to poll().
 class HealthProbe {
 public:
     /// Prepares a request to `address` (HOST:PORT).

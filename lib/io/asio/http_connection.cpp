@@ -10,15 +10,15 @@
 namespace raftd::io::asio {
 namespace {
 
-constexpr size_t kKeptOutputBytes = 4u << 10;  // of a connection that sent more once
-constexpr size_t kTlsRecordBytes = 16u << 10;  // the most that one record of TLS carries
+constexpr size_t kKeptOutputBytes = 4u << 10;  // buffer capacity kept after a larger response
+constexpr size_t kTlsRecordBytes = 16u << 10;  // maximum payload of a TLS record
 
 std::string chunk_header(size_t bytes) {
     char text[24];
     return {text, static_cast<size_t>(std::snprintf(text, sizeof text, "%zx\r\n", bytes))};
 }
 
-/// How much of it the socket takes at once, without a copy of its own.
+/// Sends `parts` without copying or blocking, and returns the number of bytes that the socket accepted.
 size_t send_parts(int socket, std::initializer_list<std::string_view> parts) {
     std::array<iovec, 3> iovecs{};
     size_t count = 0;

@@ -1,5 +1,4 @@
-// What the server (http_server.cpp) knows of one connection: its socket, TLS if there is any, the request
-// that is read and the answer that goes out. Loop thread.
+// The state of one HttpServer connection.
 #pragma once
 
 #include <boost/asio/io_context.hpp>
@@ -18,33 +17,34 @@ namespace raftd::io::asio {
 /// address).
 using HttpOwners = std::map<std::pair<bool, std::string>, uint32_t>;
 
+/// A connection's socket, TLS session, current request and queued response. Used only on the loop thread.
 struct HttpConnection {
     HttpConnection(boost::asio::io_context& context, int fd, uint32_t header_bytes_max)
         : socket(context, fd), parser(header_bytes_max) {}
 
     enum class Phase : uint8_t {
-        reading_headers,  // waits for a request
-        handling,         // it has one, whose answer isn't queued whole
-        flushing,         // the answer goes out
-        lingering,        // all has gone out, and the other end was told so
+        reading_headers,  // waiting for a request
+        handling,         // the response is not completely queued yet
+        flushing,         // the complete response is being sent
+        lingering,        // sending is shut down; waiting for the client to close
         closed,
     };
     boost::asio::posix::stream_descriptor socket;
-    std::unique_ptr<TlsSession> tls;  // none: in the clear
+    std::unique_ptr<TlsSession> tls;  // null without TLS
     HttpParser parser;
     Phase phase = Phase::reading_headers;
-    HttpId id{};  // of the request
+    HttpId id{};  // the current request
     std::string output;
-    size_t output_offset = 0;                                       // of it
-    bool is_waiting_readable = false, is_waiting_writable = false;  // waits for the socket
+    size_t output_offset = 0;                                       // bytes of `output` already sent
+    bool is_waiting_readable = false, is_waiting_writable = false;  // a wait is registered with Asio
     bool is_body_requested = false, is_streaming = false, is_chunked = false, is_head_request = false;
-    bool keep_alive = true;     // takes another request after this one
-    Instant wait_started_at{};  // when the phase began, or a piece was asked for, or a head's first byte came
-    Duration body_wait{};       // for body_step_bytes of the body
-    uint64_t body_received = 0;           // of those
-    Instant last_write_at{};              // when the other end last took something
-    bool has_request_begun = false;       // some of a head is there
-    bool has_content_length = false;      // the request says how long its body is
+    bool keep_alive = true;          // accept another request after this one
+    Instant wait_started_at{};       // start of the current phase, body read or request headers
+    Duration body_wait{};            // time spent waiting for the current body_step_bytes
+    uint64_t body_received = 0;      // bytes received toward body_step_bytes
+    Instant last_write_at{};         // when the socket last accepted data
+    bool has_request_begun = false;  // part of the headers has arrived
+    bool has_content_length = false;
     size_t read_bytes = kSmallReadBytes;  // limit of the next read from the socket
     bool is_deferred = false;             // the server resumes this connection in the next turn
     bool is_abortive = false;             // closing the socket resets the connection
@@ -57,17 +57,19 @@ struct HttpConnection {
     }
     /// Sets whether closing the socket resets the connection. This also applies if the process is killed.
     void set_abortive(bool is_on);
-    /// What has come goes to the reader in the clear. Requires: `tls`, whose fault() says how it went.
+    /// Decrypts `ciphertext` and feeds the result to the parser. Requires `tls`; check tls->failure()
+    /// afterwards.
     void decrypt(std::string_view ciphertext);
     bool is_flushed() const {
         return output_offset == output.size() && (!tls || tls->pending_output().empty());
     }
-    /// A piece of a stream. What the socket takes at once isn't copied; the rest is queued.
+    /// Sends part of a streamed body. Only the data that the socket does not accept immediately is copied and
+    /// queued.
     void write_body(std::string_view chunk);
-    /// What the socket is to take next. With TLS it is sealed no sooner than that.
+    /// Returns the next bytes to write to the socket. With TLS, data is encrypted only at this point.
     std::string_view pending_output();
     void consume_output(size_t bytes) { tls ? tls->consume_output(bytes) : void(output_offset += bytes); }
-    /// A stream may never be sent to its end, while more is added: what has gone must not stay.
+    /// Discards sent data from `output`, which would otherwise grow without bound if a stream never drains.
     void compact_output();
 };
 

@@ -13,7 +13,7 @@ namespace {
 namespace beast = boost::beast;
 namespace http = boost::beast::http;
 
-/// Of a chunk's own line, and of what follows the last chunk: nobody needs more.
+/// The size limit for a chunk header, and for the trailers after the last chunk.
 constexpr size_t kChunkHeaderBytesMax = 8192;
 /// A parsed header takes about 100 bytes of memory, however short the header is.
 constexpr size_t kHeaderLinesMax = 128;
@@ -44,7 +44,7 @@ HttpParser::~HttpParser() = default;
 void HttpParser::start_next_request() {
     parser_ = std::make_unique<BeastParser>();
     parser_->header_limit(header_bytes_max_);
-    parser_->body_limit(boost::none);  // who reads the body knows how much it may have
+    parser_->body_limit(boost::none);  // the application enforces the body limit
     header_bytes_ = lines_ = 0;
     release_input();
     expects_continue_ = is_http10_ = is_head_request_ = has_failed_ = has_parsed_body_ = false;
@@ -53,7 +53,8 @@ void HttpParser::start_next_request() {
 bool HttpParser::is_body_done() const { return parser_->is_done(); }
 bool HttpParser::keep_alive() const { return !has_failed_ && parser_->is_done() && parser_->keep_alive(); }
 
-/// Bytes that the parser took; its code is set.
+/// Runs the Beast parser on the buffered input, stores its error code and returns the number of bytes
+/// consumed.
 size_t HttpParser::parse() {
     parser_->code = {};
     const size_t consumed =
@@ -82,7 +83,7 @@ void HttpParser::release_input() {
 }
 
 bool HttpParser::parse_headers(HttpRequest& into) {
-    // Some clients send an empty line after a body; it isn't the begin of anything.
+    // Skip the empty line that some clients send after a body.
     const auto rest = [this] { return std::string_view(input_).substr(parsed_); };
     while (header_bytes_ == 0 && rest().starts_with("\r\n")) parsed_ += 2;
     if (header_bytes_ == 0 && rest() == "\r") return false;
@@ -126,7 +127,7 @@ bool HttpParser::parse_headers(HttpRequest& into) {
 }
 
 bool HttpParser::parse_body(HttpBodyChunk& into, size_t bytes_max) {
-    // All of the room is made at once: a body may come in chunks of a byte.
+    // Resize the buffer only once, because a body may arrive in one-byte chunks.
     size_t used = into.bytes.size();
     const bool is_small_read = bytes_max <= kSmallReadBytes;
     bytes_max = std::min(bytes_max, used + unparsed_bytes());

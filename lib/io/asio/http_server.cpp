@@ -27,7 +27,8 @@ struct HttpServer::Impl {
     using Phase = HttpConnection::Phase;
 
     /// The loop runs socket handlers until none is ready, so a flood would keep it from ever ending its turn.
-    /// After this many reads or accepts, the server waits for sockets again only once take() has been called.
+    /// After this many reads or accepts, the server waits for sockets again only once take_event() has been
+    /// called.
     static constexpr uint32_t kReadsPerTurn = 256, kAcceptsPerTurn = 64;
 
     Impl(Loop& loop_in, HttpOptions options_in)
@@ -77,9 +78,9 @@ struct HttpServer::Impl {
     std::map<HttpId, Ptr> active_requests;
     uint64_t last_id = 0;
     std::deque<HttpEvent> events;
-    uint32_t reads_this_turn = 0, accepts_this_turn = 0;  // in this turn
+    uint32_t reads_this_turn = 0, accepts_this_turn = 0;
     std::vector<Ptr> deferred;
-    /// What waits in the loop looks here whether there still is a server.
+    /// Lets pending Asio handlers detect that the server has been destroyed.
     std::shared_ptr<bool> alive = std::make_shared<bool>(true);
 };
 
@@ -88,8 +89,8 @@ namespace {
 constexpr std::string_view kContinue = "HTTP/1.1 100 Continue\r\n\r\n";
 constexpr std::chrono::milliseconds kSweepInterval{250};
 
-/// Whether the other end has gone, though something of it is still unread. `silent`: it sends no more, which
-/// is all that shows when it has closed the connection. But it may have said all, and wait for the answer.
+/// Returns true if the peer has disconnected, even if unread input remains. `includes_half_close` also counts
+/// a FIN, which is the only sign of a normal close but may come from a client that still awaits its response.
 bool has_peer_closed(int socket, bool includes_half_close) {
     pollfd poll_entry{socket, includes_half_close ? short{POLLRDHUP} : short{0}, 0};
     return ::poll(&poll_entry, 1, 0) == 1;
@@ -159,7 +160,7 @@ void HttpServer::Impl::wait_to_write(const Ptr& conn) {
 void HttpServer::Impl::read(const Ptr& conn) {
     if (conn->is_deferred) return;
     ++reads_this_turn;
-    // Between the pieces of an answer only the end of the connection is looked for.
+    // While a response is in progress, only watch for the connection to close.
     const bool is_peeking =
         (conn->phase == Phase::handling && !conn->is_body_requested) || conn->phase == Phase::flushing;
     char bytes[64 << 10];
@@ -169,11 +170,12 @@ void HttpServer::Impl::read(const Ptr& conn) {
                                  MSG_DONTWAIT | (is_peeking ? MSG_PEEK : 0));
     if (count < 0 && (errno == EAGAIN || errno == EINTR)) return wait_to_read(conn);
     if (count <= 0) {
-        // Somebody who has said all may still want the answer; a stream would go on for ever.
+        // A client that half-closes may still want a complete response. A stream would never end, so close
+        // it.
         if (count == 0 && conn->phase == Phase::flushing) return;
         return close_connection(conn);
     }
-    if (is_peeking) return;  // the next request: it has to wait
+    if (is_peeking) return;  // a pipelined request has to wait
     if (conn->phase == Phase::lingering) return wait_to_read(conn);
     const std::string_view received(bytes, static_cast<size_t>(count));
     if (!conn->tls)
@@ -183,17 +185,17 @@ void HttpServer::Impl::read(const Ptr& conn) {
     parse_input(conn);
 }
 
-/// False: nothing more is read, and the other end was told why, if it can be.
+/// Decrypts received data. Returns false if reading must stop, after notifying the client if possible.
 bool HttpServer::Impl::decrypt(const Ptr& conn, std::string_view ciphertext) {
     TlsSession& session = *conn->tls;
-    if (conn->is_flushed()) conn->last_write_at = now();  // the handshake has something to say
+    if (conn->is_flushed()) conn->last_write_at = now();  // the handshake may produce output
     conn->decrypt(ciphertext);
     const TlsSession::Failure failure = session.failure();
     if (failure == TlsSession::Failure::none) {
         if (!session.pending_output().empty()) flush(conn);
         return conn->phase != Phase::closed;
     }
-    if (failure == TlsSession::Failure::peer_closed) {  // with its last words, perhaps
+    if (failure == TlsSession::Failure::peer_closed) {  // data may precede the close_notify
         conn->keep_alive = false;
         return true;
     }
@@ -204,13 +206,13 @@ bool HttpServer::Impl::decrypt(const Ptr& conn, std::string_view ciphertext) {
         close_connection(conn);
     } else {
         conn->keep_alive = false;
-        conn->phase = Phase::flushing;  // the alert
+        conn->phase = Phase::flushing;  // send the TLS alert
         flush(conn);
     }
     return false;
 }
 
-/// Of somebody who speaks plain HTTP, the only thing that is answered in the clear.
+/// Responds to a plain HTTP request on a TLS port. This is the only unencrypted response on such a port.
 void HttpServer::Impl::send_tls_required(const Ptr& conn) {
     const std::string& text = options.tls_required_body;
     conn->tls.reset();
@@ -224,13 +226,14 @@ void HttpServer::Impl::send_tls_required(const Ptr& conn) {
 }
 
 void HttpServer::Impl::dispatch_request(const Ptr& conn, HttpRequest request) {
-    // The keys may have been replaced while it shook hands by the old ones.
+    // The keys may have been replaced during the handshake.
     if (conn->tls && !conn->tls->is_trusted_by(*tls)) return close_connection(conn);
     conn->phase = Phase::handling;
     conn->has_request_begun = conn->is_streaming = conn->is_chunked = false;
     conn->keep_alive &= request.parse_error == HttpParseError::none;
     conn->has_content_length = request.body_bytes.has_value();
-    conn->body_wait = {}, conn->body_received = 0;
+    conn->body_wait = {};
+    conn->body_received = 0;
     conn->is_head_request = conn->parser.is_head_request();
     if (conn->tls && !conn->tls->peer().name.empty()) request.principal = conn->tls->peer();
     request.peer = conn->peer;
@@ -239,7 +242,7 @@ void HttpServer::Impl::dispatch_request(const Ptr& conn, HttpRequest request) {
     events.emplace_back(HttpRequestEvent{conn->id, std::move(request)});
 }
 
-/// Parses what has come, as far as it is wanted.
+/// Parses as much of the buffered input as the application has requested.
 void HttpServer::Impl::parse_input(const Ptr& conn) {
     if (conn->phase == Phase::reading_headers) {
         HttpRequest request;
@@ -256,9 +259,11 @@ void HttpServer::Impl::parse_input(const Ptr& conn) {
     conn->keep_alive &= body.parse_error == HttpParseError::none;
     conn->body_wait = conn->body_wait + (now() - conn->wait_started_at);
     conn->body_received += body.bytes.size();
-    // Who doesn't say how long the body is may send what happens, whenever it does.
-    if (conn->body_received >= options.body_step_bytes || !conn->has_content_length)
-        conn->body_wait = {}, conn->body_received = 0;
+    // A body without a length may be a live stream, so it has no minimum rate.
+    if (conn->body_received >= options.body_step_bytes || !conn->has_content_length) {
+        conn->body_wait = {};
+        conn->body_received = 0;
+    }
     events.emplace_back(std::move(body));
 }
 
@@ -292,13 +297,13 @@ void HttpServer::Impl::on_output_drained(const Ptr& conn) {
     }
     if (conn->tls) conn->tls->shutdown();
     if (!conn->is_flushed()) return flush(conn);
-    // A connection that is closed with bytes unread is reset, and the other end may lose the answer.
+    // Closing with unread input would reset the connection, and the client could lose the response.
     conn->phase = Phase::lingering;
     ::shutdown(conn->socket.native_handle(), SHUT_WR);
     wait_to_read(conn);
 }
 
-/// All of the answer is queued.
+/// Called once the entire response is queued.
 void HttpServer::Impl::finish_response(const Ptr& conn) {
     active_requests.erase(conn->id);
     conn->phase = Phase::flushing;
@@ -331,7 +336,7 @@ void HttpServer::Impl::schedule_sweep() {
 void HttpServer::Impl::sweep() {
     const Instant at = now();
     for (const Ptr& conn : std::vector<Ptr>(connections)) check_timeouts(conn, at);
-    if (is_listening) accept();  // what there was no descriptor for
+    if (is_listening) accept();  // retry after running out of descriptors
     if (!connections.empty()) schedule_sweep();
 }
 
@@ -354,7 +359,7 @@ void HttpServer::Impl::check_timeouts(const Ptr& conn, Instant at) {
             }
             return;
         case Phase::handling:
-            // Its next request waits to be read, so that the socket itself says nothing any more.
+            // A pipelined request is waiting in the socket, so no read is pending that would detect a close.
             if (!conn->is_body_requested && !conn->is_waiting_readable &&
                 has_peer_closed(conn->socket.native_handle(), conn->is_streaming))
                 return close_connection(conn);
@@ -389,12 +394,12 @@ HttpServer::~HttpServer() {
 Result<void> HttpServer::listen(const std::string& text) {
     Address address;
     if (!parse_address(text, address) || address.is_unix)
-        return error(Errc::bad_input, "`" + text + "` is not HOST:PORT");
+        return error(Errc::bad_input, "invalid address `" + text + "`: expected HOST:PORT");
     int error_number = 0;
     const int socket = listen_on(address, error_number);
     if (socket < 0)
         return error(error_number == EADDRINUSE ? Errc::conflict : Errc::io,
-                     "can't listen on " + text + ": " + std::generic_category().message(error_number));
+                     "cannot listen on " + text + ": " + std::generic_category().message(error_number));
     impl_->acceptor.assign(socket);
     impl_->is_listening = true;
     impl_->wait_to_accept();
@@ -404,12 +409,12 @@ Result<void> HttpServer::listen(const std::string& text) {
 void HttpServer::set_tls_keys(std::shared_ptr<const TlsKeys> tls) {
     impl_->tls = std::move(tls);
     for (const Ptr& conn : std::vector<Ptr>(impl_->connections)) {
-        if (conn->tls && !conn->tls->is_trusted_by(*impl_->tls)) {  // also in the middle of a request
+        if (conn->tls && !conn->tls->is_trusted_by(*impl_->tls)) {  // even during a request
             impl_->close_connection(conn);
             continue;
         }
         conn->keep_alive = false;
-        // One that is new may be about to send its only request, which nobody would send again.
+        // Keep a new connection open: its client may be about to send a request that it would not retry.
         const bool has_served_request = conn->id != HttpId{};
         if (conn->phase == Phase::reading_headers && !conn->has_request_begun && has_served_request)
             impl_->close_connection(conn);
@@ -550,10 +555,10 @@ void HttpServer::Impl::accept() {
         const int fd = ::accept4(acceptor.native_handle(), reinterpret_cast<sockaddr*>(&address.storage),
                                  &address.bytes, SOCK_NONBLOCK | SOCK_CLOEXEC);
         if (fd < 0) {
-            // The system wants a descriptor before it looks whether there is a connection for it.
+            // accept() fails with EMFILE even if no connection is pending.
             if (errno == EMFILE && !has_pending_connection(acceptor.native_handle())) break;
             if (errno == EMFILE && evict_connection()) continue;
-            // Without descriptors the waiting connection stays readable: the next sweep looks again.
+            // Without free descriptors the listener stays readable, so leave the retry to the next sweep.
             if (errno == EMFILE || errno == ENFILE || errno == ENOBUFS || errno == ENOMEM)
                 return schedule_sweep();
             if (errno == EAGAIN || errno == EWOULDBLOCK) break;

@@ -1,7 +1,6 @@
-// The real io::Http: HTTP/1.1 over TCP, with or without TLS. The one place that knows Boost.Beast, which
-// parses; sockets, time-outs and the order of answers are ours. A connection's next request is read once the
-// last one is answered, so pipelined requests are answered in order. No message ends in doubt: what could be
-// read in two ways is refused, and ends the connection. All of it on the loop's thread.
+// The real implementation of io::Http: HTTP/1.1 over TCP, with optional TLS. A connection's next request is
+// read only after the previous response, so pipelined requests are handled in order. A request with ambiguous
+// framing is rejected and closes the connection.
 #pragma once
 
 #include <memory>
@@ -17,42 +16,47 @@ class Loop;
 class ServerCertificate;
 class TlsKeys;
 
+/// The size limits and timeouts of an HttpServer.
 struct HttpOptions {
     uint32_t header_bytes_max = 8u << 10;
-    uint32_t body_chunk_bytes = 64u << 10;  // of a body
+    uint32_t body_chunk_bytes = 64u << 10;  // maximum size of an HttpBodyChunk
     uint32_t connections_max = 1024;        // beyond this, a new connection evicts another connection
     uint64_t unread_bytes_max = 8u << 20;   // total of complete responses that wait for their clients
     Duration header_timeout =
-        seconds(10);  // for all of a head, from its first byte on; as long for a handshake
-    uint32_t body_step_bytes = 16u << 10;  // of a body whose length is known, in body_timeout
-    Duration body_timeout = seconds(30);   // of others: without a byte that is asked for
+        seconds(10);                       // for all headers from their first byte, and for the TLS handshake
+    uint32_t body_step_bytes = 16u << 10;  // a body of known length must advance this much per body_timeout
+    Duration body_timeout = seconds(30);   // a chunked body must advance by at least one byte
     Duration idle_timeout = seconds(75);   // between requests
-    Duration write_timeout = seconds(60);  // while the other end takes nothing
-    Duration linger = seconds(2);          // for the other end to read an answer that ends the connection
-    std::string tls_required_body =
-        {};  // JSON, with status 400: for who speaks plain HTTP where TLS is spoken
+    Duration write_timeout = seconds(60);  // while the client reads nothing
+    Duration linger = seconds(2);          // time for the client to read the last response before closing
+    /// The JSON body of the 400 response to a plain HTTP request on a TLS port.
+    std::string tls_required_body = {};
 };
 
+/// An HTTP server that runs inside Loop::turn(). Use it only on the loop thread.
 class HttpServer final : public Http {
 public:
-    /// Ends before the loop does.
+    /// Creates a server on `loop`, which must outlive the server.
     HttpServer(Loop& loop, HttpOptions options);
     ~HttpServer() override;
 
-    /// Errors: bad_input (no HOST:PORT), conflict (somebody else listens there), io.
+    /// Starts listening on `address`. Fails with bad_input if it is not HOST:PORT, with conflict if it is in
+    /// use, and otherwise with io.
     Result<void> listen(const std::string& address);
-    /// New connections speak TLS from now on, with these keys; visitors may show a client's certificate. What
-    /// was connected before ends with its next answer, since it was let in by others.
+    /// Uses TLS with these keys for new connections; client certificates are optional. Existing connections
+    /// were authenticated with the old keys, so they close after their next response, or immediately if no
+    /// longer trusted.
     void set_tls_keys(std::shared_ptr<const TlsKeys> tls);
-    /// Presents `certificate` to new TLS connections instead of the certificate that was given to renew().
+    /// Presents `certificate` to new TLS connections instead of the certificate that was given to
+    /// set_tls_keys().
     void set_certificate(std::shared_ptr<const ServerCertificate> certificate);
-    /// Where it listens, with the port that the system chose for port 0.
+    /// Returns the listening address, with the actual port if port 0 was requested.
     std::string address() const;
-    /// Takes no new connections and no new requests; answers under way go on.
+    /// Stops accepting new connections and requests. Responses in progress continue.
     void stop_listening();
-    /// take() has something. Loop::turn() may return for that alone.
+    /// Returns true if take_event() has an event. Loop::turn() may return for this reason alone.
     bool has_events() const;
-    /// All answers have left.
+    /// Returns true if all responses have been sent.
     bool is_idle() const;
 
     bool take_event(HttpEvent& into) override;

@@ -81,7 +81,7 @@ int LogFile::open_or_use_stderr() {
 int LogFile::reopen() { return open(); }
 
 int LogFile::open_locked() {
-    // Without waiting, in a description of its own: the inherited one is shared with other programs.
+    // Open a new file description for O_NONBLOCK, because other processes share the inherited one.
     constexpr int kFlags = O_WRONLY | O_APPEND | O_CLOEXEC | O_NOCTTY | O_NONBLOCK;
     if (options_.path.empty()) {
         struct stat info {};
@@ -92,12 +92,12 @@ int LogFile::open_locked() {
     }
     const char* path = options_.path.c_str();
     int fd = ::open(path, kFlags | O_CREAT | O_NOFOLLOW, 0600);
-    // A FIFO that nobody reads yet: it keeps the first lines for who comes.
+    // For a FIFO without a reader, O_RDWR succeeds and buffers the first lines until a reader arrives.
     if (fd < 0 && errno == ENXIO) fd = ::open(path, O_RDWR | O_CLOEXEC | O_NOFOLLOW | O_NONBLOCK);
     if (fd < 0) return errno;
     set_descriptor(fd);
     if (!options_.redirect_stderr) return 0;
-    // Else the disk space of a log that was removed would be held until the process ends.
+    // Otherwise standard output would pin the disk space of a removed log until the process exits.
     if (is_same_file(1, 2)) ::dup2(fd, 1);
     ::dup2(fd, 2);
     return 0;
@@ -122,7 +122,7 @@ void LogFile::configure(LogLevel level, bool json, uint64_t bytes_max) {
 void LogFile::rotate() {
     std::string rotated_path = options_.path + ".1";
     if (std::rename(options_.path.c_str(), rotated_path.c_str()) != 0 || open_locked() != 0)
-        bytes_ = 0;  // tries again later
+        bytes_ = 0;  // retry after another bytes_max
 }
 
 void LogFile::write(LogLevel level, std::string_view line) {
@@ -136,7 +136,7 @@ void LogFile::flush_dropped_count() {
     report_dropped_lines();
 }
 
-/// False: there is still no room.
+/// Logs the number of dropped lines, if any. Returns false if the output is still blocked.
 bool LogFile::report_dropped_lines() {
     if (dropped_lines_ != 0 &&
         try_write_line(LogLevel::warn, "log_lines_lost count=" + std::to_string(dropped_lines_)))
@@ -144,7 +144,7 @@ bool LogFile::report_dropped_lines() {
     return dropped_lines_ == 0;
 }
 
-/// False: nothing of the line was written.
+/// Returns false if no part of the line could be written.
 bool LogFile::try_write_line(LogLevel level, std::string_view line) {
     unwritten_.erase(0, write_nonblocking(unwritten_));
     if (!unwritten_.empty()) return false;
@@ -160,14 +160,15 @@ bool LogFile::try_write_line(LogLevel level, std::string_view line) {
     return true;
 }
 
-/// How many bytes went out without waiting.
+/// Returns the number of bytes that could be written without blocking.
 size_t LogFile::write_nonblocking(std::string_view text) const {
     size_t written = 0;
     while (written < text.size()) {
         std::string_view part = text.substr(written);
         ssize_t count = ::send(descriptor_, part.data(), part.size(), MSG_DONTWAIT | MSG_NOSIGNAL);
         if (count < 0 && errno == ENOTSOCK) {
-            // Another user's pipe can't be opened again. If it has room at all, then for this much.
+            // Another user's pipe cannot be reopened as non-blocking. If it is writable, a write of this size
+            // fits.
             if (descriptor_ <= 2 && !is_writable(descriptor_)) break;
             if (descriptor_ <= 2) part = part.substr(0, PIPE_BUF);
             count = ::write(descriptor_, part.data(), part.size());

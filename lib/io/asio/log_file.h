@@ -1,6 +1,5 @@
-// Where log lines go: standard error, or a file that is capped in size (the one before is kept as FILE.1).
-// Lines are `2026-11-21T13:00:00.123Z info event key=value ...`, or one JSON object each. Any thread may
-// write, and none ever waits for the reader of the log: a line that finds no room is dropped and counted.
+// Writes diagnostic log lines to standard error or to a file that is rotated to FILE.1 at a size limit. Each
+// line is either `2026-11-21T13:00:00.123Z info event key=value ...` or a JSON object.
 #pragma once
 
 #include <atomic>
@@ -11,16 +10,19 @@
 
 namespace raftd::io::asio {
 
+/// The destination, format and verbosity of a LogFile.
 struct LogFileOptions {
-    std::string path;  // empty: standard error
+    std::string path;  // empty for standard error
     bool json = false;
     LogLevel level = LogLevel::info;
-    uint64_t bytes_max = 16u << 20;
-    /// Standard error follows the file: what the run-time library says when it aborts lands there too. So
-    /// does standard output, if it is the same file.
+    uint64_t bytes_max = 16u << 20;  // the file is rotated at this size
+    /// Redirects standard error to the file, to capture the runtime's abort messages. Standard output is
+    /// redirected too if it refers to the same file as standard error.
     bool redirect_stderr = false;
 };
 
+/// A thread-safe LogSink that never blocks on a slow reader. Lines that cannot be written are dropped and
+/// counted.
 class LogFile final : public LogSink {
 public:
     explicit LogFile(LogFileOptions options);
@@ -28,19 +30,19 @@ public:
     LogFile(const LogFile&) = delete;
     LogFile& operator=(const LogFile&) = delete;
 
-    /// An errno value; lines go to standard error until it is open.
+    /// Opens the file and returns 0 or an errno value. Until then, lines go to standard error.
     int open();
     /// Like open(), but if the file is unusable, logs a warning and writes to standard error instead. Returns
     /// an errno value only if the file's directory does not exist, which is a configuration error.
     int open_or_use_stderr();
-    /// Opens the path again: another program may have moved the file away (SIGHUP).
+    /// Reopens the path after an external log rotation (SIGHUP). Returns 0 or an errno value.
     int reopen();
-    /// From the next line on.
+    /// Changes the level, format and size limit for subsequent lines.
     void configure(LogLevel level, bool json, uint64_t bytes_max);
     bool is_enabled(LogLevel level) const override { return level <= level_.load(std::memory_order_relaxed); }
     void write(LogLevel level, std::string_view line) override;
-    /// Says how many lines were lost, once there is room again. To be called now and then: the next line may
-    /// come much later.
+    /// Logs the number of dropped lines, if the output is writable again. Call periodically, because the next
+    /// regular line may come much later.
     void flush_dropped_count();
 
 private:
@@ -51,21 +53,21 @@ private:
     bool report_dropped_lines();
     size_t write_nonblocking(std::string_view text) const;
 
-    LogFileOptions options_;  // level apart, under mutex_ like all that follows
+    LogFileOptions options_;  // guarded by mutex_, as are the fields below it; level_ is not
     std::atomic<LogLevel> level_;
     std::mutex mutex_;
     int descriptor_ = 2;
-    bool is_regular_file_ = false;  // only such a file has a size to be capped
+    bool is_regular_file_ = false;  // only regular files are rotated
     uint64_t bytes_ = 0;
-    std::string unwritten_;  // of a line that was written in part
+    std::string unwritten_;  // the rest of a partially written line
     std::atomic<uint64_t> dropped_lines_{0};
 };
 
-/// One line as it is written, with its newline.
+/// Returns `line` with its timestamp, level and trailing newline, as text or as JSON.
 std::string format_log_line(bool json, int64_t wall_ms, LogLevel level, std::string_view line);
-/// Whether a write to it wouldn't wait.
+/// Returns true if a write to `descriptor` would not block.
 bool is_writable(int descriptor);
-/// False when the name is none of error, warn, info, debug.
+/// Parses error, warn, info or debug into `level`. Returns false for any other name.
 bool parse_log_level(std::string_view name, LogLevel& level);
 
 }  // namespace raftd::io::asio

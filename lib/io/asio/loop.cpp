@@ -29,13 +29,13 @@ int64_t ns_of(Steady::time_point at) {
 }
 Steady::time_point time_of(Instant at) { return Steady::time_point(std::chrono::nanoseconds(at.ns)); }
 
-/// One timer for the node. It is set again only for an earlier instant; when it fires late for a later one,
-/// the node is not woken, and the rest is waited for.
+/// The node's clock and single timer. The timer is re-armed only for an earlier time. If it fires before the
+/// currently requested time, the node is not woken and the wait continues.
 class RealClock final : public Clock {
 public:
     explicit RealClock(boost::asio::io_context& context) : timer_(context) {}
     Instant now() override { return {ns_of(Steady::now())}; }
-    /// Read once a turn at most: each append asks for it.
+    /// Cached for the turn, because every append needs it.
     int64_t wall_ms() override {
         if (wall_ms_ == 0)
             wall_ms_ = std::chrono::duration_cast<std::chrono::milliseconds>(
@@ -47,7 +47,7 @@ public:
     void wake_at(Instant at) override { deadline_ = std::min(deadline_, at); }
 
     Instant deadline() const { return deadline_; }
-    /// True, once, when the wanted instant has come.
+    /// Returns true once when the requested wakeup time has been reached.
     bool consume_deadline(Instant at) {
         if (deadline_ > at) return false;
         deadline_ = kNever;
@@ -122,7 +122,7 @@ struct Loop::Impl {
     void deliver_completions(Handler& handler, TurnBudget& budget);
     void dispatch(Handler& handler, TurnBudget& budget, Event event);
 
-    // Destroyed from the end: what waits in the context goes before the context.
+    // Declared first, so that the objects that wait on the context are destroyed before it.
     boost::asio::io_context context{1};
     boost::asio::executor_work_guard<boost::asio::io_context::executor_type> work =
         boost::asio::make_work_guard(context);

@@ -1,7 +1,5 @@
-// The real world: one loop thread (network, timer, signals), three for files (lib/io/asio/disk.h). A program
-// makes a Loop, gives its world() to a Node or a client session, and calls turn() until it is done. All of
-// this class is for the loop thread only. No Asio header is included here. Read next: network.h, disk.h,
-// threads.h.
+// The real implementation of io::World. One loop thread handles the network, the timer and signals, and
+// background threads handle files (lib/io/asio/disk.h). This header does not include Asio.
 #pragma once
 
 #include <functional>
@@ -19,59 +17,62 @@ namespace raftd::io::asio {
 
 class TlsKeys;
 
+/// The resource limits, timeouts and TLS settings of a Loop.
 struct LoopOptions {
-    uint64_t seed = 0;                           // 0: drawn from the system
-    std::string data_dir;                        // whose file system Disk::free_bytes() is about; empty: none
+    uint64_t seed = 0;                           // 0 selects a random seed
+    std::string data_dir;                        // the directory that Disk::free_bytes() reports on, if any
     uint32_t frame_bytes_max = 17u << 20;        // a longer frame closes its connection
-    uint32_t first_frame_bytes_max = 64u << 10;  // the same of the first one that a connection brings
-    uint32_t connections_max = 4096;             // accepted from clients; some more from admins
-    uint32_t peer_connections_max = 256;         // accepted from peers
-    uint32_t reserved_descriptors = 64;  // never taken by clients: files, peers, admins, the next segment
-    /// Bound on the incomplete frames that all clients together have sent; and as much may be queued for
-    /// them.
+    uint32_t first_frame_bytes_max = 64u << 10;  // the limit for a connection's first frame
+    uint32_t connections_max = 4096;             // limit for clients; admins have a few extra slots
+    uint32_t peer_connections_max = 256;         // limit for incoming peer connections
+    uint32_t reserved_descriptors = 64;          // withheld from clients, for files, peers and admins
+    /// The limit on the total size of all clients' incomplete frames. The same limit applies separately to
+    /// the data queued for clients.
     uint64_t client_bytes_max = 48u << 20;
-    Duration partial_frame_timeout = seconds(10);  // a client's frame that hasn't grown for so long ends it
+    Duration partial_frame_timeout = seconds(10);  // disconnects a client whose frame stalls
     Duration connect_timeout = seconds(3);
     Duration linger = seconds(2);             // how long a closed connection may still drain its queue
-    Duration peer_user_timeout = seconds(5);  // unacknowledged for so long: the link is dead (half-open TCP)
+    Duration peer_user_timeout = seconds(5);  // detects half-open peer links (TCP_USER_TIMEOUT)
     uint64_t queued_bytes_max = 256u << 20;   // a connection that queues more is dropped
-    std::shared_ptr<const TlsKeys> tls = {};  // for all but unix sockets; none: in the clear
-    Slice tls_mismatch_frame = {};  // the last frame, in the clear, for a peer where only one end has TLS
-    bool trims_heap = false;        // gives memory back to the system after a peak
-    bool signals = false;           // SIGTERM, SIGINT and SIGHUP become events; SIGPIPE is ignored
+    std::shared_ptr<const TlsKeys> tls = {};  // null disables TLS; Unix sockets never use it
+    Slice tls_mismatch_frame = {};            // sent unencrypted before closing if only one peer uses TLS
+    bool trims_heap = false;                  // return memory to the system after a peak
+    bool signals = false;                     // SIGTERM, SIGINT and SIGHUP become events; SIGPIPE is ignored
 };
 
-/// What the world did, for metrics and the benchmark: rising numbers since the start.
+/// Cumulative I/O counters since the loop was created, for metrics and benchmarks.
 struct LoopCounters {
     uint64_t turns = 0, events = 0, frames = 0;
     uint64_t recv_calls = 0, recv_bytes = 0;
     uint64_t send_calls = 0, send_bytes = 0;
     uint64_t write_calls = 0, syncs = 0, sync_ns = 0;
-    uint64_t queue_wakeups = 0;  // of the loop by the other threads
+    uint64_t queue_wakeups = 0;  // times that a background thread woke the loop
 };
 
+/// The event loop. A program passes world() to a Node or a client session and then calls turn() repeatedly.
+/// Use it only on the loop thread.
 class Loop {
 public:
     Loop(const LoopOptions& options, LogSink& log);
-    /// Finishes the requests that the disk thread has, drops the rest, closes every connection.
+    /// Completes the queued disk writes, drops other requests and closes all connections.
     ~Loop();
     Loop(const Loop&) = delete;
     Loop& operator=(const Loop&) = delete;
 
     World& world();
-    /// One turn: waits until something is ready, but not beyond `until`, then handles all of it. False when
-    /// nothing came. Instant{0} polls.
+    /// Runs one turn: waits for events, at most until `until`, and passes them to `handler`. Returns false if
+    /// there were none. Pass Instant{0} to poll without blocking.
     bool turn(Handler& handler, Instant until = kNever);
-    /// Becomes readable when turn() has something to do (its timer too), for a program that has an event loop
-    /// of its own. It is to call turn(handler, Instant{0}) until that returns false.
+    /// Returns a descriptor for an external event loop, which becomes readable when turn() has work,
+    /// including timers. The caller must then call turn(handler, Instant{0}) until it returns false.
     int wait_descriptor() const;
-    /// Addresses that are listened on, as they can be dialled: the port that the system chose for `host:0`.
+    /// Returns the listening addresses, with the actual port where port 0 was requested.
     std::vector<std::string> listen_addresses() const;
-    /// For what waits beside the node's own connections (lib/io/asio/http_server.h): its handlers run inside
-    /// turn().
+    /// Returns the Asio context, for components such as HttpServer. Their handlers run inside turn().
     boost::asio::io_context& context();
     LoopCounters counters() const;
-    /// Others from now on; connections that are up keep theirs.
+    /// Uses `tls` for new connections. Existing connections keep their keys, but clients that are no longer
+    /// trusted are disconnected.
     void set_tls_keys(std::shared_ptr<const TlsKeys> tls);
 
 private:

@@ -13,10 +13,9 @@
 namespace raftd::io::asio {
 namespace {
 
-constexpr size_t kIovecsMax = 128;  // of one sendmsg
+constexpr size_t kIovecsMax = 128;  // per sendmsg()
 constexpr uint64_t kHandshakesPerTurn = 16;
-constexpr Duration kClientsTurnMax =
-    milliseconds(10);  // heartbeats and acknowledgements wait so long, at most
+constexpr Duration kClientsTurnMax = milliseconds(10);  // bounds the delay of heartbeats and acknowledgments
 
 size_t gather(const Connection& conn, std::span<iovec> into) {
     if (conn.tls == nullptr) return conn.queue.gather(into);
@@ -92,7 +91,7 @@ void RealNetwork::pause_reading(ConnId id, bool paused) {
     resume_reading(*conn);
 }
 
-/// The reason for the pause is gone, or a part of it.
+/// Resumes reading unless another reason to pause remains.
 void RealNetwork::resume_reading(Connection& conn) {
     conn.stalled_checks = 0;
     if (conn.can_read() && !conn.is_waiting_readable) mark_ready(conn);
@@ -117,8 +116,7 @@ bool RealNetwork::has_events() const {
 
 void RealNetwork::deliver(Handler& handler, TurnBudget& total) {
     deliver_notices(handler, total);
-    // A quarter of the turn is kept for clients: a leader that sends without end can't keep them from being
-    // heard.
+    // Reserve a quarter of the turn for clients, so that continuous peer traffic cannot starve them.
     TurnBudget peers{total.bytes / 4 * 3, total.events / 4 * 3};
     deliver_frames(handler, peers, static_cast<size_t>(ConnClass::peer_control), total);
     deliver_frames(handler, peers, static_cast<size_t>(ConnClass::peer_bulk), total);
@@ -129,7 +127,7 @@ void RealNetwork::deliver(Handler& handler, TurnBudget& total) {
 }
 
 void RealNetwork::deliver_notices(Handler& handler, TurnBudget& budget) {
-    // Those that come up meanwhile wait for the next turn.
+    // Notices that are added during this loop wait for the next turn.
     for (size_t count = notices_.size(); count > 0 && !budget.is_exhausted(); --count) {
         Notice notice = std::move(notices_.front());
         notices_.pop_front();
@@ -138,10 +136,10 @@ void RealNetwork::deliver_notices(Handler& handler, TurnBudget& budget) {
         bool closing = std::holds_alternative<Closed>(notice);
         if (conn == nullptr || conn->state == Connection::State::draining ||
             conn->state == Connection::State::half_closed)
-            continue;  // closed by the node meanwhile
+            continue;  // the node has closed the connection
         if (std::holds_alternative<Writable>(notice) && conn->state != Connection::State::open) continue;
         if (closing) destroy(*conn);
-        // Data that came right after the handshake may be handed on from now on.
+        // Data that arrived right after the handshake can now be delivered.
         if (std::holds_alternative<Opened>(notice) && conn->tls != nullptr) mark_ready(*conn);
         budget.consume(0);
         ++counters_.events;
@@ -151,7 +149,7 @@ void RealNetwork::deliver_notices(Handler& handler, TurnBudget& budget) {
     }
 }
 
-/// Round robin: each ready connection gives what one receive brings, then goes to the end of the line.
+/// Serves the ready connections round-robin, with one receive each.
 void RealNetwork::deliver_frames(Handler& handler, TurnBudget& budget, size_t kind, TurnBudget& total) {
     std::deque<ConnId>& list = ready_[kind];
     while (!list.empty() && !budget.is_exhausted()) {
@@ -167,14 +165,14 @@ void RealNetwork::deliver_frames(Handler& handler, TurnBudget& budget, size_t ki
     }
 }
 
-/// True when there may be more to take in without waiting.
+/// Receives once and dispatches the frames. Returns true if more input may be available without waiting.
 bool RealNetwork::receive(Connection& conn, Handler& handler, TurnBudget& budget) {
     if (conn.state == Connection::State::half_closed || conn.state == Connection::State::draining) {
         discard_input(conn);
         return false;
     }
     if (conn.state == Connection::State::handshaking) {
-        // Signatures take as long as many frames: many new connections at once must not delay a leader's
+        // Handshakes are expensive. Charge them to the budget so that a burst of connections cannot delay
         // heartbeats.
         budget.consume(kTurnBytesMax / kHandshakesPerTurn);
         continue_handshake(conn);
@@ -204,7 +202,7 @@ bool RealNetwork::receive(Connection& conn, Handler& handler, TurnBudget& budget
             return conn.state == Connection::State::open && conn.can_read();
         if (has_more) return true;
     }
-    if (has_more) {  // with TLS: no data was in it yet, and more has arrived
+    if (has_more) {  // TLS produced no plaintext yet, but more input is available
         budget.consume(buffer.size());
         return true;
     }
@@ -214,7 +212,7 @@ bool RealNetwork::receive(Connection& conn, Handler& handler, TurnBudget& budget
     return false;
 }
 
-/// As recv(). `more`: it may have something left.
+/// Like recv(). Sets `has_more` if the socket may have more data.
 ssize_t RealNetwork::receive_raw(Connection& conn, MutableBytes into, bool& has_more) {
     ssize_t received = 0;
     do {
@@ -225,11 +223,11 @@ ssize_t RealNetwork::receive_raw(Connection& conn, MutableBytes into, bool& has_
     return received;
 }
 
-/// Hands on the frames that are whole. False when it stopped before the last: out of budget, paused, or
-/// ended.
+/// Delivers the complete frames. Returns false if it stopped early because the budget ran out or the
+/// connection was paused or closed.
 bool RealNetwork::dispatch_frames(Connection& conn, Handler& handler, TurnBudget& budget) {
     proto::FrameHeader header;
-    Event event{now(), {}};  // one reading of the clock for what one receive brought
+    Event event{now(), {}};  // read the clock once per receive
     for (;;) {
         if (conn.state != Connection::State::open || !conn.can_read() || budget.is_exhausted()) return false;
         Slice payload;
@@ -240,10 +238,13 @@ bool RealNetwork::dispatch_frames(Connection& conn, Handler& handler, TurnBudget
                 conn.accepted && conn.tls == nullptr &&
                 is_tls_record_start({reinterpret_cast<const std::byte*>(&header), sizeof header});
             LogLine(log_, LogLevel::warn, "bad_frame")(
-                "why", is_tls ? "it speaks TLS, and this member has no certificate"
+                "why", is_tls ? "the peer uses TLS, but this member has no certificate"
                               : proto::text_of(conn.reader.last_error()))(
                 "peer", text_of(remote_address(conn.socket.native_handle())));
-            if (is_tls) conn.queue.push(options_.tls_mismatch_frame), flush_connection(conn);
+            if (is_tls) {
+                conn.queue.push(options_.tls_mismatch_frame);
+                flush_connection(conn);
+            }
             disconnect(conn, CloseReason::protocol);
             return false;
         }
@@ -253,13 +254,13 @@ bool RealNetwork::dispatch_frames(Connection& conn, Handler& handler, TurnBudget
         ++counters_.frames;
         event.payload = Frame{conn.id, header.type, header.flags, header.stream, std::move(payload)};
         handler.handle(event);
-        event.payload = Wakeup{};  // lets go of the payload before the reader looks who holds its chunk
+        event.payload = Wakeup{};  // release the payload so that the reader can reuse its chunk
         if (budget.deadline != kNever && now() >= budget.deadline) budget.events = 0;
     }
 }
 
-/// A connection that was closed here reads on until the other end has closed too: closing with unread input
-/// would reset it, and take back what was sent last.
+/// Discards input on a locally closed connection until the peer closes too. Closing with unread input would
+/// reset the connection and could lose the last data sent.
 void RealNetwork::discard_input(Connection& conn) {
     std::byte scratch[4096];
     for (int calls = 0; calls < 16; ++calls) {
@@ -301,22 +302,22 @@ void RealNetwork::wait_writable(Connection& conn) {
                            });
 }
 
-/// Once Asio has waited for a socket to take bytes, it asks the system about that with each wait for input,
-/// too. The answer comes at once, and wakes the loop for nothing. To end that, Asio is given the socket
-/// again. False: the system refused, and the connection has ended.
+/// Re-registers the socket with Asio. After one wait for writability, Asio includes EPOLLOUT in every later
+/// wait for input, which causes spurious wakeups. Returns false if registering failed and the connection was
+/// closed.
 bool RealNetwork::clear_write_interest(Connection& conn) {
     if (conn.state > Connection::State::open) return true;
     if (!attach(conn, conn.socket.release())) {
         disconnect(conn, CloseReason::reset);
         return false;
     }
-    if (std::exchange(conn.is_waiting_readable, false)) wait_readable(conn);  // release() has cancelled it
+    if (std::exchange(conn.is_waiting_readable, false)) wait_readable(conn);  // release() canceled the wait
     return true;
 }
 
 void RealNetwork::flush() {
     disconnect_expired();
-    // By number: what write_out touches again is of the next turn.
+    // Iterate by index: connections that are added during this loop are flushed in the next turn.
     for (size_t i = 0, count = flush_list_.size(); i < count; ++i) {
         Connection* conn = find(flush_list_[i]);
         if (conn == nullptr) continue;
@@ -348,7 +349,7 @@ void RealNetwork::flush_connection(Connection& conn) {
                 destroy(conn);
             else if (!conn.can_read())
                 disconnect(conn, reason_of(conn.send_error));
-            return;  // else receiving tells of the end, after what came before it
+            return;  // the receive path reports the close after any pending input
         }
         uint64_t accepted_bytes = sent < 0 ? 0 : static_cast<uint64_t>(sent);
         counters_.send_bytes += accepted_bytes;

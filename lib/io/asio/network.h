@@ -1,7 +1,6 @@
-// io::Network over TCP and unix sockets. Asio says which sockets are ready; receiving and sending are plain
-// system calls, done in the turn. Nothing here calls the node except deliver(). A Connection is found by its
-// id, never kept over a wait, and destroyed at the end of a turn only. Loop thread. Read next:
-// frame_reader.h, send_queue.h.
+// The real implementation of io::Network, over TCP and Unix sockets. Asio only reports readiness; data is
+// received and sent with plain system calls during the turn. Only deliver() calls into the node. A Connection
+// is looked up by ID after every wait and is destroyed only at the end of a turn.
 #pragma once
 
 #include <array>
@@ -17,11 +16,11 @@
 
 namespace raftd::io::asio {
 
-/// What a turn may still take in.
+/// The remaining number of bytes and events that the current turn may process.
 struct TurnBudget {
     uint64_t bytes = kTurnBytesMax;
     uint32_t events = kTurnEventsMax;
-    Instant deadline = kNever;  // of clients: some requests take much longer than others
+    Instant deadline = kNever;  // time limit for client requests, whose cost varies widely
     bool is_exhausted() const { return bytes == 0 || events == 0; }
     void consume(uint64_t frame_bytes) {
         bytes -= bytes < frame_bytes ? bytes : frame_bytes;
@@ -29,6 +28,7 @@ struct TurnBudget {
     }
 };
 
+/// Manages the listeners and connections of a Loop. Use it only on the loop thread.
 class RealNetwork final : public Network {
 public:
     RealNetwork(boost::asio::io_context& context, const LoopOptions& options, LogSink& log,
@@ -44,16 +44,17 @@ public:
     void pause_reading(ConnId conn, bool paused) override;
     void close(ConnId conn) override;
 
-    /// True when deliver() has something without waiting.
+    /// Returns true if deliver() has events that are ready.
     bool has_events() const;
-    /// Hands on what came, within `budget`: openings and closings, then frames, peers' control first.
+    /// Passes ready events to `handler` until `budget` is exhausted: first connection events, then frames,
+    /// starting with peer control traffic.
     void deliver(Handler& handler, TurnBudget& budget);
-    /// End of the turn: sends what was queued, and waits for what was handled.
+    /// Sends queued data and re-arms the socket waits. Call at the end of each turn.
     void flush();
     std::vector<std::string> listen_addresses() const;
-    /// For new connections. Clients that it wouldn't let in any more are cut off.
+    /// Uses `tls` for new connections and disconnects clients that it no longer trusts.
     void set_tls_keys(std::shared_ptr<const TlsKeys> tls);
-    /// About what OpenSSL holds for the connections there are, which no chunk counts.
+    /// Returns an estimate of the memory that OpenSSL holds for the current connections.
     uint64_t tls_bytes() const { return tls_ == nullptr ? 0 : connections_.size() * (uint64_t{64} << 10); }
 
 private:
@@ -83,7 +84,7 @@ private:
     void handle_completed_lookups();
     void connect_resolved(Connection& conn, CloseReason failure);
     void log_lookup(const std::string& host, const Resolution& result);
-    // network_connect.cpp: how connections begin and end
+    // network_connect.cpp: opening and closing connections
     static bool attach(Connection& conn, int socket);
     void try_next_address(Connection& conn);
     void on_connected(Connection& conn);
@@ -102,7 +103,7 @@ private:
     void on_drained(Connection& conn);
     void destroy(Connection& conn);
     void set_timer(Connection& conn, Duration after);
-    // network_tls.cpp: between the sockets and the frames, where there are certificates
+    // network_tls.cpp: the TLS layer
     void start_handshake(Connection& conn);
     void continue_handshake(Connection& conn);
     void fail_handshake(Connection& conn);
@@ -144,8 +145,8 @@ private:
     boost::asio::posix::stream_descriptor lookup_signal_;
     std::map<std::string, HostState> hosts_;
     std::shared_ptr<const TlsKeys> tls_;
-    Instant expiry_checked_at_{};        // when certificates were last looked at
-    std::vector<std::byte> ciphertext_;  // received into, with TLS
+    Instant expiry_checked_at_{};        // last check for expired certificates
+    std::vector<std::byte> ciphertext_;  // receive buffer for TLS
     BlockPool pool_;
     uint64_t last_id_ = 0;
     std::unordered_map<uint64_t, std::unique_ptr<Connection>> connections_;
@@ -156,7 +157,7 @@ private:
     std::vector<ConnId> flush_list_;
     uint32_t accepted_clients_ = 0, accepted_admins_ = 0, accepted_peers_ = 0, clients_max_ = 0;
     uint64_t client_queued_bytes_ = 0, client_reserved_bytes_ = 0;
-    std::deque<ConnId> quota_waiters_;  // in the order in which they came
+    std::deque<ConnId> quota_waiters_;  // in FIFO order
     std::vector<ConnId> partial_frames_;
     boost::asio::steady_timer partial_frame_timer_;
 };

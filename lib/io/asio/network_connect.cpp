@@ -1,4 +1,4 @@
-// RealNetwork: how connections begin and end. Dialling, listening, limits, draining.
+// RealNetwork: connecting, listening, connection limits and draining.
 #include <sys/resource.h>
 #include <sys/socket.h>
 #include <unistd.h>
@@ -18,14 +18,13 @@ constexpr int kAcceptBatchMax = 32;
 constexpr int kRefusalBatchMax = 8;
 constexpr Duration kPauseAtLimit = milliseconds(50);
 constexpr Duration kPauseMin = milliseconds(50), kPauseMax = seconds(1);
-constexpr size_t kClosingMax = 256;  // closed connections that may drain at a time
-constexpr uint32_t kReservedAdminConnections =
-    16;  // connections that admins have when clients took all others
+constexpr size_t kClosingMax = 256;                 // closed connections that may drain concurrently
+constexpr uint32_t kReservedAdminConnections = 16;  // available even when clients are at their limit
 constexpr Duration kFirstFrameGrace = seconds(1);
 
 bool is_peer(ConnClass kind) { return kind == ConnClass::peer_control || kind == ConnClass::peer_bulk; }
 
-/// Clients get what the descriptor limit leaves when files, peers and the next segment have theirs.
+/// Returns the client connection limit, after reserving descriptors for files, peers and the next segment.
 uint32_t clients_max(const LoopOptions& options) {
     rlimit limit{};
     if (::getrlimit(RLIMIT_NOFILE, &limit) != 0) return options.connections_max;
@@ -92,7 +91,7 @@ ConnId RealNetwork::connect(ConnClass kind, std::string_view text) {
     return conn.id;
 }
 
-/// Gives the socket to the connection and the reactor; closes it when the system refuses.
+/// Registers `socket` with the connection and Asio. On failure, closes the socket and returns false.
 bool RealNetwork::attach(Connection& conn, int socket) {
     boost::system::error_code error;
     conn.socket.assign(socket, error);
@@ -111,7 +110,7 @@ void RealNetwork::try_next_address(Connection& conn) {
         wait_writable(conn);
         return;
     }
-    // A socket file of another user is no matter of routes.
+    // These errors come from the socket file, for example one of another user, and not from routing.
     const bool local = conn.connect_error == EACCES || conn.connect_error == ENOTSOCK;
     disconnect(conn, reason_of_connect(conn.connect_error), local ? std::strerror(conn.connect_error) : "");
 }
@@ -130,7 +129,7 @@ void RealNetwork::on_connected(Connection& conn) {
 void RealNetwork::start_session(Connection& conn) {
     const int socket = conn.socket.native_handle();
     set_socket_options(socket, conn.kind, options_.peer_user_timeout);
-    // The owner's file rights guard a unix socket.
+    // Unix sockets are protected by file permissions instead of TLS.
     if (tls_ != nullptr && remote_address(socket).storage.ss_family != AF_UNIX) return start_handshake(conn);
     mark_open(conn);
     wait_readable(conn);
@@ -181,7 +180,7 @@ void RealNetwork::wait_for_connections(Listener& listener) {
     listener.socket.async_wait(boost::asio::posix::stream_descriptor::wait_read,
                                [this, &listener](boost::system::error_code error) {
                                    if (error) return;
-                                   listener.waiting = false;  // asked for again at the end of the turn
+                                   listener.waiting = false;  // re-armed at the end of the turn
                                    accept_connections(listener);
                                });
 }
@@ -197,8 +196,9 @@ bool RealNetwork::has_capacity(ConnClass kind) const {
            (kind == ConnClass::admin && accepted_admins_ < kReservedAdminConnections);
 }
 
-/// One that is over makes way for a new one; else a connection that hasn't shown a certificate yet, or sent
-/// anything. The oldest goes first. Otherwise strangers could keep the members apart.
+/// Evicts the oldest closing connection or else the oldest unidentified one, to make room for a new
+/// connection. Without eviction, unauthenticated connections could block the members from connecting to each
+/// other.
 bool RealNetwork::evict_connection(ConnClass kind) {
     using State = Connection::State;
     const Instant cutoff = now() - kFirstFrameGrace;
@@ -222,9 +222,9 @@ void RealNetwork::drop_unidentified(Connection& conn) {
     conn.state == Connection::State::handshaking ? destroy(conn) : disconnect(conn, CloseReason::timed_out);
 }
 
-/// Strangers take memory before it is known who they are, with certificates some 70 KiB. So only as many are
-/// let in as may hold a block; the next one waits until some have spoken, or the oldest of them has had its
-/// time.
+/// Returns true if too many connections are unidentified. Each uses memory (about 70 KiB with TLS), so their
+/// number is limited to blocks_max(). Accepting resumes when some identify themselves or the oldest one's
+/// grace period ends.
 bool RealNetwork::should_throttle_accept(const Listener& listener) {
     if (listener.kind != ConnClass::client || accepted_clients_ < blocks_max()) return false;
     size_t count = 0;
@@ -240,13 +240,13 @@ bool RealNetwork::should_throttle_accept(const Listener& listener) {
     return false;
 }
 
-/// Out of descriptors or room, it pauses by the timer: an acceptor that tries again at once spins, one that
-/// gives up is deaf for good.
+/// Accepts pending connections. When descriptors or slots run out, pauses on a timer, because retrying
+/// immediately would spin and giving up would stop accepting permanently.
 void RealNetwork::accept_connections(Listener& listener) {
     int refused = 0;
     for (int i = 0; i < kAcceptBatchMax; ++i) {
         if (should_throttle_accept(listener)) {
-            pause_accepting(listener, kPauseAtLimit, "many clients that haven't greeted yet");
+            pause_accepting(listener, kPauseAtLimit, "too many clients have not completed the handshake");
             return;
         }
         int socket =
@@ -264,7 +264,7 @@ void RealNetwork::accept_connections(Listener& listener) {
         }
         ::close(socket);
         if (++refused == kRefusalBatchMax) {
-            pause_accepting(listener, kPauseAtLimit, "limit of connections");
+            pause_accepting(listener, kPauseAtLimit, "connection limit reached");
             return;
         }
     }
@@ -314,7 +314,7 @@ void RealNetwork::set_timer(Connection& conn, Duration after) {
     });
 }
 
-/// The node will hear of it in a later turn, once; until then the connection keeps its id.
+/// Closes the socket and queues one Closed event for a later turn. The ID stays valid until then.
 void RealNetwork::disconnect(Connection& conn, CloseReason reason, const std::string& detail) {
     if (conn.state == Connection::State::disconnected || conn.state == Connection::State::destroyed) return;
     conn.state = Connection::State::disconnected;
@@ -345,7 +345,7 @@ void RealNetwork::close(ConnId id) {
     schedule_flush(*conn);
 }
 
-/// All that was queued is sent. Says so to the other end, and waits for it to close.
+/// Shuts down the sending side once the queue is empty, and waits for the peer to close.
 void RealNetwork::on_drained(Connection& conn) {
     size_t closing =
         static_cast<size_t>(std::count_if(connections_.begin(), connections_.end(), [](const auto& each) {

@@ -1,7 +1,7 @@
-// RealNetwork: the memory that all clients share. Of the frames that they send, only those larger than a
-// block count, by their full length: there is room for one, or its connection waits for its turn. What is
-// queued for them has a bound that sinks for each as the sum rises, so that a client that doesn't read leaves
-// some to the others. Admins share nothing: an operator gets through whatever the clients do.
+// RealNetwork: the memory budget that all clients share. An incoming frame that is larger than a block must
+// reserve its full length, and its connection waits until that is possible. For outgoing data, each client's
+// limit shrinks as the total grows, so a client that does not read cannot use up the budget. Admin
+// connections are exempt, so that an operator can always get through.
 #include <algorithm>
 #include <chrono>
 #include <utility>
@@ -11,23 +11,23 @@
 namespace raftd::io::asio {
 namespace {
 
-constexpr uint64_t kQueuedBytesMin = 16u << 10;  // that each may have queued, whatever the others have
-// An incomplete frame is looked at this often before it is given up. Looks are counted, not time: if this
-// process itself stood still, the time says nothing about its clients.
+constexpr uint64_t kQueuedBytesMin = 16u << 10;  // guaranteed to each client
+// An incomplete frame is dropped after this many checks. Counting checks instead of time avoids blaming
+// clients for a pause of this process.
 constexpr uint32_t kPartialFrameChecks = 8;
 
 bool is_quota_limited(const Connection& conn) { return conn.accepted && conn.kind == ConnClass::client; }
 
 }  // namespace
 
-/// No client may have more queued than is left for all others.
+/// Returns the connection's high-water mark. A client may queue no more than remains for all other clients.
 uint64_t RealNetwork::high_water(const Connection& conn) const {
     if (!is_quota_limited(conn)) return kHighWaterBytes;
-    const uint64_t limit = options_.client_bytes_max / 4 * 3;  // the rest is for answers that are large
+    const uint64_t limit = options_.client_bytes_max / 4 * 3;  // the rest is for large responses
     return std::clamp(limit - std::min(limit, client_queued_bytes_), kQueuedBytesMin, kHighWaterBytes);
 }
 
-/// Keeps the sum of what is queued for clients.
+/// Updates the total of the bytes queued for clients.
 void RealNetwork::update_queued_total(Connection& conn) {
     if (!is_quota_limited(conn)) return;
     const bool is_closed =
@@ -38,8 +38,8 @@ void RealNetwork::update_queued_total(Connection& conn) {
     conn.accounted_bytes = queued;
 }
 
-/// Answers that were under way already, and larger than there is room for: ends the connection that has left
-/// the most unread for the longest. A client that keeps reading isn't it, however much is under way to it.
+/// Drops the connection that has left the most data unread for the longest time, when in-flight responses
+/// exceed the budget. A client that keeps reading is not chosen, however much is queued for it.
 void RealNetwork::drop_slowest_reader() {
     const Instant at = now();
     auto backlog_score = [at](const Connection& conn) {
@@ -51,13 +51,13 @@ void RealNetwork::drop_slowest_reader() {
             (slowest == nullptr || backlog_score(*conn) > backlog_score(*slowest)))
             slowest = conn.get();
     if (slowest == nullptr) return;
-    LogLine(log_, LogLevel::warn, "connection_dropped")("why", "doesn't read what it asked for")(
+    LogLine(log_, LogLevel::warn, "connection_dropped")("why", "the client is not reading its responses")(
         "client", slowest->address)("bytes", slowest->accounted_bytes);
     slowest->state == Connection::State::open ? disconnect(*slowest, CloseReason::timed_out)
                                               : destroy(*slowest);
 }
 
-/// A single one always fits.
+/// Returns true if the frame fits the budget. A frame always fits if no other has a reservation.
 bool RealNetwork::has_quota(uint32_t frame_bytes) const {
     return client_reserved_bytes_ == 0 || client_reserved_bytes_ + frame_bytes <= options_.client_bytes_max;
 }
@@ -68,7 +68,8 @@ void RealNetwork::acquire_quota(Connection& conn) {
     client_reserved_bytes_ += conn.reserved_bytes;
 }
 
-/// Before more of a frame is received. False: its connection waits, and is read from when there is room.
+/// Reserves quota for the current frame. Returns false if the connection must wait for quota before reading
+/// more.
 bool RealNetwork::try_reserve_quota(Connection& conn) {
     const uint32_t bytes = conn.reader.frame_bytes();
     if (!is_quota_limited(conn) || conn.reserved_bytes != 0 || bytes <= BlockPool::kBlockBytes) return true;
@@ -81,8 +82,8 @@ bool RealNetwork::try_reserve_quota(Connection& conn) {
     return false;
 }
 
-/// Its frame is complete, or never will be: the connections that wait get their turn, and a small frame
-/// needn't wait for one that is too large for now.
+/// Releases the quota of a completed or abandoned frame and resumes waiting connections. A small frame may
+/// overtake one that does not fit yet.
 void RealNetwork::release_quota(Connection& conn) {
     if (conn.reserved_bytes == 0) return;
     client_reserved_bytes_ -= std::exchange(conn.reserved_bytes, 0);
@@ -110,7 +111,7 @@ void RealNetwork::track_partial_frame(Connection& conn) {
     if (partial_frames_.size() > blocks_max()) drop_oldest_partial_frame();
 }
 
-/// Small frames need no room of their own. But each holds a block, and thousands may never be completed.
+/// Bounds the number of partial frames. Small frames need no quota, but each one holds a block.
 void RealNetwork::drop_oldest_partial_frame() {
     Connection* oldest = nullptr;
     std::erase_if(partial_frames_, [&](ConnId id) {
@@ -126,13 +127,13 @@ void RealNetwork::drop_oldest_partial_frame() {
 }
 
 void RealNetwork::drop_partial_frame(Connection& conn) {
-    LogLine(log_, LogLevel::warn, "connection_dropped")("why", "sent half a frame, and no more")(
+    LogLine(log_, LogLevel::warn, "connection_dropped")("why", "timed out waiting for the rest of a frame")(
         "client", conn.address)("bytes", conn.reader.pending_bytes());
     disconnect(conn, CloseReason::timed_out);
 }
 
-/// Ends connections whose frame doesn't grow any more; while others wait for its room, sooner, and also one
-/// that takes too long.
+/// Drops connections whose frame has stalled. While others wait for quota, the timeout is shorter and also
+/// applies to frames that grow too slowly.
 void RealNetwork::check_partial_frames() {
     std::erase_if(partial_frames_, [&](ConnId id) {
         Connection* conn = find(id);
@@ -142,7 +143,7 @@ void RealNetwork::check_partial_frames() {
             return true;
         }
         if (conn->paused || conn->is_waiting_for_quota)
-            conn->stalled_checks = conn->reserved_checks = 0;  // it can't grow
+            conn->stalled_checks = conn->reserved_checks = 0;  // not the client's fault
         if (conn->is_backpressured() && conn->reserved_bytes == 0) conn->stalled_checks = 0;
         ++conn->stalled_checks, ++conn->reserved_checks;
         const bool blocks_others = conn->reserved_bytes != 0 && !quota_waiters_.empty();

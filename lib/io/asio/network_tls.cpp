@@ -1,5 +1,5 @@
-// RealNetwork where there are certificates: the handshake, which the node doesn't hear of until both ends
-// have shown who they are, and then sealing and unsealing between the socket and the frames.
+// RealNetwork: the TLS handshake and the encryption between sockets and frames. The node learns of a
+// connection only after both ends have authenticated.
 #include <sys/socket.h>
 
 #include <array>
@@ -11,8 +11,8 @@ namespace raftd::io::asio {
 namespace {
 
 constexpr Duration kHandshakeTimeout = seconds(5), kExpiryCheckInterval = seconds(1);
-constexpr size_t kReceiveBytes = 128u << 10;        // records are of 16 KiB, a system call is expensive
-constexpr size_t kCiphertextBytesMax = 256u << 10;  // of a connection, ahead of the kernel
+constexpr size_t kReceiveBytes = 128u << 10;        // several 16 KiB records per system call
+constexpr size_t kCiphertextBytesMax = 256u << 10;  // encrypted but unsent, per connection
 
 CloseReason reason_of(TlsSession::Failure failure) {
     using Failure = TlsSession::Failure;
@@ -37,14 +37,14 @@ void RealNetwork::start_handshake(Connection& conn) {
                                      : Role::accepts_members;
     conn.tls = std::make_unique<TlsSession>(tls_, role);
     conn.state = Connection::State::handshaking;
-    if (conn.accepted) set_timer(conn, kHandshakeTimeout);  // a dialed one has the timer of connecting
+    if (conn.accepted) set_timer(conn, kHandshakeTimeout);  // outgoing ones use the connect timeout
     ciphertext_.resize(kReceiveBytes);
     schedule_flush(conn);
     wait_readable(conn);
 }
 
 void RealNetwork::set_tls_keys(std::shared_ptr<const TlsKeys> tls) {
-    // The other end goes by who dialed: a program that is somebody else now has other rights there.
+    // Peers authorize a connection by the identity that opened it, so a new identity needs new connections.
     const bool has_new_identity = tls_ != nullptr && !(tls_->principal() == tls->principal());
     tls_ = std::move(tls);
     for (const auto& [id, conn] : connections_) {
@@ -56,8 +56,8 @@ void RealNetwork::set_tls_keys(std::shared_ptr<const TlsKeys> tls) {
     }
 }
 
-/// A right that ends must end also where it is in use, and many a client stays connected for good. Members
-/// stay connected to each other: that somebody forgot to renew a certificate must not stop the cluster.
+/// Disconnects clients whose certificates have expired, because a client may stay connected indefinitely.
+/// Links between members stay open, so that a missed renewal does not stop the cluster.
 void RealNetwork::disconnect_expired() {
     if (tls_ == nullptr || now() < expiry_checked_at_ + kExpiryCheckInterval) return;
     expiry_checked_at_ = now();
@@ -66,8 +66,7 @@ void RealNetwork::disconnect_expired() {
             disconnect(*conn, CloseReason::peer_untrusted);
 }
 
-/// Handles received bytes of the handshake. The node hears of the connection when it is done, and only then
-/// of data that came right after it.
+/// Advances the handshake with received bytes. On completion, the node gets the Opened event before any data.
 void RealNetwork::continue_handshake(Connection& conn) {
     bool has_more = false;
     const ssize_t received = receive_raw(conn, ciphertext_, has_more);
@@ -78,11 +77,11 @@ void RealNetwork::continue_handshake(Connection& conn) {
     if (conn.tls->failure() != TlsSession::Failure::none) return fail_handshake(conn);
     if (!conn.tls->is_established()) return wait_readable(conn);
     if (conn.tls->is_trusted_by(*tls_)) return mark_open(conn);
-    // The keys were replaced meanwhile. The next attempt is told why it fails.
+    // The keys were replaced during the handshake. The peer's next attempt gets the specific error.
     conn.accepted ? destroy(conn) : disconnect(conn, CloseReason::peer_untrusted);
 }
 
-/// The other end is told why before the connection ends, whatever it has sent meanwhile.
+/// Sends the TLS alert before closing the connection, regardless of any further input.
 void RealNetwork::fail_handshake(Connection& conn) {
     LogLine(log_, LogLevel::warn, "tls_refused")("peer", conn.address)("why", conn.tls->failure_message());
     conn.queue.clear();
@@ -98,7 +97,7 @@ void RealNetwork::fail_handshake(Connection& conn) {
     set_timer(conn, options_.linger);
 }
 
-/// As take_in(), of what the other end said.
+/// Like receive_raw(), but returns decrypted data.
 ssize_t RealNetwork::receive_decrypted(Connection& conn, MutableBytes into, bool& has_more) {
     size_t plaintext_bytes = conn.tls->read(into);
     if (plaintext_bytes == 0 && conn.tls->failure() == TlsSession::Failure::none) {
@@ -116,7 +115,8 @@ ssize_t RealNetwork::receive_decrypted(Connection& conn, MutableBytes into, bool
     return -1;
 }
 
-/// Seals what is queued, as far as the kernel may take it at once. False when there is nothing to send.
+/// Encrypts about as much queued data as the socket can accept at once. Returns false if there is nothing to
+/// send.
 bool RealNetwork::encrypt_queued(Connection& conn) {
     TlsSession& tls = *conn.tls;
     std::array<iovec, 1> part;

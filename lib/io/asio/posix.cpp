@@ -18,7 +18,7 @@
 namespace raftd::io::asio::posix {
 namespace {
 
-/// Runs `call` again while a signal interrupts it.
+/// Repeats `call` while it fails with EINTR.
 template <class Call>
 auto retry_on_eintr(Call call) {
     for (;;) {
@@ -105,7 +105,7 @@ bool returns_sync_errors = false;
 
 int on_sync_failed(std::string_view operation, std::string_view path, int error) {
     if (returns_sync_errors) return error;
-    fatal(ExitCode::sync_failed, std::string(operation) + " failed, " + std::string(path) + ": " +
+    fatal(ExitCode::sync_failed, std::string(operation) + " failed for " + std::string(path) + ": " +
                                      std::generic_category().message(error));
 }
 }  // namespace
@@ -118,8 +118,9 @@ int sync_data(int descriptor, std::string_view path) {
 }
 
 namespace {
-/// Of an open file, without its times. Who asks for those, as fstat does, makes the next write change them
-/// (since Linux 6.13), and then a sync of the log writes the inode too: two waits for the disk, not one.
+/// Queries an open file without its timestamps. Since Linux 6.13, reading them (as fstat() does) makes the
+/// next write update them, so the next sync of the log must also write the inode and waits for the disk
+/// twice.
 int stat_fields(int descriptor, unsigned fields, struct statx& info) {
     if (::statx(descriptor, "", AT_EMPTY_PATH, fields, &info) != 0) return errno;
     return (info.stx_mask & fields) == fields ? 0 : EIO;
@@ -148,7 +149,7 @@ int sync_all(int descriptor, std::string_view path) {
 }
 
 int sync_dir(std::string_view path) {
-    // A folder may be reached by a link (a data directory on another disk), a file may not.
+    // Unlike a file, a directory may be a symbolic link, for example to a data directory on another disk.
     std::string name(path);
     int descriptor = retry_on_eintr([&] { return ::open(name.c_str(), O_RDONLY | O_DIRECTORY | O_CLOEXEC); });
     if (descriptor < 0) return errno;
@@ -181,17 +182,17 @@ int rename_no_replace(std::string_view from, std::string_view to) {
     const std::string old_name(from), new_name(to);
     if (::renameat2(AT_FDCWD, old_name.c_str(), AT_FDCWD, new_name.c_str(), RENAME_NOREPLACE) == 0) return 0;
     const int error = errno;
-    if (error == EINVAL || error == ENOSYS) return rename_by_link(from, to);  // NFS, for one
+    if (error == EINVAL || error == ENOSYS) return rename_by_link(from, to);  // for example on NFS
     return is_file_system_failure(error) ? on_sync_failed("rename", to, error) : error;
 }
 
 int rename_by_link(std::string_view from, std::string_view to) {
     const std::string old_name(from), new_name(to);
     struct stat info {};
-    // A folder has one name only. But a rename replaces an empty one at most.
+    // Directories cannot be hard-linked, but rename() replaces only an empty directory.
     if (::lstat(old_name.c_str(), &info) == 0 && S_ISDIR(info.st_mode)) return rename_file(from, to);
     const int error = ::link(old_name.c_str(), new_name.c_str()) == 0 ? 0 : errno;
-    if (error == 0) ::unlink(old_name.c_str());  // a second name that stays does no harm
+    if (error == 0) ::unlink(old_name.c_str());  // a leftover link is harmless
     return is_file_system_failure(error) ? on_sync_failed("link", to, error) : error;
 }
 
@@ -208,7 +209,7 @@ AlignedBuffer::AlignedBuffer(size_t bytes) {
     if (at == MAP_FAILED) throw std::bad_alloc();
     mapped_ = {static_cast<std::byte*>(at), mapped_bytes};
     bytes_ = {static_cast<std::byte*>(std::align(align, bytes, at, mapped_bytes)), bytes};
-    if (align == kHugePageBytes) (void)::madvise(at, bytes, MADV_HUGEPAGE);  // small pages are only slower
+    if (align == kHugePageBytes) (void)::madvise(at, bytes, MADV_HUGEPAGE);  // best effort
 }
 
 AlignedBuffer::~AlignedBuffer() { ::munmap(mapped_.data(), mapped_.size()); }
@@ -227,7 +228,7 @@ bool set_direct(int descriptor, bool on) {
 namespace {
 void store_free_space(FreeSpace& space, const struct statvfs& info) {
     space.bytes = static_cast<uint64_t>(info.f_bavail) * static_cast<uint64_t>(info.f_frsize);
-    space.has_inodes = info.f_files == 0 || info.f_favail != 0;  // 0 of 0: it makes them as needed
+    space.has_inodes = info.f_files == 0 || info.f_favail != 0;  // f_files is 0 if inodes are dynamic
 }
 }  // namespace
 

@@ -1,5 +1,5 @@
-// System calls on files with EINTR, short counts and fatal syncs dealt with once. Errors are errno values, 0
-// = done. Any thread.
+// Wrappers for file system calls that handle EINTR, short transfers and fatal sync failures. Errors are errno
+// values, and 0 means success. All functions are thread-safe.
 #pragma once
 
 #include <sys/uio.h>
@@ -14,42 +14,48 @@
 
 namespace raftd::io::asio::posix {
 
-/// Never follows a symbolic link as the last part; close-on-exec; mode 0600 for what it makes.
+/// Opens `path` with O_NOFOLLOW and O_CLOEXEC, creating files with mode 0600. Returns the descriptor, or -1
+/// with `error` set.
 int open_file(std::string_view path, int flags, int& error);
 FileResult read_at(int descriptor, uint64_t offset, MutableBytes into);
-/// A short write ends as ENOSPC when the system gives no better reason.
+/// Writes all of `bytes` at `offset`. A short write fails with ENOSPC unless the system reports another
+/// error.
 FileResult write_at(int descriptor, uint64_t offset, ByteView bytes);
-/// The parts end to end. `parts` is changed. `calls` counts system calls.
+/// Writes `parts` contiguously at `offset`. Modifies `parts` and adds the number of system calls to `calls`.
 FileResult write_parts_at(int descriptor, uint64_t offset, std::span<iovec> parts, uint64_t& calls);
 
-/// After a failed sync the kernel may have dropped the pages and called them clean: no retry can be trusted.
-/// So it ends the process (exit 20), as do the other syncs and renames here, and never returns an error.
+/// Calls fdatasync() and returns 0. A failure terminates the process with exit code 20 unless
+/// return_sync_errors() was called. Retrying would be unsafe, because the kernel may have marked the
+/// unwritten pages as clean.
 int sync_data(int descriptor, std::string_view path);
-/// From now on they do return it, for a program that can tell its user. What wasn't synced counts as lost.
+/// Makes failed syncs and renames return an errno value instead of terminating the process, for tools that
+/// report errors to a user. The caller must treat unsynced data as lost.
 void return_sync_errors();
 FileResult size_of(int descriptor);
-/// No folder has the file any more.
+/// Returns true if the open file has no directory entry left.
 bool is_unlinked(int descriptor);
-/// The file has that size, and one name.
+/// Returns true if the file's size is `bytes` and it has exactly one hard link.
 bool has_size_and_single_link(int descriptor, uint64_t bytes);
+/// Calls fsync() and returns 0. A failure is fatal unless return_sync_errors() was called.
 int sync_all(int descriptor, std::string_view path);
-/// Syncs a directory. An error when it can't be opened.
+/// Syncs a directory. Returns an errno value if the directory cannot be opened; a failed sync is fatal.
 int sync_dir(std::string_view path);
-/// Renames. Fatal where the file system itself fails (EIO, EROFS, ENOSPC); ENOENT and the like are values.
+/// Renames a file, replacing `to`. File system failures (EIO, EROFS, ENOSPC) are fatal. Other errors, such as
+/// ENOENT, are returned.
 int rename_file(std::string_view from, std::string_view to);
-/// The same, but EEXIST when there is something called `to`.
+/// Like rename_file(), but returns EEXIST if `to` exists.
 int rename_no_replace(std::string_view from, std::string_view to);
-/// The same for file systems whose renames always replace: makes a second name, then removes the first. A
-/// folder may replace an empty one.
+/// Emulates rename_no_replace() with link() and unlink(), for file systems without RENAME_NOREPLACE. A
+/// directory is renamed normally and may replace an empty directory.
 int rename_by_link(std::string_view from, std::string_view to);
 std::string parent_of(std::string_view path);
 
 inline constexpr size_t kHugePageBytes = 2u << 20;
-/// Zeros that are aligned for direct writes. From kHugePageBytes on they lie in huge pages, if the system has
-/// any to give. They take no memory until they are written to.
+/// A zero-initialized buffer that is aligned for direct I/O and uses no physical memory until it is written.
+/// Buffers of at least kHugePageBytes use huge pages if available.
 class AlignedBuffer {
 public:
-    /// Throws std::bad_alloc, as `new` does.
+    /// Allocates `bytes`. Throws std::bad_alloc on failure.
     explicit AlignedBuffer(size_t bytes);
     ~AlignedBuffer();
     AlignedBuffer(const AlignedBuffer&) = delete;
@@ -59,17 +65,17 @@ public:
 private:
     MutableBytes mapped_, bytes_;
 };
-/// Zeros of 1 MiB, for filling; aligned for direct writes.
+/// Returns 1 MiB of zeros that are aligned for direct I/O.
 ByteView zeros();
-/// Whether writes pass the page cache; memory, offset and length are then multiples of kDirectAlign. False
-/// where the file system doesn't do that.
+/// Turns O_DIRECT on or off. While it is on, addresses, offsets and lengths must be multiples of
+/// kDirectAlign. Returns false if the file system does not support direct I/O.
 bool set_direct(int descriptor, bool on);
-/// What an unprivileged writer still has on a file system.
+/// The cached space that is available to an unprivileged user on a file system.
 struct FreeSpace {
     std::atomic<uint64_t> bytes{UINT64_MAX};
-    std::atomic<bool> has_inodes{true};        // false: it has no inode left
-    std::atomic<bool> directory_exists{true};  // false: the path leads nowhere any more
-    /// Looks at the file system of `descriptor` or `path`; on error nothing changes.
+    std::atomic<bool> has_inodes{true};        // false if no inodes are left
+    std::atomic<bool> directory_exists{true};  // false if the path no longer exists
+    /// Updates the fields from the file system of `descriptor`. Keeps the old values on error.
     void refresh(int descriptor);
     void refresh(const std::string& path);
 };

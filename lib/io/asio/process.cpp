@@ -41,8 +41,8 @@ int write_text(int descriptor, std::string_view text) {
                : errno;
 }
 
-/// Its first thread has ended, or it is gone. What it has open is closed with its last thread, which may take
-/// a moment after `kill -9`.
+/// Returns true if the process is gone or its main thread has exited. Its files are closed only when its last
+/// thread exits, which may take a moment after `kill -9`.
 bool is_exiting(const std::string& pid) {
     std::ifstream file("/proc/" + pid + "/stat");
     std::string line;
@@ -51,7 +51,7 @@ bool is_exiting(const std::string& pid) {
     return !pid.empty() && (line.empty() || line.substr(state, 1) == "Z" || line.substr(state, 1) == "X");
 }
 
-/// 0, or why not. `holder`: the process that has it.
+/// Takes the lock and returns 0, or returns an errno value and sets `holder` to the ID of the owning process.
 int lock_with_retry(int descriptor, std::string& holder) {
     for (int waited_ms = 0; ::flock(descriptor, LOCK_EX | LOCK_NB) != 0; waited_ms += kLockRetryMs) {
         const int error_number = errno;
@@ -69,19 +69,19 @@ int lock_with_retry(int descriptor, std::string& holder) {
 Result<DirectoryLock> DirectoryLock::acquire(const std::string& directory) {
     struct stat info {};
     if (::stat(directory.c_str(), &info) != 0 || !S_ISDIR(info.st_mode))
-        return error(
-            Errc::not_found, "no data directory " + directory,
-            "check that its disk is mounted, and data_dir in raftd.toml; if the data is lost, raftctl "
-            "member replace NAME --local rebuilds the member from the others");
+        return error(Errc::not_found, "data directory " + directory + " does not exist",
+                     "check that its disk is mounted and that data_dir in raftd.toml is correct; if the data "
+                     "is lost, raftctl "
+                     "member replace NAME --local rebuilds the member from the others");
     std::string path = directory + "/LOCK";
     const bool existed = ::lstat(path.c_str(), &info) == 0;
     int descriptor = ::open(path.c_str(), O_RDWR | O_CREAT | O_CLOEXEC | O_NOFOLLOW, 0600);
-    if (descriptor < 0) return error(Errc::io, "can't open " + path + ": " + error_text(errno));
+    if (descriptor < 0) return error(Errc::io, "cannot open " + path + ": " + error_text(errno));
     std::string holder;
     if (const int error_number = lock_with_retry(descriptor, holder); error_number != 0) {
         ::close(descriptor);
         if (error_number != EWOULDBLOCK)
-            return error(Errc::io, "can't lock " + path + ": " + error_text(error_number));
+            return error(Errc::io, "cannot lock " + path + ": " + error_text(error_number));
         return error(
             Errc::conflict,
             "data directory " + directory + " is in use" + (holder.empty() ? "" : " by process " + holder),
@@ -90,12 +90,13 @@ Result<DirectoryLock> DirectoryLock::acquire(const std::string& directory) {
     DirectoryLock lock(descriptor, path,
                        {false, existed, read_text(descriptor), {info.st_atim, info.st_mtim}});
     struct stat lock_info {};
-    // Another process took it away again after a refused start: a lock on that file would keep nobody out.
+    // Another process unlinked the file after a failed start. A lock on the unlinked file would exclude no
+    // one.
     if (::fstat(descriptor, &lock_info) == 0 && lock_info.st_nlink == 0) {
         lock.keep();
         return acquire(directory);
     }
-    // The process ID is only a note. The lock holds even if the write fails.
+    // The process ID is only informational. The lock holds even if the write fails.
     (void)write_text(descriptor, std::to_string(::getpid()) + "\n");
     return lock;
 }
@@ -139,11 +140,11 @@ bool notify_service_manager(std::string_view state) {
     size_t length = std::strlen(socket_name);
     if (length >= sizeof address.sun_path) return false;
     std::memcpy(address.sun_path, socket_name, length);
-    if (*socket_name == '@') address.sun_path[0] = '\0';  // a name outside the file system
+    if (*socket_name == '@') address.sun_path[0] = '\0';  // abstract namespace
     int socket = ::socket(AF_UNIX, SOCK_DGRAM | SOCK_CLOEXEC, 0);
     if (socket < 0) return true;
     auto bytes = static_cast<socklen_t>(offsetof(sockaddr_un, sun_path) + length);
-    // A manager that doesn't read may hold up the start, which it waits for, but no member that works.
+    // Block only for READY, which the manager waits for. A stalled manager must not block a running member.
     const int wait = state.starts_with("READY=1") ? 0 : MSG_DONTWAIT;
     ::sendto(socket, state.data(), state.size(), MSG_NOSIGNAL | wait,
              reinterpret_cast<const sockaddr*>(&address), bytes);
@@ -151,9 +152,9 @@ bool notify_service_manager(std::string_view state) {
     return true;
 }
 
-// Left to itself, malloc takes the largest piece that was ever freed for the usual size, and keeps twice as
-// much at the end of each thread's heap: a state of 32 MiB that was read once would stay for ever, in every
-// thread. What a log's chunk takes (1 MiB) is still kept at hand.
+// By default, malloc raises its thresholds to the largest block ever freed and keeps twice that much in each
+// thread's heap, so reading a 32 MiB state once would pin that memory permanently. The fixed thresholds still
+// allow log chunks (1 MiB) to be reused.
 void configure_malloc() {
     constexpr int kMmapThreshold = 8 << 20, kTrimThreshold = 8 << 20;
     ::mallopt(M_MMAP_THRESHOLD, kMmapThreshold);
@@ -183,8 +184,8 @@ Result<void> raise_descriptor_limit() {
     ::setrlimit(RLIMIT_NOFILE, &limit);
     if (limit.rlim_max >= kDescriptorsMin) return {};
     return error(Errc::failed,
-                 "only " + std::to_string(limit.rlim_max) + " files may be open at once, and " +
-                     std::to_string(kDescriptorsMin) + " are the least",
+                 "the limit on open files is " + std::to_string(limit.rlim_max) + ", but at least " +
+                     std::to_string(kDescriptorsMin) + " are required",
                  "raise the limit: ulimit -n 1024");
 }
 

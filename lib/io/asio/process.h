@@ -1,5 +1,5 @@
-// What a daemon asks of the system beside its world: the lock on its data directory, its pid file, readiness
-// for a service manager, more descriptors. Start-up and shutdown only.
+// Process-level services for a daemon: the data directory lock, the PID file, service manager notifications,
+// heap tuning and descriptor limits.
 #pragma once
 
 #include <sys/types.h>
@@ -14,18 +14,20 @@
 
 namespace raftd::io::asio {
 
-/// Holds DIR/LOCK (flock) while it lives: one process uses a data directory at a time, and the lock goes
-/// with the process however it ends. Unless keep() is called, LOCK is in the end as it was found.
+/// Holds an exclusive flock() on DIR/LOCK, so that only one process uses a data directory. The lock is
+/// released however the process exits. Unless keep() is called, the destructor restores LOCK to its previous
+/// state.
 class DirectoryLock {
 public:
-    /// Waits for a process that is ending. Errors: not_found (no such directory), conflict (in use; names the
-    /// process), io.
+    /// Locks `directory`, waiting briefly if the current holder is exiting. Fails with not_found if the
+    /// directory does not exist, with conflict if another process holds the lock, and otherwise with io.
     static Result<DirectoryLock> acquire(const std::string& directory);
     DirectoryLock(DirectoryLock&& other) noexcept
         : descriptor_(std::exchange(other.descriptor_, -1)), path_(other.path_), previous_(other.previous_) {}
     DirectoryLock& operator=(DirectoryLock&&) = delete;
     ~DirectoryLock();
-    /// This process uses the directory: its number stays there.
+    /// Leaves this process's ID in LOCK after the lock is released. Call once the process starts to use the
+    /// directory.
     void keep() { previous_.kept = true; }
 
 private:
@@ -46,7 +48,7 @@ private:
 /// fatal.
 void sync_path_to(const std::string& directory);
 
-/// A file that holds this process's number while it lives: a note for people and scripts.
+/// Writes the process ID to a file, for operators and scripts, and removes the file on destruction.
 class PidFile {
 public:
     explicit PidFile(std::string path);
@@ -58,18 +60,19 @@ private:
     std::string path_;
 };
 
-/// Tells a service manager, if there is one ($NOTIFY_SOCKET): `READY=1`, `STOPPING=1`, `STATUS=...`. False:
-/// there is none.
+/// Sends `state`, such as `READY=1` or `STATUS=...`, to the service manager at $NOTIFY_SOCKET. Returns false
+/// if there is no service manager.
 bool notify_service_manager(std::string_view state);
-/// Keeps the heap from holding what was needed for a moment: once at the start, before any thread is made.
+/// Tunes malloc so that it does not retain large temporary allocations. Call once, before starting any
+/// thread.
 void configure_malloc();
-/// Decides when to give memory back to the system: once much less is used than at the peak, and it has stayed
-/// so for a while. malloc does it by itself only where the end of a heap is free.
+/// Decides when to return memory to the system: after usage has stayed well below its peak for a while. On
+/// its own, malloc only releases free memory at the end of a heap.
 class HeapTrimmer {
 public:
-    /// `used`: bytes by now. True: give back.
+    /// Records that `used` bytes are in use. Returns true if the caller should call trim_heap().
     bool should_trim(Instant now, uint64_t used);
-    /// When to look again if nothing else happens.
+    /// Returns the latest time at which should_trim() should be called again.
     Instant next_check_at() const { return low_since_ == kNever ? kNever : low_since_ + kTrimDelay; }
 
 private:
@@ -78,13 +81,13 @@ private:
     uint64_t peak_ = 0;
     Instant low_since_ = kNever;
 };
-/// May take some milliseconds.
+/// Returns free heap memory to the system. May take several milliseconds.
 void trim_heap();
-/// Raises the soft limit of open files to the hard one. Errors: failed, where that is too low for any work.
+/// Raises the soft limit on open files to the hard limit. Fails with `failed` if the hard limit is too low.
 Result<void> raise_descriptor_limit();
-/// True when standard error is that file.
+/// Returns true if standard error refers to the file at `path`.
 bool is_stderr_file(const std::string& path);
-/// Writes a file in one go, by plain calls: for a process that is about to abort.
+/// Writes a file with plain system calls and ignores errors. Intended for a process that is about to abort.
 void write_file_best_effort(const std::string& path, std::string_view bytes);
 
 }  // namespace raftd::io::asio

@@ -17,10 +17,10 @@ namespace {
 constexpr int kBacklog = 1024;
 
 void set_option(int socket, int level, int name, int value) {
-    ::setsockopt(socket, level, name, &value, sizeof value);  // an option that a system lacks is no error
+    ::setsockopt(socket, level, name, &value, sizeof value);  // unsupported options are ignored
 }
 
-/// A path too long for a socket address is reached through its folder's descriptor.
+/// Reaches a path that is too long for sockaddr_un through a descriptor of its directory.
 class SocketPath {
 public:
     explicit SocketPath(const std::string& path) : path_(path) {
@@ -62,7 +62,7 @@ int close_with_error(int socket, int error_number, int& error) {
     return -1;
 }
 
-/// True when the socket file has no listener: what a killed process leaves.
+/// Returns true if the socket file has no listener, for example because its process was killed.
 bool is_stale_socket(const SocketAddress& address) {
     int error = 0;
     int socket = new_socket(AF_UNIX, error);
@@ -115,7 +115,7 @@ bool parse_address(std::string_view text, Address& address) {
     if (host.front() == '[' && host.back() == ']')
         host = host.substr(1, host.size() - 2);
     else if (host.find(':') != std::string_view::npos)
-        return false;  // an IPv6 address needs its brackets: where the port begins would be a guess
+        return false;  // without brackets, the port of an IPv6 address is ambiguous
     unsigned port = 0;
     for (char c : service) {
         if (c < '0' || c > '9') return false;
@@ -225,8 +225,8 @@ int connect_result(int socket) {
     socklen_t bytes = sizeof error;
     if (::getsockopt(socket, SOL_SOCKET, SO_ERROR, &error, &bytes) != 0) return errno;
     if (error != 0) return error;
-    // TCP lets a socket connect to itself when the system picked the dialled port for it: nothing listens
-    // there.
+    // A TCP socket connects to itself if its ephemeral port equals the target port. In that case there is no
+    // listener.
     SocketAddress local = local_address(socket), remote = remote_address(socket);
     if (remote.bytes == 0) return ENOTCONN;
     if (local.storage.ss_family != AF_UNIX && text_of(local) == text_of(remote)) return ECONNREFUSED;
@@ -245,7 +245,7 @@ void set_socket_options(int socket, ConnClass kind, Duration peer_user_timeout) 
     set_option(socket, IPPROTO_TCP, TCP_KEEPCNT, 3);
     if (peer) {
         set_option(socket, IPPROTO_TCP, TCP_USER_TIMEOUT, static_cast<int>(peer_user_timeout.ns / 1'000'000));
-        // Bounds what waits unsent in the kernel, not what is under way: a long fat link still fills.
+        // This limits only unsent data, not data in flight, so a high-latency link can still be saturated.
         set_option(socket, IPPROTO_TCP, TCP_NOTSENT_LOWAT, 1 << 20);
     } else {
         set_option(socket, SOL_SOCKET, SO_SNDBUF, 1 << 20);

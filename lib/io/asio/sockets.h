@@ -1,6 +1,5 @@
-// Socket calls with the options that every connection gets. Addresses are `HOST:PORT`, `[V6]:PORT` or
-// `unix:PATH`. Nothing here blocks but the look-up of a name for listening, at start-up. Errors are errno
-// values.
+// Socket helpers. Addresses have the form `HOST:PORT`, `[V6]:PORT` or `unix:PATH`, and errors are errno
+// values. Only listen_on() may block, to resolve a host name at startup.
 #pragma once
 
 #include <netinet/in.h>
@@ -16,13 +15,15 @@
 
 namespace raftd::io::asio {
 
+/// A parsed but unresolved address.
 struct Address {
-    bool is_unix = false;       // a unix socket
-    std::string host, service;  // host is the path of a unix socket
+    bool is_unix = false;
+    std::string host, service;  // for a Unix socket, `host` is the path
 };
-/// False when the text has neither form.
+/// Parses `HOST:PORT`, `[V6]:PORT` or `unix:PATH` into `address`. Returns false if `text` is invalid.
 bool parse_address(std::string_view text, Address& address);
 
+/// A resolved address: a sockaddr of any family with its length.
 struct SocketAddress {
     sockaddr_storage storage{};
     socklen_t bytes = 0;
@@ -43,19 +44,20 @@ bool is_own_address(SocketAddress address);
 std::string host_of(const SocketAddress& address);
 std::string text_of(const SocketAddress& address);
 
-/// A listening socket, or -1 and `error`. A unix socket gets mode 0600; a file left by a dead process is
-/// replaced.
+/// Returns a listening socket, or -1 with `error` set. A Unix socket gets mode 0600 and replaces a stale
+/// socket file.
 int listen_on(const Address& address, int& error);
-/// A socket that begins to connect, or -1 and `error`.
+/// Starts a non-blocking connect. Returns the socket, or -1 with `error` set.
 int begin_connect(const SocketAddress& address, int& error);
 int begin_connect_unix(const std::string& path, int& error);
-/// What became of it, once writable; 0: connected.
+/// Returns 0 if a non-blocking connect succeeded, and otherwise an errno value. Call once `socket` is
+/// writable.
 int connect_result(int socket);
 SocketAddress local_address(int socket);
 SocketAddress remote_address(int socket);
 
-/// No delay; dead peers are noticed; what the kernel holds unsent stays small, so that what is queued is ours
-/// to see.
+/// Disables Nagle's algorithm, enables dead peer detection and limits the kernel's unsent data, so that a
+/// backlog shows up in the application's send queue.
 void set_socket_options(int socket, ConnClass kind, Duration peer_user_timeout);
 
 }  // namespace raftd::io::asio

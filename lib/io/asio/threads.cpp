@@ -23,9 +23,10 @@ void maybe_refresh_free_space(ThreadStats& stats, int descriptor, int64_t now_ns
     stats.free_bytes_at_ns = now_ns;
 }
 
-/// The first write to a block changes the file's metadata, and its sync waits for the disk twice. A burst
-/// leaves up to a segment of such blocks, so the small writes that follow it pay for many of them at once.
-/// These blocks read as zeros already: it makes no difference to the content if this fails.
+/// Writes zeros to allocated but unwritten blocks ahead of the log. The first write to such a block changes
+/// the file's metadata, so its sync waits for the disk twice. A burst can leave up to a segment of these
+/// blocks, and filling many at once amortizes the cost. Failure is harmless because the blocks already read
+/// as zeros.
 void zero_fill_ahead(OpenFile& file) {
     auto& [from, to] = file.unwritten;
     if (from >= to) return;
@@ -34,7 +35,7 @@ void zero_fill_ahead(OpenFile& file) {
     from += zeros.size();
 }
 
-/// Lets all other work go first on this machine's processors and disk.
+/// Lowers the CPU and I/O priority of the calling thread.
 void lower_thread_priority() {
     auto thread_id = static_cast<id_t>(::syscall(SYS_gettid));
     ::setpriority(PRIO_PROCESS, thread_id, 10);
@@ -145,7 +146,8 @@ FileResult DiskThread::write(OpenFile& file, uint64_t offset, std::span<iovec> p
     if (is_first_write) file.unwritten.from = offset + bytes;
     const int error_number = is_small ? direct_writer_.write(file, offset, parts) : EINVAL;
     if (error_number == 0 && is_first_write) zero_fill_ahead(file);
-    // A disk that fails is left to the sync, which ends the process whatever the size of the write.
+    // After EIO, fall back to a buffered write, so that a failing disk is fatal at the sync for any write
+    // size.
     if (error_number != EINVAL && error_number != EIO) {
         ++stats_.write_calls;
         return {error_number, error_number == 0 ? bytes : 0};
@@ -178,7 +180,7 @@ void PoolThread::enqueue(DiskRequestPtr request) {
     work_available_.notify_one();
 }
 
-/// From the queue whose turn it is; null when all are empty.
+/// Returns the next request in round-robin order, or nullptr if all queues are empty.
 DiskRequestPtr PoolThread::take_next() {
     for (size_t i = 1; i <= kWorkQueueCount; ++i) {
         const size_t at = (last_queue_ + i) % kWorkQueueCount;

@@ -1,7 +1,5 @@
-// Threads beside the loop. DiskThread writes and syncs strictly in order, so that a sync covers all that was
-// written before it. PoolThread does work that isn't urgent, at low priority: jobs, each lane in order, lanes
-// in turn (lib/io/worker.h says which have a thread of their own). Files are made and removed by another
-// (lib/io/asio/file_thread.h), and a last one frees their blocks (lib/io/asio/file_remover.h).
+// The background threads for log writes and jobs. Separate threads create and remove files
+// (lib/io/asio/file_thread.h) and free their blocks (lib/io/asio/file_remover.h).
 #pragma once
 
 #include <array>
@@ -18,23 +16,24 @@
 
 namespace raftd::io::asio {
 
-/// What the threads tell about themselves; any thread may read it.
+/// Statistics that the background threads publish. Any thread may read them.
 struct ThreadStats {
     std::atomic<uint64_t> write_calls{0}, write_bytes{0}, syncs{0}, sync_ns{0};
     std::atomic<bool> writing{false};
-    std::atomic<int64_t> written_at_ns{0};  // when the disk thread last ended a write
+    std::atomic<int64_t> written_at_ns{0};  // when the disk thread last finished a write
     posix::FreeSpace free_space;
     std::atomic<int64_t> free_bytes_at_ns{0};
 };
 
+/// Writes and syncs strictly in order, so that each sync covers all earlier writes.
 class DiskThread {
 public:
-    /// A write of at most this size goes past the page cache, which makes its sync cheaper. Larger ones come
-    /// when the log grows fast; they stay in the cache, where archiving and readers will soon look for them.
+    /// Writes up to this size use direct I/O, which makes their sync cheaper. Larger writes occur when the
+    /// log grows quickly, and stay in the page cache because archiving and readers will need them soon.
     static constexpr uint64_t kDirectWriteBytesMax = 64u << 10;
 
     DiskThread(CompletionQueue& completions, ThreadStats& stats);
-    /// Carries out what is queued, then ends.
+    /// Completes all queued requests and joins the thread.
     ~DiskThread();
 
     void enqueue(DiskRequestPtr request);
@@ -51,13 +50,14 @@ private:
     std::condition_variable work_available_;
     std::vector<DiskRequestPtr> queue_;
     bool stopping_ = false;
-    std::thread thread_;  // last: it uses the others
+    std::thread thread_;  // declared last because it uses the other members
 };
 
+/// Runs jobs at low priority, in FIFO order within each WorkQueue and round-robin between queues.
 class PoolThread {
 public:
     PoolThread(CompletionQueue& completions, Files& files, const char* name);
-    /// Ends after the piece of work at hand; what is queued is dropped.
+    /// Waits for the current job, drops the queued jobs and joins the thread.
     ~PoolThread();
 
     void enqueue(DiskRequestPtr request);
@@ -70,14 +70,14 @@ private:
     Files& files_;
     std::mutex mutex_;
     std::condition_variable work_available_;
-    std::array<std::deque<DiskRequestPtr>, kWorkQueueCount> queues_;  // one a lane
+    std::array<std::deque<DiskRequestPtr>, kWorkQueueCount> queues_;  // indexed by WorkQueue
     size_t last_queue_ = 0;
     bool stopping_ = false;
-    std::thread thread_;  // last
+    std::thread thread_;  // declared last because it uses the other members
 };
 
 int64_t monotonic_ns();
-/// Starts a thread that no signal is delivered to.
+/// Starts a thread called `name` with all signals blocked.
 std::thread start_thread(const char* name, std::function<void()> body);
 
 }  // namespace raftd::io::asio

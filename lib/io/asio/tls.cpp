@@ -14,13 +14,13 @@
 namespace raftd::io::asio {
 namespace {
 
-// A buffer that held more than this is let go of when it is empty: connections are many, and mostly idle.
+// Empty buffers above this capacity are freed, because there are many connections and most are idle.
 constexpr size_t kKeptBufferBytes = 4u << 10;
-// A record without data, such as one that changes keys, costs as much as many with data and brings nothing:
-// this many are free, each further one only after this much data.
+// Records without data, such as key updates, are expensive and could be used for denial of service. A peer
+// may send kEmptyRecordsFree of them, plus one for each kBytesPerEmptyRecord of data.
 constexpr uint64_t kEmptyRecordsFree = 16, kBytesPerEmptyRecord = 1u << 20;
 
-/// Bytes in order, taken from the front.
+/// A FIFO byte buffer.
 class Pipe {
 public:
     ByteView view() const { return ByteView(bytes_).subspan(consumed_); }
@@ -28,7 +28,7 @@ public:
     void append(ByteView data) { bytes_.insert(bytes_.end(), data.begin(), data.end()); }
     void consume(size_t count) {
         consumed_ += count;
-        // While more is added before all is taken, it must not grow by what has gone already.
+        // Compact the buffer so that it stays bounded even if it is never fully drained.
         if (consumed_ * 2 < bytes_.size()) return;
         bytes_.erase(bytes_.begin(), bytes_.begin() + static_cast<std::ptrdiff_t>(consumed_));
         consumed_ = 0;
@@ -134,8 +134,8 @@ struct TlsSession::Impl {
     TlsPeer peer;
     Pipe in, out;
     HelloSizeCheck hello_size;
-    bool has_received = false;       // anything at all
-    uint64_t empty_record_debt = 0;  // bytes of data, for records that had none
+    bool has_received = false;       // any byte has arrived
+    uint64_t empty_record_debt = 0;  // data bytes owed for records without data
     bool is_established = false;
     Failure failure = Failure::none;
     Reason expiry = Reason::none;
@@ -143,7 +143,7 @@ struct TlsSession::Impl {
 
     void continue_handshake();
     void handle_ssl_error(int result);
-    /// Also to who has said all: it may still listen.
+    /// Writing is still allowed after close_notify, because the peer may continue to read.
     bool can_write() const { return failure == Failure::none || failure == Failure::peer_closed; }
     void set_failure(Failure kind, std::string message) {
         failure = kind;
@@ -162,7 +162,7 @@ TlsSession::TlsSession(std::shared_ptr<const TlsKeys> keys, Role role) : impl_(s
     impl.ssl.reset(SSL_new(context));
     CHECK(impl.ssl != nullptr);
     SSL_set_app_data(impl.ssl.get(), &impl.peer);
-    if (role == Role::accepts_http_clients)  // one that is shown has to be right all the same
+    if (role == Role::accepts_http_clients)  // a certificate is optional, but must be valid
         SSL_set_verify(impl.ssl.get(), SSL_VERIFY_PEER, SSL_get_verify_callback(impl.ssl.get()));
     SSL_set_bio(impl.ssl.get(), make_bio(impl.in), make_bio(impl.out));
     role == Role::connects ? SSL_set_connect_state(impl.ssl.get()) : SSL_set_accept_state(impl.ssl.get());
@@ -183,7 +183,7 @@ void TlsSession::set_certificate(const ServerCertificate& certificate) {
 void TlsSession::feed(ByteView ciphertext) {
     if (ciphertext.empty()) return;
     if (!std::exchange(impl_->has_received, true) && !is_tls_record_start(ciphertext))
-        return impl_->set_failure(Failure::no_tls, "doesn't speak TLS");
+        return impl_->set_failure(Failure::no_tls, "does not use TLS");
     if (!impl_->is_established && !impl_->hello_size.accepts(ciphertext))
         return impl_->set_failure(Failure::protocol, "the TLS hello message exceeds 8 KiB");
     impl_->in.append(ciphertext);
@@ -199,12 +199,11 @@ void TlsSession::Impl::continue_handshake() {
         handle_ssl_error(result);
 }
 
-/// Sorts out why a call didn't do what it was to do; that it waits for the network is no fault.
+/// Records the failure of an OpenSSL call, unless the call only needs more network I/O.
 void TlsSession::Impl::handle_ssl_error(int result) {
     const int error = SSL_get_error(ssl.get(), result);
     if (error == SSL_ERROR_WANT_READ || error == SSL_ERROR_WANT_WRITE) return;
-    if (error == SSL_ERROR_ZERO_RETURN)
-        return set_failure(Failure::peer_closed, "the other end closed the connection");
+    if (error == SSL_ERROR_ZERO_RETURN) return set_failure(Failure::peer_closed, "connection closed by peer");
     const unsigned long first = ERR_peek_error();
     const int reason = ERR_GET_REASON(first), alert = reason - SSL_AD_REASON_OFFSET;
     const char* text = ERR_reason_error_string(first);
@@ -213,10 +212,9 @@ void TlsSession::Impl::handle_ssl_error(int result) {
     if (alert == SSL_AD_CERTIFICATE_EXPIRED) expiry = Reason::certificate_expired;
     if (!peer.rejection.empty()) return set_failure(Failure::peer_untrusted, peer.rejection);
     if (reason == SSL_R_PEER_DID_NOT_RETURN_A_CERTIFICATE)
-        return set_failure(Failure::peer_untrusted, "shows no certificate");
+        return set_failure(Failure::peer_untrusted, "presented no certificate");
     if (is_certificate_alert(alert))
-        return set_failure(Failure::certificate_rejected,
-                           "refuses the certificate of this end: " + description);
+        return set_failure(Failure::certificate_rejected, "rejected our certificate: " + description);
     set_failure(Failure::protocol, description);
 }
 
@@ -235,7 +233,7 @@ size_t TlsSession::read(MutableBytes into) {
         if (impl_->failure != Failure::none || impl_->in.view().empty()) break;
         impl_->empty_record_debt += kBytesPerEmptyRecord;
         if (impl_->empty_record_debt > kEmptyRecordsFree * kBytesPerEmptyRecord)
-            impl_->set_failure(Failure::protocol, "changes its keys without end");
+            impl_->set_failure(Failure::protocol, "sent too many TLS key updates");
     }
     return total;
 }

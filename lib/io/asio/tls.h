@@ -1,7 +1,6 @@
-// TLS 1.3 for one connection, as a filter between what the program says and what the network carries: no
-// socket, no clock, no waiting. Both ends show a certificate of this cluster (lib/base/principal.h), or
-// nothing is handed on; only a gate lets in who shows none. Any thread, one at a time. Read next:
-// network.cpp, which puts it between socket and frames.
+// Mutual TLS 1.3 as an in-memory filter, without sockets or blocking. Both ends must present a certificate of
+// this cluster (lib/base/principal.h) before any data is delivered. Only a gateway accepts clients without a
+// certificate. network_tls.cpp connects the filter to sockets.
 #pragma once
 
 #include <memory>
@@ -13,30 +12,32 @@
 
 namespace raftd::io::asio {
 
-/// PEM files.
+/// The paths of the PEM files that a program needs for TLS.
 struct TlsFiles {
-    std::string certificate, key;  // who this program is
-    std::string members_ca;        // signs members
-    std::string clients_ca;        // signs clients; empty: this program has none
+    std::string certificate, key;  // this program's identity
+    std::string members_ca;        // the certificate authority (CA) for members
+    std::string clients_ca;        // the CA for clients; empty if the program accepts none
 };
-/// As `raftctl tls` lays them out: member.pem, member.key, members-ca.pem, clients-ca.pem.
+/// Returns the paths of a member's files in `dir`: member.pem, member.key, members-ca.pem and clients-ca.pem.
 TlsFiles member_tls_files(const std::string& dir);
-/// client.pem, client.key, members-ca.pem.
+/// Returns the paths of a client's files in `dir`: client.pem, client.key and members-ca.pem.
 TlsFiles client_tls_files(const std::string& dir);
-/// gate.pem, gate.key, members-ca.pem, clients-ca.pem: it is a client of members, and has clients itself.
+/// Returns the paths of a gateway's files in `dir`: gate.pem, gate.key, members-ca.pem and clients-ca.pem.
 TlsFiles gateway_tls_files(const std::string& dir);
 
-/// What the files hold, shared by all connections made while it was in force.
+/// A loaded certificate, key and set of CAs. Immutable, and shared by all connections that were opened with
+/// it.
 class TlsKeys {
 public:
-    /// Errors: not_found, denied, bad_input; each names the file and what is wrong with it.
+    /// Loads and validates `files`. Fails with not_found, denied or bad_input, and names the file and the
+    /// problem.
     static Result<std::shared_ptr<const TlsKeys>> load(const TlsFiles& files);
     ~TlsKeys();
     const Principal& principal() const;
-    /// Whether others that trust the same authorities would take this certificate; with `now`, at this time.
-    /// Errors: bad_input.
+    /// Fails with bad_input if peers that trust the same CAs would reject this certificate. The validity
+    /// period is checked only if `checks_expiry` is true.
     Result<void> check_trusted(bool checks_expiry) const;
-    /// Seconds since 1970 at which the first of these certificates ends.
+    /// Returns the earliest expiry time of the loaded certificates, in Unix seconds.
     int64_t expiry_s() const;
 
 private:
@@ -63,64 +64,65 @@ private:
     std::unique_ptr<Impl> impl_;
 };
 
-/// A record of a handshake, or an alert. A frame of this protocol begins with its length: its second byte
-/// isn't 3 where the first is one of these.
+/// Returns true if `bytes` start like a TLS handshake or alert record. A raftd frame starts with its length
+/// and cannot be mistaken for one.
 bool is_tls_record_start(ByteView bytes);
 
+/// The TLS state of one connection. Pass received bytes to feed() and send pending_output(). Not thread-safe.
 class TlsSession {
 public:
     enum class Role : uint8_t {
-        connects,         // a member, from whichever program
-        accepts_members,  //
+        connects,  // connects to a member
+        accepts_members,
         accepts_clients,
-        accepts_http_clients,  // clients, and who shows no certificate: other() has no name then
+        accepts_http_clients,  // a certificate is optional; without one, peer() has no name
     };
     TlsSession(std::shared_ptr<const TlsKeys> keys, Role role);
     ~TlsSession();
     TlsSession(const TlsSession&) = delete;
     TlsSession& operator=(const TlsSession&) = delete;
 
-    /// Presents `certificate` instead of the certificate in the session's keys. Call this before received().
+    /// Presents `certificate` instead of the certificate in the session's keys. Call this before feed().
     void set_certificate(const ServerCertificate& certificate);
-    /// Bytes that came from the network.
+    /// Adds bytes that were received from the network.
     void feed(ByteView ciphertext);
-    /// What the other end said; how many bytes, 0: nothing more for now.
+    /// Decrypts received data into `into`. Returns the number of bytes, or 0 if none are available.
     size_t read(MutableBytes into);
-    /// Says it to the other end. Requires: shaken().
+    /// Encrypts `plaintext` and appends it to pending_output(). Requires is_established().
     void write(ByteView plaintext);
-    /// Tells the other end that no more will be said.
+    /// Queues a close_notify alert, which tells the peer that no more data will be sent.
     void shutdown();
-    /// For the network, in order; valid until the next call that isn't const.
+    /// Returns the bytes to send to the network. The view is valid until the next non-const call.
     ByteView pending_output() const;
     void consume_output(size_t bytes);
-    /// Memory of its buffers.
+    /// Returns the memory used by the session's buffers.
     size_t buffer_bytes() const;
     /// Frees large buffers that hold no data.
     void release_empty_buffers();
 
-    /// The other end has shown who it is.
+    /// Returns true once the handshake has completed.
     bool is_established() const;
-    /// Whether `keys` would still let it in: its certificate may have ended since, or its authority been
-    /// replaced. True before shaken(), and if it has shown none.
+    /// Returns false if the peer's certificate has expired or is not signed by a CA in `keys`. Returns true
+    /// before the handshake has completed and if the peer presented no certificate.
     bool is_trusted_by(const TlsKeys& keys) const;
-    /// The same for the end of the certificate alone, which costs next to nothing.
+    /// Returns true if the peer's certificate has expired. Much cheaper than is_trusted_by().
     bool is_peer_expired() const;
-    /// When what it has shown ends, in seconds since 1970. Requires: shaken().
+    /// Returns the expiry time of the peer's certificate chain in Unix seconds. Requires is_established().
     int64_t peer_expiry_s() const;
     const Principal& peer() const;
 
     enum class Failure : uint8_t {
         none,
-        no_tls,                // the other end speaks something else
-        peer_untrusted,        // its certificate isn't one of this cluster
-        certificate_rejected,  // it doesn't take the certificate shown here
+        no_tls,                // the peer does not use TLS
+        peer_untrusted,        // the peer's certificate is not valid for this cluster
+        certificate_rejected,  // the peer rejected the local certificate
         protocol,
-        peer_closed,  // it said that no more will come
+        peer_closed,  // the peer sent close_notify
     };
-    /// After one, nothing more is read, nor written unless it is `finished`; what is left pending_output()
-    /// tells the other end why.
+    /// Returns why the session failed, or Failure::none. After a failure, reading stops, and writing is
+    /// possible only after peer_closed. pending_output() may still hold an alert for the peer.
     Failure failure() const;
-    /// In words, with the reason.
+    /// Returns a description of the failure for error messages.
     const std::string& failure_message() const;
     /// Returns Reason::certificate_expired or Reason::peer_certificate_expired if an expired certificate
     /// caused the failure, and otherwise Reason::none.

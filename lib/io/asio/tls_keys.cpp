@@ -12,15 +12,15 @@
 namespace raftd::io::asio {
 namespace {
 
-// Bounds what the other end may send before it is known who it is.
+// Limits the size of the certificate chain that an unauthenticated peer may send.
 constexpr long kCertificateBytesMax = 16 << 10;
-constexpr const char* kTlsInitHint = "raftctl tls init makes what is missing";
+constexpr const char* kTlsInitHint = "raftctl tls init creates the missing files";
 
 std::string last_ssl_error() {
     const unsigned long last = ERR_peek_last_error();
     if (ERR_SYSTEM_ERROR(last)) return std::strerror(ERR_GET_REASON(last));
     const char* text = ERR_reason_error_string(last);
-    return text == nullptr ? "not a PEM file of the right kind" : text;
+    return text == nullptr ? "not a PEM file of the expected type" : text;
 }
 
 Error bad_file_error(const std::string& path, const std::string& problem) {
@@ -52,7 +52,7 @@ int64_t expiry_of(const X509* certificate) {
     return int64_t{days} * 86'400 + seconds;
 }
 
-/// Who a certificate is for: its one URI of this kind.
+/// Returns the identity in the certificate's URI, or std::nullopt unless there is exactly one such URI.
 std::optional<Principal> principal_of(X509* certificate) {
     std::optional<Principal> principal;
     std::unique_ptr<GENERAL_NAMES, void (*)(GENERAL_NAMES*)> names(
@@ -66,7 +66,7 @@ std::optional<Principal> principal_of(X509* certificate) {
                                     static_cast<size_t>(ASN1_STRING_length(uri)));
         const auto parsed = parse_principal(text);
         if (!parsed) continue;
-        if (principal) return std::nullopt;  // two of them: it would be a guess
+        if (principal) return std::nullopt;  // ambiguous
         principal = parsed;
     }
     return principal;
@@ -84,12 +84,12 @@ bool has_host_name(X509* certificate) {
 }
 
 std::string check_peer_identity(const TlsPeer& expected, const std::optional<Principal>& actual) {
-    if (!actual) return "its certificate doesn't say which member or client it is for";
+    if (!actual) return "its certificate does not identify a member or client";
     if (actual->cluster != expected.cluster)
-        return "its certificate is of another cluster: " + uri_of(*actual);
+        return "its certificate belongs to another cluster: " + uri_of(*actual);
     if ((actual->member != NodeId{}) != expected.is_member)
-        return "its certificate is of a " + std::string(expected.is_member ? "client" : "member") + ": " +
-               uri_of(*actual);
+        return "its certificate belongs to a " + std::string(expected.is_member ? "client" : "member") +
+               ": " + uri_of(*actual);
     return {};
 }
 
@@ -97,7 +97,7 @@ int verify_callback(int preverify_ok, X509_STORE_CTX* chain) {
     auto* ssl = static_cast<SSL*>(X509_STORE_CTX_get_ex_data(chain, SSL_get_ex_data_X509_STORE_CTX_idx()));
     auto& peer = *static_cast<TlsPeer*>(SSL_get_app_data(ssl));
     if (preverify_ok == 0) {
-        peer.rejection = std::string("its certificate isn't trusted: ") +
+        peer.rejection = std::string("its certificate is not trusted: ") +
                          X509_verify_cert_error_string(X509_STORE_CTX_get_error(chain));
         peer.is_expired = X509_STORE_CTX_get_error(chain) == X509_V_ERR_CERT_HAS_EXPIRED;
         return 0;
@@ -116,7 +116,8 @@ int verify_callback(int preverify_ok, X509_STORE_CTX* chain) {
     return 1;
 }
 
-/// For both directions. Nothing is resumed: each connection shows its certificates, which may have changed.
+/// Creates a context for both incoming and outgoing connections. Session resumption is disabled so that every
+/// connection presents its current certificates.
 Result<SslContext> make_ssl_context(const TlsFiles& files, const std::string& ca_path) {
     SslContext context(SSL_CTX_new(TLS_method()));
     SSL_CTX* raw = context.get();
@@ -188,17 +189,18 @@ Result<void> TlsKeys::check_trusted(bool checks_expiry) const {
     if (!checks_expiry) X509_STORE_CTX_set_flags(chain.get(), X509_V_FLAG_NO_CHECK_TIME);
     if (X509_verify_cert(chain.get()) == 1) return {};
     const int verify_error = X509_STORE_CTX_get_error(chain.get());
-    return error(
-        Errc::bad_input,
-        impl_->path + ": the others wouldn't trust it: " + X509_verify_cert_error_string(verify_error),
-        "raftctl tls renew makes new ones");
+    return error(Errc::bad_input,
+                 impl_->path + ": peers would not trust this certificate: " +
+                     X509_verify_cert_error_string(verify_error),
+                 "raftctl tls renew issues new certificates");
 }
 
 Result<std::shared_ptr<const TlsKeys>> TlsKeys::load(const TlsFiles& files) {
     auto impl = std::make_unique<Impl>();
     TRY(own, read_certificate(files.certificate));
     const auto principal = principal_of(own.get());
-    if (!principal) return bad_file_error(files.certificate, "doesn't say which member or client it is for");
+    if (!principal)
+        return bad_file_error(files.certificate, "the certificate does not identify a member or client");
     impl->principal = *principal;
     impl->path = files.certificate;
     impl->expiry_s = expiry_of(own.get());
@@ -211,7 +213,7 @@ Result<std::shared_ptr<const TlsKeys>> TlsKeys::load(const TlsFiles& files) {
     impl->members = std::move(members);
     if (!files.clients_ca.empty()) {
         TRY(clients, make_ssl_context(files, files.clients_ca));
-        // A browser then offers only those of its certificates that may fit.
+        // Advertise the CA so that a browser offers only matching client certificates.
         SSL_CTX_set_client_CA_list(clients.get(), SSL_load_client_CA_file(files.clients_ca.c_str()));
         impl->clients = std::move(clients);
     }

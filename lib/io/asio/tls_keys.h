@@ -1,4 +1,4 @@
-// What tls.cpp and tls_keys.cpp share: OpenSSL's objects, and the check of who shows a certificate.
+// OpenSSL wrappers and peer verification state, shared by tls.cpp and tls_keys.cpp.
 #pragma once
 
 #include <openssl/ssl.h>
@@ -18,14 +18,14 @@ using SslPointer = std::unique_ptr<SSL, SslDeleter>;
 using SslContext = std::unique_ptr<SSL_CTX, SslDeleter>;
 using Certificate = std::unique_ptr<X509, SslDeleter>;
 
-/// Of one connection: who the other end must be, and who it is. The session's app data, filled in while its
-/// certificate is verified, so that it is told at once when that is wrong.
+/// The expected and the actual identity of a connection's peer. Stored as the session's app data and filled
+/// in during certificate verification, so that a wrong identity fails the handshake itself.
 struct TlsPeer {
-    ClusterId cluster;       // of both
-    bool is_member = false;  // else a client
+    ClusterId cluster;       // the expected cluster
+    bool is_member = false;  // whether a member or a client is expected
     Principal principal;
-    int64_t expiry_s = INT64_MAX;  // since 1970: the first end in the chain that it has shown
-    std::string rejection;         // why it isn't trusted
+    int64_t expiry_s = INT64_MAX;  // earliest expiry in the peer's chain, in Unix seconds
+    std::string rejection;         // why verification failed
     bool is_expired = false;       // verification failed because a certificate has expired
 };
 
@@ -34,9 +34,9 @@ struct ServerCertificate::Impl {
 };
 
 struct TlsKeys::Impl {
-    SslContext members, clients;  // by whom the other end's certificate is signed
+    SslContext members, clients;  // by the CA that must have signed the peer's certificate
     Principal principal;
-    std::string path;  // of its certificate
+    std::string path;  // the certificate file
     int64_t expiry_s = 0;
 };
 
